@@ -146,7 +146,7 @@ fn proposal(run: usize, service: usize, number: usize, version: u64) -> Proposal
     let [_, b, c, d] = (number as u32).to_be_bytes();
     let labels = [("zone", "a".to_owned()), ("version", (1_000_000 + version).to_string())];
     let instance = Instance {
-        ip: format!("10.{b}.{c}.{d}").into(),
+        ip: format!("127.{b}.{c}.{d}").into(),
         port: 8080,
         metadata: labels.into_iter().map(|(key, value)| (key.into(), value.into())).collect(),
         ..Instance::default()

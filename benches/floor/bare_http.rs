@@ -68,7 +68,7 @@ fn encoded(query: &str) -> String {
     let pairs = form_urlencoded::parse(query.as_bytes());
     let name = pairs.into_iter().find(|(key, _)| key == "serviceName").map(|(_, name)| name.into_owned());
     let name = name.unwrap_or_default();
-    let hosts: Vec<String> = (0..INSTANCES).map(|number| host(&name, &format!("10.0.0.{number}"))).collect();
+    let hosts: Vec<String> = (0..INSTANCES).map(|number| host(&name, &format!("127.0.0.{number}"))).collect();
     format!(
         concat!(
             r#"{{"name":"{name}","groupName":"DEFAULT_GROUP","clusters":"","cacheMillis":10000,"#,

@@ -48,6 +48,6 @@ def run(roster, report):
             machine.sh(f"until {health}; do sleep 0.2; done")
         first, last = list(machines.values())[0], list(machines.values())[-1]
         first.sh("until roster cluster status | grep -q 'leader roster'; do sleep 0.2; done")
-        first.sh("roster instance register ledger --ip 10.0.0.9 --port 5432 --persistent")
-        last.sh("until roster instance list ledger | grep 10.0.0.9; do sleep 0.2; done")
+        first.sh("roster instance register ledger --ip 127.0.0.9 --port 5432 --persistent")
+        last.sh("until roster instance list ledger | grep 127.0.0.9; do sleep 0.2; done")
         report("passed", f"compose: {len(machines)} services are healthy and one cluster")

@@ -133,7 +133,7 @@ class Walk:
             roster health --ready --wait 20s --server {proxy}
             # The proxies notice one after the other that the nodes are ready.
             sleep 3
-            roster instance list ledger --server {proxy} | grep 10.0.0.9
+            roster instance list ledger --server {proxy} | grep 127.0.0.9
             roster bench push --server {proxy} --subscribers 20 --rounds 5
             test "$(curl -s -o /dev/null -w '%{{http_code}}' http://{proxy}/roster/v1/cluster/backup)" = 403
             """

@@ -141,11 +141,11 @@ class StatefulSet:
             self.client.sh(script, seconds=60)
 
     def write(self, name):
-        self.client.sh(f"roster instance register {name} --ip 10.0.0.9 --port 5432 --persistent --server {self.at(0)}")
+        self.client.sh(f"roster instance register {name} --ip 127.0.0.9 --port 5432 --persistent --server {self.at(0)}")
 
     def read(self, *names):
         for number, name in itertools.product(self.pods, names):
-            script = f"until roster instance list {name} --server {self.at(number)} | grep 10.0.0.9; do sleep 0.2; done"
+            script = f"until roster instance list {name} --server {self.at(number)} | grep 127.0.0.9; do sleep 0.2; done"
             self.client.sh(script, seconds=30)
 
 

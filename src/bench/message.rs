@@ -33,11 +33,12 @@ pub struct InstanceMetadata {
 }
 
 impl Instance {
-    /// Creates the instance of a publisher. Numbers below 16 million give different addresses.
+    /// Creates the instance of a publisher. Numbers below 16 million give different addresses. They are loopback addresses,
+    /// because servers connect to persistent instances to check them.
     pub fn new(number: usize, port: u16, version: u64) -> Self {
         let [_, b, c, d] = u32::try_from(number).unwrap_or(u32::MAX).to_be_bytes();
         Self {
-            ip: compact_str::format_compact!("10.{b}.{c}.{d}"),
+            ip: compact_str::format_compact!("127.{b}.{c}.{d}"),
             port,
             weight: 1.0,
             healthy: true,
@@ -207,7 +208,7 @@ mod tests {
         assert_eq!(json["type"], "registerInstance");
         assert_eq!(json["serviceName"], "orders");
         assert_eq!(json["headers"], serde_json::json!({}));
-        assert_eq!(json["instance"]["ip"], "10.0.1.2");
+        assert_eq!(json["instance"]["ip"], "127.0.1.2");
         assert_eq!(json["instance"]["clusterName"], "DEFAULT");
         assert_eq!(json["instance"]["metadata"]["version"], "7");
     }

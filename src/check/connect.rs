@@ -17,6 +17,11 @@ use tokio::{
 
 use crate::check::error::ProbeError;
 
+/// The IP address of an instance. None if it has a host name.
+pub(super) fn ip(host: &str) -> Option<IpAddr> {
+    host.trim_matches(['[', ']']).parse().ok()
+}
+
 /// The addresses of an instance. None if a host name was not found until `deadline`.
 pub(super) async fn addresses(
     host: &str,
@@ -24,7 +29,7 @@ pub(super) async fn addresses(
     lookups: Arc<Semaphore>,
     deadline: Instant,
 ) -> Result<Option<Vec<SocketAddr>>, ProbeError> {
-    if let Ok(ip) = host.trim_matches(['[', ']']).parse::<IpAddr>() {
+    if let Some(ip) = ip(host) {
         return Ok(Some(vec![SocketAddr::new(ip, port)]));
     }
     let Ok(Ok(permit)) = timeout_at(deadline, lookups.acquire_owned()).await else {

@@ -43,13 +43,14 @@ pub struct Checker {
     running: Mutex<JoinSet<()>>,
     lookups: Arc<Semaphore>,
     delay: Histogram,
+    remote: bool,
 }
 
 impl Checker {
-    /// Nothing is checked yet.
-    pub fn new(runtime: Arc<Runtime>) -> Self {
+    /// Nothing is checked yet. Without `remote` only checks of loopback addresses are made, and the others have no result.
+    pub fn new(runtime: Arc<Runtime>, remote: bool) -> Self {
         let (running, lookups) = (Mutex::default(), Arc::new(Semaphore::new(LOOKUPS)));
-        Self { runtime, running, lookups, delay: histogram!(names::CHECK_DELAY) }
+        Self { runtime, running, lookups, delay: histogram!(names::CHECK_DELAY), remote }
     }
 
     /// Begins a check. The node gets the result. All checks end when this value is dropped.
@@ -57,7 +58,8 @@ impl Checker {
         self.delay.record(late as f64 / 1_000.0);
         let mut running = self.running.lock();
         while running.try_join_next().is_some() {}
-        if running.len() >= AT_ONCE {
+        let is_allowed = self.remote || connect::ip(&probe.ip).is_some_and(|ip| ip.is_loopback());
+        if !is_allowed || running.len() >= AT_ONCE {
             drop(running);
             return report(&self.runtime, id, CheckResult::Unknown);
         }

@@ -68,7 +68,8 @@ async fn a_tcp_check_needs_somebody_who_listens() {
         drop(listener);
     }
     assert_eq!(check(port, HealthChecker::Tcp).await, failed(true, "connect: refused"));
-    let unknown = Probe { timeout: 500, ..probe("no-such-host.invalid", 80, HealthChecker::Tcp) };
+    // No DNS question can contain an empty label, so the lookup fails on this machine.
+    let unknown = Probe { timeout: 500, ..probe("no-such-host..invalid", 80, HealthChecker::Tcp) };
     let unknown = run(&unknown, lookups()).await;
     assert_ne!(unknown, CheckResult::Passed);
     assert_eq!(run(&probe("a", 80, HealthChecker::Tcp), Arc::new(Semaphore::new(0))).await, CheckResult::Unknown);

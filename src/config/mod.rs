@@ -45,6 +45,8 @@ pub struct ServerSettings {
     pub cluster: ClusterSettings,
     /// The registry, the pushes and the exchange with other members.
     pub node: node::NodeSettings,
+    /// Whether the health of instances on other machines is checked.
+    pub remote_checks: bool,
     /// Client connections.
     pub connection: connection::ConnectionSettings,
     /// The Raft group, which keeps persistent instances.

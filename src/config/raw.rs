@@ -135,6 +135,8 @@ settings! {
     loading_limit: DurationSetting = DurationSetting(Duration::from_secs(30));
     /// At most this percentage of a service may expire within 10s; the rest expires up to 3m later; 0 for no limit [default: 0]
     removal_brake: u8 = 0;
+    /// Check the health of instances on other machines; false checks only loopback addresses, and no host names [default: true]
+    remote_checks: bool = true;
     /// After a push, wait this long and send all further changes of the service as one push; Nacos waits 500ms [default: 100ms]
     push_window: DurationSetting = DurationSetting(Duration::from_millis(100));
     /// Longest push window, used when a service causes too much push traffic [default: 1s]
@@ -384,11 +386,23 @@ impl Complete {
         }
     }
 
+    fn raft(&self) -> raft::RaftSettings {
+        raft::RaftSettings {
+            write_deadline: self.write_deadline.0,
+            heartbeat: self.raft_heartbeat.0,
+            election: (self.raft_election.0, self.raft_election.0.mul_f64(1.5)),
+            snapshot_entries: self.snapshot_entries,
+            recovery: self.recovery_limit.0,
+            ..raft::RaftSettings::DEFAULT
+        }
+    }
+
     fn into_settings(mut self, tls: Option<TlsSettings>, cluster: ClusterSettings) -> ServerSettings {
         let limit = |limit: usize| (limit > 0).then_some(limit);
-        let (recorder, registry) = (self.recorder(), self.registry());
+        let (recorder, registry, raft) = (self.recorder(), self.registry(), self.raft());
         ServerSettings {
             recorder,
+            remote_checks: self.remote_checks,
             cluster,
             auth: self.auth.0.unwrap_or(if self.host.is_loopback() { AuthMode::Off } else { AuthMode::On }),
             admin_password: self.admin_password.0.take(),
@@ -433,14 +447,7 @@ impl Complete {
                 node_budget: self.request_bytes,
                 metadata: self.metadata_bytes,
             },
-            raft: raft::RaftSettings {
-                write_deadline: self.write_deadline.0,
-                heartbeat: self.raft_heartbeat.0,
-                election: (self.raft_election.0, self.raft_election.0.mul_f64(1.5)),
-                snapshot_entries: self.snapshot_entries,
-                recovery: self.recovery_limit.0,
-                ..raft::RaftSettings::DEFAULT
-            },
+            raft,
             http: http::HttpSettings {
                 prometheus_discovery: self.prometheus_discovery,
                 context: self.context_path,

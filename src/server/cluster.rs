@@ -105,12 +105,13 @@ impl OutputDelivery {
         connections: Arc<Connections>,
         datagrams: Arc<Datagrams>,
         peers: Arc<Peers>,
+        remote_checks: bool,
     ) -> Self {
         let loaded = CancellationToken::new();
         if runtime.cluster().phase == Phase::Serving {
             loaded.cancel();
         }
-        let checker = Checker::new(runtime.clone());
+        let checker = Checker::new(runtime.clone(), remote_checks);
         Self { runtime, connections, datagrams, peers, checker, loaded, left: CancellationToken::new() }
     }
 

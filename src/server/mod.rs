@@ -184,7 +184,9 @@ impl Server {
 
         // These tasks go on while the node closes its ports, because it still has to inform the other nodes.
         let ended = CancellationToken::new();
-        let deliver = OutputDelivery::new(runtime.clone(), connections.clone(), datagrams.clone(), peers.clone());
+        let remote = settings.remote_checks;
+        let deliver =
+            OutputDelivery::new(runtime.clone(), connections.clone(), datagrams.clone(), peers.clone(), remote);
         let (loaded, left) = (deliver.loaded.clone(), deliver.left.clone());
         let mut tasks = JoinSet::new();
         let dns = start_dns(&mut tasks, &stopped, settings, &runtime)?;

@@ -211,10 +211,10 @@ mod tests {
         assert_eq!(alone, OwnEntry { address: "127.0.0.1:1".into(), peers: Vec::new() });
         cluster.advertise = "n1:80".parse().ok();
         assert_eq!(find(&cluster, at, at).await.expect("found").address, "n1:80");
-        cluster.peers = ["n1:80", "127.0.0.1:1"].iter().filter_map(|peer| peer.parse().ok()).collect();
+        cluster.peers = ["localhost:80", "127.0.0.1:1"].iter().filter_map(|peer| peer.parse().ok()).collect();
         cluster.advertise = "127.0.0.1:1".parse().ok();
         let place = find(&cluster, ([0, 0, 0, 0], 1).into(), at).await.expect("found");
-        assert_eq!((place.address.as_str(), &*place.peers), ("127.0.0.1:1", &["n1:80".into()][..]));
+        assert_eq!((place.address.as_str(), &*place.peers), ("127.0.0.1:1", &["localhost:80".into()][..]));
     }
 
     #[test]

@@ -193,7 +193,9 @@ async function sheet(page, names, width, target) {
 async function main() {
   mkdirSync(pictures, { recursive: true });
   const node = await RosterNode.start(program);
-  const browser = await chromium.launch({ executablePath, args: ["--disable-quic", "--disable-background-networking"] });
+  // Chromium calls its maker even without background networking, so it may resolve no name.
+  const args = ["--disable-quic", "--disable-background-networking", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"];
+  const browser = await chromium.launch({ executablePath, args });
   try {
     await step("registers 100,000 services", () => node.fill());
     const context = await browser.newContext({ locale: "en-GB", viewport: DESKTOP });

@@ -213,7 +213,7 @@ mod tests {
         let pairs: Vec<_> = form_urlencoded::parse(query.as_bytes()).collect();
         let value = |name: &str| pairs.iter().find(|(key, _)| key == name).map(|(_, value)| value.to_string());
         assert_eq!(value("serviceName").unwrap(), "DEFAULT_GROUP@@orders");
-        assert_eq!((value("ip").unwrap(), value("port").unwrap()), ("10.0.1.2".to_owned(), "8080".to_owned()));
+        assert_eq!((value("ip").unwrap(), value("port").unwrap()), ("127.0.1.2".to_owned(), "8080".to_owned()));
         assert_eq!(value("metadata").unwrap(), r#"{"zone":"a","version":"7"}"#);
     }
 
@@ -231,7 +231,7 @@ mod tests {
         assert_eq!(full.target, one().light_beat().target);
         let (name, beat) = form_urlencoded::parse(&full.form).next().unwrap();
         let beat: serde_json::Value = serde_json::from_str(&beat).unwrap();
-        assert_eq!((&*name, &beat["ip"], &beat["period"]), ("beat", &"10.0.1.2".into(), &5_000.into()));
+        assert_eq!((&*name, &beat["ip"], &beat["period"]), ("beat", &"127.0.1.2".into(), &5_000.into()));
     }
 
     #[test]

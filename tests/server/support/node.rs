@@ -43,6 +43,8 @@ impl Node {
         assert_eq!(leak, None, "tests need an environment without settings of the server");
         let data = tempfile::tempdir().expect("a directory for the node");
         let mut raw = RawSettings { port: Some(0), data: Some(data.path().join("node")), ..RawSettings::default() };
+        // Tests and recordings have instances at addresses that may exist in the network of this machine.
+        raw.remote_checks = Some(false);
         change(&mut raw);
         let mut settings = raw.load(None).expect("legal settings");
         amend(&mut settings);
