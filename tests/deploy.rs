@@ -245,12 +245,13 @@ fn the_sample_file_has_every_setting_with_its_default() {
 #[test]
 fn a_node_accepts_the_settings_files() {
     let data = tempfile::tempdir().expect("a directory");
-    let dir = data.path().join("data").to_string_lossy().into_owned();
     let sample = data.path().join("sample.toml").to_string_lossy().into_owned();
     let settings: Vec<String> = active_sample().lines().filter(|line| !names_a_file(line)).map(str::to_owned).collect();
     fs::write(&sample, settings.join("\n")).expect("written");
     for file in [sample.as_str(), "deploy/roster.toml"] {
-        let node = RunningNode::start(Path::new(&dir), &["--config", file]);
+        // With the data of the first node, the second would connect to the address that the sample advertises.
+        let own = tempfile::tempdir().expect("a directory");
+        let node = RunningNode::start(own.path(), &["--config", file]);
         assert_eq!(node.ask("GET", "/nacos/v3/admin/core/state/readiness").0, "200");
     }
     let of_machines = format!("{}peer_secret = 'hush'", text("deploy/systemd/roster.toml"));

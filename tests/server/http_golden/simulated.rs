@@ -52,7 +52,7 @@ pub fn on_node_of<T, F: Future<Output = T>>(
     paused.block_on(async {
         let (handlers, runtime) = Handlers::start(group);
         tokio::spawn(async move {
-            let checker = Checker::new(runtime.clone());
+            let checker = Checker::new(runtime.clone(), false);
             let deliver = |output| {
                 if let Output::Check(check) = output {
                     checker.begin(*check);
