@@ -11,13 +11,14 @@ use crate::{
     terminal::print,
 };
 
-/// How much longer than its timeout a drain may take: the change itself needs a majority of the nodes.
+/// How much longer than its timeout and its grace period a drain may take: the change itself needs a majority of the nodes.
 const MORE: Duration = Duration::from_secs(20);
 
 pub(super) async fn run(
     service: &str,
     address: &HostPort,
     timeout: Duration,
+    grace: Duration,
     undo: bool,
     place: &ServiceGroup,
     target: &Target,
@@ -29,10 +30,11 @@ pub(super) async fn run(
         "ip": address.host,
         "port": address.port,
         "timeout": timeout.as_secs_f64().ceil() as u64,
+        "graceMillis": grace.as_millis() as u64,
         "undo": undo,
     });
     let path = "/instances/drain";
-    let result = call_for(timeout + MORE, &target.server, Method::POST, path, &[], Some(&body)).await?;
+    let result = call_for(timeout + grace + MORE, &target.server, Method::POST, path, &[], Some(&body)).await?;
     let is_drained = result["drained"] == true;
     if target.json {
         print(format_args!("{result}"))?;

@@ -31,7 +31,7 @@ pub(super) enum InstanceCommand {
     },
     /// Register an instance that needs no heartbeats. It stays until it is deregistered.
     Register(Box<RegisterArgs>),
-    /// Take an instance out of all lists, and wait until no client uses it any more. Then it can be stopped without failed calls.
+    /// Take an instance out of all lists, and wait until no client uses it any more. Then it can be stopped.
     ///
     /// The instance is shown again when it is registered again, so it can start again at once. Exit code 1 if some clients may
     /// still use it after the timeout.
@@ -43,6 +43,9 @@ pub(super) enum InstanceCommand {
         /// How long to wait for the clients.
         #[arg(long, default_value = "60s", value_parser = humantime::parse_duration)]
         timeout: Duration,
+        /// How long to wait after that, for calls of clients that chose the instance just before.
+        #[arg(long, default_value = "200ms", value_parser = humantime::parse_duration)]
+        grace: Duration,
         /// Show a drained instance again.
         #[arg(long)]
         undo: bool,
@@ -112,8 +115,8 @@ pub(super) async fn run(command: InstanceCommand) -> anyhow::Result<ExitCode> {
             list(&service, &clusters, healthy, &place, &target).await
         }
         InstanceCommand::Register(args) => register(*args).await,
-        InstanceCommand::Drain { service, address, timeout, undo, place, target } => {
-            drain::run(&service, &address, timeout, undo, &place, &target).await
+        InstanceCommand::Drain { service, address, timeout, grace, undo, place, target } => {
+            drain::run(&service, &address, timeout, grace, undo, &place, &target).await
         }
         InstanceCommand::Deregister { service, address, persistent, place, target } => {
             deregister(&service, &address, persistent, &place, &target).await

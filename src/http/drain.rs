@@ -19,15 +19,17 @@ use crate::{
     wire::peer::Regard,
 };
 
-/// The longest timeout of a drain.
-pub const LONGEST: Duration = Duration::from_secs(600);
+/// The longest time that a caller can ask a drain to take.
+pub const LONGEST: Duration = LONGEST_TIMEOUT.saturating_add(LONGEST_GRACE);
+const LONGEST_TIMEOUT: Duration = Duration::from_secs(600);
+const LONGEST_GRACE: Duration = Duration::from_secs(60);
 /// The default timeout.
 const USUAL: u64 = 60;
 /// How long a node waits for its subscribers before it answers what is left. Shorter than the timeout between nodes.
 const ROUND: Duration = Duration::from_secs(1);
-/// How long the drain goes on after the last acknowledgement. A client may have chosen the instance just before, and its call must
-/// still arrive.
-const LAST_CALLS: Duration = Duration::from_millis(200);
+/// The default grace period: how long the drain goes on after the last acknowledgement. A client may have chosen the instance just
+/// before, and its call must still arrive.
+const GRACE: Duration = Duration::from_millis(200);
 /// Pauses between two looks at the subscribers.
 const PAUSES: [Duration; 2] = [Duration::from_millis(5), Duration::from_millis(200)];
 /// Clients of a node that hangs have found another one after so many milliseconds of silence. Java and Go need the longest: three
@@ -37,7 +39,7 @@ const MOVED: Millis = 30_000;
 const NAMED: usize = 100;
 
 /// An instance that is being drained.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) struct Drain {
     pub(super) service: ServiceKey,
     pub(super) address: Address,
@@ -58,7 +60,7 @@ pub(super) struct Waiting {
 /// Who may still use the instance, as far as one node knows.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Left {
-    /// Whether the node knows of the drain.
+    /// Whether the node knows of the drain, and of no later registration.
     pub(super) known: bool,
     /// Some of the clients, and how many there are.
     pub(super) waiting: Vec<Waiting>,
@@ -86,6 +88,7 @@ struct Asked {
     /// In seconds.
     #[serde(default = "usual")]
     timeout: u64,
+    grace_millis: Option<Millis>,
     /// Shows a drained instance again.
     #[serde(default)]
     undo: bool,
@@ -109,7 +112,7 @@ struct Drained {
     waiting_count: usize,
     /// Milliseconds until programs have read again that read lists over HTTP or DNS.
     readers_millis: Millis,
-    /// Nodes that do not answer, or do not know of the drain yet. Their subscribers may use the instance.
+    /// Nodes that do not answer, or do not hide the instance yet. Their subscribers may use the instance.
     silent_nodes: Vec<CompactString>,
     /// Nodes that were down for a while. Their clients get new lists from other nodes.
     down_nodes: Vec<CompactString>,
@@ -127,8 +130,12 @@ pub(super) async fn drain(State(api): State<Arc<Api>>, body: Bytes) -> Result<Js
     let asked: Asked = serde_json::from_slice(&body).map_err(bad_request)?;
     let service = ServiceKey::new(&asked.namespace, &asked.group, &asked.service).map_err(bad_request)?;
     let timeout = Duration::from_secs(asked.timeout);
-    if timeout > LONGEST {
-        return Err(bad_request(format!("timeout must be at most {} seconds", LONGEST.as_secs())));
+    if timeout > LONGEST_TIMEOUT {
+        return Err(bad_request(format!("timeout must be at most {} seconds", LONGEST_TIMEOUT.as_secs())));
+    }
+    let grace = asked.grace_millis.map_or(GRACE, Duration::from_millis);
+    if grace > LONGEST_GRACE {
+        return Err(bad_request(format!("the grace period must be at most {} seconds", LONGEST_GRACE.as_secs())));
     }
     let (since, all) = (Instant::now(), api.addresses_at(&service, &asked.ip, asked.port)?);
     if asked.undo {
@@ -137,22 +144,19 @@ pub(super) async fn drain(State(api): State<Arc<Api>>, body: Bytes) -> Result<Js
         }
         return Ok(Json(json!({"drained": false, "instances": all.len()})));
     }
-    let mut result = Drained { drained: true, instances: all.len(), ..Drained::default() };
     let mut drains = Vec::new();
     for (address, published) in all {
         drains.push(api.begin_drain(&service, address, published).await?);
     }
-    for drain in drains {
-        let left = api.wait(drain, since + timeout).await?;
-        result = Drained { drained: result.drained && left.drained, instances: result.instances, ..left };
-        if !result.drained {
-            break;
-        }
+    let mut result = api.wait_for_all(&mut drains, since + timeout).await?;
+    // A registration during the grace period begins a new drain, which needs its own grace period.
+    let mut before = Vec::new();
+    while result.drained && drains != before {
+        before.clone_from(&drains);
+        tokio::time::sleep(grace).await;
+        result = api.wait_for_all(&mut drains, since + timeout).await?;
     }
-    if result.drained && result.instances > 0 {
-        tokio::time::sleep(LAST_CALLS).await;
-    }
-    result.millis = since.elapsed().as_millis() as u64;
+    let result = Drained { instances: drains.len(), millis: since.elapsed().as_millis() as u64, ..result };
     Ok(Json(serde_json::to_value(&result).map_err(bad_request)?))
 }
 
@@ -198,15 +202,38 @@ impl Api {
         Ok(Drain { service: service.clone(), address, at })
     }
 
-    /// Waits until nobody uses the instance any more, or until `end`.
-    async fn wait(&self, mut drain: Drain, end: Instant) -> Result<Drained, ApiError> {
+    /// When the instance was registered, if that was after `at`.
+    fn registered_after(&self, drain: &Drain, at: HybridTime) -> Result<Option<HybridTime>, NodeError> {
+        let all = self.addresses_at(&drain.service, &drain.address.ip, drain.address.port)?;
+        Ok(all
+            .into_iter()
+            .find_map(|(address, published)| (address == drain.address && published > at).then_some(published)))
+    }
+
+    /// Waits until nobody uses any of the instances, or until `end`.
+    async fn wait_for_all(&self, drains: &mut [Drain], end: Instant) -> Result<Drained, ApiError> {
+        let mut result = Drained { drained: true, ..Drained::default() };
+        for drain in drains {
+            result = self.wait(drain, end).await?;
+            if !result.drained {
+                break;
+            }
+        }
+        Ok(result)
+    }
+
+    /// Waits until nobody uses the instance any more, or until `end`. Drains it again if it is registered again.
+    async fn wait(&self, drain: &mut Drain, end: Instant) -> Result<Drained, ApiError> {
         loop {
             let others = self.other_nodes();
-            let (own, answers) = tokio::join!(self.left(&drain), others.drain(&drain));
+            let (own, answers) = tokio::join!(self.left(drain), others.drain(drain));
             let own = (self.cluster().address.clone(), own?);
             let mut result = Drained { down_nodes: others.down(), ..Drained::default() };
             let answered = |peer: &CompactString| answers.iter().any(|(node, left)| node == peer && left.known);
             result.silent_nodes = others.silent(answered).into_iter().chain(self.just_down()).collect();
+            // A node may have gone down while it was asked.
+            result.silent_nodes.sort();
+            result.silent_nodes.dedup();
             result.down_nodes.retain(|node| !result.silent_nodes.contains(node));
             let mut nothing = result.silent_nodes.is_empty();
             for (node, left) in std::iter::once(own).chain(answers) {
@@ -220,12 +247,9 @@ impl Api {
             if nothing || Instant::now() >= end {
                 return Ok(Drained { drained: nothing, ..result });
             }
-            // Its client may have connected to another node and registered again.
-            let all = self.addresses_at(&drain.service, &drain.address.ip, drain.address.port)?;
-            if let Some((address, published)) =
-                all.into_iter().find(|(address, at)| *address == drain.address && *at > drain.at)
-            {
-                drain = self.begin_drain(&drain.service, address, published).await?;
+            // Its client may have registered again, or this node had not heard of the last registration yet.
+            if let Some(published) = self.registered_after(drain, drain.at)? {
+                *drain = self.begin_drain(&drain.service, drain.address.clone(), published).await?;
             }
         }
     }
@@ -255,6 +279,10 @@ impl Api {
         let Some((service, view)) = self.reader().service(&drain.service)? else { return Ok(Left::default()) };
         let drained = view.drained(&drain.address).filter(|drained| drained.at >= drain.at);
         let Some(drained) = drained else { return Ok(Left::default()) };
+        // Then lists have the instance again, and acknowledgements prove nothing.
+        if self.registered_after(drain, drained.at)?.is_some() {
+            return Ok(Left::default());
+        }
         let now = runtime.clock().tick();
         let mut left = Left { known: true, readers: drained.read_until.since(now), ..Left::default() };
         let discovering = self.connections.discovery_readers().unaware(&service.key, drained.before);

@@ -14,15 +14,18 @@ use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::{TcpListener, TcpStream},
     task::{JoinHandle, JoinSet},
-    time::timeout,
+    time::{Instant, timeout},
 };
 
-use crate::support::{Cluster, DEADLINE, MACHINE, RawClient, call, client, connect_to_all, leader, subscribe, until};
+use crate::support::{
+    Cluster, DEADLINE, MACHINE, RawClient, call, call_within, client, connect_to_all, leader, shown, subscribe, until,
+};
 
 /// A drain needs a majority of the nodes. On a busy machine these may be slow.
 const PATIENT: &[&str] = &["--write-deadline", "10s"];
 
 const DRAINS: usize = 100;
+const GRACE: Duration = Duration::from_millis(100);
 const SERVICE: &str = "orders";
 
 /// A program that answers calls. It counts them.
@@ -74,14 +77,17 @@ async fn is_answered(port: u16) -> bool {
 }
 
 /// Calls instances that the SDK chooses, one after the other. Returns the ports of failed calls, and how many succeeded.
+///
+/// A call that took longer than the grace period may fail. That happens on a busy machine.
 async fn call_all_the_time(client: NamingService, ended: Arc<AtomicU64>) -> (Vec<u16>, u64) {
     let (mut failed, mut succeeded) = (Vec::new(), 0);
     while ended.load(Relaxed) == 0 {
+        let began = Instant::now();
         let chosen = client.select_one_healthy_instance(SERVICE.to_owned(), None, Vec::new(), true).await;
         let port = u16::try_from(chosen.expect("an instance").port).expect("a port");
         if is_answered(port).await {
             succeeded += 1;
-        } else {
+        } else if began.elapsed() < GRACE {
             failed.push(port);
         }
         tokio::time::sleep(Duration::from_millis(1)).await;
@@ -89,17 +95,39 @@ async fn call_all_the_time(client: NamingService, ended: Arc<AtomicU64>) -> (Vec
     (failed, succeeded)
 }
 
-async fn drain(address: &str, port: u16, seconds: u64) -> Value {
-    let body = json!({"service": SERVICE, "ip": "127.0.0.1", "port": port, "timeout": seconds}).to_string();
-    let (status, body) = call(address, "POST", "/roster/v1/instances/drain", &body).await.expect("answered");
+/// Sends a request for a drain to the node at `address`.
+async fn ask(address: &str, body: Value) -> Value {
+    let answer = call_within(2 * DEADLINE, address, "POST", "/roster/v1/instances/drain", &body.to_string()).await;
+    let (status, body) = answer.expect("answered");
     assert_eq!(status, 200, "{body}");
     serde_json::from_str(&body).expect("JSON")
 }
 
+/// A node that has never heard of an instance has nothing to drain. Drains do not wait for readers of this list.
+async fn wait_until_known(cluster: &Cluster, port: u16) {
+    for node in &cluster.nodes {
+        let has_it = async || {
+            let (_, list) =
+                call(&node.address, "GET", &format!("/roster/v1/instances?service={SERVICE}"), "").await.ok()?;
+            shown(&serde_json::from_str(&list).ok()?).contains(&port).then_some(())
+        };
+        until("the node has the instance", DEADLINE, has_it).await;
+    }
+}
+
+/// Drains one instance. This must succeed.
+async fn drain(address: &str, ip: &str, port: u16) {
+    let (seconds, grace) = (DEADLINE.as_secs(), GRACE.as_millis());
+    let body = json!({"service": SERVICE, "ip": ip, "port": port, "timeout": seconds, "graceMillis": grace});
+    let result = ask(address, body).await;
+    assert_eq!((&result["drained"], &result["instances"]), (&json!(true), &json!(1)), "{result}");
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_call_fails_when_instances_are_drained_and_stopped() {
+async fn no_call_within_the_grace_period_fails_when_instances_are_drained_and_stopped() {
     let _machine = MACHINE.read().await;
     let cluster = Cluster::start_with(PATIENT).await;
+    leader(&cluster.nodes).await;
     let callers = connect_to_all(&cluster, 1).await;
     let publisher = client(&cluster.addresses()).await;
     let register = async |server: &Server| {
@@ -112,10 +140,10 @@ async fn no_call_fails_when_instances_are_drained_and_stopped() {
 
     let ended = Arc::new(AtomicU64::new(0));
     let mut calling = JoinSet::new();
-    for client in callers.into_iter().flatten() {
-        let listener = subscribe(&client, SERVICE).await;
+    for client in callers.iter().flatten() {
+        let listener = subscribe(client, SERVICE).await;
         listener.wait_for(&[stays.port].into(), DEADLINE).await;
-        calling.spawn(call_all_the_time(client, ended.clone()));
+        calling.spawn(call_all_the_time(client.clone(), ended.clone()));
     }
     // The program starts again and again with the same address, as a systemd unit does.
     let mut port = 0;
@@ -123,14 +151,39 @@ async fn no_call_fails_when_instances_are_drained_and_stopped() {
         let server = Server::start(port).await;
         port = server.port;
         register(&server).await;
+        if round == 0 {
+            wait_until_known(&cluster, port).await;
+        }
         server.is_called().await;
-        let result = drain(&cluster.nodes[round % 3].address, port, 4).await;
+        drain(&cluster.nodes[round % 3].address, "127.0.0.1", port).await;
         server.stop().await;
-        assert_eq!((&result["drained"], &result["instances"]), (&json!(true), &json!(1)), "round {round}: {result}");
+        for client in callers.iter().flatten() {
+            let list = client.get_all_instances(SERVICE.to_owned(), None, Vec::new(), true).await.expect("a list");
+            assert!(list.iter().all(|instance| instance.port != i32::from(port)), "round {round}: {list:?}");
+        }
     }
     ended.store(1, Relaxed);
     let results = calling.join_all().await;
     assert!(results.iter().all(|(failed, succeeded)| failed.is_empty() && *succeeded > 0), "{results:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_drains_an_instance_before_it_hears_that_it_started_again() {
+    // Registrations that follow each other reach the other nodes late.
+    let cluster = Cluster::start_with(&[PATIENT, &["--sync-window", "2s"]].concat()).await;
+    leader(&cluster.nodes).await;
+    let (owner, asked) = (&cluster.nodes[0], &cluster.nodes[1]);
+    let client = RawClient::connect(owner.launch.port, "both").await.expect("connects");
+    client.subscribe(SERVICE).await;
+    let listed = || client.lists().last().map(|list| list.len());
+    client.register(SERVICE, 80).await;
+    wait_until_known(&cluster, 80).await;
+    for round in 0..3 {
+        until("the subscriber has the instance", DEADLINE, async || (listed() == Some(1)).then_some(())).await;
+        drain(&asked.address, "10.0.0.1", 80).await;
+        assert_eq!(listed(), Some(0), "round {round}");
+        client.register(SERVICE, 80).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -143,11 +196,7 @@ async fn a_drain_names_nodes_that_do_not_answer() {
     let subscriber = RawClient::connect(silent.launch.port, "subscriber").await.expect("connects");
     subscriber.subscribe(SERVICE).await;
     let ask = async |undo: bool| {
-        let body = json!({"service": SERVICE, "ip": "10.0.0.1", "port": 80, "timeout": 1, "undo": undo}).to_string();
-        let answer = call(&asked.address, "POST", "/roster/v1/instances/drain", &body).await;
-        let (status, body) = answer.expect("answered");
-        assert_eq!(status, 200, "{body}");
-        serde_json::from_str::<Value>(&body).expect("JSON")
+        ask(&asked.address, json!({"service": SERVICE, "ip": "10.0.0.1", "port": 80, "timeout": 1, "undo": undo})).await
     };
     until("all subscribers acknowledge", DEADLINE, async || (ask(false).await["drained"] == true).then_some(())).await;
     assert_eq!(subscriber.lists().last().map(|list| list.len()), Some(0), "the subscriber has no instance any more");

@@ -1,9 +1,10 @@
 //! Draining an instance of a single node: who is waited for.
 
 use serde_json::{Value, json};
+use tokio::time::{Instant, timeout};
 
 use crate::{
-    support::{HttpRequest, Message, Node, RawClient, Session, acknowledge},
+    support::{DEADLINE, HttpRequest, Message, Node, RawClient, Session, acknowledge},
     xds::Stream,
 };
 
@@ -26,7 +27,10 @@ async fn start() -> (Node, Session) {
 
 /// Drains the instance, or shows it again.
 async fn drain(node: &Node, seconds: u64, undo: bool) -> Value {
-    let body = json!({"service": "orders", "ip": "10.0.0.1", "port": 80, "timeout": seconds, "undo": undo});
+    ask(node, json!({"service": "orders", "ip": "10.0.0.1", "port": 80, "timeout": seconds, "undo": undo})).await
+}
+
+async fn ask(node: &Node, body: Value) -> Value {
     let headers = vec![("Content-Type".to_owned(), "application/json".to_owned())];
     let (method, target) = ("POST".to_owned(), "/roster/v1/instances/drain".to_owned());
     let request = HttpRequest { method, target, headers, body: Some(body.to_string().into_bytes()) };
@@ -54,6 +58,27 @@ async fn a_drained_instance_returns_when_it_is_registered_again_or_shown_again()
     assert_eq!(drain(&node, 5, false).await["instances"], 0, "nothing to wait for");
     let (_, trail) = node.http("GET", "/roster/v1/access/audit?operation=drainInstance").await;
     assert!(trail.contains(r#""enabled":false"#), "the audit trail shows what changed: {trail}");
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_registration_during_the_grace_period_is_drained_with_a_new_grace_period() {
+    let (node, publisher) = start().await;
+    let body = json!({"service": "orders", "ip": "10.0.0.1", "port": 80, "graceMillis": 2_000});
+    let again = async {
+        while count(&node).await > 0 {}
+        loop {
+            let registered = Instant::now();
+            register(&publisher).await;
+            // A registration in the same millisecond as the drain stays hidden.
+            if count(&node).await > 0 {
+                return registered;
+            }
+        }
+    };
+    let (result, registered) = tokio::join!(ask(&node, body), timeout(DEADLINE, again));
+    assert!(registered.expect("in time").elapsed().as_millis() >= 2_000, "{result}");
+    assert_eq!((&result["drained"], count(&node).await), (&json!(true), 0), "{result}");
     node.stop().await;
 }
 

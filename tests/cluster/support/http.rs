@@ -16,6 +16,17 @@ const PATIENCE: Duration = Duration::from_secs(5);
 
 /// Sends a request and returns the status and body. Fails if there is no response within 5 s.
 pub async fn call(address: &str, method: &str, target: &str, body: &str) -> io::Result<(u16, String)> {
+    call_within(PATIENCE, address, method, target, body).await
+}
+
+/// The same with another timeout.
+pub async fn call_within(
+    within: Duration,
+    address: &str,
+    method: &str,
+    target: &str,
+    body: &str,
+) -> io::Result<(u16, String)> {
     let kind = if body.starts_with('{') { "application/json" } else { "application/x-www-form-urlencoded" };
     let length = body.len();
     let head = format!("{method} {target} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n");
@@ -27,7 +38,7 @@ pub async fn call(address: &str, method: &str, target: &str, body: &str) -> io::
         socket.read_to_string(&mut answer).await?;
         read(&answer).ok_or_else(|| io::Error::from(io::ErrorKind::UnexpectedEof))
     };
-    timeout(PATIENCE, talk).await?
+    timeout(within, talk).await?
 }
 
 fn read(answer: &str) -> Option<(u16, String)> {

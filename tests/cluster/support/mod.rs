@@ -13,7 +13,7 @@ mod service_watch;
 
 use std::{collections::BTreeSet, time::Duration};
 
-pub use http::{call, metric, shown};
+pub use http::{call, call_within, metric, shown};
 pub use nodes::{Cluster, Launch, Node};
 pub use persistent::{WriteOutcome, delete, group, leader, put, read, same_state};
 pub use poller::Poller;
