@@ -18,15 +18,22 @@ use tokio::{
 };
 
 use crate::support::{
-    Cluster, DEADLINE, MACHINE, RawClient, call, call_within, client, connect_to_all, leader, shown, subscribe, until,
+    Cluster, DEADLINE, MACHINE, RawClient, call, call_within, client, connect_to_all, leader, same_state, shown,
+    subscribe, until,
 };
-
-/// A drain needs a majority of the nodes. On a busy machine these may be slow.
-const PATIENT: &[&str] = &["--write-deadline", "10s"];
 
 const DRAINS: usize = 100;
 const GRACE: Duration = Duration::from_millis(100);
 const SERVICE: &str = "orders";
+
+/// A drain needs all nodes in the Raft group. On a busy machine they are slow, and that must not cause elections.
+async fn start(settings: &[&str]) -> Cluster {
+    let cluster =
+        Cluster::start_with(&[&["--write-deadline", "20s", "--raft-election", "3s"], settings].concat()).await;
+    leader(&cluster.nodes).await;
+    same_state(&Vec::from_iter(&cluster.nodes), 3 * DEADLINE).await;
+    cluster
+}
 
 /// A program that answers calls. It counts them.
 struct Server {
@@ -126,8 +133,7 @@ async fn drain(address: &str, ip: &str, port: u16) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_call_within_the_grace_period_fails_when_instances_are_drained_and_stopped() {
     let _machine = MACHINE.read().await;
-    let cluster = Cluster::start_with(PATIENT).await;
-    leader(&cluster.nodes).await;
+    let cluster = start(&[]).await;
     let callers = connect_to_all(&cluster, 1).await;
     let publisher = client(&cluster.addresses()).await;
     let register = async |server: &Server| {
@@ -170,8 +176,7 @@ async fn no_call_within_the_grace_period_fails_when_instances_are_drained_and_st
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_drains_an_instance_before_it_hears_that_it_started_again() {
     // Registrations that follow each other reach the other nodes late.
-    let cluster = Cluster::start_with(&[PATIENT, &["--sync-window", "2s"]].concat()).await;
-    leader(&cluster.nodes).await;
+    let cluster = start(&["--sync-window", "2s"]).await;
     let (owner, asked) = (&cluster.nodes[0], &cluster.nodes[1]);
     let client = RawClient::connect(owner.launch.port, "both").await.expect("connects");
     client.subscribe(SERVICE).await;
@@ -188,7 +193,7 @@ async fn a_node_drains_an_instance_before_it_hears_that_it_started_again() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_drain_names_nodes_that_do_not_answer() {
-    let cluster = Cluster::start_with(PATIENT).await;
+    let cluster = start(&[]).await;
     let asked = leader(&cluster.nodes).await;
     let (asked, silent) = (&cluster.nodes[asked], &cluster.nodes[(asked + 1) % 3]);
     let publisher = RawClient::connect(asked.launch.port, "publisher").await.expect("connects");
