@@ -263,5 +263,5 @@ async fn pause(sdk: &mut Sdk) {
 
 /// The address of an instance with heart beats.
 pub fn beat_address(number: usize, service: &str) -> InstanceAddress {
-    (service.into(), format_compact!("10.1.0.{}", number + 1), 7_000)
+    (service.into(), format_compact!("127.0.3.{}", number + 1), 7_000)
 }

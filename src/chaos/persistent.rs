@@ -30,7 +30,8 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// How often a list is read at the end until it succeeds, and the pause between attempts.
 const TRIES: usize = 40;
 const AGAIN: Duration = Duration::from_millis(250);
-const IP: &str = "10.0.0.9";
+/// Nodes check the health of persistent instances, so they connect to this address. It must be on this machine.
+const IP: &str = "127.0.2.1";
 
 /// What is written: an instance, with its port, or a document.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
