@@ -6,7 +6,22 @@
 use clap::ValueEnum;
 use serde::Serialize;
 
-/// A fault.
+/// The largest jump of a clock, in seconds.
+pub const LARGEST_JUMP: usize = 600;
+
+/// A fault with all that is needed to repeat it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+pub struct Fault {
+    pub kind: FaultKind,
+    /// Counts from 0. A fault of several nodes hits this one and those after it.
+    #[serde(skip)]
+    pub node: usize,
+    /// By how many seconds the clock jumps. 0 for other faults.
+    #[serde(skip)]
+    pub jump: i64,
+}
+
+/// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum FaultKind {
@@ -101,6 +116,11 @@ impl FaultKind {
             Self::CutOff | Self::OneWay | Self::ConnectionStorm | Self::EmptiedDisk | Self::SlowRestart => 2,
             _ => 1,
         }
+    }
+
+    /// False if the fault hits all nodes.
+    pub fn has_node(self) -> bool {
+        !matches!(self, Self::KillAll | Self::Delay | Self::Loss)
     }
 
     /// Whether the fault needs the preloaded library of `shim.rs`.

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use super::fault::FaultKind;
+use super::fault::Fault;
 
 /// How many violations of each promise are recorded. The first few are enough, and there may be thousands.
 const KEPT: usize = 20;
@@ -37,7 +37,8 @@ pub enum Promise {
 /// An injected fault. Times are in seconds since the start.
 #[derive(Clone, Debug, Serialize)]
 pub struct Injected {
-    pub kind: FaultKind,
+    #[serde(flatten)]
+    pub fault: Fault,
     pub from: f64,
     /// When the fault was repaired.
     pub until: f64,

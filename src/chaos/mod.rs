@@ -17,6 +17,7 @@ mod nodes;
 mod persistent;
 mod report;
 mod sample;
+mod schedule;
 mod sdk;
 pub mod shim;
 mod timeline;
@@ -47,11 +48,14 @@ use self::{
     nodes::Nodes,
     report::{FAILED, Operations, PASSED, Report},
     sample::Sampler,
+    schedule::ScheduledFault,
 };
 use crate::{bench::chance::Chance, terminal::say};
 
 /// How long the cluster runs before the first fault. Nodes need this time to save what clients published.
 const PEACE: Duration = Duration::from_secs(7);
+/// How long clients go on after the last fault of a schedule. Nodes need this time to connect again.
+const RECOVERY: Duration = Duration::from_secs(3);
 /// Mean pause between two faults of a group.
 const PAUSE: Duration = Duration::from_secs(3);
 
@@ -70,6 +74,9 @@ pub struct ChaosArgs {
     /// Faults to inject, separated by commas [default: all]
     #[arg(long, value_enum, value_delimiter = ',')]
     faults: Vec<FaultKind>,
+    /// Inject only these faults, each as FAULT:NODE@TIME, such as cut-off:3@0s,pause:1@2.5s. A failed run prints its schedule
+    #[arg(long, value_delimiter = ',', conflicts_with_all = ["faults", "duration"])]
+    schedule: Vec<ScheduledFault>,
     /// Directory for the report, the timeline and the logs of failed runs. It is created if necessary
     #[arg(long)]
     report: Option<PathBuf>,
@@ -81,8 +88,9 @@ pub struct ChaosArgs {
 impl ChaosArgs {
     /// The faults to inject, and the library that some of them need. Without `rustc` the default is all other faults.
     fn asked(&self, dir: &Path) -> Result<(Vec<FaultKind>, Option<PathBuf>)> {
-        let all = self.faults.is_empty();
+        let all = self.faults.is_empty() && self.schedule.is_empty();
         let mut asked = if all { FaultKind::value_variants().to_vec() } else { self.faults.clone() };
+        asked.extend(self.schedule.iter().map(|one| one.fault.kind));
         asked.sort_unstable();
         asked.dedup();
         if !asked.iter().any(|kind| kind.needs_shim()) {
@@ -102,6 +110,9 @@ impl ChaosArgs {
 
 /// Runs the command. The exit code is a failure if a promise was broken.
 pub async fn run(args: ChaosArgs) -> Result<ExitCode> {
+    for one in &args.schedule {
+        ensure!(one.fault.node < args.nodes.into(), "--schedule has {one}, but --nodes is {}", args.nodes);
+    }
     let own = std::env::temp_dir().join(format!("roster-chaos-{}", std::process::id()));
     let dir = args.report.clone().unwrap_or_else(|| own.clone());
     fs::create_dir_all(&dir).with_context(|| format!("making {}", dir.display()))?;
@@ -160,7 +171,7 @@ async fn break_cluster(args: &ChaosArgs, data: &Path) -> Result<Report> {
     let most = |value: fn(&journal::Sample) -> u64| samples.iter().map(value).max().unwrap_or(0);
     let mut faults = std::collections::BTreeMap::new();
     for one in injected.iter().filter(|one| one.evidence.is_some()) {
-        *faults.entry(fault::name(&one.kind)).or_default() += 1;
+        *faults.entry(fault::name(&one.fault.kind)).or_default() += 1;
     }
     Ok(Report {
         verdict: if checks.iter().all(|check| check.kept) { PASSED } else { FAILED },
@@ -185,7 +196,7 @@ async fn break_cluster(args: &ChaosArgs, data: &Path) -> Result<Report> {
     })
 }
 
-/// Injects the faults of all groups until the time is over, and each fault at least once.
+/// Injects the schedule. Without one, injects the faults of all groups until the time is over, and each fault at least once.
 async fn inject_all(
     args: &ChaosArgs,
     asked: &[FaultKind],
@@ -193,17 +204,22 @@ async fn inject_all(
     journal: &Arc<Journal>,
     load: &Clients,
 ) -> Result<()> {
-    let until = Instant::now() + args.duration;
+    let start = Instant::now();
     let mut lanes = JoinSet::new();
     for (number, group) in FaultGroup::ALL.into_iter().enumerate() {
-        let kinds: Vec<FaultKind> = asked.iter().copied().filter(|kind| kind.group() == group).collect();
         let injector = Injector {
             nodes: nodes.clone(),
             journal: journal.clone(),
             servers: load.servers.clone(),
             chance: Chance::new(args.seed, 2_000 + number as u64),
         };
-        lanes.spawn(inject_lane(injector, kinds, until));
+        if args.schedule.is_empty() {
+            let kinds = asked.iter().copied().filter(|kind| kind.group() == group);
+            lanes.spawn(inject_random(injector, kinds.collect(), start + args.duration));
+        } else {
+            let faults = args.schedule.iter().copied().filter(|one| one.fault.kind.group() == group);
+            lanes.spawn(inject_scheduled(injector, faults.collect(), start));
+        }
     }
     while let Some(group) = lanes.join_next().await {
         group.context("a task that injects faults panicked")??;
@@ -211,7 +227,21 @@ async fn inject_all(
     Ok(())
 }
 
-async fn inject_lane(mut injector: Injector, kinds: Vec<FaultKind>, until: Instant) -> Result<()> {
+/// Injects the faults of one group. A fault starts late if the one before it is not repaired yet.
+async fn inject_scheduled(mut injector: Injector, mut faults: Vec<ScheduledFault>, start: Instant) -> Result<()> {
+    faults.sort_by_key(|one| one.at);
+    for ScheduledFault { fault, at } in faults {
+        sleep_until(start + at).await;
+        if fault.kind.group() == FaultGroup::Clients {
+            injector.nodes.ready(fault.node).await?;
+        }
+        injector.inject(fault).await?;
+    }
+    sleep(RECOVERY).await;
+    Ok(())
+}
+
+async fn inject_random(mut injector: Injector, kinds: Vec<FaultKind>, until: Instant) -> Result<()> {
     // Inject each fault once, then repeat them according to their frequency.
     let mut round = kinds.clone();
     while !kinds.is_empty() && Instant::now() < until {
@@ -219,7 +249,8 @@ async fn inject_lane(mut injector: Injector, kinds: Vec<FaultKind>, until: Insta
             round = kinds.iter().flat_map(|kind| iter::repeat_n(*kind, kind.frequency())).collect();
         }
         let kind = round.swap_remove(injector.chance.below(round.len()));
-        injector.inject(kind).await?;
+        let fault = injector.draw(kind).await?;
+        injector.inject(fault).await?;
         let pause = PAUSE.mul_f64(0.3 + injector.chance.below(140) as f64 / 100.0);
         sleep_until(until.min(Instant::now() + pause)).await;
     }

@@ -72,7 +72,13 @@ impl Report {
         for one in &self.injected {
             let evidence = one.evidence.clone().unwrap_or_else(|| "none".into());
             let seconds = |at: f64| format!("{at:.1} s");
-            faults.add_row([name(&one.kind), seconds(one.from), seconds(one.until), one.target.clone(), evidence]);
+            faults.add_row([
+                name(&one.fault.kind),
+                seconds(one.from),
+                seconds(one.until),
+                one.target.clone(),
+                evidence,
+            ]);
         }
         let mut checks = table(&["PROMISE", "KEPT", ""]);
         for check in &self.checks {

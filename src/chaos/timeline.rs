@@ -39,7 +39,7 @@ const CURVES: [Curve; 4] = [
 pub fn draw(report: &Report) -> String {
     let end = report.samples.last().map_or(1.0, |last| last.at.max(1.0));
     let x = |at: f64| LEFT + (WIDTH - LEFT - 20.0) * at / end;
-    let mut kinds: Vec<FaultKind> = report.injected.iter().map(|one| one.kind).collect();
+    let mut kinds: Vec<FaultKind> = report.injected.iter().map(|one| one.fault.kind).collect();
     kinds.sort_unstable();
     kinds.dedup();
     let mut body = String::new();
@@ -67,7 +67,7 @@ pub fn draw(report: &Report) -> String {
 
 fn bars(out: &mut String, y: f64, kind: FaultKind, injected: &[Injected], x: impl Fn(f64) -> f64) {
     text(out, LEFT - 8.0, y + BAR - 4.0, "end", &name(&kind));
-    for one in injected.iter().filter(|one| one.kind == kind) {
+    for one in injected.iter().filter(|one| one.fault.kind == kind) {
         let (from, until) = (x(one.from), x(one.until));
         let colour = if one.evidence.is_some() { "#c44" } else { "#bbb" };
         // Writing to a string cannot fail.

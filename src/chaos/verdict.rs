@@ -124,8 +124,9 @@ pub fn logs(nodes: &Nodes, journal: &Journal) {
     let injected = journal.read().injected;
     for node in &nodes.all {
         let name = format!("node {}", node.number + 1);
-        let is_broken =
-            |one: &Injected| matches!(one.kind, FaultKind::FullDisk | FaultKind::FailingSync) && one.target == name;
+        let is_broken = |one: &Injected| {
+            matches!(one.fault.kind, FaultKind::FullDisk | FaultKind::FailingSync) && one.target == name
+        };
         let disk_broke = injected.iter().any(is_broken);
         let text = fs::read_to_string(&node.log).unwrap_or_default();
         for line in text.lines().filter(|line| is_alarming(line, disk_broke)) {
@@ -146,7 +147,7 @@ fn is_alarming(line: &str, disk_broke: bool) -> bool {
 pub fn coverage(asked: &[FaultKind], journal: &Journal) {
     let injected = journal.read().injected;
     for kind in asked {
-        if !injected.iter().any(|one| one.kind == *kind && one.evidence.is_some()) {
+        if !injected.iter().any(|one| one.fault.kind == *kind && one.evidence.is_some()) {
             journal.violated(Promise::Covered, format!("{} did not happen", name(kind)));
         }
     }

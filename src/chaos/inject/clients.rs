@@ -46,7 +46,7 @@ const NONSENSE: usize = 64 * 1024;
 
 impl Injector {
     /// A ready node, or any node if none is ready.
-    async fn any_ready(&mut self) -> usize {
+    pub(super) async fn any_ready(&mut self) -> usize {
         for _ in 0..TRIES {
             let node = self.any();
             if self.nodes.is_ready(node).await {
@@ -57,8 +57,7 @@ impl Injector {
         self.any()
     }
 
-    pub(super) async fn storm(&mut self) -> Result<Injection> {
-        let node = self.any_ready().await;
+    pub(super) async fn storm(&mut self, node: usize) -> Result<Injection> {
         let mut coming = JoinSet::new();
         for number in 0..STORM {
             let address = self.servers[node].clone();
@@ -76,8 +75,7 @@ impl Injector {
     }
 
     /// Subscribes to services that change all the time, and does not read from its socket.
-    pub(super) async fn slow_subscriber(&mut self) -> Result<Injection> {
-        let node = self.any_ready().await;
+    pub(super) async fn slow_subscriber(&mut self, node: usize) -> Result<Injection> {
         let is_frozen = Arc::new(AtomicBool::new(false));
         let Ok(channel) = freezing(&self.servers[node], is_frozen.clone()).await else {
             return Ok(Injection { target: name(node), evidence: None });
@@ -95,8 +93,7 @@ impl Injector {
         Ok(Injection { target: name(node), evidence })
     }
 
-    pub(super) async fn hostile(&mut self) -> Result<Injection> {
-        let node = self.any_ready().await;
+    pub(super) async fn hostile(&mut self, node: usize) -> Result<Injection> {
         let main = &self.nodes.all[node].main;
         let (host, port) = main.rsplit_once(':').context("host:port")?;
         let port: u16 = port.parse()?;

@@ -14,14 +14,13 @@ const LENGTH: Duration = Duration::from_secs(8);
 const CUT: LinkCondition = LinkCondition { cut: true, delay: Duration::ZERO, loss: 0, rate: None };
 
 impl Injector {
-    pub(super) async fn cut_off(&mut self, leads: bool) -> Result<Injection> {
-        let node = if leads { self.led(true).await? } else { self.any_running() };
+    pub(super) async fn cut_off(&mut self, node: usize) -> Result<Injection> {
         let ways = self.around(node);
         Ok(self.hold(name(node), &ways, CUT).await)
     }
 
-    pub(super) async fn halves(&mut self) -> Result<Injection> {
-        let (first, count) = (self.any_running(), self.nodes.all.len());
+    pub(super) async fn halves(&mut self, first: usize) -> Result<Injection> {
+        let count = self.nodes.all.len();
         let is_small = |node: usize| (node + count - first) % count < count / 2;
         let mut ways = self.nodes.links.all();
         ways.retain(|(from, to)| is_small(*from) != is_small(*to));
@@ -29,8 +28,7 @@ impl Injector {
         Ok(self.hold(format!("{} and the others", small.join(", ")), &ways, CUT).await)
     }
 
-    pub(super) async fn one_way(&mut self) -> Result<Injection> {
-        let node = self.any_running();
+    pub(super) async fn one_way(&mut self, node: usize) -> Result<Injection> {
         let mut ways = self.around(node);
         ways.retain(|(from, _)| *from == node);
         Ok(self.hold(name(node), &ways, CUT).await)
@@ -48,8 +46,7 @@ impl Injector {
         Ok(self.hold("all".into(), &ways, LinkCondition { loss: 10, ..LinkCondition::default() }).await)
     }
 
-    pub(super) async fn slow(&mut self) -> Result<Injection> {
-        let node = self.any_running();
+    pub(super) async fn slow(&mut self, node: usize) -> Result<Injection> {
         let ways = self.around(node);
         Ok(self.hold(name(node), &ways, LinkCondition { rate: Some(64 << 10), ..LinkCondition::default() }).await)
     }

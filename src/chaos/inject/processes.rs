@@ -14,8 +14,7 @@ use crate::chaos::{
 
 const PAUSED: Duration = Duration::from_secs(6);
 const AWAY: Duration = Duration::from_millis(500);
-/// The largest jump of a clock in seconds, and how long the clock stays wrong.
-const JUMP: usize = 600;
+/// How long a clock stays wrong.
 const JUMPED: Duration = Duration::from_secs(6);
 /// How long a node may take to notice its broken disk, and how long the disk stays broken.
 const NOTICED: Duration = Duration::from_secs(20);
@@ -23,18 +22,12 @@ const BROKEN: Duration = Duration::from_secs(3);
 const LOOK: Duration = Duration::from_millis(100);
 
 impl Injector {
-    pub(super) async fn kill_one(&mut self, leads: bool, away: Duration) -> Result<Injection> {
-        let node = self.led(leads).await?;
-        self.kill(&[node], away).await
-    }
-
-    pub(super) async fn kill_some(&mut self, count: usize) -> Result<Injection> {
-        let first = self.any();
+    pub(super) async fn kill_some(&mut self, first: usize, count: usize) -> Result<Injection> {
         let nodes: Vec<usize> = (0..count).map(|step| (first + step) % self.nodes.all.len()).collect();
         self.kill(&nodes, AWAY).await
     }
 
-    async fn kill(&mut self, nodes: &[usize], away: Duration) -> Result<Injection> {
+    pub(super) async fn kill(&mut self, nodes: &[usize], away: Duration) -> Result<Injection> {
         let mut killed = Vec::new();
         for node in nodes {
             let status = self.nodes.all[*node].kill()?;
@@ -51,8 +44,7 @@ impl Injector {
         Ok(Injection { target: names(nodes), evidence: (killed.len() == nodes.len()).then_some(evidence) })
     }
 
-    pub(super) async fn terminate(&mut self) -> Result<Injection> {
-        let node = self.any();
+    pub(super) async fn terminate(&mut self, node: usize) -> Result<Injection> {
         let status = self.nodes.all[node].terminate().await?;
         self.nodes.launch(node)?;
         self.nodes.ready(node).await?;
@@ -60,8 +52,7 @@ impl Injector {
         Ok(Injection { target: name(node), evidence: Some(format!("it exited with {status}")) })
     }
 
-    pub(super) async fn pause(&mut self) -> Result<Injection> {
-        let node = self.any();
+    pub(super) async fn pause(&mut self, node: usize) -> Result<Injection> {
         let process = &self.nodes.all[node];
         process.signal(Signal::STOP)?;
         sleep(PAUSED).await;
@@ -74,8 +65,7 @@ impl Injector {
         })
     }
 
-    pub(super) async fn empty(&mut self) -> Result<Injection> {
-        let node = self.any();
+    pub(super) async fn empty(&mut self, node: usize) -> Result<Injection> {
         let before = self.member(node).await.context("the node is not a member yet")?;
         self.nodes.all[node].kill()?;
         self.nodes.all[node].empty()?;
@@ -93,11 +83,7 @@ impl Injector {
         }
     }
 
-    pub(super) async fn jump(&mut self) -> Result<Injection> {
-        // The leader is as likely as any other node.
-        let node = if self.chance.below(2) == 0 { self.led(true).await? } else { self.any() };
-        let seconds = 1 + self.chance.below(JUMP) as i64;
-        let seconds = if self.chance.below(2) == 0 { seconds } else { -seconds };
+    pub(super) async fn jump(&mut self, node: usize, seconds: i64) -> Result<Injection> {
         let shim = self.shim(node)?;
         let before = shim.times()?;
         shim.set(ShimFault::Clock(seconds))?;
@@ -109,8 +95,7 @@ impl Injector {
     }
 
     /// Breaks the disk until the node reports that its store failed. Then repairs the disk and restarts the node.
-    pub(super) async fn break_disk(&mut self, wrong: ShimFault) -> Result<Injection> {
-        let node = self.any();
+    pub(super) async fn break_disk(&mut self, node: usize, wrong: ShimFault) -> Result<Injection> {
         self.shim(node)?.set(wrong)?;
         let until = Instant::now() + NOTICED;
         let mut noticed = None;
