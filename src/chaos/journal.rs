@@ -1,16 +1,17 @@
 //! The records of a run: faults, broken promises and measurements, each with its time.
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use clap::ValueEnum;
 use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use super::fault::Fault;
-
-/// How many violations of each promise are recorded. The first few are enough, and there may be thousands.
-const KEPT: usize = 20;
+use super::{
+    explanation::Explanation,
+    fault::Fault,
+    incident::{self, Incident, Sighting, Violation},
+};
 
 /// The promises that a cluster must keep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ValueEnum)]
@@ -66,21 +67,12 @@ pub struct Sample {
     pub descriptors: usize,
 }
 
-/// A violation of a promise.
-#[derive(Clone, Debug)]
-pub struct Violation {
-    pub promise: Promise,
-    /// In seconds since the start.
-    pub at: f64,
-    pub what: String,
-}
-
 /// All records.
 #[derive(Clone, Default)]
 pub struct Records {
     /// Sorted by their start.
     pub injected: Vec<Injected>,
-    pub broken: Vec<Violation>,
+    pub incidents: Vec<Incident>,
     pub samples: Vec<Sample>,
 }
 
@@ -102,6 +94,12 @@ impl Journal {
         (self.elapsed().as_secs_f64() * 1_000.0).round() / 1_000.0
     }
 
+    /// Converts milliseconds since 1970 to seconds since the start.
+    pub fn seconds_at(&self, millis: f64) -> f64 {
+        let began = UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(self.elapsed());
+        (millis - began.as_millis() as f64) / 1_000.0
+    }
+
     pub fn millis(&self) -> u64 {
         u64::try_from(self.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
@@ -112,11 +110,26 @@ impl Journal {
 
     /// Records a violation.
     pub fn violated(&self, promise: Promise, what: String) {
-        let at = self.seconds();
-        let mut records = self.records.lock();
-        if records.broken.iter().filter(|known| known.promise == promise).count() < KEPT {
-            records.broken.push(Violation { promise, at, what });
-        }
+        self.record(promise, what, None);
+    }
+
+    /// Records a violation in a list that a subscriber got.
+    pub fn sighted(&self, promise: Promise, what: String, sighting: Sighting) {
+        self.record(promise, what, Some(sighting));
+    }
+
+    fn record(&self, promise: Promise, what: String, sighting: Option<Sighting>) {
+        let violation = Violation { promise, at: self.seconds(), what, sighting };
+        incident::record(&mut self.records.lock().incidents, violation);
+    }
+
+    /// Returns a copy of an incident. They count from 0.
+    pub fn incident(&self, number: usize) -> Option<Incident> {
+        self.records.lock().incidents.get(number).cloned()
+    }
+
+    pub fn explained(&self, incident: usize, explanation: Explanation) {
+        self.records.lock().incidents[incident].explanation = Some(explanation);
     }
 
     pub fn sample(&self, sample: Sample) {

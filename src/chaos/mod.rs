@@ -7,8 +7,10 @@
 
 mod beats;
 mod connection_owner;
+mod explanation;
 mod fault;
 mod http_client;
+mod incident;
 mod inject;
 mod journal;
 pub mod links;
@@ -130,7 +132,7 @@ pub async fn run(args: ChaosArgs) -> Result<ExitCode> {
     if report.verdict == PASSED {
         fs::remove_dir_all(if args.report.is_some() { &data } else { &own })?;
     } else {
-        say(format_args!("the data and the logs of the nodes are in {}", data.display()));
+        say(format_args!("the report, all faults, and the data and logs of the nodes are in {}", dir.display()));
     }
     Ok(report.exit_code())
 }
@@ -153,6 +155,7 @@ async fn break_cluster(args: &ChaosArgs, data: &Path) -> Result<Report> {
         callers: load.callers.clone(),
     };
     let sampling = tokio::spawn(sampler.run(end.clone()));
+    let explaining = tokio::spawn(explanation::collect(nodes.clone(), journal.clone(), end.clone()));
     sleep(PEACE).await;
     load.shared.steady.lock().is_known = true;
     inject_all(args, &asked, &nodes, &journal, &load).await?;
@@ -164,10 +167,11 @@ async fn break_cluster(args: &ChaosArgs, data: &Path) -> Result<Report> {
     let checked = verdict::histories(load.callers.clone(), &nodes, &journal).await?;
     end.cancel();
     sampling.await.context("the sampler task panicked")?;
+    explaining.await.context("the task that explains incidents panicked")?;
     verdict::logs(&nodes, &journal);
     verdict::coverage(&asked, &journal);
-    let journal::Records { injected, samples, .. } = journal.read();
-    let checks = verdict::checks(&journal);
+    let journal::Records { injected, incidents, samples } = journal.read();
+    let checks = verdict::checks(&incidents);
     let most = |value: fn(&journal::Sample) -> u64| samples.iter().map(value).max().unwrap_or(0);
     let mut faults = std::collections::BTreeMap::new();
     for one in injected.iter().filter(|one| one.evidence.is_some()) {
@@ -191,6 +195,7 @@ async fn break_cluster(args: &ChaosArgs, data: &Path) -> Result<Report> {
             descriptors: samples.iter().map(|sample| sample.descriptors).max().unwrap_or(0),
         },
         checks,
+        incidents,
         injected,
         samples,
     })

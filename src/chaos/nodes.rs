@@ -32,6 +32,8 @@ pub struct Node {
     pub number: usize,
     /// Host and main port for clients.
     pub main: String,
+    /// The address by which the other nodes know it.
+    pub advertised: String,
     pub log: PathBuf,
     data: PathBuf,
     arguments: Vec<String>,
@@ -65,6 +67,7 @@ impl Nodes {
             all.push(Node {
                 number,
                 main: format!("127.0.0.1:{port}"),
+                advertised: known(number),
                 log: data.with_extension("log"),
                 shim: library
                     .map(|library| Shim::new(library, data.with_extension("page"), data.join("raft")))

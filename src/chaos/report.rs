@@ -8,6 +8,7 @@ use serde::Serialize;
 
 use super::{
     fault::name,
+    incident::{self, Incident},
     journal::{Injected, Sample},
     timeline,
     verdict::Check,
@@ -25,6 +26,7 @@ pub struct Report {
     pub faults: BTreeMap<String, usize>,
     pub operations: Operations,
     pub checks: Vec<Check>,
+    pub incidents: Vec<Incident>,
     pub injected: Vec<Injected>,
     #[serde(skip)]
     pub samples: Vec<Sample>,
@@ -50,24 +52,11 @@ pub struct Operations {
 }
 
 impl Report {
-    /// Writes `report.json` and `timeline.svg`.
+    /// Writes `report.json`, `faults.txt` and `timeline.svg`.
     pub fn write(&self, dir: &Path) -> Result<()> {
         let failed = || format!("cannot write to {}", dir.display());
         let whole = serde_json::json!({ "report": self, "samples": self.samples });
         fs::write(dir.join("report.json"), serde_json::to_vec_pretty(&whole)?).with_context(failed)?;
-        fs::write(dir.join("timeline.svg"), timeline::draw(self)).with_context(failed)
-    }
-
-    pub fn print(&self, json: bool) -> Result<()> {
-        if json {
-            print(format_args!("{}", serde_json::to_string(self)?))?;
-            return Ok(());
-        }
-        let table = |heads: &[&str]| {
-            let mut table = Table::new();
-            table.load_style(presets::NOTHING).set_header(heads);
-            table
-        };
         let mut faults = table(&["FAULT", "FROM", "UNTIL", "TARGET", "EVIDENCE"]);
         for one in &self.injected {
             let evidence = one.evidence.clone().unwrap_or_else(|| "none".into());
@@ -80,13 +69,29 @@ impl Report {
                 evidence,
             ]);
         }
+        fs::write(dir.join("faults.txt"), faults.trim_fmt() + "\n").with_context(failed)?;
+        fs::write(dir.join("timeline.svg"), timeline::draw(self)).with_context(failed)
+    }
+
+    pub fn print(&self, json: bool) -> Result<()> {
+        if json {
+            print(format_args!("{}", serde_json::to_string(self)?))?;
+            return Ok(());
+        }
         let mut checks = table(&["PROMISE", "KEPT", ""]);
         for check in &self.checks {
             let kept = if check.kept { "yes" } else { "NO" };
             checks.add_row([name(&check.promise), kept.into(), check.says.join("\n")]);
         }
         let did = &self.operations;
-        print(format_args!("{faults}\n\n{checks}\n"))?;
+        print(format_args!("{}\n", checks.trim_fmt()))?;
+        for incident in &self.incidents {
+            let details = self.details(incident).join("\n  ");
+            if !details.is_empty() {
+                print(format_args!("{} at {:.1} s\n  {details}\n", name(&incident.promise), incident.from))?;
+            }
+        }
+        print(format_args!("{} faults of {} kinds happened", self.faults.values().sum::<usize>(), self.faults.len()))?;
         print(format_args!(
             "{} persistent operations checked ({} answered, {} failed while nodes were broken), {} connections of clients",
             did.checked, did.answered, did.failed, did.connects
@@ -103,9 +108,39 @@ impl Report {
         Ok(())
     }
 
+    /// What the nodes say of an incident, the faults before it, and the command that repeats them.
+    fn details(&self, incident: &Incident) -> Vec<String> {
+        let mut lines = Vec::new();
+        if let Some(sighting) = &incident.sighting {
+            let (service, ip, port) = &sighting.instance;
+            lines.push(format!("Soon after, `roster explain {service} {ip}:{port}` said [noted by]:"));
+            match &incident.explanation {
+                Some(told) => lines.extend(told.lines(incident.from).iter().map(|line| format!("  {line}"))),
+                None => lines.push("  No node answered.".into()),
+            }
+        }
+        let window = incident.window(&self.injected);
+        if !window.is_empty() {
+            lines.push("Faults of the last seconds:".into());
+            for Injected { fault, from, until, target, .. } in &window {
+                lines.push(format!("  {from:.1} s to {until:.1} s: {}, {target}", name(&fault.kind)));
+            }
+            let schedule = incident::schedule(&window);
+            lines.push("Repeat them with:".into());
+            lines.push(format!("  roster chaos --nodes {} --seed {} --schedule {schedule}", self.nodes, self.seed));
+        }
+        lines
+    }
+
     pub fn exit_code(&self) -> ExitCode {
         if self.verdict == PASSED { ExitCode::SUCCESS } else { ExitCode::FAILURE }
     }
+}
+
+fn table(heads: &[&str]) -> Table {
+    let mut table = Table::new();
+    table.load_style(presets::NOTHING).set_header(heads);
+    table
 }
 
 pub const PASSED: &str = "passed";

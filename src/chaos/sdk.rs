@@ -84,10 +84,10 @@ impl Sdk {
 
     async fn connect(&mut self) -> Result<(), CallError> {
         self.next += 1;
-        let address = &self.servers[self.next % self.servers.len()];
-        let connection = self.watch.as_ref().map(Watch::open);
+        let node = self.next % self.servers.len();
+        let connection = self.watch.as_ref().map(|watch| watch.open(node));
         let on_push = connection.as_ref().map_or_else(ignore_pushes, ConnectionWatch::on_push);
-        let client = Client::connect(address, self.tally.clone(), on_push).await?;
+        let client = Client::connect(&self.servers[node], self.tally.clone(), on_push).await?;
         for (service, instances) in &self.holds.published {
             publish(&client, service, instances).await?;
         }

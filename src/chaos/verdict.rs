@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{
     fault::{FaultKind, name},
+    incident::Incident,
     journal::{Injected, Journal, Promise},
     load::Truth,
     nodes::Nodes,
@@ -27,7 +28,7 @@ const LOOK: Duration = Duration::from_millis(250);
 pub struct Check {
     pub promise: Promise,
     pub kept: bool,
-    /// What was checked, or the violations.
+    /// The summary of each incident.
     pub says: Vec<String>,
 }
 
@@ -75,7 +76,7 @@ fn pushes(watches: &[Arc<Watch>], truth: &Truth) -> Vec<String> {
     let each = watches.iter().flat_map(|watch| truth.iter().map(move |(service, hosts)| (watch, service, hosts)));
     let other = each.filter_map(|(watch, service, hosts)| {
         let shown = watch.hosts(service).unwrap_or_default();
-        (shown != *hosts).then(|| differ(&watch.name, service, &shown, hosts))
+        (shown != *hosts).then(|| differ(&watch.describe(), service, &shown, hosts))
     });
     other.collect()
 }
@@ -154,11 +155,10 @@ pub fn coverage(asked: &[FaultKind], journal: &Journal) {
 }
 
 /// Returns the result for each promise.
-pub fn checks(journal: &Journal) -> Vec<Check> {
-    let broken = journal.read().broken;
+pub fn checks(incidents: &[Incident]) -> Vec<Check> {
     let check = |promise| {
-        let of_it = broken.iter().filter(|broken| broken.promise == promise);
-        let says: Vec<String> = of_it.map(|broken| format!("{:.1} s: {}", broken.at, broken.what)).collect();
+        let of_it = incidents.iter().filter(|incident| incident.promise == promise);
+        let says: Vec<String> = of_it.map(Incident::summary).collect();
         Check { promise, kept: says.is_empty(), says }
     };
     Promise::value_variants().iter().copied().map(check).collect()

@@ -11,7 +11,10 @@ use std::{
 use compact_str::CompactString;
 use parking_lot::Mutex;
 
-use super::journal::{Journal, Promise};
+use super::{
+    incident::Sighting,
+    journal::{Journal, Promise},
+};
 use crate::bench::{
     message::{Host, View},
     stream::OnPush,
@@ -47,14 +50,14 @@ impl SharedChecks {
 
 /// A subscriber with all its connections, one after the other.
 pub struct Watch {
-    pub name: String,
+    name: String,
     shared: Arc<SharedChecks>,
     now: Mutex<Option<Weak<ConnectionViews>>>,
 }
 
 /// The lists that one connection has got.
-#[derive(Default)]
 struct ConnectionViews {
+    node: usize,
     views: Mutex<BTreeMap<CompactString, View>>,
 }
 
@@ -69,11 +72,21 @@ impl Watch {
         Arc::new(Self { name, shared, now: Mutex::default() })
     }
 
-    /// Begins a new connection, without any lists.
-    pub fn open(self: &Arc<Self>) -> ConnectionWatch {
-        let shown = Arc::<ConnectionViews>::default();
+    /// Begins a new connection to a node, without any lists.
+    pub fn open(self: &Arc<Self>, node: usize) -> ConnectionWatch {
+        let shown = Arc::new(ConnectionViews { node, views: Mutex::default() });
         *self.now.lock() = Some(Arc::downgrade(&shown));
         ConnectionWatch { shown, watch: self.clone() }
+    }
+
+    /// The name of the subscriber, with its node if it is connected.
+    pub fn describe(&self) -> String {
+        let shown = self.now.lock().as_ref().and_then(Weak::upgrade);
+        shown.map_or_else(|| self.name.clone(), |shown| self.name_at(shown.node))
+    }
+
+    fn name_at(&self, node: usize) -> String {
+        format!("{} at node {}", self.name, node + 1)
     }
 
     /// The last list of a service, if the subscriber is connected.
@@ -114,34 +127,39 @@ impl ConnectionViews {
             if new < old {
                 let what = format!(
                     "{} got {}:{} of {} with version {new} after {old}",
-                    watch.name, host.ip, host.port, view.name
+                    watch.name_at(self.node),
+                    host.ip,
+                    host.port,
+                    view.name
                 );
-                watch.shared.journal.violated(Promise::NeverBack, what);
+                let instance = (view.name.clone(), host.ip.clone(), host.port);
+                watch.shared.journal.sighted(Promise::NeverBack, what, Sighting { node: self.node, instance });
             }
             if pushed && new > old {
                 let mut slowest = watch.shared.slowest.lock();
                 *slowest = (*slowest).max(now.saturating_sub(new));
             }
         }
-        watch.judge(view);
+        watch.judge(self.node, view);
         *known = view.clone();
     }
 }
 
 impl Watch {
     /// Checks that a list contains all instances that it must contain.
-    fn judge(&self, view: &View) {
+    fn judge(&self, node: usize, view: &View) {
         let steady = self.shared.steady.lock();
         if !steady.is_known {
             return;
         }
         let first = (view.name.clone(), CompactString::default(), 0);
         let all = steady.acknowledged.range(first..).take_while(|((service, ..), _)| *service == view.name);
-        for ((service, ip, port), _) in all {
+        for (instance @ (service, ip, port), _) in all {
             if !view.hosts.iter().any(|host| host.ip == *ip && host.port == *port) {
                 let shown = view.hosts.len();
-                let what = format!("{} got {service} without {ip}:{port} (with {shown} others)", self.name);
-                self.shared.journal.violated(Promise::NothingVanishes, what);
+                let what = format!("{} got {service} without {ip}:{port} (with {shown} others)", self.name_at(node));
+                let sighting = Sighting { node, instance: instance.clone() };
+                self.shared.journal.sighted(Promise::NothingVanishes, what, sighting);
             }
         }
     }

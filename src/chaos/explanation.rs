@@ -1,0 +1,132 @@
+//! Asks the nodes what `roster explain` says of the instance of each incident.
+//!
+//! This happens during the run, because later faults may empty the disks with the records.
+
+use std::{sync::Arc, time::Duration};
+
+use serde::{Deserialize, Serialize};
+use tokio::{task::JoinSet, time::sleep};
+use tokio_util::sync::CancellationToken;
+
+use super::{incident::Sighting, journal::Journal, nodes::Nodes};
+
+/// The pause between two looks for new incidents, and before each attempt to ask.
+const PAUSE: Duration = Duration::from_millis(500);
+/// How often to ask until all nodes answer. Some may be restarting.
+const TRIES: usize = 10;
+/// The most events that each node is asked for.
+const ASKED: usize = 200;
+/// How many events are printed of the time up to the incident, and of the time after it.
+const BEFORE: usize = 6;
+const AFTER: usize = 2;
+
+/// The response of `/roster/v1/explain`.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+#[serde(rename_all(deserialize = "camelCase"))]
+pub struct Explanation {
+    answer: Vec<String>,
+    events: Vec<Event>,
+    silent_nodes: Vec<String>,
+}
+
+#[derive(Clone, Debug, Deserialize, Serialize)]
+struct Event {
+    /// Nodes send milliseconds since 1970. `ask` changes that to seconds since the start.
+    at: f64,
+    /// None if the event is not about the instance.
+    ip: Option<String>,
+    event: String,
+    text: String,
+    /// The nodes that noted it.
+    nodes: Vec<String>,
+}
+
+impl Explanation {
+    /// The answer, and what happened to the instance around a time. Of several updates in a row only the last is told.
+    pub fn lines(&self, at: f64) -> Vec<String> {
+        let mut events: Vec<&Event> = self.events.iter().filter(|event| event.ip.is_some()).collect();
+        events.sort_by(|a, b| a.at.total_cmp(&b.at));
+        let is_repeated = |a: &&Event, b: &&Event| a.event == "changed" && b.event == "changed" && a.nodes == b.nodes;
+        let (before, after) = events.split_at(events.partition_point(|event| event.at <= at));
+        let before: Vec<&&Event> = before.chunk_by(is_repeated).filter_map(<[_]>::last).collect();
+        let shown = before[before.len().saturating_sub(BEFORE)..].iter().copied().chain(after.iter().take(AFTER));
+        let mut lines = self.answer.clone();
+        lines.extend(shown.map(|event| format!("{:.1} s: {} [{}]", event.at, event.text, event.nodes.join(", "))));
+        lines.extend(self.silent_nodes.iter().map(|node| format!("{node} did not answer.")));
+        lines
+    }
+}
+
+/// Adds an explanation to each incident that begins before `end`.
+pub async fn collect(nodes: Arc<Nodes>, journal: Arc<Journal>, end: CancellationToken) {
+    let (mut asking, mut next, mut goes_on) = (JoinSet::new(), 0, true);
+    while goes_on {
+        goes_on = end.run_until_cancelled(sleep(PAUSE)).await.is_some();
+        while let Some(incident) = journal.incident(next) {
+            if let Some(sighting) = incident.sighting {
+                asking.spawn(explain(nodes.clone(), journal.clone(), next, sighting));
+            }
+            next += 1;
+        }
+    }
+    asking.join_all().await;
+}
+
+/// Asks one node after the other. Keeps the first response with the most nodes.
+async fn explain(nodes: Arc<Nodes>, journal: Arc<Journal>, incident: usize, sighting: Sighting) {
+    let (service, ip, port) = sighting.instance;
+    let target = format!("/roster/v1/explain?service={service}&ip={ip}&port={port}&limit={ASKED}");
+    let mut silent = nodes.all.len();
+    for node in nodes.all.iter().cycle().skip(sighting.node).take(TRIES) {
+        sleep(PAUSE).await;
+        let told = ask(&nodes, &journal, &node.main, &target).await;
+        if let Some(told) = told.filter(|told| told.silent_nodes.len() < silent) {
+            silent = told.silent_nodes.len();
+            journal.explained(incident, told);
+        }
+        if silent == 0 {
+            return;
+        }
+    }
+}
+
+/// Returns the response with the names and times that the rest of the report uses.
+async fn ask(nodes: &Nodes, journal: &Journal, main: &str, target: &str) -> Option<Explanation> {
+    let text = nodes.http.get(main, target).await?.to_string();
+    let text =
+        nodes.all.iter().fold(text, |text, node| text.replace(&node.advertised, &format!("node {}", node.number + 1)));
+    let mut told: Explanation = serde_json::from_str(&text).ok()?;
+    for event in &mut told.events {
+        event.at = journal.seconds_at(event.at);
+        event.nodes.sort_unstable();
+    }
+    Some(told)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn updates_do_not_crowd_out_what_happened_at_the_incident() {
+        let event = |at| {
+            let kind = if at == 10 { "ended" } else { "changed" };
+            json!({"at": at, "ip": "127.0.0.1", "event": kind, "text": kind, "nodes": ["node 1"]})
+        };
+        let events: Vec<_> = (0..40).map(event).collect();
+        let told = json!({"answer": ["It is missing."], "events": events, "silentNodes": ["node 2"]});
+        let told: Explanation = serde_json::from_value(told).expect("a response");
+        let lines = [
+            "It is missing.",
+            "9.0 s: changed [node 1]",
+            "10.0 s: ended [node 1]",
+            "20.0 s: changed [node 1]",
+            "21.0 s: changed [node 1]",
+            "22.0 s: changed [node 1]",
+            "node 2 did not answer.",
+        ];
+        assert_eq!(told.lines(20.5), lines);
+    }
+}

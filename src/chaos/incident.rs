@@ -1,0 +1,165 @@
+//! Incidents: violations of one promise that follow each other closely.
+//!
+//! One wrong list reaches many subscribers, so one cause makes many violations.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use serde::Serialize;
+
+use super::{
+    explanation::Explanation,
+    journal::{Injected, Promise},
+    schedule::ScheduledFault,
+    watch::InstanceAddress,
+};
+
+/// A violation after so many seconds without one begins a new incident.
+const GAP: f64 = 2.0;
+/// How many violations of each incident are recorded. The first few are enough, and there may be thousands.
+const KEPT: usize = 20;
+/// Faults of so many seconds before an incident may have caused it.
+const WINDOW: f64 = 15.0;
+
+/// An instance that was wrong in a list, and the node that sent the list.
+#[derive(Clone, Debug)]
+pub struct Sighting {
+    /// Counts from 0.
+    pub node: usize,
+    pub instance: InstanceAddress,
+}
+
+/// A violation of a promise.
+pub struct Violation {
+    pub promise: Promise,
+    /// In seconds since the start.
+    pub at: f64,
+    pub what: String,
+    pub sighting: Option<Sighting>,
+}
+
+#[derive(Clone, Debug, Serialize)]
+pub struct Incident {
+    pub promise: Promise,
+    /// The times of the first and the last violation, in seconds since the start.
+    pub from: f64,
+    pub until: f64,
+    count: usize,
+    /// The first different violations.
+    violations: Vec<String>,
+    /// The nodes that sent wrong lists. They count from 1.
+    nodes: BTreeSet<usize>,
+    /// That of the first violation.
+    #[serde(skip)]
+    pub sighting: Option<Sighting>,
+    pub explanation: Option<Explanation>,
+}
+
+/// Adds a violation to its incident, which may be a new one.
+pub fn record(incidents: &mut Vec<Incident>, Violation { promise, at, what, sighting }: Violation) {
+    let node = sighting.as_ref().map(|sighting| sighting.node + 1);
+    if let Some(known) = incidents.iter_mut().rfind(|known| known.promise == promise && at - known.until < GAP) {
+        known.until = known.until.max(at);
+        known.count += 1;
+        known.nodes.extend(node);
+        if known.violations.len() < KEPT && !known.violations.contains(&what) {
+            known.violations.push(what);
+        }
+    } else {
+        let (violations, nodes) = (vec![what], node.into_iter().collect());
+        incidents.push(Incident {
+            promise,
+            from: at,
+            until: at,
+            count: 1,
+            violations,
+            nodes,
+            sighting,
+            explanation: None,
+        });
+    }
+}
+
+impl Incident {
+    /// One line. Logged errors and missing faults have a line each: they are found together, but have different causes.
+    pub fn summary(&self) -> String {
+        let shown = if matches!(self.promise, Promise::Healthy | Promise::Covered) { self.violations.len() } else { 1 };
+        let first = format!("{:.1} s: {}", self.from, self.violations[..shown].join("\n"));
+        if self.count == shown {
+            return first;
+        }
+        let nodes: Vec<String> = self.nodes.iter().map(usize::to_string).collect();
+        let nodes = if nodes.len() > 1 { format!(", at nodes {}", nodes.join(", ")) } else { String::new() };
+        format!("{first}; {} more until {:.1} s{nodes}", self.count - shown, self.until)
+    }
+
+    /// The faults of the last seconds. Empty if the promise is checked at the end: then the time says nothing about the cause.
+    pub fn window<'a>(&self, injected: &'a [Injected]) -> Vec<&'a Injected> {
+        if !matches!(self.promise, Promise::NothingVanishes | Promise::NeverBack | Promise::Bounded) {
+            return Vec::new();
+        }
+        let earlier = || injected.iter().filter(|one| one.from <= self.from);
+        // A lease may end long after the last fault. Then the window ends with that fault.
+        let end = earlier().map(|one| one.until).fold(0.0, f64::max).min(self.from);
+        earlier().filter(|one| one.until >= end - WINDOW).collect()
+    }
+}
+
+/// The value of `--schedule` that repeats these faults. They must be sorted by their start.
+pub fn schedule(window: &[&Injected]) -> String {
+    let each = window.iter().map(|one| {
+        ScheduledFault { fault: one.fault, at: Duration::from_secs_f64(one.from - window[0].from) }.to_string()
+    });
+    each.collect::<Vec<_>>().join(",")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::chaos::fault::{Fault, FaultKind};
+
+    fn incidents(violations: impl IntoIterator<Item = (Promise, f64)>) -> Vec<Incident> {
+        let mut all = Vec::new();
+        for (number, (promise, at)) in violations.into_iter().enumerate() {
+            let sighting = Some(Sighting { node: number % 2, instance: InstanceAddress::default() });
+            record(&mut all, Violation { promise, at, what: format!("wrong {number}"), sighting });
+        }
+        all
+    }
+
+    #[test]
+    fn many_violations_are_one_line_and_hide_no_later_incident() {
+        let later = [(Promise::NothingVanishes, 10.1), (Promise::NeverBack, 10.2), (Promise::NeverBack, 13.0)];
+        let all = incidents([(Promise::NeverBack, 10.0); 100].into_iter().chain(later));
+        assert_eq!(
+            all.iter().map(Incident::summary).collect::<Vec<_>>(),
+            ["10.0 s: wrong 0; 100 more until 10.2 s, at nodes 1, 2", "10.1 s: wrong 100", "13.0 s: wrong 102"]
+        );
+        assert_eq!(all[0].violations.len(), KEPT);
+    }
+
+    #[test]
+    fn each_logged_error_is_shown() {
+        assert_eq!(incidents([(Promise::Healthy, 1.0); 2])[0].summary(), "1.0 s: wrong 0\nwrong 1");
+    }
+
+    #[test]
+    fn the_schedule_has_the_faults_of_the_last_seconds() {
+        let injected = [
+            (FaultKind::Pause, 0, 70.0, 76.0),
+            (FaultKind::CutOff, 2, 80.5, 88.5),
+            (FaultKind::KillLeader, 1, 99.8, 102.0),
+            (FaultKind::OneWay, 0, 100.1, 108.1),
+        ];
+        let injected = injected.map(|(kind, node, from, until)| Injected {
+            fault: Fault { kind, node, jump: 0 },
+            from,
+            until,
+            target: String::new(),
+            evidence: None,
+        });
+        let all = incidents([(Promise::NeverBack, 100.0), (Promise::Linearizable, 100.0), (Promise::NeverBack, 140.0)]);
+        assert_eq!(schedule(&all[0].window(&injected)), "cut-off:3@0s,kill-leader:2@19.3s");
+        assert!(all[1].window(&injected).is_empty());
+        assert_eq!(schedule(&all[2].window(&injected)), "kill-leader:2@0s,one-way:1@0.3s");
+    }
+}
