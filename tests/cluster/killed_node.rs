@@ -5,18 +5,14 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::support::{
-    CONFIRMATION, Cluster, Node, PATIENCE, Poller, Ports, RawClient, all_show, connect_to_all, metric, register_all,
-    subscribe, until,
+    CONFIRMATION, Cluster, Node, PATIENCE, Poller, Ports, RawClient, all_show, connect_to_all, register_all, subscribe,
+    until,
 };
 
 /// SDKs as they name themselves, with their leases in seconds (`distro/ownership.rs`).
 const LOST_CLIENTS: [(&str, u64); 2] = [("Nacos-Java-Client:v2.5.1", 15), ("Nacos-Rust-Client:0.8.3", 20)];
 /// How long a client of the Rust SDK may need to reconnect and register again.
 const RECONNECT: Duration = Duration::from_secs(20);
-
-async fn connected(node: &Node) -> usize {
-    metric(&node.metrics().await, "roster_connections", "") as usize
-}
 
 /// Waits until no node shows this instance. Returns how long that took on the first node and on the last one.
 async fn wait_until_removed(nodes: &[Node], port: u16, killed: Instant, within: Duration) -> (Duration, Duration) {
@@ -67,7 +63,7 @@ async fn clients_that_reconnect_stay_listed_and_others_are_removed_after_their_l
     left.truncate(2);
     let back = async {
         until("all clients have reconnected", RECONNECT * PATIENCE, async || {
-            (connected(&left[0]).await + connected(&left[1]).await >= all).then_some(())
+            (left[0].connections().await + left[1].connections().await >= all).then_some(())
         })
         .await;
         eprintln!("clients of the killed node were connected again after {:.1?}", killed.elapsed());

@@ -10,6 +10,7 @@ mod backup;
 mod broken_disk;
 mod certificates;
 mod clocks;
+mod cut_off_node;
 mod doctor;
 mod drain;
 mod explain;

@@ -20,7 +20,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 use tokio::time::Instant;
 
-use super::{DEADLINE, Ports, call, roster, shown, until};
+use super::{DEADLINE, Ports, call, metric, roster, shown, until};
 
 /// The number of log lines that are printed when a test fails.
 const SHOWN_LINES: usize = 40;
@@ -88,6 +88,11 @@ impl Node {
 
     pub async fn metrics(&self) -> String {
         call(&self.address, "GET", "/metrics", "").await.expect("metrics").1
+    }
+
+    /// The number of connected gRPC clients.
+    pub async fn connections(&self) -> usize {
+        metric(&self.metrics().await, "roster_connections", "") as usize
     }
 
     /// The cluster status as this node sees it.
