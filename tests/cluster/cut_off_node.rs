@@ -7,7 +7,9 @@ use nacos_sdk::api::naming::NamingService;
 use roster::chaos::links::LinkCondition;
 use tokio::time::timeout;
 
-use crate::support::{Cluster, DEADLINE, MACHINE, Node, PATIENCE, Ports, client, instance, register, subscribe, until};
+use crate::support::{
+    Cluster, DEADLINE, MACHINE, Node, PATIENCE, Ports, client, group, instance, register, same_state, subscribe, until,
+};
 
 const PROVIDERS: usize = 3;
 /// The port of the instance that is registered last.
@@ -44,7 +46,7 @@ async fn update(providers: &[NamingService], step: &str, node: &Node) {
     .await;
 }
 
-/// Waits until a node has streams to so many members, including itself.
+/// Waits until a node has streams to so many other nodes.
 async fn wait_for_links(node: &Node, count: usize) {
     until(&format!("{} has {count} links", node.address), DEADLINE, async || {
         let cluster = node.cluster().await?;
@@ -59,6 +61,14 @@ async fn wait_for_links(node: &Node, count: usize) {
 async fn a_subscriber_at_a_cut_off_node_loses_no_living_instance() {
     let _shared = MACHINE.read().await;
     let (mut cluster, links) = Cluster::start_linked().await;
+    // A node refuses some queries while it joins the Raft group.
+    for node in &cluster.nodes {
+        until("the node votes", DEADLINE, async || {
+            group(node).await.filter(|raft| raft["role"] == "leader" || raft["role"] == "follower")
+        })
+        .await;
+    }
+    same_state(&cluster.all(), DEADLINE).await;
     let [first, second, third] = &mut cluster.nodes[..] else { panic!("three nodes") };
     let providers = connect_providers(first, second).await;
     let living: Ports = (1..).take(providers.len()).collect();
@@ -69,7 +79,7 @@ async fn a_subscriber_at_a_cut_off_node_loses_no_living_instance() {
     let around = [(0, 2), (2, 0), (1, 2), (2, 1)];
     links.set(&around, LinkCondition { cut: true, ..LinkCondition::default() });
     // A stream that outlives the cut would deliver all changes in their order.
-    tokio::join!(wait_for_links(first, 2), wait_for_links(second, 2), wait_for_links(third, 1));
+    tokio::join!(wait_for_links(first, 1), wait_for_links(second, 1), wait_for_links(third, 0));
     update(&providers, "cut", second).await;
 
     first.kill();
