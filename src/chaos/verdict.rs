@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{
     fault::{FaultKind, name},
+    incident::Incident,
     journal::{Injected, Journal, Promise},
     load::Truth,
     nodes::Nodes,
@@ -27,7 +28,7 @@ const LOOK: Duration = Duration::from_millis(250);
 pub struct Check {
     pub promise: Promise,
     pub kept: bool,
-    /// What was checked, or the violations.
+    /// The summary of each incident.
     pub says: Vec<String>,
 }
 
@@ -75,7 +76,7 @@ fn pushes(watches: &[Arc<Watch>], truth: &Truth) -> Vec<String> {
     let each = watches.iter().flat_map(|watch| truth.iter().map(move |(service, hosts)| (watch, service, hosts)));
     let other = each.filter_map(|(watch, service, hosts)| {
         let shown = watch.hosts(service).unwrap_or_default();
-        (shown != *hosts).then(|| differ(&watch.name, service, &shown, hosts))
+        (shown != *hosts).then(|| differ(&watch.describe(), service, &shown, hosts))
     });
     other.collect()
 }
@@ -124,8 +125,9 @@ pub fn logs(nodes: &Nodes, journal: &Journal) {
     let injected = journal.read().injected;
     for node in &nodes.all {
         let name = format!("node {}", node.number + 1);
-        let is_broken =
-            |one: &Injected| matches!(one.kind, FaultKind::FullDisk | FaultKind::FailingSync) && one.target == name;
+        let is_broken = |one: &Injected| {
+            matches!(one.fault.kind, FaultKind::FullDisk | FaultKind::FailingSync) && one.target == name
+        };
         let disk_broke = injected.iter().any(is_broken);
         let text = fs::read_to_string(&node.log).unwrap_or_default();
         for line in text.lines().filter(|line| is_alarming(line, disk_broke)) {
@@ -146,18 +148,17 @@ fn is_alarming(line: &str, disk_broke: bool) -> bool {
 pub fn coverage(asked: &[FaultKind], journal: &Journal) {
     let injected = journal.read().injected;
     for kind in asked {
-        if !injected.iter().any(|one| one.kind == *kind && one.evidence.is_some()) {
+        if !injected.iter().any(|one| one.fault.kind == *kind && one.evidence.is_some()) {
             journal.violated(Promise::Covered, format!("{} did not happen", name(kind)));
         }
     }
 }
 
 /// Returns the result for each promise.
-pub fn checks(journal: &Journal) -> Vec<Check> {
-    let broken = journal.read().broken;
+pub fn checks(incidents: &[Incident]) -> Vec<Check> {
     let check = |promise| {
-        let of_it = broken.iter().filter(|broken| broken.promise == promise);
-        let says: Vec<String> = of_it.map(|broken| format!("{:.1} s: {}", broken.at, broken.what)).collect();
+        let of_it = incidents.iter().filter(|incident| incident.promise == promise);
+        let says: Vec<String> = of_it.map(Incident::summary).collect();
         Check { promise, kept: says.is_empty(), says }
     };
     Promise::value_variants().iter().copied().map(check).collect()
