@@ -108,6 +108,9 @@ pub struct Heartbeat {
     /// The sum of the hashes of all verdicts that the sender knows. Absent when the sender is too old to know of verdicts.
     #[prost(fixed64, optional, tag = "8")]
     pub verdicts: ::core::option::Option<u64>,
+    /// Steady time of the sender, in 1/1024 milliseconds. It orders writes at different nodes.
+    #[prost(fixed64, tag = "9")]
+    pub steady: u64,
 }
 /// What the sender does for a receiver that lacks members.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -222,10 +225,12 @@ pub struct Verdict {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Version {
+    /// Steady time.
     #[prost(fixed64, tag = "1")]
     pub time: u64,
     #[prost(message, optional, tag = "2")]
     pub node: ::core::option::Option<Node>,
+    /// Hybrid time.
     #[prost(fixed64, tag = "3")]
     pub heard: u64,
 }
@@ -244,6 +249,7 @@ pub struct PublicationState {
     pub id: ::core::option::Option<PublicationId>,
     #[prost(message, optional, tag = "2")]
     pub version: ::core::option::Option<Version>,
+    /// With `since` 0 if the node has given the publication up, because its client may have moved.
     #[prost(message, optional, tag = "3")]
     pub owner: ::core::option::Option<Life>,
     #[prost(uint64, optional, tag = "4")]
@@ -258,6 +264,12 @@ pub struct PublicationState {
     /// Why nothing is published any more: a `Cause` in MessagePack. Empty when the sender does not know it.
     #[prost(bytes = "bytes", tag = "8")]
     pub ended: ::prost::bytes::Bytes,
+    /// The IP address that the client names as its own. May be empty.
+    #[prost(string, tag = "9")]
+    pub host: ::prost::alloc::string::String,
+    /// The client whose publication took over the addresses of this removed one. Its state comes first in the same message.
+    #[prost(string, optional, tag = "10")]
+    pub successor: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Publication {
@@ -268,6 +280,9 @@ pub struct Publication {
     pub beating: bool,
     #[prost(message, optional, tag = "3")]
     pub content: ::core::option::Option<Content>,
+    /// Steady time. Of two instances with the same address, lists show the one with the higher rank.
+    #[prost(fixed64, tag = "4")]
+    pub rank: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Service {
@@ -335,9 +350,9 @@ pub struct ForwardRequest {
     pub client: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "2")]
     pub service: ::core::option::Option<Service>,
-    /// Hybrid time of the caller when it sent this: nobody waits for it any more long after.
+    /// Steady time after which the write must not be done, because the caller is about to do it itself.
     #[prost(uint64, tag = "7")]
-    pub sent: u64,
+    pub expires: u64,
     /// Who asked for a deregistration. Absent if the client did.
     #[prost(message, optional, tag = "8")]
     pub by: ::core::option::Option<Requester>,

@@ -23,11 +23,11 @@ use crate::{
         request_id,
     },
     metrics::names,
-    model::{ClientId, CloseReason, DocumentKey, Millis, ServiceKey, Tick},
+    model::{Attributes, ClientId, CloseReason, DocumentKey, Millis, ServiceKey, Tick},
     node::{Input, NodeError, Reply},
     push::StreamPush,
     runtime::Runtime,
-    wire::{self, Setup},
+    wire,
 };
 
 /// Limits for the number of connections. `None` for no limit.
@@ -81,6 +81,8 @@ pub struct Connections {
     table: RwLock<Table>,
     /// Number of request ids used so far for messages other than pushes.
     numbered: AtomicU64,
+    /// The request id of the last probe of all clients, and when it was sent.
+    probe_of_all: Mutex<Option<(u64, Tick)>>,
     /// Budget for requests and responses in progress on all connections.
     budget: Budget,
     document_watches: Arc<Watches<DocumentKey>>,
@@ -125,6 +127,7 @@ impl Connections {
             settings,
             table: RwLock::default(),
             numbered: AtomicU64::new(0),
+            probe_of_all: Mutex::default(),
             budget,
             document_watches: Arc::default(),
             service_watches: Arc::default(),
@@ -198,7 +201,7 @@ impl Connections {
     pub fn register(
         &self,
         connection: &Arc<Connection>,
-        setup: &Setup,
+        client: Attributes,
         outbound: &Arc<Outbound>,
     ) -> Result<(), SetupError> {
         let mut phase = connection.phase.lock();
@@ -208,14 +211,13 @@ impl Connections {
             Phase::Closed(_) => return Err(SetupError::Closed),
         }
         self.table.write().admit(connection, &self.settings.limits)?;
-        let client = setup.attributes();
         let connected = self.runtime.handle(Input::Connect(connection.id.clone(), client.clone()));
         debug_assert!(connected.is_ok(), "the node never refuses a connect");
         connection.touch(self.runtime.clock().tick());
+        tracing::debug!(connection = %connection.id, version = client.agent.as_str(), "connected");
         *phase = Phase::Registered { outbound: outbound.clone(), client };
         drop(phase);
         connection.changed.notify_waiters();
-        tracing::debug!(connection = %connection.id, version = setup.client_version.as_str(), "connected");
         Ok(())
     }
 
@@ -272,7 +274,11 @@ impl Connections {
             None => None,
             Some(id) => match request_id::push_of(id) {
                 Some(number) => Some(number),
-                None => return Ok(Reply::Acked(None)),
+                None => {
+                    let probe = self.probe_of_all.lock().filter(|(probe, _)| *probe == id);
+                    let Some((_, sent)) = probe else { return Ok(Reply::Acked(None)) };
+                    return self.runtime.handle(Input::ProbeAnswered { client: connection.id.clone(), sent });
+                }
             },
         };
         self.runtime.handle(Input::Acked { client: connection.id.clone(), push, success })
@@ -335,10 +341,7 @@ impl Connections {
                     connection.probed.store(now.0.max(1), Ordering::Relaxed);
                     let until = now + self.settings.liveness.probe_timeout;
                     next = Some(next.map_or(until, |next| next.min(until)));
-                    if let Some(outbound) = connection.outbound() {
-                        let body = wire::client_detection(self.next_request_id());
-                        self.send(&connection, &outbound, "ClientDetectionRequest", body);
-                    }
+                    self.probe(&connection, self.next_request_id());
                 }
                 Verdict::Close => {
                     tracing::info!(connection = %connection.id, "disconnected a silent client that did not respond to a probe");
@@ -347,6 +350,19 @@ impl Connections {
             }
         }
         next
+    }
+
+    /// Probes all clients. The node is told of each answer.
+    pub fn probe_all(&self) {
+        let id = self.next_request_id();
+        *self.probe_of_all.lock() = Some((id, self.runtime.clock().tick()));
+        self.all().iter().for_each(|connection| self.probe(connection, id));
+    }
+
+    fn probe(&self, connection: &Connection, request_id: u64) {
+        if let Some(outbound) = connection.outbound() {
+            self.send(connection, &outbound, "ClientDetectionRequest", wire::client_detection(request_id));
+        }
     }
 
     /// Closes all connections in `slices` groups, with a pause after each group, so that the clients do not all reconnect to

@@ -74,7 +74,7 @@ mod tests {
 
     use super::*;
     use crate::model::{
-        Attributes, ClientId, HybridTime, Incarnation, Instance, NodeId, Publication, ServiceKey, Version,
+        Attributes, ClientId, HybridTime, Incarnation, Instance, NodeId, Publication, ServiceKey, SteadyTime, Version,
     };
 
     fn state() -> PublicationState {
@@ -86,16 +86,18 @@ mod tests {
                 client: ClientId::address("10.0.0.1", 80),
                 service: Arc::new(ServiceKey::new("", "", "orders").expect("legal")),
             },
-            version: Version::written(HybridTime::at(7), NodeId(1)),
+            version: Version { time: SteadyTime(HybridTime::at(7).0), heard: HybridTime::at(7), node: NodeId(1) },
             owner: Incarnation { node: NodeId(1), since: 5 },
             lease: None,
             attributes: Attributes::default(),
             publication: Some(Publication {
                 published: HybridTime::at(6),
+                rank: SteadyTime(0),
                 beating: true,
                 content: Published::One(instance),
             }),
             ended: None,
+            successor: None,
         }
     }
 
@@ -113,7 +115,7 @@ mod tests {
             state.publication.as_mut().expect("there is one")
         }
         let changes: [fn(&mut PublicationState); 7] = [
-            |state| state.version.time = HybridTime::at(8),
+            |state| state.version.time = SteadyTime(8),
             |state| state.version.node = NodeId(2),
             |state| state.publication = None,
             |state| publication(state).beating = false,

@@ -3,7 +3,7 @@
 use super::*;
 use crate::{
     member::{Member, MemberSettings, Transition},
-    model::{Attributes, ClientId, Instance, Millis, NodeId, Now, Publication, Published, ServiceKey},
+    model::{Attributes, ClientId, HybridTime, Instance, Millis, NodeId, Now, Publication, Published, ServiceKey},
     registry::RegistryLimits,
     wire::peer::{Bucket, BucketContents, Message, Phase, Regard},
 };
@@ -35,15 +35,17 @@ pub(super) fn of(client: &str) -> PublicationId {
 
 /// What some node says of a client: that it publishes this port, or nothing for port 0.
 pub(super) fn told(id: &str, time: u64, owner: Incarnation, port: u16) -> PublicationState {
-    let publication = Publication { published: HybridTime(time), beating: false, content: instances([port]) };
+    let publication =
+        Publication { published: HybridTime(time), rank: SteadyTime(0), beating: false, content: instances([port]) };
     PublicationState {
         id: of(id),
-        version: Version::written(HybridTime(time), owner.node),
+        version: Version { time: SteadyTime(time), heard: HybridTime(time), node: owner.node },
         owner,
         lease: None,
         attributes: Attributes::default(),
         publication: (port != 0).then_some(publication),
         ended: None,
+        successor: None,
     }
 }
 
@@ -160,8 +162,8 @@ impl Side {
         });
         let given = &mut self.given;
         self.distro.changed(self.now, location, (&self.registry, &mut self.members), |before| {
-            *given = given.next().max(before.latest().next());
-            Version::written(*given, OWN.node)
+            *given = given.next().max(before.heard.next());
+            before.written(SteadyTime(given.0), *given, OWN.node)
         });
     }
 
@@ -180,7 +182,7 @@ impl Side {
     /// As the node takes what is news.
     pub(super) fn learn(&mut self, state: &PublicationState) -> Judgement {
         let judgement = self.distro.judge(state, true, &self.registry);
-        if matches!(judgement, Judgement::Newer | Judgement::LeaseEnded) {
+        if judgement == Judgement::Newer {
             let client = &state.id.client;
             let location = self.change(|registry| {
                 registry.disconnect(client);
@@ -288,7 +290,7 @@ impl Side {
 
 /// What a node of these tests makes of whatever was.
 pub(super) fn later(before: Version) -> Version {
-    Version::written(before.latest().next(), OWN.node)
+    before.written(SteadyTime(0), before.heard.next(), OWN.node)
 }
 
 pub(super) fn shown(id: &str, ports: &[u16]) -> ClientPorts {
@@ -357,7 +359,7 @@ fn messages_are_bounded_in_states_and_instances_and_number() {
         side.publish_unchecked(&format!("c{client:04}"), instances([1]));
     }
     let sizes: Vec<usize> = side.sent(0).iter().map(|(_, clients)| clients.len()).collect();
-    assert_eq!(sizes, [512, 512, 76]);
+    assert_eq!(sizes, [511, 511, 78], "with room for a successor");
 
     let mut side = Side::linked();
     for client in ["a", "b", "c"] {
@@ -430,14 +432,16 @@ fn a_new_life_is_told_of_what_is_ours_or_nobodys() {
     side.publish("own", instances([1]));
     side.learn(&told("thirds", 5, THIRD, 2));
     side.learn(&told("nobodys", 5, life(9), 3));
+    side.link(1);
     side.link(0);
     assert_eq!(side.sent(0), [(1, vec![shown("own", &[1]), shown("nobodys", &[3])])]);
     side.taken(0, 1);
     side.unlink(0);
     side.link(0);
     assert_eq!(side.sent(0), [], "the same life knows it");
+    side.unlink(1);
     side.link_to(0, Incarnation { since: 2, ..OTHER });
-    assert_eq!(side.sent(0).len(), 1);
+    assert_eq!(side.sent(0)[0].1.len(), 3, "the third may be dead");
 }
 
 #[test]

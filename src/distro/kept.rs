@@ -105,7 +105,7 @@ impl Distro {
         let Some(record) = self.records.try_get(number).filter(|record| record.location.is_some()) else {
             return false;
         };
-        let (owner, new_until) = (record.owner(), record.version().latest().millis() + limits::KEPT_BY_ALL_MILLIS);
+        let (owner, new_until) = (record.owner(), record.version().heard.millis() + limits::KEPT_BY_ALL_MILLIS);
         if self.keeps(owner, cluster) {
             return true;
         }

@@ -8,15 +8,15 @@
 //! a node compares its copies with their owner by one digest, and only what differs is sent again. No call takes more steps
 //! because there are more publications: work on all of them is done some at a time.
 //!
-//! `sync.rs` makes what is sent, `verify.rs` compares, `ownership.rs` has leases and who takes over, `kept.rs` says what this
-//! node keeps on its disk.
+//! `sync.rs` makes what is sent, `verify.rs` compares, `ownership.rs` has leases and who takes over, `handover.rs` has the rules for
+//! clients that move, `kept.rs` says what this node keeps on its disk.
 
 mod digest;
 #[cfg(test)]
 mod distro_test;
 mod finder;
+mod handover;
 mod kept;
-mod orphans;
 mod ownership;
 #[cfg(test)]
 mod ownership_test;
@@ -26,18 +26,22 @@ mod verify;
 #[cfg(test)]
 mod verify_test;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+};
 
 pub use kept::ToKeep;
 pub use ownership::{Due, LONGEST_LEASE_MILLIS, lease};
 
 use crate::{
     member::Members,
-    model::{Cause, ClientId, HybridTime, Incarnation, PublicationId, PublicationState, Tick, Version, limits},
+    model::{Cause, ClientId, Incarnation, PublicationId, PublicationState, SteadyTime, Tick, Version, limits},
     registry::Registry,
     task::{DelayedTasks, Task},
 };
-use orphans::{Orphans, Place};
+use handover::Detaching;
+use ownership::Lease;
 use record::{Location, RecordNo, Records};
 
 /// Numbers for operators.
@@ -82,8 +86,6 @@ pub enum Judgement {
     Older,
     /// It is news.
     Newer,
-    /// It is news that another node ended the lease of a copy.
-    LeaseEnded,
 }
 
 /// A publication that is gone.
@@ -91,6 +93,14 @@ pub enum Judgement {
 struct Tombstone {
     /// Why it ended. None if nobody said that.
     cause: Option<Cause>,
+    /// The client whose publication took over its addresses.
+    successor: Option<ClientId>,
+}
+
+impl From<Cause> for Tombstone {
+    fn from(cause: Cause) -> Self {
+        Self { cause: Some(cause), successor: None }
+    }
 }
 
 impl Task for Tombstone {}
@@ -101,13 +111,15 @@ pub struct Distro {
     this: Incarnation,
     records: Records,
     /// Publications without a living owner, due at the end of their lease.
-    orphans: Orphans,
+    orphans: DelayedTasks<RecordNo, Lease>,
     /// Publications that are gone, due when that may be forgotten.
     tombstones: DelayedTasks<RecordNo, Tombstone>,
     /// Copies whose client is known by its address, due when this node may have to take them over.
     reviews: DelayedTasks<RecordNo, ()>,
-    /// Copies that their owner does not have any more at this version.
-    lost: Vec<(RecordNo, Version)>,
+    /// Clients whose publications this node gives up, some at a time.
+    detaching: VecDeque<Detaching>,
+    /// When lives of other nodes last said that they serve.
+    served: BTreeMap<Incarnation, SteadyTime>,
     /// When lives of nodes ended. Leases run from then.
     ended: BTreeMap<Incarnation, Tick>,
     /// Where the look at all records goes on that began when members changed.
@@ -123,10 +135,11 @@ impl Distro {
         Self {
             this,
             records: Records::default(),
-            orphans: Orphans::default(),
+            orphans: DelayedTasks::default(),
             tombstones: DelayedTasks::default(),
             reviews: DelayedTasks::default(),
-            lost: Vec::new(),
+            detaching: VecDeque::new(),
+            served: BTreeMap::new(),
             ended: BTreeMap::new(),
             unsettled: None,
             looked: Tick::default(),
@@ -169,7 +182,7 @@ impl Distro {
             service: registry.service(service).key.clone(),
         };
         let known = self.records.find(&id).map(|number| self.records.get(number).version());
-        let version = next(known.unwrap_or(Version::written(HybridTime::default(), self.this.node)));
+        let version = next(known.unwrap_or(Version::initial(self.this.node)));
         let number = self.records.put(&id, Some(location), version, self.this, None);
         self.orphans.remove(number);
         self.tombstones.remove(number);
@@ -188,17 +201,17 @@ impl Distro {
         let Some(number) = self.records.at(location) else { return };
         let record = self.records.get(number);
         let (id, version) = (record.id.clone(), next(record.version()));
-        self.bury(now, &id, (version, self.this, Some(cause.clone())), members);
+        self.bury(now, &id, (version, self.this, cause.clone().into()), members);
     }
 
     /// Compares a state with what is known. `from_owner`: whether its owner itself sent it.
     pub fn judge(&self, state: &PublicationState, from_owner: bool, registry: &Registry) -> Judgement {
-        if state.owner == self.this {
-            return Judgement::Ours;
-        }
         let client = &state.id.client;
         let number = self.records.find(&state.id);
         let record = number.map(|number| self.records.get(number));
+        if state.owner == self.this && !record.is_some_and(|record| record.owner().is_detached()) {
+            return Judgement::Ours;
+        }
         let is_connected = || match record {
             Some(record) => record.owner() == self.this && record.location.is_some(),
             None => self.has_connection(client, registry),
@@ -206,25 +219,39 @@ impl Distro {
         if !client.is_address() && is_connected() {
             return Judgement::Ours;
         }
-        let Some(record) = record else { return Judgement::Newer };
-        let is_orphan = number.is_some_and(|number| self.orphans.contains(number));
+        let Some((number, record)) = number.zip(record) else { return Judgement::Newer };
         match state.version.cmp(&record.version()) {
             std::cmp::Ordering::Less => Judgement::Older,
             std::cmp::Ordering::Greater => Judgement::Newer,
-            // The owner corrects a damaged copy.
-            std::cmp::Ordering::Equal if from_owner && record.hash() != Some(digest::fingerprint(state)) => {
-                Judgement::Newer
-            }
-            // Another node ended the lease, see `Distro::end_replaced`.
-            std::cmp::Ordering::Equal if state.publication.is_none() && is_orphan => Judgement::LeaseEnded,
-            std::cmp::Ordering::Equal => Judgement::Known,
+            std::cmp::Ordering::Equal => self.judge_same_version(number, state, from_owner),
+        }
+    }
+
+    /// Only clients cause new versions. Within one, a publication is first owned, then perhaps detached, and then its lease ends.
+    fn judge_same_version(&self, number: RecordNo, state: &PublicationState, from_owner: bool) -> Judgement {
+        let record = self.records.get(number);
+        let is_owned = !record.owner().is_detached();
+        // The owner corrects a damaged copy, or returns after the lease.
+        let is_corrected = is_owned && from_owner && record.hash() != Some(digest::fingerprint(state));
+        let is_detached = is_owned && record.location.is_some() && state.owner.is_detached();
+        // That a lease ran out elsewhere does not count: that node may have lost the owner much earlier than this one.
+        let is_replaced = state.ended == Some(Cause::Replaced) && self.orphans.get(number).is_some();
+        if is_corrected || is_detached || is_replaced {
+            Judgement::Newer
+        } else if state.publication.is_some()
+            && state.lease.is_some()
+            && self.ended(&state.id) == Some(&Cause::Replaced)
+        {
+            Judgement::Older
+        } else {
+            Judgement::Known
         }
     }
 
     /// Whether a client that publishes something is connected to this node. All its publications have one owner then, so it
     /// is enough to look at one.
     fn has_connection(&self, client: &ClientId, registry: &Registry) -> bool {
-        let one = registry.client_no(client).and_then(|client| Some((registry.first_published(client)?, client)));
+        let one = registry.client_no(client).and_then(|client| Some((registry.next_published(client, None)?, client)));
         let number = one.and_then(|location| self.records.at(location));
         number.is_some_and(|number| self.records.get(number).owner() == self.this)
     }
@@ -233,16 +260,15 @@ impl Distro {
     pub fn learned(&mut self, now: Tick, state: &PublicationState, location: Option<Location>, members: &mut Members) {
         self.counts.taken += 1;
         let PublicationState { id, version, owner, .. } = state;
-        if let Some((service, _)) = location {
+        if location.is_some() {
             let number = self.records.put(id, location, *version, *owner, Some(digest::fingerprint(state)));
             self.tombstones.remove(number);
             let lease = lease(&state.attributes);
             let lease_end = now + state.lease.map_or(lease, |left| left.min(lease));
-            let first = state.publication.as_ref().and_then(|publication| publication.content.instances().first());
-            let place = first.map(|first| Place::of(service, first));
-            self.settle(now, number, members.cluster(), |_, _| Some((lease_end, place)));
+            self.settle(now, number, members.cluster(), |_, _| Some(lease_end));
         } else {
-            self.bury(now, id, (*version, *owner, state.ended.clone()), members);
+            let tombstone = Tombstone { cause: state.ended.clone(), successor: state.successor.clone() };
+            self.bury(now, id, (*version, *owner, tombstone), members);
         }
         if let Some(number) = self.records.find(id) {
             // The owner tells the newer state itself.
@@ -266,7 +292,7 @@ impl Distro {
         &mut self,
         now: Tick,
         id: &PublicationId,
-        (version, owner, cause): (Version, Incarnation, Option<Cause>),
+        (version, owner, tombstone): (Version, Incarnation, Tombstone),
         members: &mut Members,
     ) {
         let number = self.records.put(id, None, version, owner, None);
@@ -277,7 +303,7 @@ impl Distro {
             return;
         }
         self.tombstones.remove(number);
-        self.tombstones.add(number, Tombstone { cause }, now + limits::TOMBSTONE_MILLIS);
+        self.tombstones.add(number, tombstone, now + limits::TOMBSTONE_MILLIS);
         if owner == self.this {
             members.mark(now, number);
         }
@@ -298,7 +324,7 @@ impl Distro {
 
     /// When [`Distro::expire`] has something to do.
     pub fn next_due(&self) -> Option<Tick> {
-        let unsettled = (self.unsettled.is_some() || !self.lost.is_empty()).then_some(Tick::default());
+        let unsettled = (self.unsettled.is_some() || !self.detaching.is_empty()).then_some(Tick::default());
         let tasks = [self.orphans.next_due(), self.tombstones.next_due(), self.reviews.next_due()];
         tasks.into_iter().chain([unsettled]).flatten().min()
     }

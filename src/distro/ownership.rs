@@ -1,16 +1,14 @@
 //! What happens to publications when members come and go: leases, and who takes over.
 
-use std::collections::BTreeSet;
-
 use crate::{
     distro::{
-        Distro,
-        orphans::Place,
+        Distro, Tombstone,
         record::{Location, Record, RecordNo},
     },
     member::{Cluster, Members, Transition},
-    model::{Attributes, Cause, Instance, Millis, PublicationId, Tick, Version, limits},
-    registry::{Publisher, Registry, ServiceNo},
+    model::{Attributes, Cause, Millis, PublicationId, Tick, Version, limits},
+    registry::Registry,
+    task::Task,
     wire::peer::Phase,
 };
 
@@ -35,10 +33,19 @@ pub fn lease(client: &Attributes) -> Millis {
     LEASE_BY_AGENT.into_iter().find_map(of).unwrap_or(LONGEST_LEASE_MILLIS)
 }
 
+/// The lease of a publication without a living owner.
+#[derive(Debug, Default)]
+pub(super) struct Lease {
+    /// By how much it was extended, because the client may be at a member that this node does not hear.
+    extended: Millis,
+}
+
+impl Task for Lease {}
+
 /// What the caller of [`Distro::expire`] must do.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Due {
-    /// Remove a copy from the registry. Its lease is over, or its owner does not have it any more.
+    /// Remove a copy from the registry. Its lease is over.
     Gone(PublicationId),
     /// Expect the heartbeats of a publication, which this node owns now.
     TakenOver(Location),
@@ -76,32 +83,30 @@ impl Distro {
         let (some, next) = self.records.stretch(from);
         for number in some {
             self.settle(now, number, cluster, |distro, record| {
-                let (service, client) = record.location.filter(|_| !distro.orphans.contains(number))?;
-                let publisher = registry.publisher(service, client);
-                let first = publisher.as_ref().and_then(|publisher| publisher.instances().first());
+                let (_, client) = record.location.filter(|_| distro.orphans.get(number).is_none())?;
                 let lease = lease(&registry.client(client).attributes);
                 #[cfg(feature = "sabotage")]
                 let lease = if crate::sabotage::Bug::ForgetLease.is_planted() { 0 } else { lease };
                 let ended = distro.ended.get(&record.owner()).copied().unwrap_or(now);
-                Some((now.max(ended + lease), first.map(|first| Place::of(service, first))))
+                Some(now.max(ended + lease))
             });
         }
         self.unsettled = next;
         if next.is_none() {
             let records = &self.records;
             self.ended.retain(|life, _| records.holdings(*life).is_some());
+            self.served.retain(|life, _| records.holdings(*life).is_some());
         }
     }
 
     /// Plans what happens to a copy. If its client is known by its address, another node takes it over. If not, and its owner
-    /// is not alive, it stays until the end of its `lease`: none if that is known. The lease comes with the place of the first
-    /// instance.
+    /// is not alive, it stays until the end of its `lease`: none if that is known.
     pub(super) fn settle(
         &mut self,
         now: Tick,
         number: RecordNo,
         cluster: &Cluster,
-        lease: impl FnOnce(&Self, &Record) -> Option<(Tick, Option<Place>)>,
+        lease: impl FnOnce(&Self, &Record) -> Option<Tick>,
     ) {
         let record = self.records.get(number);
         if record.owner() == self.this || record.location.is_none() {
@@ -119,57 +124,23 @@ impl Distro {
             }
         } else if is_alive {
             self.orphans.remove(number);
-        } else if let Some((end, place)) = lease(self, record) {
-            self.orphans.add(number, place, end);
-        }
-    }
-
-    /// A client of this node does not publish `ended` for a service any more. Ends the leases of older publications with no other
-    /// addresses: a client that was lost had registered them again. Returns what the caller must remove from the registry.
-    pub fn end_replaced(
-        &mut self,
-        now: Tick,
-        (service, ended): (ServiceNo, &Publisher),
-        registry: &Registry,
-        members: &mut Members,
-    ) -> Vec<PublicationId> {
-        if self.orphans.len() == 0 {
-            return Vec::new();
-        }
-        let addresses: BTreeSet<_> = ended.instances().iter().map(Instance::address).collect();
-        let is_replaced = |record: &Record| {
-            let location = record.location.filter(|(publishes_for, _)| *publishes_for == service);
-            location.and_then(|(service, client)| registry.publisher(service, client)).is_some_and(|lost| {
-                lost.publication.published < ended.publication.published
-                    && lost.instances().iter().all(|instance| addresses.contains(&instance.address()))
-            })
-        };
-        let found = ended.instances().iter().flat_map(|instance| self.orphans.at(Place::of(service, instance)));
-        let found = found.map(|number| self.records.get(number));
-        let found = found.filter(|record| !members.cluster().is_alive(record.owner()) && is_replaced(record));
-        let replaced: BTreeSet<PublicationId> =
-            found.take(limits::EXPIRED_PER_POLL).map(|record| record.id.clone()).collect();
-        for id in &replaced {
-            self.end_lease(now, id, Some(Cause::Replaced), members);
-            self.records.find(id).into_iter().for_each(|number| members.mark(now, number));
-        }
-        replaced.into_iter().collect()
-    }
-
-    /// Another node ended the lease of a publication, because its client registered again. This node may hear of that before
-    /// it hears of the new registration. So it keeps the copy for a moment longer.
-    pub fn shorten_lease(&mut self, now: Tick, id: &PublicationId) {
-        if let Some(number) = self.records.find(id) {
-            self.orphans.shorten(number, now + limits::REPLACED_MILLIS);
+        } else if let Some(end) = lease(self, record) {
+            self.orphans.add(number, Lease::default(), end);
         }
     }
 
     /// The version stays. Nothing older brings the publication back, but its owner may return and say that it lives.
-    fn end_lease(&mut self, now: Tick, id: &PublicationId, cause: Option<Cause>, members: &mut Members) {
-        let Some(record) = self.records.find(id).map(|number| self.records.get(number)) else { return };
-        let (version, owner) = (record.version(), record.owner());
-        let cause = cause.unwrap_or(Cause::LeaseOver(owner.node));
-        self.bury(now, id, (version, owner, Some(cause)), members);
+    pub(super) fn end_lease(
+        &mut self,
+        now: Tick,
+        number: RecordNo,
+        tombstone: Tombstone,
+        members: &mut Members,
+    ) -> PublicationId {
+        let record = self.records.get(number);
+        let (id, version, owner) = (record.id.clone(), record.version(), record.owner());
+        self.bury(now, &id, (version, owner, tombstone), members);
+        id
     }
 
     /// This node was asked to change a publication, or heard its client, and owns it from now on. Returns whether another node
@@ -200,33 +171,27 @@ impl Distro {
     ) -> Vec<Due> {
         self.looked = now;
         self.settle_some(now, members.cluster(), registry);
+        self.detach_some(now, registry, members);
         let mut due = Vec::new();
         for _ in 0..limits::EXPIRED_PER_POLL {
             let Some((number, ())) = self.reviews.pop_due(now) else { break };
             due.extend(self.review(now, number, (registry, members), &mut next));
         }
         for _ in 0..limits::EXPIRED_PER_POLL {
-            let Some((number, place)) = self.orphans.pop_due(now) else { break };
+            let Some((number, Lease { extended })) = self.orphans.pop_due(now) else { break };
             let record = self.records.get(number);
-            if members.cluster().is_alive(record.owner()) {
-                // It is back, but was not settled yet.
-                continue;
-            }
-            if record.location.is_some_and(|location| !may_go(location)) {
-                self.orphans.add(number, place, now + limits::BRAKE_RETRY_MILLIS);
-                continue;
-            }
-            let id = record.id.clone();
-            self.end_lease(now, &id, None, members);
-            self.counts.leases_over += 1;
-            due.push(Due::Gone(id));
-        }
-        for (number, version) in self.lost.split_off(self.lost.len().saturating_sub(limits::EXPIRED_PER_POLL)) {
-            let record = self.records.try_get(number).filter(|record| record.owner() != self.this);
-            // Not if there was news of it.
-            if let Some(record) = record.filter(|record| record.version() == version && record.location.is_some()) {
-                due.push(Due::Gone(record.id.clone()));
-                self.forget(number, members);
+            let owner = record.owner();
+            // Its owner may be back, and not settled yet.
+            let Some(location) = record.location.filter(|_| !members.cluster().is_alive(owner)) else { continue };
+            let lease = lease(&registry.client(location.1).attributes);
+            if extended < lease && members.may_have_successor(now, owner, lease) {
+                let extended = extended + limits::REPAIR_MILLIS;
+                self.orphans.add(number, Lease { extended }, now + limits::REPAIR_MILLIS);
+            } else if may_go(location) {
+                self.counts.leases_over += 1;
+                due.push(Due::Gone(self.end_lease(now, number, Cause::LeaseOver(owner.node).into(), members)));
+            } else {
+                self.orphans.add(number, Lease { extended }, now + limits::BRAKE_RETRY_MILLIS);
             }
         }
         for _ in 0..limits::EXPIRED_PER_POLL {
@@ -273,15 +238,22 @@ impl Distro {
         Some(Due::TakenOver(location))
     }
 
+    /// When a node of a cluster runs again at the latest. Also without streams it must notice that it was paused.
+    pub fn next_look(&self, members: &Members) -> Option<Tick> {
+        let has_others = members.phase == Phase::Serving && !members.all.is_empty();
+        members.next_heartbeat().or(has_others.then_some(self.looked + limits::OVERSLEPT_MILLIS / 2))
+    }
+
     /// By how much this node is late for what it does at set times: then it did not run. A node that looks all the time, but
     /// does not keep up, did run.
     pub fn late_by(&self, now: Tick, members: &Members) -> Millis {
-        let due = members.next_heartbeat().into_iter().chain(self.orphans.next_due()).min();
+        let due = self.next_look(members).into_iter().chain(self.orphans.next_due()).min();
         due.map_or(0, |due| now.since(due.max(self.looked)))
     }
 
     /// This node did not run for `by` milliseconds. Leases get that time back.
-    pub fn overslept(&mut self, by: Millis) {
+    pub fn overslept(&mut self, now: Tick, by: Millis) {
+        self.looked = now;
         self.orphans.postpone(by);
         self.ended.values_mut().for_each(|since| *since = *since + by);
     }

@@ -24,7 +24,7 @@ fn leases_are_as_long_as_each_sdk_needs() {
         ("none", "", 35_000),
     ];
     for (id, agent, _) in agents {
-        let attributes = Attributes { agent: agent.into(), app: "".into() };
+        let attributes = Attributes { agent: agent.into(), app: "".into(), ..Attributes::default() };
         side.learn(&PublicationState { attributes, ..told(id, 5, OTHER, 1) });
     }
     side.note(Transition::Confirmed(OTHER));
@@ -87,7 +87,7 @@ fn a_node_that_slept_gives_orphans_that_time_back() {
     let late = side.distro.late_by(side.now, &side.members);
     assert_eq!(late, 59_500, "a heartbeat was due so long ago");
     side.members.overslept(side.now, late);
-    side.distro.overslept(late);
+    side.distro.overslept(side.now, late);
     assert_eq!(side.expire_until(side.now + 9_000), [(3_500, Due::Gone(of("a")))]);
 }
 

@@ -8,7 +8,7 @@ use crate::{
         finder::{Finder, hash_location},
         kept::Unkept,
     },
-    model::{HybridTime, Incarnation, PublicationId, Version, limits},
+    model::{HybridTime, Incarnation, PublicationId, SteadyTime, Version, limits},
     registry::{ClientNo, ServiceNo},
     task::Slots,
     wire::peer::{Bucket, DIGEST_BUCKETS},
@@ -26,7 +26,7 @@ pub(super) struct Record {
     /// None when the publication is gone. The record stays for a while, so that no older state brings it back.
     pub(super) location: Option<Location>,
     /// The version without its node, which is that of the owner.
-    written: HybridTime,
+    written: SteadyTime,
     heard: HybridTime,
     /// Shared by all records of this owner.
     owner: Arc<Incarnation>,
@@ -213,9 +213,8 @@ impl Records {
 
     /// Makes a record of something that is gone, to be corrected.
     fn insert(&mut self, id: &PublicationId, owner: &Arc<Incarnation>) -> RecordNo {
-        let time = HybridTime::default();
-        let record =
-            Record { id: id.clone(), location: None, written: time, heard: time, owner: owner.clone(), hash: 0 };
+        let (written, heard) = Default::default();
+        let record = Record { id: id.clone(), location: None, written, heard, owner: owner.clone(), hash: 0 };
         let number = RecordNo(u32::try_from(self.all.insert_with(|_| record)).expect("fewer than 2^32 publications"));
         self.end = self.end.max(RecordNo(number.0 + 1));
         self.by_id.insert(number, |number| hash_id(&self.all[number.0 as usize].id));

@@ -4,8 +4,8 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use crate::{
     distro::{Distro, digest, ownership::OLD_GRAVE, record::RecordNo},
-    member::{Cluster, Member, Members, Progress},
-    model::{HybridTime, NodeId, PublicationId, PublicationState, Tick, Version, limits},
+    member::{Member, Members, Progress},
+    model::{Cause, HybridTime, Incarnation, NodeId, PublicationId, PublicationState, Tick, Version, limits},
     registry::Registry,
     wire::peer::{Digest, Message},
 };
@@ -21,13 +21,13 @@ impl Distro {
         mut time: impl FnMut() -> HybridTime,
         out: &mut Vec<(NodeId, Message)>,
     ) {
-        let cluster = members.cluster().clone();
+        let reachable = members.reachable();
         // States made for one member are sent to the others as well.
         let mut made = BTreeMap::new();
         for progress in members.all.iter_mut().map(|member| &mut member.progress) {
             self.counts.timeouts += u64::from(progress.time_out(now));
             let Some(to) = progress.receiver().filter(|_| progress.is_open(now)) else { continue };
-            self.scan_some(now, progress, &cluster);
+            self.scan_some(now, progress, &reachable);
             let states = self.next_states(now, progress, registry, &mut made);
             let contents = (!progress.differ.is_empty()).then(|| self.next_contents(progress, time()));
             let digest = self.next_digest(now, progress, may);
@@ -36,14 +36,14 @@ impl Distro {
     }
 
     /// Goes on with a scan of all records, and marks those that the member lacks.
-    fn scan_some(&self, now: Tick, progress: &mut Progress, cluster: &Cluster) {
+    fn scan_some(&self, now: Tick, progress: &mut Progress, reachable: &[Incarnation]) {
         let Some((owner, mut scan)) = progress.next_scan() else { return };
         let (some, next) = self.records.stretch(scan.next);
         for number in some {
             let record = self.records.get(number);
             let is_lacked = match owner {
-                Some(owner) => record.owner().node == owner && record.version().latest() >= scan.since,
-                None if record.location.is_some() => record.owner() == self.this || !cluster.is_alive(record.owner()),
+                Some(owner) => record.owner().node == owner && record.version().heard >= scan.since,
+                None if record.location.is_some() => !reachable.contains(&record.owner()),
                 // The member may have kept the publication in its earlier life, but not for longer than this.
                 None => self.tombstones.due(number).is_some_and(|due| due > now + OLD_GRAVE),
             };
@@ -65,16 +65,19 @@ impl Distro {
         made: &mut BTreeMap<RecordNo, Arc<PublicationState>>,
     ) -> Option<Message> {
         let (mut records, mut states, mut instances) = (Vec::new(), Vec::new(), 0);
-        while states.len() < limits::SYNC_STATES && instances < limits::SYNC_INSTANCES {
+        // A removal needs room for its successor.
+        while states.len() + 1 < limits::SYNC_STATES && instances < limits::SYNC_INSTANCES {
             let Some(number) = progress.next(now) else { break };
             // A mark that came back after a timeout may be of a record that was forgotten meanwhile.
             if self.records.try_get(number).is_none() {
                 continue;
             }
-            let state = made.entry(number).or_insert_with(|| self.make(now, number, registry)).clone();
-            instances += state.publication.as_ref().map_or(0, |publication| publication.content.weight());
+            for number in self.successor(number).into_iter().chain([number]) {
+                let state = made.entry(number).or_insert_with(|| self.make(now, number, registry)).clone();
+                instances += state.publication.as_ref().map_or(0, |publication| publication.content.weight());
+                states.push(state);
+            }
             records.push(number);
-            states.push(state);
         }
         self.counts.sent += states.len() as u64;
         (!states.is_empty()).then(|| Message::Sync { number: progress.send(now, records), states })
@@ -118,7 +121,7 @@ impl Distro {
                 members.get_mut(from).into_iter().for_each(|member| member.progress.mark(now, number));
             } else if let Some(theirs) = theirs {
                 // It has been gone here for long. The version is just above theirs, so whoever knows better wins.
-                self.bury(now, &id, (theirs.silent(self.this.node), self.this, None), members);
+                self.bury(now, &id, (theirs.silent(self.this.node), self.this, Cause::Unknown.into()), members);
             }
         }
     }
@@ -147,6 +150,7 @@ impl Distro {
                 .location
                 .and_then(|(service, client)| Some(registry.publisher(service, client)?.publication.clone())),
             ended: self.tombstones.get(number).and_then(|tombstone| tombstone.cause.clone()),
+            successor: self.successor(number).map(|successor| self.records.get(successor).id.client.clone()),
         }
     }
 }

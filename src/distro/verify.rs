@@ -39,8 +39,7 @@ impl Distro {
     }
 
     /// Compares the contents of an owner's buckets, as they were at its time `at`, with the copies here. Returns what to ask
-    /// the owner for, each with the version here. What the owner does not have any more is removed with the next polls, and
-    /// what it has in an older version is sent to it.
+    /// the owner for, each with the version here. What it has in an older version is sent to it.
     pub fn differences(
         &mut self,
         now: Tick,
@@ -49,7 +48,7 @@ impl Distro {
         at: HybridTime,
         buckets: &[BucketContents],
     ) -> Vec<(PublicationId, Option<Version>)> {
-        let (mut wanted, mut looked_at, lost_before) = (Vec::new(), 0, self.lost.len());
+        let (mut wanted, mut looked_at) = (Vec::new(), 0);
         for BucketContents { bucket, states } in buckets {
             // The rest differs in the next digest too.
             if looked_at > limits::CONTENTS {
@@ -71,18 +70,13 @@ impl Distro {
             looked_at += told.len() + self.records.bucket_len(*bucket);
             for number in self.records.in_bucket(owner, *bucket) {
                 let record = self.records.get(number);
-                if record.version().latest() > at || told.contains(&record.id) {
-                    continue;
-                }
-                if record.id.client.is_address() {
-                    // Another node may own it by now. The owner of before knows who, or that it is gone.
+                // That it is missing does not say why. The owner of before knows who has it now, or what took its place.
+                if record.version().heard <= at && !told.contains(&record.id) {
                     wanted.push((record.id.clone(), Some(record.version())));
-                } else {
-                    self.lost.push((number, record.version()));
                 }
             }
         }
-        let repaired = (wanted.len() + self.lost.len() - lost_before) as u64;
+        let repaired = wanted.len() as u64;
         self.counts.repaired += repaired;
         self.counts.repaired_nothing += u64::from(repaired == 0);
         wanted

@@ -4,7 +4,10 @@ use super::{
     distro_test::{OTHER, Side, THIRD, instances, of, shown, told},
     *,
 };
-use crate::wire::peer::{BucketContents, Digest, Message};
+use crate::{
+    model::HybridTime,
+    wire::peer::{BucketContents, Digest, Message},
+};
 
 fn digest_to(side: &mut Side, index: usize) -> Digest {
     let find = |(to, message)| match message {
@@ -95,14 +98,8 @@ fn contents(states: Vec<(PublicationId, Version, u64)>) -> impl Fn(&str) -> Buck
     move |client| BucketContents { bucket: digest::bucket(&of(client)), states: states.clone() }
 }
 
-/// Of which clients copies are removed by now because their owner does not have them.
-fn removed(side: &mut Side) -> Vec<PublicationId> {
-    let gone = |due| if let Due::Gone(id) = due { Some(id) } else { None };
-    side.expire().into_iter().filter_map(gone).collect()
-}
-
 #[test]
-fn what_an_owner_does_not_have_is_removed_or_asked_for() {
+fn what_an_owner_does_not_have_is_asked_for() {
     let address = "10.0.0.1:1#true";
     let mut side = Side::linked();
     side.learn(&told("a", 5, OTHER, 1));
@@ -111,25 +108,17 @@ fn what_an_owner_does_not_have_is_removed_or_asked_for() {
     nothing.sort_by_key(|contents| contents.bucket);
 
     let wanted = side.differences(OTHER, HybridTime(4), &nothing);
-    assert_eq!((wanted, removed(&mut side)), (vec![], vec![]), "they were told later than the owner looked");
+    assert_eq!(wanted, [], "they were told later than the owner looked");
     assert_eq!(side.counts().repaired_nothing, 1);
 
     let wanted = side.differences(THIRD, HybridTime(9), &nothing);
-    assert_eq!((wanted, removed(&mut side)), (vec![], vec![]), "they are not the sender's");
+    assert_eq!(wanted, [], "they are not the sender's");
 
-    let wanted = side.differences(OTHER, HybridTime(5), &nothing);
-    let version = told(address, 5, OTHER, 2).version;
-    assert_eq!(wanted, [(of(address), Some(version))], "it may be another's by now: the sender knows");
-    assert_eq!(removed(&mut side), [of("a")], "nobody else has its connection");
-}
-
-#[test]
-fn a_copy_that_was_told_anew_is_not_removed() {
-    let mut side = Side::linked();
-    side.learn(&told("a", 5, OTHER, 1));
-    side.differences(OTHER, HybridTime(5), &[contents(vec![])("a")]);
-    side.learn(&told("a", 6, OTHER, 1));
-    assert_eq!(removed(&mut side), []);
+    let mut wanted = side.differences(OTHER, HybridTime(5), &nothing);
+    wanted.sort();
+    let version = Some(told(address, 5, OTHER, 2).version);
+    assert_eq!(wanted, [(of(address), version), (of("a"), version)], "the sender knows what became of them");
+    assert_eq!(side.expire(), [], "they stay until it has said that");
 }
 
 /// What stood in all buckets up to the next that is not empty was taken for what is in one: a repair removed clients that
@@ -143,9 +132,8 @@ fn a_bucket_has_its_own_clients_only() {
     let mut found = 0;
     for bucket in 0..=255 {
         let nothing = [BucketContents { bucket, states: Vec::new() }];
-        side.differences(OTHER, HybridTime(9), &nothing);
-        let gone = removed(&mut side);
-        assert!(gone.iter().all(|id| digest::bucket(id) == bucket), "bucket {bucket}: {gone:?}");
+        let gone = side.differences(OTHER, HybridTime(9), &nothing);
+        assert!(gone.iter().all(|(id, _)| digest::bucket(id) == bucket), "bucket {bucket}: {gone:?}");
         found += gone.len();
     }
     assert_eq!(found, 20);
@@ -154,7 +142,7 @@ fn a_bucket_has_its_own_clients_only() {
 #[test]
 fn what_differs_is_asked_for_or_told() {
     let mut side = Side::linked();
-    let version = |time| Version::written(HybridTime(time), OTHER.node);
+    let version = |time| Version { time: SteadyTime(time), heard: HybridTime(time), node: OTHER.node };
     side.learn(&told("a", 5, OTHER, 1));
     let hash = digest::fingerprint(&told("a", 5, OTHER, 1));
     let mut wanted = |told: (u64, u64)| {
@@ -174,7 +162,7 @@ fn what_differs_is_asked_for_or_told() {
 #[test]
 fn who_is_asked_for_what_is_long_gone_says_so_barely_later() {
     let mut side = Side::linked();
-    let theirs = Version::written(HybridTime(7), OTHER.node);
+    let theirs = Version { time: SteadyTime(7), heard: HybridTime(7), node: OTHER.node };
     side.distro.wanted(side.now, &mut side.members, OTHER.node, vec![(of("a"), Some(theirs)), (of("b"), None)]);
     assert_eq!(side.sent(0), [(1, vec![shown("a", &[])])]);
     assert_eq!(side.learn(&told("a", 8, THIRD, 1)), Judgement::Newer, "whoever heard it later wins");

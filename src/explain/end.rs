@@ -45,6 +45,8 @@ impl Story {
     /// one is hidden or shown again.
     pub(super) fn follow_registrations(&mut self) {
         let mut all: BTreeMap<Place, Registrations> = BTreeMap::new();
+        // What its own node has ended, with the time of its registration. A node that lags behind may note more of it later.
+        let mut closed: BTreeMap<(Place, ClientId), HybridTime> = BTreeMap::new();
         for moment in &mut self.moments {
             if let EventKind::Started = moment.kind {
                 let home = &moment.seen[0].0;
@@ -60,15 +62,24 @@ impl Story {
             let place = (service.clone(), address.clone());
             let (client, published, why) = match &moment.kind {
                 EventKind::Registered { client, published, .. } | EventKind::Changed { client, published, .. } => {
-                    (client, Some(published), EndReason::Unknown)
+                    (client, *published, EndReason::Unknown)
                 }
-                EventKind::Ended { client, cause, .. } => (client, None, EndReason::Ended(cause.clone())),
+                EventKind::Ended { client, cause, published } => (client, *published, EndReason::Ended(cause.clone())),
                 _ => continue,
             };
+            let key = (place.clone(), client.clone());
+            let is_copy = moment.kind.cause().is_some_and(Cause::is_replicated);
+            if is_copy && closed.get(&key).is_some_and(|closed| published <= *closed) {
+                continue;
+            }
+            if matches!(&why, EndReason::Ended(cause) if !cause.origin().0.is_replicated()) {
+                closed.insert(key, published);
+            }
+            let published = (why == EndReason::Unknown).then_some(published);
             let registrations = all.entry(place.clone()).or_default();
             registrations.remove(client);
             moment.other = registrations.iter().max_by_key(|(_, (since, _))| *since).map(|(other, _)| other.clone());
-            registrations.extend(published.map(|published| (client.clone(), (*published, moment.home.clone()))));
+            registrations.extend(published.map(|published| (client.clone(), (published, moment.home.clone()))));
             if published.is_some() || moment.other.is_none() {
                 self.ends.insert(place, End { at: moment.clock(), why });
             }

@@ -207,9 +207,9 @@ fn identify(event: &Event) -> (Option<u64>, bool) {
 fn certainty(kind: &EventKind) -> u8 {
     match kind.cause() {
         Some(cause) if !cause.is_replicated() => 4,
+        Some(cause) if *cause.origin().0 == Cause::Unknown => 1,
         Some(Cause::Told(_, Some(_))) => 3,
         Some(Cause::LeaseOver(_) | Cause::Replaced | Cause::Agreed) => 2,
-        Some(Cause::Unknown) => 1,
         _ => 0,
     }
 }

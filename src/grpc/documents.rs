@@ -90,7 +90,7 @@ impl Unary {
 fn refused(rejection: &NodeError) -> RequestError {
     match rejection {
         // Not 300, which means that the document does not exist. SDKs try again after this type of response.
-        NodeError::Recovering => RequestError::state(503, rejection.to_string()),
+        NodeError::Recovering | NodeError::Late => RequestError::state(503, rejection.to_string()),
         NodeError::Registry(RegistryError::Document(DocumentError::Changed(..))) => {
             RequestError::typed(409, rejection.to_string())
         }

@@ -87,7 +87,7 @@ impl Reader {
         };
         let body = payload.body.as_ref().map_or(&[][..], |body| &body.value);
         if metadata.r#type == "ConnectionSetupRequest" {
-            self.set_up(body);
+            self.set_up(body, &metadata.client_ip);
         } else if metadata.r#type.ends_with("Response") {
             let Some((request_id, success)) = wire::ack(body) else {
                 return;
@@ -101,12 +101,13 @@ impl Reader {
         }
     }
 
-    fn set_up(&mut self, body: &[u8]) {
+    fn set_up(&mut self, body: &[u8], client_ip: &str) {
         let Some(setup) = wire::decode_setup(body) else {
             return;
         };
         let first = !self.connection.is_registered();
-        if let Err(refused) = self.connections.register(&self.connection, &setup, &self.outbound) {
+        let client = setup.attributes().on_host(client_ip);
+        if let Err(refused) = self.connections.register(&self.connection, client, &self.outbound) {
             tracing::info!(connection = %self.connection.id(), %refused, "set-up refused");
             self.outbound.end(None);
             self.connections.close(&self.connection, CloseReason::Refused);

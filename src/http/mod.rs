@@ -59,7 +59,7 @@ use crate::{
     http::search::SearchIndex,
     member::Cluster,
     metrics::{HttpCounter, Metrics, UNKNOWN},
-    model::{Consistency, Proposal, Switches},
+    model::{Consistency, Proposal, Switches, limits},
     node::{Input, NodeError, Reader, Reply},
     peer::{FORWARD_DEADLINE, Forwarded, Peers},
     raft::{Agreement, GroupError, OPERATION_TIMEOUT},
@@ -209,6 +209,7 @@ impl Api {
         let Some(to) = runtime.cluster().forward_to(&write.client) else {
             return runtime.handle(Input::Write(write));
         };
+        let began = runtime.clock().tick();
         match self.peers.forward(to, &write, FORWARD_DEADLINE).await {
             Ok(Forwarded { result, state }) => {
                 if let Some(state) = state {
@@ -218,7 +219,8 @@ impl Api {
             }
             Err(error) => {
                 tracing::debug!(client = %write.client, %error, "not forwarded");
-                runtime.handle(Input::Write(write))
+                let expires = runtime.steady_time(began + limits::CLIENT_TIMEOUT_MILLIS);
+                runtime.handle(Input::Forwarded { expires, write })
             }
         }
     }

@@ -40,7 +40,7 @@ impl From<GroupError> for ApiError {
 impl From<NodeError> for ApiError {
     fn from(rejection: NodeError) -> Self {
         let status = match rejection {
-            NodeError::Recovering => StatusCode::SERVICE_UNAVAILABLE,
+            NodeError::Recovering | NodeError::Late => StatusCode::SERVICE_UNAVAILABLE,
             NodeError::Registry(_) | NodeError::TooLong(_) => StatusCode::CONFLICT,
         };
         Self(status, rejection.to_string())

@@ -6,7 +6,7 @@ use compact_str::CompactString;
 
 use crate::{
     member::{Cluster, Peer, Progress, RecordNo, progress::Link},
-    model::{HybridTime, Incarnation, Millis, NodeId, Now, Tick, limits},
+    model::{HybridTime, Incarnation, Millis, NodeId, Now, SteadyClock, Tick, limits},
     wire::peer::{Heartbeat, Known, Message, Phase, Regard},
 };
 
@@ -88,9 +88,10 @@ impl Member {
         self.misses.contains(&node) || self.progress.lacks_node(node)
     }
 
-    /// Whether it may have told others what did not reach this node yet.
-    fn is_ahead(&self) -> bool {
-        self.peer.state != Regard::Down && (self.missed_since.is_some() || self.returned > self.has_all)
+    /// Whether it may have clients that this node has not heard of. After a silence of `patience` they do not count any more.
+    fn may_have_news(&self, now: Tick, patience: Millis) -> bool {
+        let is_behind = self.missed_since.map_or(self.returned > self.has_all, |since| now.since(since) < patience);
+        self.peer.phase == Phase::Serving && is_behind
     }
 
     /// Acknowledges a message with states, as soon as there is a stream to the member.
@@ -127,6 +128,8 @@ pub struct Members {
     cluster: Arc<Cluster>,
     /// Whether this node loads, serves or leaves. Readers see it after [`Members::publish`], as all else.
     pub phase: Phase,
+    /// The clock that this node shares with them.
+    pub clock: SteadyClock,
     /// The members, in the order in which this node was told of them.
     pub all: Vec<Member>,
     /// What happened since `distro` last took it.
@@ -147,7 +150,9 @@ impl Members {
     ) -> Self {
         let phase = if peers.is_empty() && !joins { Phase::Serving } else { Phase::Loading };
         let cluster = Arc::new(Cluster { this, address, phase, peers: Vec::new() });
-        let mut members = Self { settings, cluster, phase, all: Vec::new(), transitions: Vec::new(), last_number: 0 };
+        let clock = SteadyClock::proposed(this.since);
+        let mut members =
+            Self { settings, cluster, phase, clock, all: Vec::new(), transitions: Vec::new(), last_number: 0 };
         peers.iter().cloned().for_each(|address| members.add(address));
         members.publish();
         members
@@ -183,9 +188,17 @@ impl Members {
         &self.cluster
     }
 
-    /// Whether this node was cut off, or did not run, and may still lack what others know.
-    pub fn lacks_news(&self) -> bool {
-        self.all.iter().any(Member::is_ahead)
+    /// Whether a client that lost `owner` may have registered at a member, and this node could not hear of it yet. Members that
+    /// have been suspect for longer than the `lease` of the client do not count.
+    pub fn may_have_successor(&self, now: Tick, owner: Incarnation, lease: Millis) -> bool {
+        let mut others = self.all.iter().filter(|member| member.peer.incarnation != Some(owner));
+        others.any(|member| member.may_have_news(now, self.settings.suspect.saturating_add(lease)))
+    }
+
+    /// The lives of members that certainly run, and tell a starting node of their clients themselves.
+    pub fn reachable(&self) -> Vec<Incarnation> {
+        let up = self.all.iter().filter(|member| member.peer.state == Regard::Up && member.progress.is_linked());
+        up.filter(|member| member.peer.phase != Phase::Leaving).filter_map(|member| member.peer.incarnation).collect()
     }
 
     /// Shows readers the members as they are now. Returns what they saw before, if that was different.
@@ -233,6 +246,12 @@ impl Members {
 
     /// Notes a sign of life, which may be a heartbeat. `time` is hybrid time.
     pub fn hear(&mut self, now: Now, time: Millis, from: NodeId, heartbeat: Option<&Heartbeat>) {
+        if let Some(Heartbeat { steady, phase, .. }) = heartbeat {
+            if self.phase != Phase::Loading {
+                self.clock.start_serving();
+            }
+            self.clock.merge(now.tick, *steady, *phase == Phase::Serving);
+        }
         let lacks = heartbeat.map(|heartbeat| self.look_up(&heartbeat.lacks));
         let Some(member) = self.all.iter_mut().find(|member| member.peer.id() == Some(from)) else { return };
         if member.missed_since.is_some() {
@@ -266,11 +285,10 @@ impl Members {
         let lacks = self.lacks();
         for Known { address, life, .. } in known.iter().filter(|known| lacks.contains(&known.address)) {
             let Some(life) = *life else { continue };
-            let found = self.find(address, life).map(|index| &self.all[index].peer);
-            let Some(peer) = found.filter(|peer| peer.told == address && peer.incarnation != Some(life)) else {
-                continue;
-            };
-            let said = peer.address.clone();
+            let is_unheard = |member: &&Member| member.peer.incarnation != Some(life) || member.heard.is_none();
+            let found = self.find(address, life).map(|index| &self.all[index]).filter(is_unheard);
+            let Some(found) = found.filter(|member| member.peer.told == address) else { continue };
+            let said = found.peer.address.clone();
             let Some(member) = self.meet(&said, life) else { continue };
             (member.heard, member.missed_since) = (Some(now), Some(now));
             let returned = member.show(Regard::Suspect, Phase::Serving);
@@ -364,17 +382,18 @@ impl Members {
         for index in 0..self.all.len() {
             let member = &mut self.all[index];
             let Some(to) = member.progress.receiver() else { continue };
-            due.extend(member.owed_acks.drain(..).map(|number| (to, Message::SyncTaken { number })));
             if member.progress.next_heartbeat <= now.tick {
                 member.progress.next_heartbeat = now.tick + self.settings.heartbeat;
-                due.push((to, Message::Heartbeat(self.heartbeat(&self.all[index], now.wall, (time, verdicts)))));
+                due.push((to, Message::Heartbeat(self.heartbeat(&self.all[index], now, (time, verdicts)))));
             }
+            // Behind the heartbeat: a starting node that hears this one must know whether it serves.
+            due.extend(self.all[index].owed_acks.drain(..).map(|number| (to, Message::SyncTaken { number })));
         }
         due
     }
 
     /// What this node tells a member of itself and of others.
-    pub(super) fn heartbeat(&self, to: &Member, wall: Millis, (time, verdicts): (Millis, u64)) -> Heartbeat {
+    pub(super) fn heartbeat(&self, to: &Member, now: Now, (time, verdicts): (Millis, u64)) -> Heartbeat {
         let missed = self.all.iter().filter(|member| member.missed_since.is_some());
         let regard = match to.peer.state {
             Regard::Down => Regard::Down,
@@ -388,7 +407,8 @@ impl Members {
         let known = |lack: &Known| Known { life: lack.life.filter(serves), ..lack.clone() };
         Heartbeat {
             time,
-            wall,
+            steady: self.clock.at(now.tick),
+            wall: now.wall,
             phase: self.phase,
             missed: missed.filter_map(|member| member.peer.id()).collect(),
             regard,

@@ -7,7 +7,7 @@ use proptest::{prelude::*, sample::Index};
 
 use super::*;
 use crate::{
-    model::{Incarnation, Millis, NodeId, Now, Tick},
+    model::{Incarnation, Millis, NodeId, Now, SteadyTime, Tick},
     wire::peer::{Heartbeat, Phase, Regard},
 };
 
@@ -64,8 +64,17 @@ impl Watch {
 
     fn beat_with(&mut self, index: usize, missed: &[u128], regard: Regard, phase: Phase) {
         let missed = missed.iter().map(|node| NodeId(*node)).collect();
-        let heartbeat =
-            Heartbeat { time: 0, wall: 0, phase, missed, regard, lacks: Vec::new(), known: None, verdicts: None };
+        let heartbeat = Heartbeat {
+            time: 0,
+            steady: SteadyTime(0),
+            wall: 0,
+            phase,
+            missed,
+            regard,
+            lacks: Vec::new(),
+            known: None,
+            verdicts: None,
+        };
         self.meet(&address(index), life(index as u128, 1));
         self.hear(index, Some(&heartbeat));
         self.poll();
@@ -100,7 +109,7 @@ impl Watch {
 
     /// What the first member is told.
     fn heartbeat(&self) -> Heartbeat {
-        self.members.heartbeat(self.members.all.first().expect("a member"), 0, (0, 0))
+        self.members.heartbeat(self.members.all.first().expect("a member"), Now { tick: Tick(0), wall: 0 }, (0, 0))
     }
 
     fn missed(&self) -> Vec<u128> {
@@ -367,6 +376,7 @@ impl Lived {
                 let missed = missed.iter().map(|node| NodeId(*node)).collect();
                 let heartbeat = Heartbeat {
                     time: 0,
+                    steady: SteadyTime(0),
                     wall: 0,
                     phase: *phase,
                     missed,

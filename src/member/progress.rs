@@ -52,7 +52,7 @@ pub struct Progress {
     pub(super) link: Link,
     /// Records that the member lacks the newest state of, due when that may be sent.
     marks: DelayedTasks<RecordNo, ()>,
-    /// Records that are still to be looked at: those that a node owns, or for None this node's own and those without an owner.
+    /// Records that are still to be looked at: those that a node owns, or for None all that no reachable member owns.
     pub scans: BTreeMap<Option<NodeId>, Scan>,
     flights: BTreeMap<u64, Flight>,
     last_number: u64,
@@ -137,8 +137,8 @@ impl Progress {
         self.marks.len() + self.flights.values().map(|flight| flight.records.len()).sum::<usize>()
     }
 
-    /// Begins a look at all records that `owner` owns and changed `since` then. None is for this node's own records and those
-    /// without an owner.
+    /// Begins a look at all records that `owner` owns and changed `since` then. None is for all records that no reachable
+    /// member owns.
     pub fn scan(&mut self, owner: Option<NodeId>, since: HybridTime) {
         if self.life.is_some() {
             let since = self.scans.get(&owner).map_or(since, |scan| scan.since.min(since));

@@ -4,20 +4,31 @@ use compact_str::CompactString;
 
 use crate::model::limits;
 
-/// How a client describes itself (Nacos `ClientAttributes`). Used for lists, message limits and leases.
+/// How a client describes itself (Nacos `ClientAttributes`). Used for lists, message limits and leases, and to
+/// recognize a client after it reconnected.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Attributes {
     /// The SDK with its version, such as `Nacos-Java-Client:v2.5.1`.
     pub agent: CompactString,
     /// The application. May be empty.
     pub app: CompactString,
+    /// The IP address that a client with a connection names as its own. It stays the same behind any proxy. May be empty.
+    pub host: CompactString,
+}
+
+fn cut(text: &str) -> CompactString {
+    text[..text.floor_char_boundary(limits::CLIENT_WORDS)].into()
 }
 
 impl Attributes {
     /// Cuts long texts, because they are kept as long as the client exists.
     pub fn new(agent: &str, app: &str) -> Self {
-        let cut = |text: &str| text[..text.floor_char_boundary(limits::CLIENT_WORDS)].into();
-        Self { agent: cut(agent), app: cut(app) }
+        Self { agent: cut(agent), app: cut(app), host: CompactString::default() }
+    }
+
+    /// The same on a host.
+    pub fn on_host(self, host: &str) -> Self {
+        Self { host: cut(host), ..self }
     }
 
     /// Largest gRPC message that the client accepts, in bytes. After a larger one SDKs reconnect again and again.

@@ -119,6 +119,12 @@ pub const LEAST_SILENCE_MILLIS: u64 = 5_000;
 /// If a node is later than this, its process or machine was paused. Then it may have missed heartbeats, and nobody counts as
 /// silent.
 pub const OVERSLEPT_MILLIS: u64 = 1_000;
+/// How long SDKs wait for a response before they try another node.
+pub const CLIENT_TIMEOUT_MILLIS: u64 = 3_000;
+/// If a node is later than this, clients may have left it. Its pause began a little before it was due to run.
+pub const ABANDONED_MILLIS: u64 = CLIENT_TIMEOUT_MILLIS - OVERSLEPT_MILLIS;
+/// By how much the steady clocks of two nodes may differ: the delay of a message between distant nodes.
+pub const STEADY_SKEW_MILLIS: u64 = 500;
 /// How long an encoded list without subscribers is kept after it was read.
 pub const ENCODING_IDLE_MILLIS: u64 = 10_000;
 /// Timeout for the ack of publications (Nacos `nacos.core.protocol.distro.data.sync.timeoutMs`).
@@ -144,9 +150,8 @@ pub const REPAIR_MILLIS: u64 = 1_000;
 pub const TOMBSTONE_MILLIS: u64 = 600_000;
 /// Removed publications that are remembered. The oldest are forgotten first.
 pub const TOMBSTONES: usize = 262_144;
-/// How long a node that was cut off shows an instance whose client registered again at another node. The new registration
-/// arrives meanwhile.
-pub const REPLACED_MILLIS: u64 = 3_000;
+/// Removed publications that are followed to find the living successor of one: one for each time that its client moved.
+pub const SUCCESSORS: usize = 64;
 /// How long a node waits for the responsible node to take over a client of a dead node. Then it sends its copy.
 pub const TAKE_OVER_MILLIS: u64 = 10_000;
 /// Publications of other nodes that are checked under the node's lock at once after members changed.
@@ -180,8 +185,6 @@ pub const VERDICTS: usize = 512;
 /// How far ahead the clock of another node may be to be followed. Clocks may be wrong by a day, but one that is wrong by years
 /// must not spoil all others.
 pub const FOLLOWED_MILLIS: u64 = 50 * 3_600_000;
-/// A forwarded write that is older than this is not done. Its sender has stopped waiting.
-pub const FORWARD_LATE_MILLIS: u64 = 5_000;
 /// By how much the time since the last write to disk may be overestimated: the clock starts up to 10 s ahead, and the disk is
 /// written every 5 s.
 pub const KEPT_SLACK_MILLIS: u64 = 15_000;

@@ -26,6 +26,7 @@ mod node_id;
 mod proposal;
 mod publication;
 mod service_metadata;
+mod steady;
 mod switches;
 mod time;
 
@@ -60,5 +61,6 @@ pub use publication::{Publication, PublicationId, PublicationState, Version};
 pub use service_metadata::{
     Address, Amended, AmendedMetadata, Amendment, ClusterMetadata, HealthChecker, Override, Selector, ServiceMetadata,
 };
+pub use steady::{SteadyClock, SteadyTime};
 pub use switches::{SWITCHES, ServerStatus, Switch, SwitchKind, Switches};
 pub use time::{HybridClock, HybridTime, Merged, Millis, Now, SharedClock, Tick};

@@ -50,6 +50,18 @@ pub struct Incarnation {
     pub since: Millis,
 }
 
+impl Incarnation {
+    /// The owner of what a running node has given up, because the client may have moved. No life is this one, so it is never alive.
+    pub fn detached(node: NodeId) -> Self {
+        Self { node, since: 0 }
+    }
+
+    /// Whether this is [`Incarnation::detached`].
+    pub fn is_detached(self) -> bool {
+        self == Self::detached(self.node)
+    }
+}
+
 impl fmt::Debug for Incarnation {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "{}@{}", self.node, self.since)

@@ -2,14 +2,16 @@
 
 use std::{fmt, sync::Arc};
 
-use crate::model::{Attributes, Cause, ClientId, HybridTime, Incarnation, Millis, NodeId, Published, ServiceKey};
+use crate::model::{
+    Attributes, Cause, ClientId, HybridTime, Incarnation, Millis, NodeId, Published, ServiceKey, SteadyTime,
+};
 
 /// Says which state of a publication is newer, the same on all nodes. The owner makes it. A write of the client counts more
 /// than a heartbeat, which says nothing new about the instances. Two different states never have the same version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Version {
     /// When the client wrote it.
-    pub time: HybridTime,
+    pub time: SteadyTime,
     /// When the client was heard last before the version was made, or a little later if it is silent.
     pub heard: HybridTime,
     /// The node that made the version.
@@ -17,9 +19,14 @@ pub struct Version {
 }
 
 impl Version {
-    /// After a write of the client.
-    pub fn written(time: HybridTime, node: NodeId) -> Self {
-        Self { time, heard: time, node }
+    /// Older than all versions that a node makes.
+    pub fn initial(node: NodeId) -> Self {
+        Self { time: SteadyTime::default(), heard: HybridTime::default(), node }
+    }
+
+    /// After a write of the client. `time` and `heard` are that moment on both clocks.
+    pub fn written(self, time: SteadyTime, heard: HybridTime, node: NodeId) -> Self {
+        Self { time: time.max(self.time.next()), heard, node }
     }
 
     /// After a heartbeat of the client at `heard`.
@@ -30,11 +37,6 @@ impl Version {
     /// After a timeout of the client. It is older than any later heartbeat, so a node that heard one wins.
     pub fn silent(self, node: NodeId) -> Self {
         Self { heard: self.heard.next(), node, ..self }
-    }
-
-    /// The later of its times.
-    pub fn latest(self) -> HybridTime {
-        self.time.max(self.heard)
     }
 }
 
@@ -70,13 +72,18 @@ pub struct PublicationState {
     pub publication: Option<Publication>,
     /// Why it does not, if the sender knows that.
     pub ended: Option<Cause>,
+    /// The client whose publication took over the addresses of this removed one. A message has its state before this one.
+    pub successor: Option<ClientId>,
 }
 
 /// What a client publishes for one service.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Publication {
-    /// When it was published. If two clients publish the same address, lists show the newer one.
+    /// When it was published.
     pub published: HybridTime,
+    /// If two clients publish the same address, lists show the higher rank. It is the time at which the client connected, or
+    /// just above the publications that it had to outrank.
+    pub rank: SteadyTime,
     /// Whether it expires without heartbeats.
     pub beating: bool,
     /// The instances.
@@ -89,6 +96,11 @@ impl Publication {
     pub(crate) fn newest(content: Published) -> Self {
         use std::sync::atomic::{AtomicU64, Ordering};
         static LAST: AtomicU64 = AtomicU64::new(0);
-        Self { published: HybridTime(LAST.fetch_add(1, Ordering::Relaxed)), beating: false, content }
+        Self {
+            published: HybridTime(LAST.fetch_add(1, Ordering::Relaxed)),
+            rank: SteadyTime::default(),
+            beating: false,
+            content,
+        }
     }
 }

@@ -133,7 +133,8 @@ impl HybridClock {
     /// Follows the time of another node, unless that is more than `most` ahead of the wall clock.
     pub fn merge(&mut self, now: Now, told: Millis, most: Millis) -> Merged {
         let here = self.now(now);
-        if told <= here {
+        // Not `here`, which stands at the ceiling after a pause. A message that waited meanwhile must not set the base back.
+        if told <= here.max(self.run_on(now)) {
             return Merged::Followed;
         }
         if told > now.wall.saturating_add(most) {
@@ -193,6 +194,15 @@ mod tests {
         assert_eq!(clock.merge(at(1_010, 6_010), 99_000, 60_000), Merged::Skewed);
         assert_eq!(clock.merge(at(1_010, 6_010), 50_000, 60_000), Merged::NeedsCeiling(50_000));
         assert_eq!(clock.now(at(1_010, 6_010)), 38_000);
+    }
+
+    #[test]
+    fn a_message_that_waited_during_a_pause_costs_no_time() {
+        let mut clock = HybridClock::above(99_999, Tick(0));
+        clock.raise_ceiling(105_000);
+        clock.merge(at(8_000, 9_000), 104_000, 600_000);
+        clock.raise_ceiling(120_000);
+        assert_eq!(clock.now(at(8_000, 9_000)), 107_992);
     }
 
     #[test]

@@ -8,8 +8,8 @@ use crate::{
     distro::{Due, Judgement},
     member::{Cluster, Member},
     model::{
-        Cause, HybridTime, Incarnation, Merged, Millis, NodeId, Now, PublicationId, PublicationState, Tick, Version,
-        limits,
+        Cause, HybridTime, Incarnation, Merged, NodeId, Now, PublicationId, PublicationState, SteadyTime, Tick,
+        Version, limits,
     },
     node::{MemberDetail, Node, NodeError, Output, Reply, Write},
     wire::peer::{Message, Phase},
@@ -83,8 +83,10 @@ impl Node {
                 }
                 let differs = heartbeat.verdicts.is_some_and(|digest| digest != self.registry.verdict_digest());
                 self.spread.compare(now.tick, from.node, differs);
-                if heartbeat.phase == Phase::Leaving {
-                    self.say(from.node, Message::LeaveTaken);
+                match heartbeat.phase {
+                    Phase::Loading => {}
+                    Phase::Serving => self.distro.serves(from, heartbeat.steady),
+                    Phase::Leaving => self.say(from.node, Message::LeaveTaken),
                 }
             }
             Message::Sync { number, states } => {
@@ -119,8 +121,7 @@ impl Node {
     /// Takes a state from a member.
     fn told(&mut self, now: Now, from: Incarnation, state: &PublicationState) {
         match self.distro.judge(state, state.owner == from, &self.registry) {
-            Judgement::LeaseEnded if self.members.lacks_news() => self.distro.shorten_lease(now.tick, &state.id),
-            Judgement::Newer | Judgement::LeaseEnded => {
+            Judgement::Newer => {
                 self.learn(now, state);
                 self.tell(now.tick, &state.id, |member| member.may_miss(state.owner.node));
             }
@@ -137,10 +138,10 @@ impl Node {
         self.members.all.iter_mut().filter(|member| to(member)).for_each(|member| self.distro.tell(now, member, id));
     }
 
-    /// Does a write for another member, unless it comes so late that the other has done it.
-    pub(super) fn forwarded(&mut self, now: Now, sent: Millis, write: Write) -> Result<Reply, NodeError> {
-        if self.clock.lock().now(now) > sent.saturating_add(limits::FORWARD_LATE_MILLIS) {
-            return Ok(Reply::Late);
+    /// Does a write that had to wait, unless that took so long that it could overwrite a newer one.
+    pub(super) fn forwarded(&mut self, now: Now, expires: SteadyTime, write: Write) -> Result<Reply, NodeError> {
+        if self.steady_time(now.tick) > expires {
+            return Err(NodeError::Late);
         }
         self.write(now, write)
     }
@@ -159,17 +160,6 @@ impl Node {
         self.leaving = true;
     }
 
-    /// Gives back the time that this node did not run. Comes before anything that begins to wait, or that waited too long.
-    fn wake(&mut self, now: Now) {
-        let late = self.distro.late_by(now.tick, &self.members);
-        if late > limits::OVERSLEPT_MILLIS {
-            self.members.overslept(now.tick, late);
-            self.distro.overslept(late);
-            // The ceiling did not follow meanwhile, and clients come from nodes whose clocks ran on.
-            self.outputs.push(Output::Ceiling(self.clock.lock().run_on(now)));
-        }
-    }
-
     /// Does what is due among members.
     pub(super) fn poll_cluster(&mut self, now: Now, out: &mut Vec<Output>) {
         self.wake(now);
@@ -183,13 +173,12 @@ impl Node {
         };
         let this = self.members.cluster().this.node;
         // This node may not have heard the client that it takes over. If the client is silent, that shows soon.
-        let next = |before: Version| before.heard(clock.lock().give(now, before.latest()), this);
+        let next = |before: Version| before.heard(clock.lock().give(now, before.heard), this);
         for due in self.distro.expire(now.tick, (registry, &mut self.members), may_go, next) {
             match due {
                 Due::Gone(id) => {
                     // A node alone remembers nothing that is gone. Only its own earlier life can have left leases.
-                    let unknown = if self.members.is_alone() { Cause::LeaseOver(this) } else { Cause::Unknown };
-                    let cause = self.distro.ended(&id).cloned().unwrap_or(unknown);
+                    let cause = self.distro.ended(&id).cloned().unwrap_or(Cause::LeaseOver(this));
                     self.remove_copy(now, &id, cause);
                 }
                 Due::TakenOver(location) => self.watch(now.tick, location),
@@ -222,7 +211,8 @@ impl Node {
         if !self.outputs.is_empty() || (self.leaving && self.members.let_go()) {
             return Some(Tick(0));
         }
-        [self.members.next_due(), self.distro.next_due(), self.loading_due()].into_iter().flatten().min()
+        let look = self.distro.next_look(&self.members);
+        [self.members.next_due(), self.distro.next_due(), look, self.loading_due()].into_iter().flatten().min()
     }
 
     /// The members for operators.

@@ -130,9 +130,9 @@ fn what_went_wrong_is_repaired_and_nothing_else() {
     nodes.pass(6_000);
     // Copies are removed without a reason: some node 0 has, and their owner is told nothing of it.
     let owner = nodes.nodes[1].as_ref().expect("runs").cluster().this;
-    let buckets = (0..100).map(|bucket| crate::wire::peer::BucketContents { bucket, states: Vec::new() }).collect();
-    let contents = Message::Contents { at: crate::model::HybridTime::at(EPOCH * 2), buckets };
-    nodes.handle(0, Input::Peer { address: address(1), from: owner, message: contents });
+    let removed = |state| Arc::new(crate::model::PublicationState { publication: None, ..state });
+    let states = nodes.owned(1).into_iter().take(8).map(removed).collect();
+    nodes.handle(0, Input::Peer { address: address(1), from: owner, message: Message::Sync { number: 0, states } });
     nodes.pass(10);
     let left = nodes.count(0, "s");
     assert!((41..60).contains(&left), "{left}");

@@ -1,11 +1,9 @@
 //! Copies of publications that other nodes own. They enter the same registry as all others.
 
-use std::sync::Arc;
-
 use crate::{
     model::{Cause, ClientId, Now, PublicationId, PublicationState, ServiceKey, Tick, Version},
     node::Node,
-    registry::{ClientNo, Publisher, ServiceNo},
+    registry::{ClientNo, ServiceNo},
 };
 
 impl Node {
@@ -23,7 +21,7 @@ impl Node {
             false => Cause::Told(state.owner.node, state.ended.clone().map(Box::new)),
         };
         // A change gets a later revision than the time at which it happened, on every node.
-        self.registry.advance(now.tick, state.version.latest());
+        self.registry.advance(now.tick, state.version.heard);
         let location = match &state.publication {
             Some(publication) => Some(self.change(now, cause, |registry| {
                 registry.connect(client, state.attributes.clone());
@@ -47,11 +45,14 @@ impl Node {
         });
     }
 
-    /// Clients of this node do not publish these any more. So what they published before they were lost must not be shown again.
-    pub(super) fn remove_replaced(&mut self, now: Now, ended: &[(ServiceNo, Arc<Publisher>)]) {
-        for (service, ended) in ended {
-            for id in self.distro.end_replaced(now.tick, (*service, ended), &self.registry, &mut self.members) {
-                self.remove_copy(now, &id, Cause::Replaced);
+    /// Follows the publications that the last change removed or overwrote. `by_client`: whether a client of this node did that.
+    pub(super) fn follow_ended(&mut self, now: Now, by_client: bool) {
+        for (service, ended) in self.registry.take_ended() {
+            self.distro.name_successor((service, &ended), &self.registry);
+            if by_client {
+                for id in self.distro.end_replaced(now.tick, (service, &ended), &self.registry, &mut self.members) {
+                    self.remove_copy(now, &id, Cause::Replaced);
+                }
             }
         }
     }
@@ -67,7 +68,7 @@ impl Node {
     pub(super) fn claim(&mut self, now: Now, client: &ClientId, service: &ServiceKey) {
         let Some(location) = self.registry.numbers(service, client) else { return };
         let (clock, node) = (&mut self.clock, self.members.cluster().this.node);
-        let next = |before: Version| before.heard(clock.lock().give(now, before.latest()), node);
+        let next = |before: Version| before.heard(clock.lock().give(now, before.heard), node);
         if self.distro.claim(now.tick, location, (&self.registry, &mut self.members), next) {
             self.watch(now.tick, location);
         }

@@ -17,6 +17,9 @@ pub enum NodeError {
     /// This node may lack changes that the other nodes agreed on while it was away, and they could change the answer.
     #[error("server is STARTING now, please try again later! (this node is still catching up with the cluster)")]
     Recovering,
+    /// A write waited for so long that its client may have made a newer one at another node.
+    #[error("this node could not do the write in time, please try again")]
+    Late,
     /// The list is longer than its reader takes. A subscriber is told of it once it is shorter.
     #[error(transparent)]
     TooLong(#[from] ListTooLongError),
@@ -27,7 +30,7 @@ impl NodeError {
     pub fn code(&self) -> i32 {
         match self {
             NodeError::Registry(error) => error.code(),
-            NodeError::Recovering => 503,
+            NodeError::Recovering | NodeError::Late => 503,
             NodeError::TooLong(_) => 500,
         }
     }

@@ -8,7 +8,7 @@ use crate::{
     health::CheckId,
     model::{
         AgreedChange, Attributes, CheckResult, ClientId, CloseReason, DocumentKey, HybridTime, Incarnation, Millis,
-        NamePattern, Proposal, PublicationId, PublicationState, ServiceKey, Switch,
+        NamePattern, Proposal, PublicationId, PublicationState, ServiceKey, SteadyTime, Switch, Tick,
     },
     node::{Poll, Write},
     push::PushNo,
@@ -24,6 +24,8 @@ pub enum Input {
     Connect(ClientId, Attributes),
     /// The connection of a client ended.
     Disconnect(ClientId, CloseReason),
+    /// A client answered a probe, see [`Output::Resumed`](crate::node::Output::Resumed).
+    ProbeAnswered { client: ClientId, sent: Tick },
     /// A client changes what it publishes for a service.
     Write(Write),
     /// A client subscribes to a service, and asks for its list.
@@ -82,10 +84,10 @@ pub enum Input {
     Peer { address: CompactString, from: Incarnation, message: Message },
     /// Asks for the state of a publication, as other nodes get it.
     State(PublicationId),
-    /// Another member forwards a write, because this node is responsible for the client.
+    /// A write that another member forwards to this node, or that this node could not forward.
     Forwarded {
-        /// Hybrid time when it was sent. If that is long ago, the other member did the write itself.
-        sent: Millis,
+        /// After this time its sender may have tried it elsewhere, so it is refused.
+        expires: SteadyTime,
         write: Write,
     },
     /// The state after a write that this node forwarded.

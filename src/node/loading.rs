@@ -3,7 +3,7 @@
 use crate::{
     distro::{Judgement, ToKeep, lease},
     member::Member,
-    model::{Millis, Now, PublicationState, Tick, limits},
+    model::{Millis, Now, PublicationState, SteadyTime, Tick, limits},
     node::{Node, Output},
     wire::peer::Phase,
 };
@@ -61,8 +61,9 @@ impl Node {
         for state in states {
             if self.distro.judge(state, false, &self.registry) == Judgement::Newer {
                 self.learn(now, state);
-                self.tell(now.tick, &state.id, |_| true);
             }
+            // Also what a member has told this node. That member may not have told another one that starts now.
+            self.tell(now.tick, &state.id, |_| true);
         }
     }
 
@@ -114,6 +115,13 @@ impl Node {
                 state.lease = Some(left);
                 left > 0
             });
+        }
+        // A node without a disk may have begun the steady clock anew. What is stored must not outrank the clients that came since.
+        let steady = self.steady_time(now.tick + limits::STEADY_SKEW_MILLIS);
+        for publication in
+            some.iter_mut().filter_map(|state| state.publication.as_mut()).filter(|one| one.rank > steady)
+        {
+            publication.rank = SteadyTime::default();
         }
         self.revive(now, &some);
         if left == 0 {

@@ -82,6 +82,7 @@ fn a_member_that_was_removed_is_not_heard() {
     let state = Arc::new(PublicationState { id, ..state });
     let heartbeat = Heartbeat {
         time: 0,
+        steady: SteadyTime(0),
         wall: 0,
         phase: Phase::Serving,
         missed: Vec::new(),
@@ -289,6 +290,7 @@ fn a_lease_that_begins_when_a_node_wakes_is_no_longer_for_its_sleep() {
             let (phase, regard) = (Phase::Leaving, Regard::Up);
             let heartbeat = Heartbeat {
                 time: 0,
+                steady: SteadyTime(0),
                 wall: 0,
                 phase,
                 missed: Vec::new(),

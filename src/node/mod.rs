@@ -39,6 +39,7 @@ mod node_test;
 #[cfg(test)]
 mod nodes_test;
 mod output;
+mod pause;
 mod polling;
 #[cfg(test)]
 mod polling_test;
@@ -69,10 +70,10 @@ use crate::{
     health::{Beats, CheckCounts, Checks, HealthCounts, Spread},
     member::{MemberSettings, Members},
     model::{
-        Cause, ClientId, CloseReason, HybridClock, HybridTime, Incarnation, Millis, NodeId, Now, SharedClock, Tick,
-        Version,
+        Cause, ClientId, CloseReason, HybridClock, HybridTime, Incarnation, Millis, NodeId, Now, SharedClock,
+        SteadyTime, Tick, Version,
     },
-    node::{brake::Brake, loading::Loading},
+    node::{brake::Brake, loading::Loading, pause::Pause},
     push::{Informed, NameWatches, PushCounts, PushEngine, PushSettings},
     registry::{Change, ClientNo, Registry, RegistryLimits, RegistrySize, ServiceNo, TraceEntry},
     task::DelayedTasks,
@@ -181,6 +182,7 @@ pub struct Node {
     /// None once this node serves.
     loading: Option<Loading>,
     loading_limit: Millis,
+    pause: Pause,
     document_limits: DocumentLimits,
     /// How many documents there are, and their bytes.
     document_size: (usize, usize),
@@ -218,6 +220,7 @@ impl Node {
             distro: Distro::new(this),
             brake: Brake::new(settings.removal_brake),
             loading,
+            pause: Pause::default(),
             leaving: false,
             outputs: Vec::new(),
             reader: Arc::new(Reader::new(registry.views().clone(), clock.clone())),
@@ -239,7 +242,7 @@ impl Node {
         self.check_recovered(&input)?;
         match input {
             Input::Write(write) => return self.write(now, write),
-            Input::Forwarded { sent, write } => return self.forwarded(now, sent, write),
+            Input::Forwarded { expires, write } => return self.forwarded(now, expires, write),
             Input::Subscribe { client, service, clusters, app } => {
                 return self.subscribe(now, &client, &service, clusters, &app);
             }
@@ -276,6 +279,7 @@ impl Node {
                 self.change(now, Cause::Client, |registry| registry.connect(&client, attributes));
             }
             Input::Disconnect(client, reason) => self.disconnect(now, &client, reason),
+            Input::ProbeAnswered { client, sent } => self.probe_answered(&client, sent),
             Input::Switch(switch) => self.switch(|all| all.set(switch)),
             Input::Agreed(changes) => self.agreed(now, changes),
             Input::Recovering(recovering) => self.reader.set_recovering(recovering),
@@ -323,6 +327,11 @@ impl Node {
     /// The hybrid time, in milliseconds. The runtime stores a ceiling above it.
     pub fn time(&self, now: Now) -> Millis {
         self.clock.lock().now(now)
+    }
+
+    /// The steady time.
+    pub fn steady_time(&self, now: Tick) -> SteadyTime {
+        self.members.clock.at(now)
     }
 
     /// For readers on any thread.
@@ -386,10 +395,11 @@ impl Node {
         let result = change(&mut self.registry);
         // It is another one if this goes on with a client that left before.
         let cause = self.registry.cause().clone();
+        let steady = self.steady_time(now.tick);
         let next = |before: Version| match &cause {
             Cause::Silence(_) => before.silent(node),
-            Cause::Heard => before.heard(clock.lock().give(now, before.latest()), node),
-            _ => Version::written(clock.lock().give(now, before.latest()), node),
+            Cause::Heard => before.heard(clock.lock().give(now, before.heard), node),
+            _ => before.written(steady, clock.lock().give(now, before.heard), node),
         };
         for change in self.registry.take_changes() {
             self.changes[change.kind()] += 1;
@@ -427,21 +437,21 @@ impl Node {
         if self.reader.is_watched() {
             self.outputs.extend(unlisted.into_iter().map(Output::ServiceChanged));
         }
-        let ended = self.registry.take_ended();
-        if !is_replicated && cause != Cause::Heard {
-            self.remove_replaced(now, &ended);
-        }
+        self.detach_orphaned();
+        self.follow_ended(now, !is_replicated && cause != Cause::Heard);
         self.trace_informed();
         result
     }
 
-    fn disconnect(&mut self, now: Now, client: &ClientId, reason: CloseReason) {
-        if let Some(client) = self.registry.client_no(client) {
-            self.names.forget(client);
-        }
-        // While this node leaves, what its clients publish stays: the other nodes keep it, too, until the clients are back.
-        let leaves = self.members.cluster().phase == Phase::Leaving;
-        let disconnect = if leaves { Registry::orphan } else { Registry::disconnect };
-        self.change(now, Cause::Closed(reason), |registry| disconnect(registry, client));
+    /// Removes a client. What it publishes stays for a lease if this node made it move: by a pause, or because it stops.
+    fn disconnect(&mut self, now: Now, id: &ClientId, reason: CloseReason) {
+        self.wake(now);
+        let Some(client) = self.registry.client_no(id) else { return };
+        self.names.forget(client);
+        let may_have_moved = self.is_in_doubt(client) && now.tick < self.lease_end(client);
+        let is_kept = (may_have_moved || self.members.phase == Phase::Leaving)
+            && self.registry.next_published(client, None).is_some();
+        let disconnect = if is_kept { Registry::orphan } else { Registry::disconnect };
+        self.change(now, Cause::Closed(reason), |registry| disconnect(registry, id));
     }
 }

@@ -24,8 +24,6 @@ pub enum Reply {
     Beat(Beat),
     /// The list of a service, to be encoded by [`Reader::list`](crate::node::Reader::list).
     Snapshot(Snapshot),
-    /// A forwarded write came too late and was not done.
-    Late,
     /// The state of a publication. None if nothing is known of it.
     State(Option<Arc<PublicationState>>),
     /// Changes of the publications on disk.
@@ -94,6 +92,9 @@ pub enum Output {
     Peer { to: NodeId, message: Message },
     /// Store a ceiling of the clock that is at least this, because the clock of another node is ahead.
     Ceiling(Millis),
+    /// This node did not run for so long that clients may have left. Probe all connections, and bring each answer with
+    /// [`Input::ProbeAnswered`](crate::node::Input::ProbeAnswered).
+    Resumed(Millis),
     /// The node serves clients from now on.
     Loaded,
     /// All members that can be reached know that this node leaves.

@@ -5,7 +5,10 @@
 use compact_str::format_compact;
 
 use crate::{
-    model::{Cause, ClientId, HybridTime, Instance, InstanceId, Now, Publication, Published, Requester, ServiceKey},
+    model::{
+        Cause, ClientId, HybridTime, Instance, InstanceId, Now, Publication, Published, Requester, ServiceKey,
+        SteadyTime,
+    },
     node::{Input, Node, NodeError, Reply},
     registry::Registry,
 };
@@ -51,6 +54,7 @@ impl Input {
 impl Node {
     /// Changes what a client publishes for a service. If the client is known by its address, this node owns it from now on.
     pub(super) fn write(&mut self, now: Now, Write { client, service, what, by }: Write) -> Result<Reply, NodeError> {
+        self.wake(now);
         if client.is_address() {
             self.claim(now, &client, &service);
         }
@@ -77,7 +81,8 @@ impl Node {
         beating: bool,
     ) -> Result<Reply, NodeError> {
         let published = self.mint(now, service, content.instances_mut());
-        let publication = Publication { published, beating, content };
+        let rank = self.rank(now, client, service, &content);
+        let publication = Publication { published, rank, beating, content };
         let register = |registry: &mut Registry| registry.register(client, service, publication);
         let (service, client) = self.change(now, Cause::Client, register)?;
         // Not left to the changes of the registry: the same content again is no change, but it may begin or stop to beat.
@@ -87,6 +92,21 @@ impl Node {
             self.beats.forget(service, client);
         }
         Ok(Reply::Done)
+    }
+
+    /// The rank of a registration. A later connection outranks an earlier one, whenever their requests arrive.
+    fn rank(&self, now: Now, id: &ClientId, service: &ServiceKey, content: &Published) -> SteadyTime {
+        let client = self.registry.client_no(id);
+        let connected = self.steady_time(client.map_or(now.tick, |client| self.registry.client(client).since));
+        let Some(service) = self.registry.find(service) else { return connected };
+        let before = client.and_then(|client| self.registry.publisher(service, client));
+        let rank = before.map_or(connected, |before| before.publication.rank);
+        if client.is_some_and(|client| self.is_in_doubt(client)) {
+            return rank;
+        }
+        // The request is newer than all that this node knows, and its client must read what it wrote.
+        let others = self.registry.overlapping(service, id, content.instances());
+        others.iter().map(|other| other.publication.rank.next()).fold(rank, SteadyTime::max)
     }
 
     fn deregister(

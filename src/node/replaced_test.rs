@@ -1,9 +1,9 @@
-//! Instances of lost clients do not come back when their clients have registered them again and deregister them.
+//! Clients that move to another node: their instances stay, and do not come back after they are deregistered.
 
 use super::*;
 use crate::{
     distro::LONGEST_LEASE_MILLIS,
-    model::{Instance, Published, limits},
+    model::{Attributes, Instance, Published, limits},
     node::nodes_test::{Nodes, key, one},
     wire::peer::Message,
 };
@@ -143,7 +143,7 @@ fn a_node_that_was_cut_off_hears_of_the_new_registration_before_it_removes_the_o
     nodes.mend();
     nodes.cut(1, 0);
     nodes.pass(1_000);
-    assert_eq!(nodes.count(1, "s"), 1, "it was told only that the old one is gone");
+    assert_eq!(nodes.count(1, "s"), 1, "the removal of the old one brought the new one along");
     nodes.mend();
     for _ in 0..80 {
         nodes.pass(100);
@@ -164,4 +164,85 @@ fn a_batch_is_replaced_when_all_its_addresses_are_registered_again() {
         deregister(&mut nodes, 0, "new");
         assert_eq!(nodes.count(0, "s"), left, "{again:?}");
     }
+}
+
+#[test]
+fn another_client_with_the_same_address_does_not_end_a_lease() {
+    // It was connected at the same time, it is on another host, or it was at the same node.
+    for (before, host) in [(Some((1, "two")), ""), (None, "10.0.0.2"), (Some((0, "former")), "")] {
+        let mut nodes = Nodes::start(3);
+        register(&mut nodes, 0, "one", one(1));
+        before.into_iter().for_each(|(index, client)| register(&mut nodes, index, client, one(1)));
+        nodes.pass(2_000);
+        restart(&mut nodes, 0);
+        nodes.handle(1, Input::Connect("two".into(), Attributes::default().on_host(host)));
+        register(&mut nodes, 1, "two", one(1));
+        deregister(&mut nodes, 1, "two");
+        nodes.pass(1_000);
+        assert_eq!(nodes.counts("s"), [1; 3], "{before:?} {host}");
+    }
+}
+
+/// Node 0 does not run for a while, and then finds the connection of "old" closed. Before that comes the answer to a probe that
+/// was sent so long ago.
+fn closed_after_a_pause(millis: Millis, probed: Millis, meanwhile: fn(&mut Nodes)) -> Nodes {
+    let mut nodes = Nodes::start(3);
+    register(&mut nodes, 0, "old", one(1));
+    nodes.pass(1_000);
+    let paused = nodes.nodes[0].take();
+    nodes.pass(millis);
+    meanwhile(&mut nodes);
+    nodes.nodes[0] = paused;
+    // Its last request waited too.
+    register(&mut nodes, 0, "old", one(1));
+    nodes.handle(0, Input::ProbeAnswered { client: "old".into(), sent: Tick(nodes.tick.0 - probed) });
+    nodes.handle(0, Input::Disconnect("old".into(), CloseReason::TransportBroke));
+    nodes.pass(1_000);
+    nodes
+}
+
+#[test]
+fn a_connection_that_ended_during_a_pause_leaves_a_lease() {
+    let mut nodes = closed_after_a_pause(6_000, 6_000, |_| {});
+    nodes.pass(LONGEST_LEASE_MILLIS - 7_000);
+    assert_eq!(nodes.counts("s"), [1; 3]);
+    nodes.pass(3_000);
+    assert_eq!(nodes.counts("s"), [0; 3], "it runs from the pause");
+    assert_eq!((0..3).map(|index| nodes.stats(index).size.clients).sum::<usize>(), 0);
+    assert_eq!(closed_after_a_pause(40_000, 40_000, |_| {}).counts("s"), [0; 3], "it was over before the pause was");
+}
+
+#[test]
+fn a_client_that_answered_a_probe_after_a_pause_ends_with_its_connection() {
+    assert_eq!(closed_after_a_pause(6_000, 0, |_| {}).counts("s"), [0; 3]);
+}
+
+#[test]
+fn a_paused_node_does_not_keep_what_its_client_deregistered_elsewhere() {
+    fn moves_and_deregisters(nodes: &mut Nodes) {
+        register(nodes, 1, "new", one(1));
+        deregister(nodes, 1, "new");
+        nodes.pass(200);
+    }
+    assert_eq!(closed_after_a_pause(6_000, 6_000, moves_and_deregisters).counts("s"), [0; 3], "during the pause");
+    let mut nodes = closed_after_a_pause(6_000, 6_000, |_| {});
+    moves_and_deregisters(&mut nodes);
+    assert_eq!(nodes.counts("s"), [0; 3], "after it");
+}
+
+#[test]
+fn a_lease_does_not_end_while_its_client_may_be_behind_a_short_cut() {
+    let mut nodes = Nodes::start(3);
+    register(&mut nodes, 0, "slow", one(1));
+    register(&mut nodes, 0, "dead", one(2));
+    nodes.pass(1_000);
+    nodes.kill(0);
+    nodes.pass(LONGEST_LEASE_MILLIS - 5_000);
+    nodes.cut(1, 2);
+    register(&mut nodes, 1, "new", one(1));
+    nodes.pass(12_000);
+    assert_eq!(nodes.counts("s"), [2; 2]);
+    nodes.mend();
+    nodes.pass(2_000);
+    assert_eq!(nodes.counts("s"), [1; 2]);
 }

@@ -125,6 +125,7 @@ impl Counted {
                     node,
                     Message::Heartbeat(Heartbeat {
                         time,
+                        steady: SteadyTime(0),
                         wall: time,
                         phase,
                         missed,
@@ -149,12 +150,13 @@ impl Counted {
             let (beating, content) = (client.is_address(), Published::One(*instance(number)));
             Arc::new(PublicationState {
                 id: PublicationId { client, service: Arc::new(service) },
-                version: Version::written(time, NodeId(owner)),
+                version: Version { time: SteadyTime(time.0), heard: time, node: NodeId(owner) },
                 owner: life(owner),
                 lease: None,
                 attributes: Attributes::default(),
-                publication: Some(Publication { published: time, beating, content }),
+                publication: Some(Publication { published: time, rank: SteadyTime(0), beating, content }),
                 ended: None,
+                successor: None,
             })
         };
         let states = publications.map(state).collect();

@@ -8,7 +8,7 @@ use std::time::Duration;
 use thiserror::Error;
 
 use crate::{
-    model::{Millis, NodeId, PublicationState, RegistryError, Requester},
+    model::{NodeId, PublicationState, RegistryError, Requester, SteadyTime},
     node::{Beat, NodeError, Reply, Write, WriteOperation},
     proto::peer::{self as proto, forward_answer::Result as Outcome, forward_request::Write as Kind},
     wire::peer::{
@@ -55,7 +55,7 @@ impl ForwardError {
     }
 }
 
-pub(super) fn encode_write(write: &Write, sent: Millis) -> proto::ForwardRequest {
+pub(super) fn encode_write(write: &Write, expires: SteadyTime) -> proto::ForwardRequest {
     let kind = match &write.what {
         WriteOperation::Register(content) => Kind::Register(encode_content(content)),
         WriteOperation::RegisterBeating(instance) => Kind::RegisterBeating(encode_instance(instance)),
@@ -68,7 +68,7 @@ pub(super) fn encode_write(write: &Write, sent: Millis) -> proto::ForwardRequest
         client: write.client.as_str().into(),
         service: Some(encode_service(&write.service)),
         write: Some(kind),
-        sent,
+        expires: expires.0,
         by: write.by.as_deref().map(|Requester { address, user }| proto::Requester {
             address: address.to_string(),
             user: user.as_deref().map(Into::into),
@@ -152,7 +152,7 @@ mod tests {
             let by = (what == WriteOperation::Deregister)
                 .then(|| Box::new(Requester { address: [10, 0, 0, 9].into(), user }));
             let write = Write { client: client.clone(), service: service.clone(), what, by };
-            assert_eq!(decode_write(encode_write(&write, 7)), Ok(write));
+            assert_eq!(decode_write(encode_write(&write, SteadyTime(7))), Ok(write));
         }
     }
 
@@ -160,7 +160,7 @@ mod tests {
     fn writes_of_connected_clients_are_never_forwarded() {
         let client = ClientId::connection(1, ([10, 0, 0, 1], 80).into());
         let what = WriteOperation::Deregister;
-        let write = encode_write(&Write { client, service: service(), what, by: None }, 7);
+        let write = encode_write(&Write { client, service: service(), what, by: None }, SteadyTime(7));
         assert!(decode_write(write).is_err());
     }
 

@@ -38,7 +38,7 @@ pub use tls::{PeerTls, PeerTlsError};
 
 use crate::{
     member::Cluster,
-    model::Millis,
+    model::SteadyTime,
     node::{Input, NodeError, Reply},
     runtime::Runtime,
 };
@@ -97,8 +97,8 @@ pub trait Core: Send + Sync + 'static {
     fn handle(&self, input: Input) -> Result<Reply, NodeError>;
     /// The members, as the node sees them.
     fn cluster(&self) -> Arc<Cluster>;
-    /// The hybrid time of the node.
-    fn time(&self) -> Millis;
+    /// The steady time of the node.
+    fn steady_time(&self) -> SteadyTime;
 }
 
 impl Core for Runtime {
@@ -110,7 +110,7 @@ impl Core for Runtime {
         Runtime::cluster(self)
     }
 
-    fn time(&self) -> Millis {
-        Runtime::time(self)
+    fn steady_time(&self) -> SteadyTime {
+        Runtime::steady_time(self, self.clock().tick())
     }
 }

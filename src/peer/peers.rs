@@ -196,7 +196,9 @@ impl Peers {
     async fn call(&self, to: NodeId, write: &Write, deadline: Duration) -> Result<Forwarded, ForwardError> {
         let found = self.links().iter().find_map(|link| link.client(to));
         let mut client = found.ok_or(ForwardError::NotLinked(to))?;
-        let mut request = Request::new(encode_write(write, self.core.time()));
+        // After the deadline this node does the write itself, and the client goes on. The last third is for the skew of clocks.
+        let expires = self.core.steady_time() + deadline.as_millis() as u64 * 2 / 3;
+        let mut request = Request::new(encode_write(write, expires));
         // The other node then does not work on writes whose caller has given up.
         request.set_timeout(deadline);
         let answer = timeout(deadline, client.forward(request)).await.map_err(|_| ForwardError::Late(deadline))?;

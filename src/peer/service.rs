@@ -20,8 +20,8 @@ use tonic::{
 
 use crate::{
     metrics::names,
-    model::{Incarnation, NodeId, PublicationId},
-    node::{Input, Reply},
+    model::{Incarnation, NodeId, PublicationId, SteadyTime},
+    node::{Input, NodeError, Reply},
     peer::{
         HandshakeError, KEEPALIVE, KEEPALIVE_PATIENCE, MESSAGE_BYTES, Peers, STREAM_WINDOW, TRANSPORT_WINDOW,
         authenticate,
@@ -149,12 +149,12 @@ impl Peer for PeerService {
 
     async fn forward(&self, request: Request<proto::ForwardRequest>) -> Result<Response<proto::ForwardAnswer>, Status> {
         let request = request.into_inner();
-        let sent = request.sent;
+        let expires = SteadyTime(request.expires);
         let write = decode_write(request).map_err(|illegal| Status::invalid_argument(illegal.to_string()))?;
         let core = self.peers.core();
         let id = PublicationId { client: write.client.clone(), service: Arc::new(write.service.clone()) };
-        let result = core.handle(Input::Forwarded { sent, write });
-        if matches!(result, Ok(Reply::Late)) {
+        let result = core.handle(Input::Forwarded { expires, write });
+        if matches!(result, Err(NodeError::Late)) {
             return Err(Status::deadline_exceeded("this write arrived too late: its caller has given up"));
         }
         let state = match core.handle(Input::State(id)) {

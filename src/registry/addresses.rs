@@ -1,13 +1,13 @@
 //! Finds the instances of a service by their address.
 
-use std::hash::BuildHasher as _;
+use std::{collections::BTreeSet, hash::BuildHasher as _, sync::Arc};
 
 use foldhash::fast::FixedState;
 use imbl::OrdSet;
 
 use crate::{
-    model::{Address, Instance},
-    registry::{ClientNo, Publisher, ServiceView},
+    model::{Address, ClientId, Instance},
+    registry::{ClientNo, Publisher, Registry, ServiceNo, ServiceView},
     task::steps,
 };
 
@@ -83,6 +83,17 @@ impl ServiceView {
                 assert!(entries.contains(&entry), "{:?} is found", instance.address());
             }
         }
+    }
+}
+
+impl Registry {
+    /// What other clients than `client` publish for a service with the address of one of these instances.
+    pub fn overlapping(&self, service: ServiceNo, client: &ClientId, instances: &[Instance]) -> Vec<Arc<Publisher>> {
+        let view = self.service(service).lock();
+        let addresses: BTreeSet<Parts<'_>> = instances.iter().map(Instance::address).collect();
+        let found = addresses.into_iter().flat_map(|address| view.at(address)).map(|(publisher, _)| &publisher.client);
+        let others: BTreeSet<ClientNo> = found.filter(|other| other.id != *client).map(|other| other.number).collect();
+        others.iter().map(|other| view.publications[other].clone()).collect()
     }
 }
 

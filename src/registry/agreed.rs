@@ -65,7 +65,8 @@ impl Registry {
         let client = ClientId::persistent(&instance.ip, instance.port);
         // No other client publishes the same address, so it hides no instance and need not be newer than any.
         let published = HybridTime::default();
-        self.replicate(&client, service, Publication { published, beating: false, content: Published::One(instance) });
+        let content = Published::One(instance);
+        self.replicate(&client, service, Publication { published, rank: Default::default(), beating: false, content });
     }
 
     fn deregister_persistent(&mut self, service: &ServiceKey, ip: &str, port: u16) {

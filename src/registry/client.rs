@@ -28,6 +28,8 @@ pub struct Client {
     pub id: ClientId,
     /// How it describes itself.
     pub attributes: Attributes,
+    /// When this node added it.
+    pub since: Tick,
     pub(super) number: ClientNo,
     activity: Mutex<Activity>,
 }
@@ -48,7 +50,7 @@ impl Client {
     pub(super) fn new(now: Tick, number: ClientNo, id: ClientId, attributes: Attributes) -> Self {
         let (publishes, subscribes, listens) = (OrdSet::new(), OrdSet::new(), OrdSet::new());
         let activity = Activity { updated: now, kept: 0, publishes, subscribes, listens };
-        Self { id, attributes, number, activity: Mutex::new(activity) }
+        Self { id, attributes, since: now, number, activity: Mutex::new(activity) }
     }
 
     /// Whether it subscribes to services.
@@ -133,6 +135,7 @@ impl Registry {
                 self.forget_listener(document, client);
                 continue;
             } else if is_orphan {
+                self.orphaned.push(client);
                 return;
             }
             let published = gone.lock().publishes.remove_min();

@@ -147,6 +147,8 @@ pub struct Registry {
     changes: Vec<Change>,
     /// What was published until then, and is not any more.
     ended: Vec<(ServiceNo, Arc<Publisher>)>,
+    /// Clients for which [`Registry::orphan`] is done.
+    orphaned: Vec<ClientNo>,
     /// Services that lists showed until then, and do not show any more.
     unlisted: Vec<Arc<ServiceKey>>,
 }
@@ -173,6 +175,7 @@ impl Registry {
             now: Tick::default(),
             changes: Vec::new(),
             ended: Vec::new(),
+            orphaned: Vec::new(),
             unlisted: Vec::new(),
         }
     }
@@ -202,6 +205,11 @@ impl Registry {
     /// What clients published for services until the last changes, and do not publish any more.
     pub fn take_ended(&mut self) -> Vec<(ServiceNo, Arc<Publisher>)> {
         std::mem::take(&mut self.ended)
+    }
+
+    /// The clients of [`Registry::orphan`] that have nothing but publications since the last changes.
+    pub fn take_orphaned(&mut self) -> Vec<ClientNo> {
+        std::mem::take(&mut self.orphaned)
     }
 
     /// The services that lists showed until the last changes, and do not show any more.
@@ -277,9 +285,10 @@ impl Registry {
         self.service(service).lock().publications.get(&client).cloned()
     }
 
-    /// The first service that a client publishes for.
-    pub fn first_published(&self, client: ClientNo) -> Option<ServiceNo> {
-        self.client(client).lock().publishes.get_min().copied()
+    /// The next service after `after` that a client publishes for.
+    pub fn next_published(&self, client: ClientNo, after: Option<ServiceNo>) -> Option<ServiceNo> {
+        let start = after.map_or(Bound::Unbounded, Bound::Excluded);
+        self.client(client).lock().publishes.range((start, Bound::Unbounded)).next().copied()
     }
 
     /// The next subscribers of a topic after `after`, `most` of them.

@@ -34,8 +34,8 @@ impl Registry {
         // But a drained instance that is registered again has started again.
         let is_hidden = |before: &Publisher| found.is_some_and(|number| self.service(number).lock().hides(before));
         let repeated = before.filter(|before| before.publication.content == publication.content && !is_hidden(before));
-        let published = repeated.map_or(publication.published, |before| before.publication.published);
-        self.publish(service, client, Publication { published, ..publication });
+        let Publication { published, rank, .. } = *repeated.as_ref().map_or(&publication, |before| &before.publication);
+        self.publish(service, client, Publication { published, rank, ..publication });
         Ok((service, client))
     }
 

@@ -16,7 +16,10 @@ use imbl::OrdMap;
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::{
-    model::{Address, Attributes, ClusterFilter, HybridTime, Instance, Millis, Publication, ServiceKey, Tick},
+    model::{
+        Address, Attributes, ClientId, ClusterFilter, HybridTime, Instance, Millis, Publication, ServiceKey,
+        SteadyTime, Tick,
+    },
     registry::{Client, ClientNo, StateHash, addresses::Addresses, record::Record, verdicts::Hashed},
 };
 
@@ -86,6 +89,11 @@ impl Publisher {
     /// The instances, in the order of the client.
     pub fn instances(&self) -> &[Instance] {
         self.publication.content.instances()
+    }
+
+    /// Of two publishers of an address, lists show the greater one. It is the same on all nodes.
+    pub fn order(&self) -> (SteadyTime, HybridTime, &ClientId) {
+        (self.publication.rank, self.publication.published, &self.client.id)
     }
 }
 

@@ -8,9 +8,7 @@ use std::{
 use compact_str::CompactString;
 
 use crate::{
-    model::{
-        Address, ClientId, ClusterFilter, ClusterMetadata, HybridTime, Instance, ServiceKey, ServiceMetadata, Verdict,
-    },
+    model::{Address, ClientId, ClusterFilter, ClusterMetadata, Instance, ServiceKey, ServiceMetadata, Verdict},
     registry::{
         Encoded, RequiredLabels, ServiceView,
         service::{Publisher, Subscription},
@@ -98,7 +96,7 @@ impl ServiceView {
                         free.insert((publisher, instance));
                     }
                     // Within one batch the later one counts.
-                    Entry::Occupied(mut taken) if rank(publisher) >= rank(taken.get().0) => {
+                    Entry::Occupied(mut taken) if publisher.order() >= taken.get().0.order() => {
                         taken.insert((publisher, instance));
                     }
                     Entry::Occupied(_) => {}
@@ -116,7 +114,7 @@ impl ServiceView {
 
     /// Within one batch the last one counts.
     fn newest_at<'a>(&'a self, address: &'a Address) -> Option<(&'a Publisher, &'a Instance)> {
-        self.at(address.parts()).max_by_key(|(publisher, _)| rank(publisher))
+        self.at(address.parts()).max_by_key(|(publisher, _)| publisher.order())
     }
 
     /// Who publishes the visible instance at an address.
@@ -219,9 +217,4 @@ impl ServiceView {
         hosts.push(b']');
         Encoded::new(selected.len(), protected, hosts)
     }
-}
-
-/// The newer of two publications is greater, the same on all nodes.
-fn rank(publisher: &Publisher) -> (HybridTime, &ClientId) {
-    (publisher.publication.published, &publisher.client.id)
 }

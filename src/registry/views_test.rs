@@ -189,7 +189,7 @@ fn a_summary_counts_what_operators_see() {
 fn subscribers_come_by_address_with_what_they_say_of_themselves() {
     let mut scene = Scene::new();
     let service = key("", "", "s");
-    let attributes = |agent: &str| Attributes { agent: agent.into(), app: "shop".into() };
+    let attributes = |agent: &str| Attributes { agent: agent.into(), app: "shop".into(), ..Attributes::default() };
     for (client, agent) in [("9_10.0.0.2_80", "x"), ("10_10.0.0.1_90", "y"), ("10.0.0.1:80#true", "z")] {
         scene.connect(client, attributes(agent));
         scene.subscribe(client, &service, "c1,c2");

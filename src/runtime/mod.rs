@@ -33,7 +33,7 @@ pub use publications_file::PublicationsFileError;
 
 use crate::{
     member::Cluster,
-    model::{Millis, Tick},
+    model::{Millis, SteadyTime, Tick},
     node::{Input, MemberDetail, Membership, Node, NodeError, NodeSettings, Output, Reader, Reply, Stats},
     registry::TraceEntry,
 };
@@ -157,6 +157,11 @@ impl Runtime {
     /// The current hybrid time.
     pub fn time(&self) -> Millis {
         self.locked.lock().node.time(self.clock.now())
+    }
+
+    /// The steady time at a tick.
+    pub fn steady_time(&self, at: Tick) -> SteadyTime {
+        self.locked.lock().node.steady_time(at)
     }
 
     /// The other members, with what this node lacks of them and they of it.

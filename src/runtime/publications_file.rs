@@ -266,7 +266,7 @@ mod tests {
     use crate::{
         model::{
             Attributes, ClientId, HybridTime, Incarnation, Instance, NodeId, PublicationId, Published, ServiceKey,
-            Version,
+            SteadyTime, Version,
         },
         node::{Membership, WriteOperation},
     };
@@ -275,12 +275,13 @@ mod tests {
         let (node, service) = (NodeId(7), ServiceKey::new("", "", "orders").expect("legal"));
         PublicationState {
             id: PublicationId { client: ClientId::address("10.0.0.1", port), service: Arc::new(service) },
-            version: Version::written(HybridTime::at(5), node),
+            version: Version { time: SteadyTime(HybridTime::at(5).0), heard: HybridTime::at(5), node: node },
             owner: Incarnation { node, since: 3 },
             lease: None,
             attributes: Attributes::default(),
             publication: None,
             ended: None,
+            successor: None,
         }
     }
 

@@ -144,6 +144,10 @@ impl OutputDelivery {
             }
             Output::Peer { to, message } => self.peers.deliver(to, message),
             Output::Ceiling(ceiling) => self.runtime.ask_ceiling(ceiling),
+            Output::Resumed(millis) => {
+                tracing::warn!(millis, "this node did not run for a while; clients may have moved to other nodes");
+                self.connections.probe_all();
+            }
             Output::Loaded => {
                 tracing::info!("loaded: this node has the instances that the other nodes know");
                 self.loaded.cancel();

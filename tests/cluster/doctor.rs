@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{Cluster, DEADLINE, Node, RawClient, call, roster, until};
+use crate::support::{Cluster, DEADLINE, Node, RawClient, call, roster, same_state, until};
 
 /// The exit code and the findings of the command.
 async fn doctor(node: &Node) -> (Option<i32>, Value) {
@@ -17,6 +17,7 @@ async fn doctor(node: &Node) -> (Option<i32>, Value) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn doctor_names_what_is_wrong_and_what_to_do() {
     let mut cluster = Cluster::start().await;
+    same_state(&cluster.all(), DEADLINE).await;
     assert_eq!(doctor(&cluster.nodes[0]).await, (Some(0), json!([])), "nothing is wrong");
 
     // The group of the consumer is wrong.
@@ -62,6 +63,7 @@ async fn doctor_names_what_is_wrong_and_what_to_do() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_node_answers_for_all_nodes() {
     let cluster = Cluster::start().await;
+    same_state(&cluster.all(), DEADLINE).await;
     let client = RawClient::connect(cluster.nodes[1].launch.port, "consumer").await.expect("connects");
     client.subscribe("orders").await;
     for node in &cluster.nodes {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use roster::model::limits::CLIENT_TIMEOUT_MILLIS;
 use tokio::time::{Instant, sleep};
 
 use crate::support::{
@@ -73,4 +74,30 @@ async fn a_node_that_hangs_loses_no_instance_of_a_living_client() {
     }
     same_hosts(&cluster.all(), "orders", DEADLINE).await;
     cluster.wait_until_whole().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "as long as a lease; run by .ci/run"]
+async fn only_a_connection_that_ended_during_a_pause_leaves_a_lease() {
+    const MOVING_PORT: u16 = 1;
+    let _shared = MACHINE.read().await;
+    let cluster = Cluster::start().await;
+    let node = &cluster.nodes[2];
+    let connect = async |port| {
+        let client = RawClient::connect(node.launch.port, "Nacos-Python-Client:v3.2.0").await.expect("connects");
+        client.register("orders", port).await;
+        client
+    };
+    let (moving, staying) = (connect(MOVING_PORT).await, connect(STAYING_PORT).await);
+    all_show(&cluster.all(), "orders", &[MOVING_PORT, STAYING_PORT].into(), DEADLINE).await;
+
+    node.signal("-STOP");
+    sleep(Duration::from_millis(CLIENT_TIMEOUT_MILLIS)).await;
+    drop(moving);
+    sleep(Duration::from_millis(CLIENT_TIMEOUT_MILLIS)).await;
+    node.signal("-CONT");
+    check_no_member_is_down(node, Instant::now()).await;
+    drop(staying);
+    all_show(&cluster.all(), "orders", &[MOVING_PORT].into(), DEADLINE).await;
+    all_show(&cluster.all(), "orders", &Ports::new(), PAUSE).await;
 }

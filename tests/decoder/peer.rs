@@ -7,7 +7,7 @@ use prost::Message as _;
 use roster::{
     model::{
         Address, Attributes, ClientId, HybridTime, Incarnation, Instance, InstanceVerdict, NodeId, Now, Publication,
-        PublicationId, PublicationState, Published, ServiceKey, Tick, Verdict, Version,
+        PublicationId, PublicationState, Published, ServiceKey, SteadyTime, Tick, Verdict, Version,
     },
     node::{Input, Membership, Node, NodeSettings, Output, WriteOperation},
     proto::peer::{self as proto, Frame},
@@ -48,22 +48,34 @@ pub fn samples() -> Vec<Vec<u8>> {
     let state = |client: ClientId, owner: Incarnation, publishes: bool| {
         let publication = Publication {
             published: HybridTime::at(EPOCH),
+            rank: SteadyTime(0),
             beating: client.is_address(),
             content: Published::One(instance.clone()),
         };
-        let version = Version::written(HybridTime::at(EPOCH), owner.node);
+        let version =
+            Version { time: SteadyTime(HybridTime::at(EPOCH).0), heard: HybridTime::at(EPOCH), node: owner.node };
         let publication = publishes.then_some(publication);
         let (attributes, lease) = (Attributes::default(), None);
-        Arc::new(PublicationState { id: id(client), version, owner, lease, attributes, publication, ended: None })
+        Arc::new(PublicationState {
+            id: id(client),
+            version,
+            owner,
+            lease,
+            attributes,
+            publication,
+            ended: None,
+            successor: None,
+        })
     };
     let own = || ClientId::address("10.0.0.1", 80);
     let theirs = || ClientId::connection(EPOCH, ([10, 0, 0, 2], 80).into());
-    let version = Version::written(HybridTime::at(EPOCH), NodeId(3));
+    let version = Version { time: SteadyTime(HybridTime::at(EPOCH).0), heard: HybridTime::at(EPOCH), node: NodeId(3) };
     let known = Known { address: "n3:1".into(), life: Some(incarnation(3)), told: true };
     let heartbeat = |phase, regard| {
         let (missed, lacks, known) = (vec![NodeId(3)], vec!["n3:1".into()], Some(vec![known.clone()]));
         Message::Heartbeat(Heartbeat {
             time: EPOCH,
+            steady: SteadyTime(0),
             wall: EPOCH,
             phase,
             missed,

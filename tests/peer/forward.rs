@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use roster::{
     model::{
         Agreed, AgreedChange, Attributes, ClientId, HybridTime, Instance, NodeId, PublicationId, PublicationState,
-        RegistryError, ServiceKey, ServiceMetadata, Version,
+        RegistryError, ServiceKey, ServiceMetadata, SteadyTime, Version,
     },
     node::{Beat, Input, NodeError, Reply, Write, WriteOperation},
     peer::{FORWARD_DEADLINE, ForwardError},
@@ -55,11 +55,20 @@ async fn the_responsible_node_does_the_write_and_answers() {
 #[tokio::test]
 async fn the_answer_contains_the_new_publication() {
     let ((listener, address), (other, at_other)) = (bind().await, bind().await);
-    let version = Version::written(HybridTime(7), NodeId(2));
+    let version = Version { time: SteadyTime(7), heard: HybridTime(7), node: NodeId(2) };
     let owner = roster::model::Incarnation { node: NodeId(2), since: 3 };
     let attributes = Attributes::default();
     let id = PublicationId { client: client(), service: Arc::new(service()) };
-    let state = PublicationState { id, version, owner, lease: None, attributes, publication: None, ended: None };
+    let state = PublicationState {
+        id,
+        version,
+        owner,
+        lease: None,
+        attributes,
+        publication: None,
+        ended: None,
+        successor: None,
+    };
     let mut one = Member::start(MemberSetup::new(1, &[(2, at_other)]), listener);
     let setup = MemberSetup { state: Some(Arc::new(state.clone())), ..MemberSetup::new(2, &[(1, address)]) };
     let _two = Member::start(setup, other);

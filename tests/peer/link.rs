@@ -3,7 +3,9 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use roster::{
-    model::{Attributes, ClientId, HybridTime, NodeId, PublicationId, PublicationState, ServiceKey, Version},
+    model::{
+        Attributes, ClientId, HybridTime, NodeId, PublicationId, PublicationState, ServiceKey, SteadyTime, Version,
+    },
     proto::peer as proto,
     wire::peer::{Message, encode},
 };
@@ -40,12 +42,13 @@ async fn a_very_large_message_arrives() {
                 client: ClientId::from(format!("10.0.0.1:{number}#true").as_str()),
                 service: Arc::new(ServiceKey::new("", "", "orders").expect("legal")),
             },
-            version: Version::written(HybridTime(number.into()), NodeId(1)),
+            version: Version { time: SteadyTime(number.into()), heard: HybridTime(number.into()), node: NodeId(1) },
             owner: one.life(),
             lease: None,
-            attributes: Attributes { agent: "a".repeat(20_000).into(), app: "".into() },
+            attributes: Attributes { agent: "a".repeat(20_000).into(), app: "".into(), ..Attributes::default() },
             publication: None,
             ended: None,
+            successor: None,
         })
     };
     let sync = Message::Sync { number: 1, states: (0..512).map(state).collect() };

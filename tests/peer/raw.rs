@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 
 use roster::{
     member::Cluster,
-    model::{Incarnation, Millis, NodeId},
+    model::{Incarnation, NodeId, SteadyTime},
     node::{Input, NodeError, Reply},
     peer::{self, Calls, Core, PeerSettings, Peers},
     proto::peer::{
@@ -74,8 +74,8 @@ impl Core for NoNode {
         self.0.clone()
     }
 
-    fn time(&self) -> Millis {
-        0
+    fn steady_time(&self) -> SteadyTime {
+        SteadyTime(0)
     }
 }
 

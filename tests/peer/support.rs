@@ -9,7 +9,7 @@ use std::{
 
 use roster::{
     member::Cluster,
-    model::{Incarnation, Millis, NodeId, PublicationState},
+    model::{Incarnation, NodeId, PublicationState, SteadyTime},
     node::{self, Input, Membership, NodeError, Reply},
     peer::{self, Core, PeerSettings, PeerTls, Peers},
     runtime::{DataDir, Runtime},
@@ -53,8 +53,8 @@ impl Core for RecordingRuntime {
         self.runtime.cluster()
     }
 
-    fn time(&self) -> Millis {
-        self.runtime.time()
+    fn steady_time(&self) -> SteadyTime {
+        self.runtime.steady_time(self.runtime.clock().tick())
     }
 }
 

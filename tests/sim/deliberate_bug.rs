@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use roster::{
-    model::{HybridTime, PublicationId, PublicationState},
+    model::{HybridTime, PublicationId, PublicationState, SteadyTime},
     node::Input,
     wire::peer::{Heartbeat, Message},
 };
@@ -40,6 +40,10 @@ pub enum DeliberateBug {
     KeepsItsMembers,
     /// A node keeps to itself what its health checks find.
     TellsNoVerdicts,
+    /// A removal is sent without its successor.
+    RemovalComesAlone,
+    /// Nodes do not share a steady clock.
+    OwnSteadyTime,
 }
 
 /// The last state of each publication that was sent.
@@ -60,7 +64,9 @@ impl DeliberateBug {
         DeliberateBug::TellsNoVerdicts,
     ];
     /// Bugs that need a rare coincidence.
-    pub const RARE: [DeliberateBug; 5] = [
+    pub const RARE: [DeliberateBug; 7] = [
+        DeliberateBug::RemovalComesAlone,
+        DeliberateBug::OwnSteadyTime,
         DeliberateBug::NeverRepairs,
         DeliberateBug::OwnTime,
         DeliberateBug::ForgetsCeiling,
@@ -71,8 +77,8 @@ impl DeliberateBug {
     /// Changes a message according to the bug. `None` if it is lost.
     pub fn carry(self, message: Message, told: &mut Told) -> Option<Message> {
         use DeliberateBug::{
-            LostMark, MissesNobody, NeverRepairs, OvertakenDelete, OwnTime, TellsNoVerdicts, TellsOfNobody,
-            VerifyWithoutAbsence,
+            LostMark, MissesNobody, NeverRepairs, OvertakenDelete, OwnSteadyTime, OwnTime, RemovalComesAlone,
+            TellsNoVerdicts, TellsOfNobody, VerifyWithoutAbsence,
         };
         match (self, message) {
             (OwnTime, Message::Heartbeat(heartbeat)) => Some(Message::Heartbeat(Heartbeat { time: 0, ..heartbeat })),
@@ -81,6 +87,14 @@ impl DeliberateBug {
             }
             (TellsOfNobody, Message::Heartbeat(heartbeat)) => {
                 Some(Message::Heartbeat(Heartbeat { lacks: Vec::new(), known: None, ..heartbeat }))
+            }
+            (OwnSteadyTime, Message::Heartbeat(heartbeat)) => {
+                Some(Message::Heartbeat(Heartbeat { steady: SteadyTime(0), ..heartbeat }))
+            }
+            (RemovalComesAlone, Message::Sync { number, states }) => {
+                let is_carried = |at: &usize| states.get(at + 1).is_some_and(|next| next.successor.is_some());
+                let states = (0..states.len()).filter(|at| !is_carried(at)).map(|at| states[at].clone()).collect();
+                Some(Message::Sync { number, states })
             }
             (TellsNoVerdicts, Message::Verdicts(_)) => None,
             (NeverRepairs | LostMark, Message::Contents { .. } | Message::Want { .. }) => None,

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use roster::{
     health::CheckId,
-    model::{CheckResult, Incarnation, Millis, PublicationState},
+    model::{CheckResult, Incarnation, Millis, PublicationState, SteadyTime, Tick},
     push::PushNo,
     wire::peer::Message,
 };
@@ -83,6 +83,8 @@ pub enum AtHost {
         life: u32,
         sender: Incarnation,
         message: Message,
+        /// Whether the kernel took it while the process was paused. Then it outlives its stream.
+        buffered: bool,
     },
     /// The result of a health check arrives.
     Checked {
@@ -106,6 +108,10 @@ pub enum AtHost {
         push: PushNo,
         success: bool,
     },
+    ProbeAnswered {
+        connection: u64,
+        sent: Tick,
+    },
     Http {
         client: usize,
         ticket: u64,
@@ -118,8 +124,7 @@ pub enum AtHost {
         ticket: u64,
         client: usize,
         request: Request,
-        /// The hybrid time of the forwarding node.
-        sent: Millis,
+        expires: SteadyTime,
     },
     ForwardAnswered {
         life: u32,
@@ -153,11 +158,17 @@ pub enum AtClient {
         push: PushNo,
         list: List,
     },
+    Probed {
+        connection: u64,
+        sent: Tick,
+    },
     /// The response to an HTTP request. `None` if the server did not answer.
     Returned {
         ticket: u64,
         answer: Option<Answer>,
     },
+    /// The application changes one of its instances.
+    Update,
     Timer {
         generation: u32,
         what: Timer,

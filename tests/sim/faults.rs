@@ -99,6 +99,8 @@ impl World {
         link.cuts -= 1;
         if link.cuts == 0 {
             self.release(from, to);
+            self.resume_dial(from, to);
+            self.resume_dial(to, from);
         }
     }
 
@@ -106,6 +108,7 @@ impl World {
     pub fn kill(&mut self, host: usize) {
         let Some(process) = self.hosts[host].process.take() else { return };
         self.hosts[host].inbox.clear();
+        self.oracle.killed_at = self.now;
         self.note(|| format!("host {host} is gone"));
         for (connection, session) in process.sessions {
             self.orphan(host, connection, &session);
@@ -143,6 +146,9 @@ impl World {
     }
 
     fn pause(&mut self, host: usize) {
+        if self.hosts[host].paused == 0 {
+            self.hosts[host].paused_at = self.now;
+        }
         self.hosts[host].paused += 1;
         for from in (0..self.hosts.len()).filter(|from| *from != host) {
             self.watch(from, host);
@@ -160,6 +166,11 @@ impl World {
         resumed.paused -= 1;
         if resumed.paused > 0 {
             return;
+        }
+        if self.now - resumed.paused_at > 2 * SECOND {
+            let tick = resumed.now(self.now).tick;
+            let sessions = resumed.process.iter_mut().flat_map(|process| process.sessions.values_mut());
+            sessions.for_each(|session| session.unanswered = Some(tick));
         }
         // Requests, the dispatcher and the disk continue in any order.
         let mut waiting = std::mem::take(&mut resumed.inbox);

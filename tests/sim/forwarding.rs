@@ -4,13 +4,13 @@
 use std::sync::Arc;
 
 use roster::{
-    model::{ClientId, Millis, PublicationState, Published},
-    node::{Beat, Input, Reply, Write, WriteOperation},
+    model::{ClientId, PublicationState, Published, SteadyTime, limits},
+    node::{Beat, Input, NodeError, Reply, Write, WriteOperation},
 };
 
 use crate::{
     client_ip,
-    event::{Answer, AtClient, AtHost, Event, Micros, Request, SECOND},
+    event::{Answer, AtClient, AtHost, Event, MILLI, Micros, Request, SECOND},
     properties, publication, service,
     serving::content,
     world::World,
@@ -25,9 +25,9 @@ impl World {
         let current = self.hosts[host].process.as_ref().map(|_| self.hosts[host].life);
         match what {
             AtHost::Http { client, ticket, request } => self.called(host, client, ticket, request),
-            AtHost::Forwarded { from, life, ticket, client, request, sent } => {
+            AtHost::Forwarded { from, life, ticket, client, request, expires } => {
                 let serves = self.hosts[host].serves() && self.hosts[host].knows(from);
-                let answered = if serves { self.perform(host, client, &request, Some(sent)) } else { None };
+                let answered = if serves { self.perform(host, client, &request, Some(expires)) } else { None };
                 let (answer, state) = answered.map_or((None, None), |(answer, state)| (Some(answer), state));
                 if let Some(at) = self.network.once(self.now, host, from) {
                     let what = AtHost::ForwardAnswered { life, ticket, answer, state };
@@ -63,10 +63,10 @@ impl World {
         };
         let (life, here) = (self.hosts[host].life, self.hosts[host].now(self.now));
         let process = self.hosts[host].process.as_mut().expect("it serves");
-        process.forwarded.insert(ticket, (client, request.clone()));
-        let sent = process.node.time(here);
+        process.forwarded.insert(ticket, (client, request.clone(), here.tick));
+        let expires = process.node.steady_time(here.tick) + FORWARD_DEADLINE / MILLI * 2 / 3;
         if let Some(at) = self.network.once(self.now, host, target) {
-            let what = AtHost::Forwarded { from: host, life, ticket, client, request, sent };
+            let what = AtHost::Forwarded { from: host, life, ticket, client, request, expires };
             self.at(at, Event::Host { host: target, what });
         }
         self.later_at_host(FORWARD_DEADLINE, host, AtHost::ForwardDeadline { life, ticket });
@@ -80,13 +80,14 @@ impl World {
         state: Option<Arc<PublicationState>>,
     ) {
         let process = self.hosts[host].process.as_mut().expect("it runs");
-        let Some((client, request)) = process.forwarded.remove(&ticket) else { return };
+        let Some((client, request, began)) = process.forwarded.remove(&ticket) else { return };
+        let expires = process.node.steady_time(began + limits::CLIENT_TIMEOUT_MILLIS);
         if let Some(state) = state {
             self.feed(host, Input::Learn(state));
         }
         let answer = match answer {
             Some(answer) => Some(answer),
-            None => self.perform(host, client, &request, None).map(|(answer, _)| answer),
+            None => self.perform(host, client, &request, Some(expires)).map(|(answer, _)| answer),
         };
         self.finish(host, (client, ticket), &request, answer);
     }
@@ -99,13 +100,13 @@ impl World {
         self.give_back(client, ticket, answer);
     }
 
-    /// Handles a request, and returns the response. `sent` is the time at which another node forwarded it.
+    /// Handles a request, and returns the response. It `expires` if it was forwarded.
     fn perform(
         &mut self,
         host: usize,
         client: usize,
         request: &Request,
-        sent: Option<Millis>,
+        expires: Option<SteadyTime>,
     ) -> Option<(Answer, Option<Arc<PublicationState>>)> {
         let id = address_id(client);
         let (Request::Publish { service: of, .. }
@@ -127,14 +128,15 @@ impl World {
             Request::Subscribe { .. } | Request::Unsubscribe { .. } => return None,
         };
         let write = Write { client: id, service: service(*of), what, by: None };
-        let input = match sent {
-            Some(sent) => Input::Forwarded { sent, write },
+        let input = match expires {
+            Some(expires) => Input::Forwarded { expires, write },
             None => Input::Write(write),
         };
         let answer = match (request, self.feed(host, input)?) {
-            (_, Ok(Reply::Late)) => return None,
+            (_, Err(NodeError::Late)) => return None,
             (Request::Publish { service, revision, .. }, Ok(_)) => {
                 self.oracle.beaten(client, self.now);
+                self.oracle.writes.insert((client, *revision), (host, self.now));
                 Answer::Published { service: *service, revision: *revision }
             }
             (Request::Withdraw { service, revision }, Ok(_)) => {

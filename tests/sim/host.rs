@@ -9,6 +9,7 @@ use std::{
 use bytes::Bytes;
 use compact_str::CompactString;
 use roster::{
+    explain::Witness,
     model::{
         ClientId, Event, EventKind, HybridTime, Instance, Millis, NodeId, Now, PublicationState, ServiceKey, Tick,
     },
@@ -45,6 +46,8 @@ pub struct Host {
     pub process: Option<Process>,
     /// The number of faults that pause it.
     pub paused: u32,
+    /// When its last pause began.
+    pub paused_at: Micros,
     /// The number of faults that keep it down.
     pub down: u32,
     /// The number of faults that keep it out of the cluster, and whether it knows that it is not a member.
@@ -52,10 +55,16 @@ pub struct Host {
     pub dismissed: bool,
     /// The last list of other members that it received, if any.
     pub members: Option<Vec<usize>>,
+    /// When it got that list.
+    pub members_at: Micros,
     /// Events that wait until it continues.
     pub inbox: Vec<AtHost>,
     /// What the flight recorder has on disk.
     pub recorded: Vec<Event>,
+    /// What it had on the disks that were emptied.
+    pub wiped: Vec<Witness>,
+    /// Grows with each change of its registry.
+    pub changes: usize,
 }
 
 #[derive(Debug)]
@@ -78,7 +87,7 @@ pub struct Process {
     keeps: bool,
     pub sessions: BTreeMap<u64, Session>,
     /// Forwarded requests without a response, by number.
-    pub forwarded: BTreeMap<u64, (usize, Request)>,
+    pub forwarded: BTreeMap<u64, (usize, Request, Tick)>,
     pub stopping: bool,
     pub draining: bool,
     /// Whether it serves before it has loaded. This is a deliberate bug.
@@ -94,6 +103,8 @@ pub struct Session {
     pub last_arrival: Micros,
     /// The last pushed list of each service.
     pub sent: BTreeMap<u8, (Millis, Bytes)>,
+    /// When the host continued after a long pause, if the client has answered no probe since.
+    pub unanswered: Option<Tick>,
     /// The services that the client knows.
     pub names: BTreeSet<Arc<ServiceKey>>,
 }
@@ -112,16 +123,25 @@ impl Host {
             life: 0,
             process: None,
             paused: 0,
+            paused_at: 0,
             down: 0,
             away: 0,
             dismissed: false,
             members: None,
+            members_at: 0,
             inbox: Vec::new(),
             recorded: Vec::new(),
+            wiped: Vec::new(),
+            changes: 0,
         }
     }
 
+    pub fn witness(&self) -> Witness {
+        Witness { node: self.disk.node, address: self.address.clone(), events: self.recorded.clone() }
+    }
+
     pub fn wipe(&mut self, number: usize) {
+        self.wiped.push(self.witness());
         self.disk = Disk::empty(number, self.life);
         self.recorded.clear();
     }
@@ -187,6 +207,7 @@ impl Host {
         let Some(process) = self.process.as_mut().filter(|process| process.node.has_trace()) else { return };
         let mut entries = Vec::new();
         assert_eq!(process.node.take_trace(&mut entries), 0, "nothing is lost");
+        self.changes += entries.len();
         entries.into_iter().for_each(|entry| entry.describe(|event| self.recorded.push(event)));
     }
 
@@ -201,6 +222,11 @@ impl Host {
         process.restless.1 += 1;
         assert!(process.restless.1 < RESTLESS, "a node that never comes to rest");
         self.record();
+    }
+
+    /// Whether it runs without other members.
+    pub fn is_alone(&self) -> bool {
+        self.process.as_ref().is_some_and(|process| process.node.cluster().peers.is_empty())
     }
 
     pub fn serves(&self) -> bool {
@@ -223,9 +249,12 @@ impl Host {
         self.take(now, Input::CeilingStored(ceiling));
     }
 
-    /// Stores the changed publications.
+    /// Stores the changed publications. While the node loads, those of its last run stay.
     pub fn keep_entries(&mut self, now: Micros) {
         let Some(process) = &mut self.process else { return };
+        if process.node.cluster().phase == Phase::Loading {
+            return;
+        }
         let mut all = !std::mem::replace(&mut process.keeps, true);
         if all {
             self.disk.entries.clear();

@@ -99,6 +99,7 @@ impl World {
         }
         let members: Vec<CompactString> = others.iter().map(|other| self.hosts[*other].address.clone()).collect();
         self.hosts[host].members = Some(others.clone());
+        self.hosts[host].members_at = self.now;
         self.feed(host, Input::Membership { members });
         let life = self.hosts[host].life;
         for gone in before.iter().filter(|other| !others.contains(other)) {

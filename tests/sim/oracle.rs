@@ -8,7 +8,7 @@ use roster::model::{ClientId, Incarnation};
 use crate::event::{Micros, SECOND};
 
 /// How long two hosts may need to reconnect when the path works again: a hanging attempt, a pause, and another attempt.
-const RECOVERY: Micros = 7 * SECOND;
+pub const RECOVERY: Micros = 7 * SECOND;
 
 /// How long a host may need to get a new list of members, and how much later another one may get it.
 pub const TOLD: Micros = 3 * SECOND;
@@ -25,12 +25,16 @@ pub struct Oracle {
     unreachable: Vec<Micros>,
     /// When a fault last started or ended.
     pub disturbed_at: Micros,
+    /// When a process last ended.
+    pub killed_at: Micros,
     /// When a clock was last changed.
     pub clocks_set_at: Micros,
     /// When the process of each host started.
     pub began: Vec<Micros>,
     /// When a node last accepted a heartbeat of each client.
     pub beats: BTreeMap<usize, Micros>,
+    /// Where and when each revision of an HTTP client was last written, by client and revision.
+    pub writes: BTreeMap<(usize, u32), (usize, Micros)>,
 }
 
 #[derive(Clone, Debug)]
@@ -64,9 +68,11 @@ impl Oracle {
             pairs: vec![Pair { troubled_since: Some(0), well_since: 0, trouble_from: 0 }; hosts * hosts],
             unreachable: vec![0; hosts * hosts],
             disturbed_at: 0,
+            killed_at: 0,
             clocks_set_at: 0,
             began: vec![0; hosts],
             beats: BTreeMap::new(),
+            writes: BTreeMap::new(),
         }
     }
 

@@ -98,6 +98,8 @@ pub enum Act {
         ports: Vec<u16>,
         shared: bool,
     },
+    /// Changes one of its instances about once a second from now on. The addresses stay.
+    KeepUpdating,
     Withdraw {
         service: u8,
     },
@@ -137,6 +139,8 @@ pub enum Theme {
     Clocks,
     /// Very long pauses.
     Sleep,
+    /// As in `roster chaos`: nodes fail while others are cut off, and busy clients move between them.
+    Handover,
 }
 
 /// How long the cluster may need to reach the right state after all faults: confirmation of dead nodes, the longest lease, the
@@ -147,6 +151,7 @@ impl Plan {
     pub fn new(seed: u64) -> Self {
         let mut chance = Chance::new(seed, 1);
         let theme = match chance.below(100) {
+            _ if Chance::new(seed, 6).percent(25) => Theme::Handover,
             0..5 => Theme::Calm,
             5..25 => Theme::Rolling,
             25..35 => Theme::Blackout,
@@ -157,6 +162,8 @@ impl Plan {
         };
         let hosts = match (theme, chance.below(100)) {
             (Theme::Rolling | Theme::Cuts, _) => 3,
+            (Theme::Handover, 0..70) => 3,
+            (Theme::Handover, _) => 5,
             (_, 0..5) => 1,
             (_, 5..10) => 2,
             (_, 10..85) => 3,
@@ -170,7 +177,12 @@ impl Plan {
             _ => [50, 2_000, 20_000][chance.index(3)],
         };
         let skews = (0..hosts).map(|_| chance.below(furthest) as i64 - furthest as i64 / 2).collect();
-        let clients = (0..chance.within(4, 9)).map(|_| Kind::ALL[chance.index(Kind::ALL.len())]).collect();
+        let count = chance.within(4, 9);
+        let kind = |_| match theme {
+            Theme::Handover if chance.percent(60) => Kind::Eager,
+            _ => Kind::SDKS[chance.index(Kind::SDKS.len())],
+        };
+        let clients = (0..count).map(kind).collect();
         let fault_time = chance.within(40, 150) * SECOND;
         let mut plan = Self {
             seed,

@@ -21,6 +21,7 @@ pub fn write(plan: &mut Plan, chance: &mut Chance) {
         Theme::Rolling => write_rolling(plan, chance),
         Theme::Blackout => write_blackout(plan, chance),
         Theme::Sleep => write_sleep(plan, chance),
+        Theme::Handover => write_handover(plan, chance),
         Theme::Storm | Theme::Cuts | Theme::Clocks => write_faults(plan, chance),
     }
     write_membership(plan, &mut Chance::new(plan.seed, 4));
@@ -39,6 +40,9 @@ fn write_client(plan: &mut Plan, client: usize, chance: &mut Chance) {
         if chance.percent(50) {
             act(plan, begins + chance.below(SECOND), client, Act::Subscribe { service });
         }
+    }
+    if plan.theme == Theme::Handover && chance.percent(70) {
+        act(plan, FAULTS_FROM, client, Act::KeepUpdating);
     }
     for _ in 0..chance.below(8) {
         let at = chance.within(begins, plan.heal_at);
@@ -75,11 +79,11 @@ fn publish(service: u8, chance: &mut Chance) -> Act {
     Act::Publish { service, ports, shared: chance.percent(10) }
 }
 
-fn act(plan: &mut Plan, at: Micros, client: usize, act: Act) {
+pub fn act(plan: &mut Plan, at: Micros, client: usize, act: Act) {
     plan.actions.push(Action { at, deed: Deed::Act { client, act } });
 }
 
-fn fault(plan: &mut Plan, at: Micros, lasts: Micros, fault: Fault) {
+pub fn fault(plan: &mut Plan, at: Micros, lasts: Micros, fault: Fault) {
     plan.actions.push(Action { at, deed: Deed::Fault { lasts, fault } });
 }
 
@@ -108,6 +112,44 @@ fn write_sleep(plan: &mut Plan, chance: &mut Chance) {
     let lasts = [60, 200, 700, 3_600][chance.index(4)] * SECOND;
     fault(plan, FAULTS_FROM, lasts, Fault::Pause { host });
     plan.heal_at = plan.heal_at.max(FAULTS_FROM + lasts + 5 * SECOND);
+}
+
+/// Nothing that a host sends arrives.
+pub fn one_way(plan: &mut Plan, at: Micros, lasts: Micros, from: usize) {
+    for to in (0..plan.skews.len()).filter(|to| *to != from) {
+        fault(plan, at, lasts, Fault::Cut { from, to });
+    }
+}
+
+/// One short cut after the other, and at the same time one fault of processes after the other.
+fn write_handover(plan: &mut Plan, chance: &mut Chance) {
+    let (hosts, latest) = (plan.skews.len(), plan.heal_at - 12 * SECOND);
+    let mut at = FAULTS_FROM + chance.below(5 * SECOND);
+    while at < latest {
+        let (host, lasts) = (chance.index(hosts), chance.within(3 * SECOND, 10 * SECOND));
+        match chance.below(5) {
+            0 | 1 => fault(plan, at, lasts, Fault::Split { set: 1 << host }),
+            2 => fault(plan, at, lasts, Fault::Split { set: 1 << host | 1 << ((host + 1) % hosts) }),
+            _ => one_way(plan, at, lasts, host),
+        }
+        at += lasts + chance.within(SECOND, 15 * SECOND);
+    }
+    let mut at = FAULTS_FROM + chance.below(5 * SECOND);
+    while at < latest {
+        let (host, short) = (chance.index(hosts), chance.within(500 * MILLI, 3 * SECOND));
+        let crash = |count| (0..count).map(|step| Fault::Crash { host: (host + step) % hosts }).collect();
+        let (lasts, faults) = match chance.below(12) {
+            0..4 => (short, crash(1)),
+            4 => (short, crash(hosts / 2 + 1)),
+            5 => (short, crash(hosts)),
+            6 => (short, vec![Fault::Wipe { host }]),
+            7 => (2 * SECOND + short, vec![Fault::Stop { host }]),
+            8 => (short, vec![Fault::Jump { host, by: chance.below(1_200_000) as i64 - 600_000 }]),
+            _ => (chance.within(4 * SECOND, 12 * SECOND), vec![Fault::Pause { host }]),
+        };
+        faults.into_iter().for_each(|what| fault(plan, at, lasts, what));
+        at += lasts + chance.within(2 * SECOND, 8 * SECOND);
+    }
 }
 
 fn write_faults(plan: &mut Plan, chance: &mut Chance) {
@@ -185,7 +227,7 @@ fn write_reborn(plan: &mut Plan, chance: &mut Chance) {
 /// them meanwhile.
 fn write_membership(plan: &mut Plan, chance: &mut Chance) {
     let hosts = plan.skews.len();
-    if hosts < 2 || !chance.percent(25) {
+    if hosts < 2 || plan.theme == Theme::Handover || !chance.percent(25) {
         return;
     }
     let first = chance.index(hosts);

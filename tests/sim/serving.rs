@@ -23,8 +23,11 @@ use crate::{
 const SLICES: u32 = 10;
 
 impl World {
-    pub fn at_host(&mut self, host: usize, what: AtHost) {
+    pub fn at_host(&mut self, host: usize, mut what: AtHost) {
         if self.hosts[host].paused > 0 {
+            if let AtHost::Arrive { from, stream, buffered, .. } = &mut what {
+                *buffered |= self.network.link(*from, host).number == *stream;
+            }
             self.hosts[host].inbox.push(what);
             return;
         }
@@ -59,6 +62,12 @@ impl World {
                     self.feed(host, Input::Acked { client, push: Some(push), success });
                 }
             }
+            AtHost::ProbeAnswered { connection, sent } => {
+                let Some(session) = self.session(host, connection) else { return };
+                session.unanswered = session.unanswered.filter(|resumed| sent < *resumed);
+                let client = session.id.clone();
+                self.feed(host, Input::ProbeAnswered { client, sent });
+            }
             what => self.at_http(host, what),
         }
     }
@@ -85,12 +94,12 @@ impl World {
         let port = self.clients[client].next_port();
         let address: SocketAddr = format!("{}:{port}", client_ip(client)).parse().expect("an address");
         let id = ClientId::connection(self.hosts[host].now(self.now).wall, address);
-        let attributes: Attributes = self.clients[client].kind.attributes();
+        let attributes: Attributes = self.clients[client].kind.attributes().on_host(&client_ip(client));
         self.feed(host, Input::Connect(id.clone(), attributes));
         let incarnation = self.hosts[host].process.as_ref().expect("it serves").node.cluster().this;
         self.oracle.opened(id.clone(), client, (host, incarnation));
         let (sent, names, watcher) = (BTreeMap::new(), BTreeSet::new(), id.clone());
-        let session = Session { client, id, last_arrival: self.now + after, sent, names };
+        let session = Session { client, id, last_arrival: self.now + after, sent, names, unanswered: None };
         self.hosts[host].process.as_mut().expect("it serves").sessions.insert(connection, session);
         self.watch_names(host, &watcher);
         self.later_at_client(after, client, AtClient::Opened { connection });
@@ -100,7 +109,12 @@ impl World {
     fn close(&mut self, host: usize, connection: u64) {
         let Some(process) = &mut self.hosts[host].process else { return };
         let Some(session) = process.sessions.remove(&connection) else { return };
-        self.oracle.ended(&session.id, self.now);
+        match session.unanswered {
+            // A client that ended during the pause looks exactly like one that moved.
+            Some(_) => self.oracle.orphaned(&session.id, self.now),
+            None => self.oracle.ended(&session.id, self.now),
+        }
+        properties::closing(self, host, connection, &session);
         self.feed(host, Input::Disconnect(session.id, CloseReason::TransportEnded));
     }
 
@@ -136,6 +150,15 @@ impl World {
         session.last_arrival = session.last_arrival.max(at);
         let after = session.last_arrival - self.now;
         self.later_at_client(after, client, what(connection));
+    }
+
+    pub fn probe_all(&mut self, host: usize) {
+        let sent = self.hosts[host].now(self.now).tick;
+        let connections: Vec<u64> =
+            self.hosts[host].process.iter().flat_map(|one| one.sessions.keys()).copied().collect();
+        for connection in connections {
+            self.tell(host, connection, |connection| AtClient::Probed { connection, sent });
+        }
     }
 
     pub fn push(&mut self, host: usize, client: &ClientId, push: PushNo, list: List) {

@@ -26,7 +26,7 @@ impl World {
         self.take_for_taken(from, to, &message);
         let sender = self.hosts[from].process.as_ref().expect("it speaks").node.cluster().this;
         let stream = self.network.link(from, to).number;
-        let arrives = |message| AtHost::Arrive { from, stream, life, sender, message };
+        let arrives = |message| AtHost::Arrive { from, stream, life, sender, message, buffered: false };
         match self.network.send(self.now, from, to) {
             Fate::Arrives(at) => self.at(at, Event::Host { host: to, what: arrives(message) }),
             Fate::Twice(first, second) => {
@@ -73,14 +73,14 @@ impl World {
     }
 
     pub fn arrive(&mut self, host: usize, what: AtHost) {
-        let AtHost::Arrive { from, stream, life, sender, message } = what else { return };
+        let AtHost::Arrive { from, stream, life, sender, message, buffered } = what else { return };
         let link = self.network.link_mut(from, host);
         let current = link.number == stream;
         if current {
             link.in_flight = link.in_flight.saturating_sub(1);
         }
         // The messages of an earlier stream are lost. A wild network delivers them all the same.
-        if self.hosts[host].life != life || !(current || self.plan.wild) {
+        if self.hosts[host].life != life || !(current || buffered || self.plan.wild) {
             return;
         }
         let address = self.hosts[from].address.clone();
@@ -109,6 +109,15 @@ impl World {
             }
         };
         self.later_at_host(after, host, AtHost::Dialled { life, to, stream, outcome, vacant });
+    }
+
+    /// An attempt to connect that hung during a cut may succeed as soon as the path works.
+    pub fn resume_dial(&mut self, host: usize, to: usize) {
+        let hangs = matches!(self.network.link(host, to).stream, Stream::Dialling);
+        if hangs && !self.network.is_cut(host, to) && self.network.chance().percent(70) {
+            self.network.link_mut(host, to).close();
+            self.later_at_host(MILLI, host, AtHost::Dial { life: self.hosts[host].life, to });
+        }
     }
 
     pub fn dialled(&mut self, host: usize, what: &AtHost) {
@@ -184,7 +193,7 @@ impl World {
         let life = *life;
         for (sender, message) in std::mem::take(&mut link.held) {
             let at = self.network.link_mut(from, to).released(self.now);
-            let what = AtHost::Arrive { from, stream, life, sender, message };
+            let what = AtHost::Arrive { from, stream, life, sender, message, buffered: false };
             self.at(at, Event::Host { host: to, what });
         }
     }

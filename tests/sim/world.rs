@@ -14,7 +14,7 @@ use crate::{
     network::Network,
     oracle::Oracle,
     plan::{Deed, Plan},
-    properties::Properties,
+    properties::{self, Properties},
     service_number,
 };
 
@@ -202,9 +202,19 @@ impl World {
         if self.bug.is_some_and(|bug| bug.withholds(&input)) {
             return Some(Ok(Reply::Done));
         }
-        let reply = self.hosts[host].take(self.now, input)?;
+        let reply = self.step(host, |host, now| host.take(now, input))?;
         self.arm(host);
         Some(reply)
+    }
+
+    /// Runs a node for one step, and checks its lists if they changed.
+    fn step<T>(&mut self, host: usize, step: impl FnOnce(&mut Host, Micros) -> T) -> T {
+        let before = self.hosts[host].changes;
+        let result = step(&mut self.hosts[host], self.now);
+        if self.hosts[host].changes != before {
+            properties::changed(self, host);
+        }
+        result
     }
 
     /// Sets the next time at which the dispatcher runs.
@@ -225,7 +235,7 @@ impl World {
     pub fn dispatch(&mut self, host: usize) {
         loop {
             let mut outputs = std::mem::take(&mut self.outputs);
-            self.hosts[host].poll(self.now, &mut outputs);
+            self.step(host, |host, now| host.poll(now, &mut outputs));
             let silent = outputs.is_empty();
             for output in outputs.drain(..) {
                 self.carry_out(host, output);
@@ -253,7 +263,11 @@ impl World {
                 self.hosts[host].raise_ceiling(self.now, ceiling);
             }
             Output::NamePush(push) => self.tell_names(host, &push),
-            Output::Loaded => self.observe(),
+            Output::Resumed(_) => self.probe_all(host),
+            Output::Loaded => {
+                self.hosts[host].keep_entries(self.now);
+                self.observe();
+            }
             Output::Left => {
                 let life = self.hosts[host].life;
                 self.later_at_host(0, host, AtHost::Drain { life, slice: 0 });

@@ -8,7 +8,7 @@ use prost::Message as _;
 use crate::{
     model::{
         Address, Attributes, Cause, ClientId, HybridTime, Incarnation, Instance, InstanceId, InstanceVerdict, NodeId,
-        Publication, PublicationId, PublicationState, Published, ServiceKey, Verdict, Version, limits,
+        Publication, PublicationId, PublicationState, Published, ServiceKey, SteadyTime, Verdict, Version, limits,
     },
     proto::peer as proto,
     wire::peer::{
@@ -74,7 +74,7 @@ fn time() -> impl Strategy<Value = HybridTime> {
 }
 
 fn version() -> impl Strategy<Value = Version> {
-    (time(), time(), node()).prop_map(|(time, heard, node)| Version { time, heard, node })
+    (time(), time(), node()).prop_map(|(time, heard, node)| Version { time: SteadyTime(time.0), heard, node })
 }
 
 fn id() -> impl Strategy<Value = PublicationId> {
@@ -83,19 +83,22 @@ fn id() -> impl Strategy<Value = PublicationId> {
 
 fn state() -> impl Strategy<Value = PublicationState> {
     let publication = (time(), any::<bool>(), content());
-    let attributes = (text(), text()).prop_map(|(agent, app)| Attributes { agent: agent.into(), app: app.into() });
+    let attributes =
+        (text(), text(), text()).prop_map(|(agent, app, host)| Attributes::new(&agent, &app).on_host(&host));
     (id(), version(), any::<u64>(), any::<Option<u64>>(), attributes, prop::option::of(publication)).prop_map(
         |(id, version, since, lease, attributes, publication)| {
             let owner = Incarnation { node: version.node, since };
             let can_beat = |content: &Published| id.client.is_address() && matches!(content, Published::One(_));
             let publication = publication.map(|(published, beating, content)| Publication {
                 published,
+                rank: SteadyTime(since),
                 beating: beating && can_beat(&content),
                 content,
             });
             let ended =
                 publication.is_none().then_some(Cause::Told(owner.node, Some(Box::new(Cause::Silence(owner.since)))));
-            PublicationState { id, version, owner, lease, attributes, publication, ended }
+            let successor = publication.is_none().then(|| id.client.clone());
+            PublicationState { id, version, owner, lease, attributes, publication, ended, successor }
         },
     )
 }
@@ -111,9 +114,10 @@ fn heartbeat() -> impl Strategy<Value = Heartbeat> {
     });
     let known = prop::option::of(prop::collection::vec(known, 0..3));
     let lacks = prop::collection::vec(text().prop_map(Into::into), 0..3);
-    (any::<[u64; 2]>(), phases, prop::collection::vec(node(), 0..4), regards, lacks, known, any::<Option<u64>>())
-        .prop_map(|([time, wall], phase, missed, regard, lacks, known, verdicts)| Heartbeat {
+    (any::<[u64; 3]>(), phases, prop::collection::vec(node(), 0..4), regards, lacks, known, any::<Option<u64>>())
+        .prop_map(|([time, steady, wall], phase, missed, regard, lacks, known, verdicts)| Heartbeat {
             time,
+            steady: SteadyTime(steady),
             wall,
             phase,
             missed,
@@ -215,7 +219,7 @@ proptest! {
         one.id = InstanceId::Snowflake;
         let content = Published::One(one);
         prop_assert_eq!(decode_content(Some(encode_content(&content))), Ok(content.clone()));
-        let published = Publication { published: HybridTime::at(1), beating: false, content };
+        let published = Publication { published: HybridTime::at(1), rank: SteadyTime(0), beating: false, content };
         let states = encode_states(&[PublicationState { publication: Some(published), ..example() }]);
         prop_assert_eq!(decode_states(&states), Err(StatesError::Illegal(MessageError::Unminted)));
     }
@@ -237,15 +241,25 @@ fn example() -> PublicationState {
             service: Arc::new(ServiceKey::new("dev", "g", "orders").expect("legal")),
         },
         version: Version {
-            time: HybridTime::at(1_760_000_000_001).next(),
+            time: SteadyTime(HybridTime::at(1_760_000_000_001).next().0),
             heard: HybridTime::at(1_760_000_000_002),
             node: NodeId(0x17 << 64 | 0x2),
         },
         owner: Incarnation { node: NodeId(0x17 << 64 | 0x2), since: 1_759_000_000_000 },
         lease: Some(15_000),
-        attributes: Attributes { agent: "Nacos-Java-Client:v2.5.1".into(), app: "shop".into() },
-        publication: Some(Publication { published: HybridTime::at(1_760_000_000_000), beating: true, content }),
+        attributes: Attributes {
+            agent: "Nacos-Java-Client:v2.5.1".into(),
+            app: "shop".into(),
+            ..Attributes::default()
+        },
+        publication: Some(Publication {
+            published: HybridTime::at(1_760_000_000_000),
+            rank: SteadyTime(0),
+            beating: true,
+            content,
+        }),
         ended: None,
+        successor: None,
     }
 }
 
@@ -261,6 +275,7 @@ fn examples() -> [PublicationState; 3] {
     let given = Instance { id: InstanceId::Given(Box::new("id-1".into())), ..Instance::default() };
     let batch = Publication {
         published: HybridTime::at(1_760_000_000_000),
+        rank: SteadyTime(0),
         beating: false,
         content: Published::Batch([given].into()),
     };
@@ -288,6 +303,7 @@ fn version_1_reads_for_ever() {
     let frame = proto::Frame::decode(from_hex(include_str!("fixtures/heartbeat-1.hex")).as_slice()).expect("a frame");
     let heartbeat = Heartbeat {
         time: 1_760_000_000_000,
+        steady: SteadyTime(0),
         wall: 0,
         phase: Phase::Loading,
         missed: vec![NodeId(1 << 64 | 2)],

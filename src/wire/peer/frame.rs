@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::{
-    model::{HybridTime, PublicationId, Version, limits},
+    model::{HybridTime, PublicationId, SteadyTime, Version, limits},
     proto::peer as proto,
     wire::peer::{
         Bucket, BucketContents, DIGEST_BUCKETS, Digest, Heartbeat, Known, Message, MessageError, Phase, Regard,
@@ -108,6 +108,7 @@ fn encode_heartbeat(heartbeat: &Heartbeat) -> proto::Heartbeat {
     };
     proto::Heartbeat {
         time: heartbeat.time,
+        steady: heartbeat.steady.0,
         wall: heartbeat.wall,
         phase: phase.into(),
         missed: heartbeat.missed.iter().map(|node| encode_node(*node)).collect(),
@@ -146,7 +147,7 @@ fn decode_heartbeat(heartbeat: &proto::Heartbeat) -> Result<Heartbeat, MessageEr
     let lacks = heartbeat.lacks.iter().map(|address| text("an address", address)).collect::<Result<_, _>>()?;
     let known = heartbeat.knowledge.as_ref().map(decode_known).transpose()?;
     let proto::Heartbeat { time, wall, verdicts, .. } = *heartbeat;
-    Ok(Heartbeat { time, wall, phase, missed, regard, lacks, known, verdicts })
+    Ok(Heartbeat { time, steady: SteadyTime(heartbeat.steady), wall, phase, missed, regard, lacks, known, verdicts })
 }
 
 fn decode_known(known: &proto::Knowledge) -> Result<Vec<Known>, MessageError> {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use compact_str::CompactString;
 
 use crate::model::{
-    HybridTime, Incarnation, InstanceVerdict, Millis, NodeId, PublicationId, PublicationState, Version,
+    HybridTime, Incarnation, InstanceVerdict, Millis, NodeId, PublicationId, PublicationState, SteadyTime, Version,
 };
 
 /// One message.
@@ -57,6 +57,8 @@ pub enum Message {
 pub struct Heartbeat {
     /// Hybrid time of the sender.
     pub time: Millis,
+    /// Steady time of the sender.
+    pub steady: SteadyTime,
     /// Time of day of the sender, in milliseconds since the Unix epoch.
     pub wall: Millis,
     /// What the sender is about.

@@ -23,4 +23,4 @@ pub use state::{
 pub use states::{Entry, StatesError, append_state, begin_states, decode_states};
 
 /// Version of what is said on the cluster port.
-pub const PROTOCOL_VERSION: u32 = 2;
+pub const PROTOCOL_VERSION: u32 = 3;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::{
     model::{
         Attributes, ClientId, HybridTime, Incarnation, Instance, InstanceId, Metadata, NodeId, Publication,
-        PublicationId, PublicationState, Published, ServiceKey, Version,
+        PublicationId, PublicationState, Published, ServiceKey, SteadyTime, Version,
     },
     proto::peer as proto,
     wire::peer::{
@@ -46,7 +46,7 @@ pub(super) fn encode_version(version: Version) -> proto::Version {
 pub(super) fn decode_version(version: Option<proto::Version>) -> Result<Version, MessageError> {
     let version = version.ok_or(MessageError::Missing("a version"))?;
     let node = version.node.ok_or(MessageError::Missing("a node"))?;
-    Ok(Version { time: HybridTime(version.time), heard: HybridTime(version.heard), node: decode_node(node) })
+    Ok(Version { time: SteadyTime(version.time), heard: HybridTime(version.heard), node: decode_node(node) })
 }
 
 pub(super) fn encode_id(id: &PublicationId) -> proto::PublicationId {
@@ -149,6 +149,7 @@ pub fn decode_content(content: Option<proto::Content>) -> Result<Published, Mess
 fn encode_publication(publication: &Publication) -> proto::Publication {
     proto::Publication {
         published: publication.published.0,
+        rank: publication.rank.0,
         beating: publication.beating,
         content: Some(encode_content(&publication.content)),
     }
@@ -162,7 +163,12 @@ fn decode_publication(client: &ClientId, publication: proto::Publication) -> Res
     if publication.beating && !(client.is_address() && matches!(content, Published::One(_))) {
         return Err(MessageError::Beating);
     }
-    Ok(Publication { published: HybridTime(publication.published), beating: publication.beating, content })
+    Ok(Publication {
+        published: HybridTime(publication.published),
+        rank: SteadyTime(publication.rank),
+        beating: publication.beating,
+        content,
+    })
 }
 
 /// What a client publishes for a service.
@@ -174,8 +180,10 @@ pub fn encode_state(state: &PublicationState) -> proto::PublicationState {
         lease: state.lease,
         agent: state.attributes.agent.as_str().into(),
         app: state.attributes.app.as_str().into(),
+        host: state.attributes.host.as_str().into(),
         publication: state.publication.as_ref().map(encode_publication),
         ended: state.ended.as_ref().map(encode).unwrap_or_default(),
+        successor: state.successor.as_ref().map(|client| client.as_str().into()),
     }
 }
 
@@ -192,9 +200,14 @@ pub fn decode_state(state: proto::PublicationState) -> Result<PublicationState, 
         version,
         owner,
         lease: state.lease,
-        attributes: Attributes { agent: text("an agent", &state.agent)?, app: text("an application", &state.app)? },
+        attributes: Attributes {
+            agent: text("an agent", &state.agent)?,
+            app: text("an application", &state.app)?,
+            host: text("a host", &state.host)?,
+        },
         publication,
         // A newer node may know causes that this one does not.
         ended: decode(&state.ended).ok(),
+        successor: state.successor.as_deref().map(decode_client).transpose()?,
     })
 }

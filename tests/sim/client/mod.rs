@@ -25,10 +25,12 @@ pub enum Kind {
     Python,
     /// Over HTTP, with heartbeats.
     Node,
+    /// The client of `roster chaos`. It leaves a node after one failed call, and registers again as soon as it is connected.
+    Eager,
 }
 
 impl Kind {
-    pub const ALL: [Kind; 6] = [Kind::Java, Kind::Go, Kind::CSharp, Kind::Rust, Kind::Python, Kind::Node];
+    pub const SDKS: [Kind; 6] = [Kind::Java, Kind::Go, Kind::CSharp, Kind::Rust, Kind::Python, Kind::Node];
 
     pub fn attributes(self) -> Attributes {
         let agent = match self {
@@ -38,6 +40,7 @@ impl Kind {
             Kind::Rust => "Nacos-Rust-Client:0.8.3",
             Kind::Python => "Nacos-Python-Client:v3.2.0",
             Kind::Node => "Nacos-Java-Client:v1.0.0",
+            Kind::Eager => "",
         };
         Attributes { agent: agent.into(), ..Attributes::default() }
     }
@@ -51,7 +54,7 @@ impl Kind {
         match self {
             Kind::Java | Kind::Go | Kind::CSharp => 15 * SECOND,
             Kind::Rust => 20 * SECOND,
-            Kind::Python | Kind::Node => 35 * SECOND,
+            Kind::Python | Kind::Node | Kind::Eager => 35 * SECOND,
         }
     }
 
@@ -60,6 +63,7 @@ impl Kind {
         match self {
             Kind::Java | Kind::Python | Kind::Node => chance.within(2 * MILLI, 20 * MILLI),
             Kind::Go => chance.within(100 * MILLI, 300 * MILLI),
+            Kind::Eager => chance.within(MILLI, 800 * MILLI),
             // It notices with its next health check.
             Kind::CSharp => chance.within(100 * MILLI, 6 * SECOND),
             Kind::Rust => chance.within(2 * SECOND, 10 * SECOND),
@@ -75,11 +79,12 @@ impl Kind {
         }
     }
 
-    /// The time from a new connection to the first of these checks. They run all the time. Only Go checks as soon as it is
-    /// connected.
+    /// The time from a new connection to the first of these checks. They run all the time. Of the SDKs, only Go checks as soon
+    /// as it is connected.
     fn first_redo(self, now: Micros, phase: Micros) -> Micros {
         match self {
             Kind::Go => 100 * MILLI,
+            Kind::Eager => MILLI,
             _ => self.redo() - (now + phase) % self.redo(),
         }
     }
@@ -113,7 +118,9 @@ pub struct Client {
     fresh: bool,
     /// The last connection whose node died or left, and when.
     pub orphaned: Option<(u64, Micros)>,
-    /// When this last happened while everything was registered.
+    /// The connections that it lost by a fault of its own network.
+    pub blipped: Vec<u64>,
+    /// When its node last died or left while everything was registered.
     pub bereft_at: Option<Micros>,
     /// Until then, its own actions may cause changes.
     pub unsteady_until: Micros,
@@ -147,6 +154,8 @@ pub struct Publishing {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Content {
     pub revision: u32,
+    /// The revision since which the client has wanted these addresses without a break.
+    pub held_since: u32,
     pub ports: Vec<u16>,
     pub shared: bool,
 }
@@ -180,6 +189,7 @@ impl Client {
             port: 40_000,
             fresh: true,
             orphaned: None,
+            blipped: Vec::new(),
             bereft_at: None,
             unsteady_until: 0,
         }

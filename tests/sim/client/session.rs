@@ -3,7 +3,7 @@
 use roster::push::PushNo;
 
 use crate::{
-    client::{Client, Content, Link, held::Offer},
+    client::{Client, Content, Kind, Link, held::Offer},
     event::{Answer, AtClient, AtHost, Event, List, MILLI, Micros, Request, SECOND, Timer},
     plan::Act,
     world::World,
@@ -16,7 +16,10 @@ impl Client {
 
     /// How long it waits for a host that does not answer: the idle time before a health check, and the attempts.
     pub fn patience(&mut self) -> Micros {
-        self.chance.within(8 * SECOND, 16 * SECOND)
+        match self.kind {
+            Kind::Eager => self.chance.within(3 * SECOND, 4 * SECOND),
+            _ => self.chance.within(8 * SECOND, 16 * SECOND),
+        }
     }
 
     /// All requests that are missing to reach the wanted state.
@@ -64,8 +67,10 @@ impl Client {
                 self.revision += 1;
                 let (revision, beats) = (self.revision, self.kind.beats());
                 let (ports, shared) = if beats { (vec![80], false) } else { (ports.clone(), *shared) };
-                let content = Content { revision, ports, shared };
-                self.publishes.entry(*service).or_default().wanted = Some(content);
+                let wanted = &mut self.publishes.entry(*service).or_default().wanted;
+                let same = wanted.as_ref().filter(|before| (&before.ports, before.shared) == (&ports, shared));
+                let held_since = same.map_or(revision, |before| before.held_since);
+                *wanted = Some(Content { revision, held_since, ports, shared });
             }
             Act::Withdraw { service } => {
                 self.revision += 1;
@@ -82,14 +87,14 @@ impl Client {
             }
             Act::Mute(mute) => self.answers = (!mute).then(|| self.answers.unwrap_or(now)),
             Act::Roam(roams) => self.roams = *roams,
-            Act::Quit | Act::Die | Act::Begin | Act::Blip => {}
+            Act::Quit | Act::Die | Act::Begin | Act::Blip | Act::KeepUpdating => {}
         }
     }
 }
 
 impl Content {
     pub fn publish(&self, service: u8) -> Request {
-        let Self { revision, ports, shared } = self.clone();
+        let Self { revision, ports, shared, .. } = self.clone();
         let batch = ports.len() > 1;
         Request::Publish { service, revision, ports, shared, batch }
     }
@@ -116,6 +121,7 @@ impl World {
             Act::Begin => {}
             Act::Quit | Act::Die => self.stop_client(client, act == Act::Quit),
             Act::Blip => self.blip(client),
+            Act::KeepUpdating => self.update(client),
             act => {
                 actor.want(now, &act);
                 if actor.kind.beats() {
@@ -124,6 +130,19 @@ impl World {
                     self.ask_undone(client);
                 }
             }
+        }
+    }
+
+    /// Publishes a new revision of the same addresses, and plans the next one.
+    fn update(&mut self, client: usize) {
+        let actor = &mut self.clients[client];
+        let service = actor.chance.below(self.plan.services.into()) as u8;
+        let after = actor.chance.within(100 * MILLI, 1_500 * MILLI);
+        if let Some(Content { ports, shared, .. }) = actor.publishes.get(&service).and_then(|one| one.wanted.clone()) {
+            self.act(client, Act::Publish { service, ports, shared });
+        }
+        if self.now + after < self.plan.heal_at {
+            self.later_at_client(after, client, AtClient::Update);
         }
     }
 
@@ -147,6 +166,7 @@ impl World {
     fn blip(&mut self, client: usize) {
         let cut = &mut self.clients[client];
         let Some((connection, host)) = cut.connection().zip(cut.host()) else { return };
+        cut.blipped.push(connection);
         let found = cut.chance.within(20 * SECOND, 25 * SECOND);
         self.later_at_host(found, host, AtHost::Close { connection });
         let notices = self.clients[client].patience();
@@ -158,11 +178,16 @@ impl World {
         match what {
             AtClient::Opened { connection } if is_current(connection) => self.opened(client, connection),
             AtClient::Opened { .. } => {}
+            AtClient::Update => self.update(client),
             AtClient::Refused { connection } if is_current(connection) => self.refused(client),
             AtClient::Lost { connection } if is_current(connection) => self.lost(client),
             AtClient::Answered { connection, answer } if is_current(connection) => self.answered(client, answer),
             AtClient::Pushed { connection, push, list } if is_current(connection) => {
                 self.pushed(client, push, &list);
+            }
+            AtClient::Probed { connection, sent } if is_current(connection) => {
+                let Some(host) = self.clients[client].host() else { return };
+                self.later_at_host(MILLI, host, AtHost::ProbeAnswered { connection, sent });
             }
             AtClient::Returned { ticket, answer } => self.returned(client, ticket, answer.as_ref()),
             AtClient::Timer { what: Timer::GiveUp { connection }, .. } if is_current(connection) => {
@@ -238,7 +263,8 @@ impl World {
         let (Link::Opening { host, .. } | Link::Open { host, .. }) = self.clients[client].link else { return };
         let opening = matches!(self.clients[client].link, Link::Opening { .. });
         let knows = self.hosts[host].process.as_ref().is_some_and(|one| one.sessions.contains_key(&connection));
-        if knows && self.hosts[host].paused == 0 && !opening {
+        let hangs = self.hosts[host].paused > 0 && self.now - self.hosts[host].paused_at >= 3 * SECOND;
+        if knows && !hangs && !opening {
             return;
         }
         self.note(|| format!("client {client} gives up its connection to host {host}"));

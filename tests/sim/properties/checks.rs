@@ -6,6 +6,7 @@ use roster::model::limits;
 use crate::{
     databases::{self, DATABASES, INTERVAL},
     event::{Micros, SECOND},
+    oracle::RECOVERY,
     properties::{Views, settles},
     world::World,
 };
@@ -33,7 +34,20 @@ fn observe(world: &mut World) {
     let hosts = 0..world.hosts.len();
     let mut pairs = hosts.clone().flat_map(|a| hosts.clone().map(move |b| (a, b)));
     let is_bad = |(a, b): (usize, usize)| world.network.is_cut(a, b) || world.network.link(a, b).slowed > 0;
-    if pairs.any(|(a, b)| a != b && is_bad((a, b))) || world.hosts.iter().any(|host| host.away > 0) {
+    // A paused node does not recover from an earlier cut, and does not follow the clock of a node that restarts.
+    let is_recovering = world.now - world.databases.troubled_at < RECOVERY;
+    let mut paused = world.hosts.iter().filter(|host| host.paused > 0);
+    let is_delayed =
+        paused.any(|host| is_recovering || world.oracle.began.iter().any(|began| *began + RECOVERY > host.paused_at));
+    // A host that is added after the death of another one never knew that one, and does not confirm its death.
+    let mut dead =
+        hosts.clone().filter(|host| world.oracle.members[*host]).filter_map(|host| world.databases.down_since[host]);
+    let is_unconfirmed = dead.any(|since| world.hosts.iter().any(|host| host.members_at > since));
+    if is_delayed
+        || is_unconfirmed
+        || pairs.any(|(a, b)| a != b && is_bad((a, b)))
+        || world.hosts.iter().any(|host| host.away > 0)
+    {
         world.databases.troubled_at = world.now;
     }
     for host in hosts {

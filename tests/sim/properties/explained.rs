@@ -4,18 +4,20 @@ use std::collections::BTreeSet;
 
 use roster::{
     explain::{End, EndReason, Story, Witness},
-    model::{Cause, ServiceKey},
+    model::{Cause, Event, EventKind, HybridTime, ServiceKey},
 };
 
 use crate::{properties::Views, world::World};
 
 pub fn look(world: &mut World, views: &Views) {
-    let witness = |host: &crate::host::Host| Witness {
-        node: host.disk.node,
-        address: host.address.clone(),
-        events: host.recorded.clone(),
-    };
-    let story = Story::new(world.hosts.iter().map(witness).collect(), []);
+    // An emptied disk may have had the only record of an end.
+    let witnesses = world.hosts.iter().flat_map(|host| host.wiped.iter().cloned().chain([host.witness()]));
+    // The records of a host that is down can only be read after its next start. A start on an empty disk may have an
+    // earlier time than the records of before.
+    let start = Event { at: HybridTime(u64::MAX), ahead: 0, service: None, address: None, kind: EventKind::Started };
+    let down = world.hosts.iter().filter(|host| host.process.is_none() || !host.wiped.is_empty());
+    let starts = down.map(|host| Witness { events: vec![start.clone()], ..host.witness() });
+    let story = Story::new(witnesses.chain(starts).collect(), []);
     let mut shown = BTreeSet::new();
     for (_, services) in views.serving() {
         for (service, entries) in services.iter().enumerate() {

@@ -54,9 +54,17 @@ fn replaced(world: &World, host: usize, service: u8, entry: &Entry, connection: 
         publishing.stood?.0 == entry.revision && lost < connected && connected < answered && answered < withdrawn;
     let done = again && publishing.wanted.is_none() && publishing.leftover.is_none();
     // By then the node of the client knew the old instance, and that it was lost.
-    let known = oracle.disturbed_at.max(lost + CONFIRMATION) < withdrawn && oracle.has_majority(owner, lost);
+    let known = oracle.disturbed_at.max(lost + CONFIRMATION) < withdrawn
+        && oracle.has_majority(owner, lost)
+        && !world.network.is_cut(owner, connection.host);
     let bound = if host == owner { 0 } else { settles(world) };
-    let late = done && known && oracle.clocks_set_at == 0 && world.now - withdrawn > bound;
+    // A node that is lost with two connections of a program cannot say whether there were two programs.
+    let is_twin = |other: &&Connection| {
+        (other.client, other.host) == (connection.client, connection.host)
+            && other.orphaned.is_some_and(|at| at.abs_diff(lost) <= SECOND)
+    };
+    let is_single = oracle.connections.values().filter(is_twin).count() == 1;
+    let late = done && known && is_single && oracle.clocks_set_at == 0 && world.now - withdrawn > bound;
     late.then(|| format!("{entry:?} was lost, registered again, and withdrawn {} µs ago", world.now - withdrawn))
 }
 

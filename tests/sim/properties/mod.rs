@@ -1,6 +1,7 @@
 //! The properties that must always hold, one in each file. They use the facts in `oracle`, and only see what nodes show.
 
 mod checks;
+mod continuity;
 mod converged;
 mod explained;
 mod ghosts;
@@ -15,6 +16,7 @@ mod watched;
 mod written;
 
 pub use checks::checked;
+pub use continuity::{closing, look as changed};
 pub use stamps::dropped;
 pub use watched::Moves;
 pub use written::look as written;
@@ -30,6 +32,7 @@ use crate::{
 /// The state of the properties between two checks.
 #[derive(Default)]
 pub struct Properties {
+    continuity: continuity::Continuity,
     presence: presence::Presence,
     pushed: pushed::Pushed,
     versions: versions::Versions,
@@ -48,6 +51,7 @@ impl Properties {
     /// Checks all properties.
     pub fn look(world: &mut World) {
         world.observe();
+        (0..world.hosts.len()).for_each(|host| continuity::look(world, host));
         let views = Views::read(world);
         let mut properties = std::mem::take(&mut world.properties);
         properties.looks += 1;

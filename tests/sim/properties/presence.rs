@@ -75,10 +75,13 @@ fn stands(world: &World, client: usize, service: u8, host: usize, shown: &Shown)
     let held =
         world.hosts[shown.owner].process.as_ref().is_some_and(|one| one.sessions.contains_key(&shown.connection));
     let until = |at| at + lease - SLACK;
-    held || publisher.orphaned.is_some_and(|(connection, at)| connection == shown.connection && world.now < until(at))
+    // If it registered again, and lost that connection by its own fault, it looks like a client that has ended.
+    let is_on_its_way = publisher.blipped.iter().all(|blipped| *blipped <= shown.connection);
+    held || is_on_its_way
+        && publisher.orphaned.is_some_and(|(connection, at)| connection == shown.connection && world.now < until(at))
 }
 
-fn shows(view: &[Entry], client: usize, content: &Content) -> bool {
+pub fn shows(view: &[Entry], client: usize, content: &Content) -> bool {
     content
         .addresses(client)
         .all(|(ip, port)| view.iter().any(|entry| entry.address.0 == ip && entry.address.1 == port))
@@ -155,11 +158,13 @@ fn is_known_by_another(world: &World, owner: usize, host: usize, at: Micros) -> 
             && reached(*other, host)
             && oracle.began[*other] + settles < began
     });
-    at + settles < began && world.now < began + ALONE && between.next().is_some()
+    // It may have started with a list of members from before the owner was added.
+    let knew_owner = world.hosts[host].knows(owner) && world.hosts[host].members_at < began;
+    knew_owner && at + settles < began && world.now < began + ALONE && between.next().is_some()
 }
 
 /// The lease starts when the node leaves. The client loses its connection a little later.
-const SLACK: Micros = 2 * SECOND;
+pub const SLACK: Micros = 2 * SECOND;
 
 /// During a rolling restart, no subscriber loses an instance whose client registers again in time.
 pub fn kept_by_subscriber(world: &mut World, (subscriber, host): (usize, usize), list: &List, before: Option<&Held>) {

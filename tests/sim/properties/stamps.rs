@@ -12,7 +12,15 @@ pub fn dropped(world: &mut World, (from, to): (usize, usize), what: String) {
     let knew = oracle.was_well(from, to, now) > settles(world) && now - oracle.clocks_set_at > settles(world);
     let far = world.hosts.iter().map(|host| host.skew).max().zip(world.hosts.iter().map(|host| host.skew).min());
     let followed = far.is_some_and(|(most, least)| most - least < limits::FOLLOWED_MILLIS as i64);
-    if knew && followed && oracle.trouble(from, to, now).is_none_or(|trouble| trouble < settles(world)) {
+    // A restart sets the clock ahead, too. The second host may not have heard the restarted one yet.
+    let is_unheard =
+        |other: usize| oracle.trouble(other, to, now).is_some_and(|trouble| oracle.began[other] + trouble > now);
+    let missed_restart = (0..world.hosts.len()).filter(|other| *other != to).any(is_unheard);
+    if knew
+        && followed
+        && !missed_restart
+        && oracle.trouble(from, to, now).is_none_or(|trouble| trouble < settles(world))
+    {
         world.fail("stamps", what);
     }
 }

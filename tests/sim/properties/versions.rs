@@ -48,7 +48,8 @@ impl Versions {
                 let key = (host, world.hosts[host].life, id.clone());
                 let Some(state) = state else {
                     let forgotten = self.0.get(&key).is_some_and(|(_, since)| world.now - since >= REMEMBERED);
-                    if forgotten {
+                    // A node without members has no use for tombstones.
+                    if forgotten || world.hosts[host].is_alone() {
                         self.0.remove(&key);
                     }
                     continue;

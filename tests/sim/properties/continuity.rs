@@ -1,0 +1,147 @@
+//! While a client holds on to an instance, a node that has shown it keeps showing it, and never shows an older revision again.
+//!
+//! This follows the client from one connection to the next. It is checked after each change of a node, because a subscriber is
+//! also told of a gap of one millisecond.
+
+use std::collections::BTreeMap;
+
+use crate::{
+    client::Link,
+    event::{Micros, SECOND},
+    forwarding::address_id,
+    host::{DUTY_PERIOD, Entry, Session},
+    plan::Theme,
+    properties::presence::{SLACK, shows},
+    world::World,
+};
+
+/// An HTTP client is removed after 30 s without a heartbeat. Its last one may be some seconds older than a fault.
+const BEAT_LEASE: Micros = 20 * SECOND;
+
+/// What was shown, by host, service and client.
+#[derive(Debug, Default)]
+pub struct Continuity(BTreeMap<(usize, u8, usize), Claim>);
+
+#[derive(Clone, Copy, Debug)]
+struct Claim {
+    /// The number of the process that showed it.
+    life: u32,
+    held_since: u32,
+    /// When it was first shown.
+    since: Micros,
+    revision: u32,
+    /// Until when it must stay without further news of the client.
+    until: Micros,
+    /// The same for the host that has had the least news.
+    everywhere_until: Micros,
+}
+
+/// Checks what a host shows.
+pub fn look(world: &mut World, host: usize) {
+    if world.hosts[host].paused > 0 || !world.hosts[host].serves() {
+        return;
+    }
+    for service in 0..world.plan.services {
+        let view = world.hosts[host].view(service);
+        for client in 0..world.clients.len() {
+            let key = (host, service, client);
+            let before = world.properties.continuity.0.remove(&key);
+            match follow(world, key, before, &view) {
+                Ok(claim) => world.properties.continuity.0.extend(claim.map(|claim| (key, claim))),
+                Err(property) => {
+                    world.fail(
+                        property,
+                        format!("host {host}, service {service}, client {client}: {before:?}, {view:?}"),
+                    );
+                }
+            }
+        }
+    }
+}
+
+/// The claim that follows from a view, or the name of the broken promise.
+fn follow(
+    world: &World,
+    (host, service, client): (usize, u8, usize),
+    before: Option<Claim>,
+    view: &[Entry],
+) -> Result<Option<Claim>, &'static str> {
+    let wanted = world.clients[client].publishes.get(&service).and_then(|publishing| publishing.wanted.as_ref());
+    let Some(wanted) = wanted else { return Ok(None) };
+    let (life, held_since) = (world.hosts[host].life, wanted.held_since);
+    let stands = |claim: &Claim| claim.life == life || outlives_restart(world, host, claim);
+    let before = before.filter(|claim| claim.held_since == held_since && world.now < claim.until && stands(claim));
+    if before.is_some() && !shows(view, client, wanted) {
+        return Err("nothing-vanishes");
+    }
+    // From now on, a new process only has the leases that others told it.
+    let before = before.filter(|claim| claim.life == life);
+    let (ip, port) = wanted.addresses(client).next().expect("it has an address");
+    let entry = view.iter().find(|entry| entry.address.0 == ip && entry.address.1 == port);
+    let Some(entry) = entry.filter(|entry| is_of(world, client, entry)) else { return Ok(before) };
+    if before.is_some_and(|claim| {
+        entry.revision < claim.revision && !are_concurrent(world, client, [entry.revision, claim.revision])
+    }) {
+        return Err("never-back");
+    }
+    let renewed = |host| lease_end(world, (host, service, client), entry).filter(|_| entry.revision >= held_since);
+    let Some(until) = renewed(host).max(before.map(|claim| claim.until)) else { return Ok(None) };
+    let everywhere = (0..world.hosts.len()).map(renewed).min().flatten();
+    let everywhere_until = everywhere.max(before.map(|claim| claim.everywhere_until)).unwrap_or(0);
+    let since = before.map_or(world.now, |claim| claim.since);
+    Ok(Some(Claim { life, held_since, since, revision: entry.revision, until, everywhere_until }))
+}
+
+/// As in `roster chaos`, the next process of a host must begin with an instance that there was time to store. And as there, no
+/// other host may die before it serves.
+fn outlives_restart(world: &World, host: usize, claim: &Claim) -> bool {
+    let began = world.oracle.began[host];
+    let is_stored = claim.since + 2 * DUTY_PERIOD < began && world.now < claim.everywhere_until;
+    world.plan.theme == Theme::Handover && is_stored && world.oracle.killed_at < began
+}
+
+/// Whether two hosts took these writes over HTTP within the delay of a message. No clock can order them (decision 10).
+fn are_concurrent(world: &World, client: usize, revisions: [u32; 2]) -> bool {
+    let [Some(older), Some(newer)] = revisions.map(|revision| world.oracle.writes.get(&(client, revision))) else {
+        return false;
+    };
+    older.0 != newer.0 && (older.1..older.1 + SECOND / 2).contains(&newer.1)
+}
+
+fn is_of(world: &World, client: usize, entry: &Entry) -> bool {
+    match world.oracle.connections.get(&entry.client) {
+        Some(connection) => connection.client == client,
+        None => entry.client == address_id(client),
+    }
+}
+
+/// One lease after the last moment at which the host could know that the client lives. `None` for a former connection.
+fn lease_end(world: &World, (host, service, client): (usize, u8, usize), entry: &Entry) -> Option<Micros> {
+    let (publisher, oracle, now) = (&world.clients[client], &world.oracle, world.now);
+    let in_touch = |other: usize| {
+        let removed = [other, host].into_iter().filter_map(|one| oracle.removed_at(one, now));
+        removed.fold(now - oracle.trouble(other, host, now).unwrap_or(0), Micros::min)
+    };
+    if publisher.kind.beats() {
+        let beaten = publisher.publishes.get(&service)?.beaten?;
+        return Some((0..world.hosts.len()).map(in_touch).fold(beaten, Micros::min) + BEAT_LEASE);
+    }
+    let Link::Open { connection, host: owner, .. } = publisher.link else { return None };
+    let session = world.hosts[owner].process.as_ref()?.sessions.get(&connection)?;
+    (session.id == entry.client).then(|| in_touch(owner) + publisher.kind.lease() - SLACK)
+}
+
+/// A host notices the end of a connection. If the network of the client caused that, the client looks like one that has ended,
+/// unless the host knows that it has registered again. A node without other members takes each closed connection for an end.
+pub fn closing(world: &mut World, host: usize, connection: u64, session: &Session) {
+    if !world.hosts[host].is_alone() && !world.clients[session.client].blipped.contains(&connection) {
+        return;
+    }
+    for service in 0..world.plan.services {
+        let view = world.hosts[host].view(service);
+        let own: Vec<&Entry> = view.iter().filter(|entry| is_of(world, session.client, entry)).collect();
+        if own.is_empty() || own.iter().any(|entry| entry.client == session.id) {
+            world.properties.continuity.0.retain(|(_, of, client), _| (*of, *client) != (service, session.client));
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! Short plans that once broke a promise. The first four are windows of failed runs of `roster chaos`, with hosts counted from 0.
+
+use crate::{
+    client::Kind,
+    event::{MILLI, Micros, SECOND},
+    plan::{Act, Fault, Plan, SETTLES, Theme},
+    run,
+    script::{FAULTS_FROM, act, fault, one_way},
+};
+
+/// Each scenario runs with this many seeds. They choose the delays of messages, and the first node of each client.
+const TIMINGS: u64 = 8;
+const CUT: Micros = 8 * SECOND;
+
+/// Milliseconds after the first fault.
+fn at(millis: u64) -> Micros {
+    FAULTS_FROM + millis * MILLI
+}
+
+fn check(hosts: usize, clients: &[Kind], write: impl Fn(&mut Plan)) {
+    let failure = |seed| {
+        let mut plan = Plan {
+            seed,
+            theme: Theme::Handover,
+            skews: vec![0; hosts],
+            clients: clients.to_vec(),
+            services: 1,
+            wild: false,
+            actions: Vec::new(),
+            heal_at: at(12_000),
+            ends_at: at(12_000) + SETTLES,
+        };
+        (0..clients.len()).for_each(|client| act(&mut plan, at(0) - 3 * SECOND, client, Act::Begin));
+        write(&mut plan);
+        run::run(&plan).failure.map(|failure| format!("timing {seed}: {failure}\n"))
+    };
+    let failures: String = (1..=TIMINGS).filter_map(failure).collect();
+    assert!(failures.is_empty(), "{failures}");
+}
+
+/// Checks faults while six clients keep changing their instances.
+fn check_busy(hosts: usize, kind: Kind, faults: impl Fn(&mut Plan)) {
+    check(hosts, &[kind; 6], |plan| {
+        for client in 0..plan.clients.len() {
+            act(plan, at(0) - 3 * SECOND, client, Act::Publish { service: 0, ports: vec![80], shared: false });
+            act(plan, at(0) - SECOND, client, Act::KeepUpdating);
+        }
+        faults(plan);
+    });
+}
+
+/// Seed 912252 at 704.6 s. The restarted node said that the old registrations were replaced, and the node with the new ones was dead.
+#[test]
+fn a_returning_node_hears_of_a_replacement_from_a_third_node() {
+    check_busy(3, Kind::Eager, |plan| {
+        fault(plan, at(0), CUT, Fault::Split { set: 1 << 2 });
+        fault(plan, at(2_700), SECOND, Fault::Crash { host: 0 });
+        fault(plan, at(7_800), SECOND, Fault::Crash { host: 1 });
+    });
+}
+
+/// Seed 912252 at 482.6 s. The hybrid clock of the paused node was behind, so the clients that moved to it looked older.
+#[test]
+fn clients_move_to_a_node_whose_clock_stood_still() {
+    check_busy(3, Kind::Eager, |plan| {
+        // The hybrid clock is ahead of all wall clocks, so it cannot pass its ceiling during the pause.
+        fault(plan, 7 * SECOND, 0, Fault::Jump { host: 0, by: 300_000 });
+        fault(plan, at(0) - 6_400 * MILLI, 8 * SECOND, Fault::Pause { host: 2 });
+        one_way(plan, at(0), CUT, 2);
+        (0..2).for_each(|host| fault(plan, at(5_200), 500 * MILLI, Fault::Crash { host }));
+    });
+}
+
+/// Seed 912251 at 658.3 s. The paused node found its connections closed, and said so before the new registrations arrived.
+#[test]
+fn a_paused_node_finds_that_its_clients_have_moved() {
+    check_busy(5, Kind::Eager, |plan| {
+        one_way(plan, at(0), CUT, 0);
+        fault(plan, at(600), 6 * SECOND, Fault::Pause { host: 3 });
+    });
+}
+
+/// Seed 912251 at 584.4 s. A restart moved the hybrid clocks of all nodes ahead, except that of the one that was cut off.
+#[test]
+fn clients_move_to_a_node_that_missed_a_jump_of_the_clock() {
+    check_busy(5, Kind::Eager, |plan| {
+        fault(plan, at(0), CUT, Fault::Split { set: 1 << 1 });
+        fault(plan, at(100), SECOND, Fault::Crash { host: 2 });
+        fault(plan, at(5_600), SECOND, Fault::Crash { host: 0 });
+    });
+}
+
+/// Nobody but the cut-off node knows the new registrations when the old connections end.
+#[test]
+fn clients_move_from_a_paused_node_to_one_that_is_cut_off() {
+    check_busy(3, Kind::Eager, |plan| {
+        fault(plan, at(0), CUT, Fault::Split { set: 1 << 1 });
+        fault(plan, at(600), 6 * SECOND, Fault::Pause { host: 0 });
+    });
+}
+
+#[test]
+fn http_clients_write_on_both_sides_of_a_cut() {
+    check_busy(3, Kind::Node, |plan| {
+        (0..plan.clients.len()).for_each(|client| act(plan, at(0), client, Act::Roam(true)));
+        fault(plan, at(0), CUT, Fault::Split { set: 1 << 1 });
+        fault(plan, at(100), 0, Fault::Jump { host: 0, by: 60_000 });
+    });
+}
+
+/// Seed 566 of this simulator. The second client was taken for the first one, which had lost its node.
+#[test]
+fn one_of_two_clients_with_the_same_address_deregisters() {
+    check(3, &[Kind::Python, Kind::Go], |plan| {
+        act(plan, at(0) - 3 * SECOND, 0, Act::Publish { service: 0, ports: vec![80], shared: true });
+        act(plan, at(0) - SECOND, 1, Act::Publish { service: 0, ports: vec![80], shared: true });
+        fault(plan, at(0), 10 * SECOND, Fault::Crash { host: plan.seed as usize % 3 });
+        act(plan, at(6_000), 1, Act::Withdraw { service: 0 });
+    });
+}
