@@ -34,7 +34,8 @@ pub(super) async fn run(
         "undo": undo,
     });
     let path = "/instances/drain";
-    let result = call_for(timeout + grace + MORE, &target.server, Method::POST, path, &[], Some(&body)).await?;
+    let longest = timeout.saturating_add(grace).saturating_add(MORE);
+    let result = call_for(longest, &target.server, Method::POST, path, &[], Some(&body)).await?;
     let is_drained = result["drained"] == true;
     if target.json {
         print(format_args!("{result}"))?;

@@ -62,7 +62,7 @@ pub struct Connection {
     /// The client uses xDS, so it will not send a set-up.
     discovery: AtomicBool,
     phase: Mutex<Phase>,
-    /// Notified when `phase` changes.
+    /// Notified when `phase` changes, and when the client answers the probe after a pause.
     changed: Notify,
     login: Mutex<ConnectionLogin>,
     /// Budget for requests and responses in progress.

@@ -277,11 +277,29 @@ impl Connections {
                 None => {
                     let probe = self.probe_of_all.lock().filter(|(probe, _)| *probe == id);
                     let Some((_, sent)) = probe else { return Ok(Reply::Acked(None)) };
-                    return self.runtime.handle(Input::ProbeAnswered { client: connection.id.clone(), sent });
+                    let reply = self.runtime.handle(Input::ProbeAnswered { client: connection.id.clone(), sent });
+                    connection.changed.notify_waiters();
+                    return reply;
                 }
             },
         };
         self.runtime.handle(Input::Acked { client: connection.id.clone(), push, success })
+    }
+
+    /// Changes what the client of a connection publishes. After a pause of the node this waits until the client has answered a
+    /// probe. A client that does not answer is disconnected.
+    pub async fn write(&self, connection: &Connection, mut input: Input) -> Result<Reply, NodeError> {
+        loop {
+            let changed = connection.changed.notified();
+            match self.runtime.handle(input)? {
+                Reply::InDoubt(write) => input = Input::Write(*write),
+                reply => return Ok(reply),
+            }
+            let patience = Duration::from_millis(self.settings.liveness.probe_timeout);
+            if Box::pin(tokio::time::timeout(patience, changed)).await.is_err() {
+                self.close(connection, CloseReason::Silent);
+            }
+        }
     }
 
     /// Asks a client to connect to another node. False if there is no such connection.

@@ -15,7 +15,7 @@ use std::{
 use crate::{
     distro::{Distro, Tombstone, ownership::Lease, record::RecordNo},
     member::Members,
-    model::{Cause, ClientId, Incarnation, Instance, PublicationId, SteadyTime, Tick, limits},
+    model::{Cause, ClientId, Incarnation, Instance, NodeId, PublicationId, SteadyTime, Tick, limits},
     registry::{Publisher, Registry, ServiceNo},
 };
 
@@ -31,8 +31,16 @@ pub(super) struct Detaching {
 impl Distro {
     /// A life of another node says that it serves at this time.
     pub fn serves(&mut self, life: Incarnation, at: SteadyTime) {
-        let served = self.served.entry(life).or_default();
-        *served = at.max(*served);
+        let served = self.served.entry(life).or_insert(at);
+        let before = std::mem::replace(served, at.max(*served));
+        if before + limits::ABANDONED_MILLIS < at {
+            self.paused(life.node, before);
+        }
+    }
+
+    /// A node did not serve for a while after this time. What it detaches had a connection until then.
+    pub fn paused(&mut self, node: NodeId, since: SteadyTime) {
+        self.served.insert(Incarnation::detached(node), since);
     }
 
     /// Gives up the publications of a client whose connection ended. They stay until `lease_end`, as if this node had died.

@@ -95,7 +95,9 @@ impl Distro {
         if next.is_none() {
             let records = &self.records;
             self.ended.retain(|life, _| records.holdings(*life).is_some());
-            self.served.retain(|life, _| records.holdings(*life).is_some());
+            let is_member = |node| node == cluster.this.node || cluster.peer(node).is_some();
+            self.served
+                .retain(|life, _| records.holdings(*life).is_some() || life.is_detached() && is_member(life.node));
         }
     }
 

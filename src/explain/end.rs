@@ -45,8 +45,9 @@ impl Story {
     /// one is hidden or shown again.
     pub(super) fn follow_registrations(&mut self) {
         let mut all: BTreeMap<Place, Registrations> = BTreeMap::new();
-        // What its own node has ended, with the time of its registration. A node that lags behind may note more of it later.
-        let mut closed: BTreeMap<(Place, ClientId), HybridTime> = BTreeMap::new();
+        // Registrations that have ended: their time, and whether their own node said so. A node that lags behind may note them
+        // again later.
+        let mut ended: BTreeMap<(Place, ClientId), (HybridTime, bool)> = BTreeMap::new();
         for moment in &mut self.moments {
             if let EventKind::Started = moment.kind {
                 let home = &moment.seen[0].0;
@@ -69,11 +70,13 @@ impl Story {
             };
             let key = (place.clone(), client.clone());
             let is_copy = moment.kind.cause().is_some_and(Cause::is_replicated);
-            if is_copy && closed.get(&key).is_some_and(|closed| published <= *closed) {
+            let is_late =
+                |(last, is_final): &(HybridTime, bool)| published <= *last && (*is_final || why == EndReason::Unknown);
+            if is_copy && ended.get(&key).is_some_and(is_late) {
                 continue;
             }
-            if matches!(&why, EndReason::Ended(cause) if !cause.origin().0.is_replicated()) {
-                closed.insert(key, published);
+            if let EndReason::Ended(cause) = &why {
+                ended.insert(key, (published, !cause.origin().0.is_replicated()));
             }
             let published = (why == EndReason::Unknown).then_some(published);
             let registrations = all.entry(place.clone()).or_default();

@@ -171,16 +171,16 @@ impl Unary {
                 Err(RequestError::typed(501, format!("{} is not supported by this server", kind.name())))
             }
             wire::Request::Instance(service, InstanceOperation::Register(instance)) => {
-                let content = Published::One(*instance);
-                self.handle(Input::write(client, service, WriteOperation::Register(content)))
-                    .map(|_| wire::registered())
+                let what = WriteOperation::Register(Published::One(*instance));
+                self.write(connection, service, what).await.map(|_| wire::registered())
             }
             wire::Request::Instance(service, InstanceOperation::Deregister) => {
-                self.handle(Input::write(client, service, WriteOperation::Deregister)).map(|_| wire::deregistered())
+                self.write(connection, service, WriteOperation::Deregister).await.map(|_| wire::deregistered())
             }
             wire::Request::PersistentInstance(service, operation) => Box::pin(self.persist(service, operation)).await,
             wire::Request::Batch(service, content) => self
-                .handle(Input::write(client, service, WriteOperation::Register(content)))
+                .write(connection, service, WriteOperation::Register(content))
+                .await
                 .map(|_| wire::batch_registered()),
             wire::Request::Subscribe { service, clusters, subscribe } => {
                 let (asked, of) = (clusters.clone(), service.clone());
@@ -236,6 +236,16 @@ impl Unary {
             answer = ask(self.connections.runtime());
         }
         answer
+    }
+
+    async fn write(
+        &self,
+        connection: &Connection,
+        service: ServiceKey,
+        what: WriteOperation,
+    ) -> Result<Reply, RequestError> {
+        let input = Input::write(connection.id().clone(), service, what);
+        self.connections.write(connection, input).await.map_err(|rejection| refusal(&rejection))
     }
 
     pub(super) fn handle(&self, input: Input) -> Result<Reply, RequestError> {

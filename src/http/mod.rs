@@ -212,17 +212,16 @@ impl Api {
         let began = runtime.clock().tick();
         match self.peers.forward(to, &write, FORWARD_DEADLINE).await {
             Ok(Forwarded { result, state }) => {
-                if let Some(state) = state {
-                    runtime.handle(Input::Learn(Arc::new(state)))?;
+                // A registration that lost against an earlier one is done again here, or the caller would not read it.
+                let is_lost = state.is_some_and(|state| runtime.handle(Input::Learn(Arc::new(state))).is_err());
+                if !(is_lost && write.what.is_registration()) {
+                    return result;
                 }
-                result
             }
-            Err(error) => {
-                tracing::debug!(client = %write.client, %error, "not forwarded");
-                let expires = runtime.steady_time(began + limits::CLIENT_TIMEOUT_MILLIS);
-                runtime.handle(Input::Forwarded { expires, write })
-            }
+            Err(error) => tracing::debug!(client = %write.client, %error, "not forwarded"),
         }
+        let expires = runtime.steady_time(began + limits::CLIENT_TIMEOUT_MILLIS);
+        runtime.handle(Input::Forwarded { expires, write })
     }
 
     /// Proposes a change to the Raft group and waits until it is applied.

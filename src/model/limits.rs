@@ -150,6 +150,8 @@ pub const REPAIR_MILLIS: u64 = 1_000;
 pub const TOMBSTONE_MILLIS: u64 = 600_000;
 /// Removed publications that are remembered. The oldest are forgotten first.
 pub const TOMBSTONES: usize = 262_144;
+/// Publishers of one address that a change looks at. A client that moves has two or three, and a misconfigured fleet thousands.
+pub const OVERLAPPING: usize = 16;
 /// Removed publications that are followed to find the living successor of one: one for each time that its client moved.
 pub const SUCCESSORS: usize = 64;
 /// How long a node waits for the responsible node to take over a client of a dead node. Then it sends its copy.

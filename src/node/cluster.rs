@@ -146,11 +146,14 @@ impl Node {
         self.write(now, write)
     }
 
-    /// Takes the state that a forwarded write led to.
-    pub(super) fn learned(&mut self, now: Now, state: &PublicationState) {
-        if self.distro.judge(state, true, &self.registry) == Judgement::Newer {
-            self.learn(now, state);
+    /// Takes the state that a forwarded write led to. Fails if this node has a newer one, which the other node did not know.
+    pub(super) fn learned(&mut self, now: Now, state: &PublicationState) -> Result<(), NodeError> {
+        match self.distro.judge(state, true, &self.registry) {
+            Judgement::Newer => self.learn(now, state),
+            Judgement::Older => return Err(NodeError::Late),
+            Judgement::Ours | Judgement::Known => {}
         }
+        Ok(())
     }
 
     /// Begins to leave: from now on this node is responsible for nobody.

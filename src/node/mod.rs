@@ -288,7 +288,7 @@ impl Node {
             Input::Linked { address, peer } => self.linked(now, &address, peer),
             Input::Unlinked { address, vacant } => self.unlinked(now, &address, vacant),
             Input::Peer { address, from, message } => self.said(now, &address, from, message),
-            Input::Learn(state) => self.learned(now, &state),
+            Input::Learn(state) => self.learned(now, &state)?,
             Input::Restore { at, states } => self.restore(now, at, states),
             Input::Membership { members } => self.membership(now, members),
             Input::Leave => self.leave(now),

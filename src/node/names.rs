@@ -5,7 +5,7 @@ use std::sync::Arc;
 use compact_str::CompactString;
 
 use crate::{
-    model::{ClientId, NamePattern, Now, RegistryError, Tick},
+    model::{ClientId, NamePattern, Now, Tick},
     node::{Node, NodeError, Output, Reply},
     push::{PushNo, Watched},
 };
@@ -19,7 +19,7 @@ impl Node {
         user: Option<CompactString>,
         initial: bool,
     ) -> Result<(), NodeError> {
-        let number = self.registry.client_no(client).ok_or_else(|| RegistryError::ClientGone(client.clone()))?;
+        let number = self.registry.connected(client)?;
         Ok(self.names.watch(number, pattern, user, initial)?)
     }
 

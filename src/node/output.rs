@@ -16,6 +16,8 @@ use crate::{
 /// The answer to an input.
 #[derive(Clone, Debug)]
 pub enum Reply {
+    /// The write was not done, because its client may have left during a pause. Bring it again when the client has answered a probe.
+    InDoubt(Box<super::Write>),
     /// The input was handled.
     Done,
     /// Whether there was anything to deregister.

@@ -1,7 +1,8 @@
 //! A node that did not run for a while, and the connections that end after that.
 //!
 //! Clients leave a node that does not answer. When it runs again, it finds their last requests and their closed connections,
-//! before it hears where they are now. So each connection is *in doubt* until its client has answered a probe.
+//! before it hears where they are now. So each connection is *in doubt* until its client has answered a probe. Meanwhile
+//! its writes wait, and its end removes nothing.
 
 use std::collections::BTreeSet;
 
@@ -34,7 +35,9 @@ impl Node {
             self.outputs.push(Output::Ceiling(self.clock.lock().run_on(now)));
         }
         if late > limits::ABANDONED_MILLIS {
-            let abandoned = Tick(now.tick.0 - late) + limits::ABANDONED_MILLIS;
+            let began = Tick(now.tick.0 - late);
+            self.distro.paused(self.cluster().this.node, self.steady_time(began));
+            let abandoned = began + limits::ABANDONED_MILLIS;
             self.pause = Pause { abandoned, resumed: now.tick, stayed: BTreeSet::new() };
             self.outputs.push(Output::Resumed(late));
         }

@@ -39,6 +39,13 @@ pub enum WriteOperation {
     Deregister,
 }
 
+impl WriteOperation {
+    /// Whether it says what the client publishes from now on.
+    pub fn is_registration(&self) -> bool {
+        matches!(self, Self::Register(_) | Self::RegisterBeating(_))
+    }
+}
+
 impl Input {
     /// A client changes what it publishes for a service.
     pub fn write(client: ClientId, service: ServiceKey, what: WriteOperation) -> Self {
@@ -53,8 +60,12 @@ impl Input {
 
 impl Node {
     /// Changes what a client publishes for a service. If the client is known by its address, this node owns it from now on.
-    pub(super) fn write(&mut self, now: Now, Write { client, service, what, by }: Write) -> Result<Reply, NodeError> {
+    pub(super) fn write(&mut self, now: Now, write: Write) -> Result<Reply, NodeError> {
         self.wake(now);
+        if self.registry.connected(&write.client).is_ok_and(|client| self.is_in_doubt(client)) {
+            return Ok(Reply::InDoubt(Box::new(write)));
+        }
+        let Write { client, service, what, by } = write;
         if client.is_address() {
             self.claim(now, &client, &service);
         }
@@ -101,9 +112,6 @@ impl Node {
         let Some(service) = self.registry.find(service) else { return connected };
         let before = client.and_then(|client| self.registry.publisher(service, client));
         let rank = before.map_or(connected, |before| before.publication.rank);
-        if client.is_some_and(|client| self.is_in_doubt(client)) {
-            return rank;
-        }
         // The request is newer than all that this node knows, and its client must read what it wrote.
         let others = self.registry.overlapping(service, id, content.instances());
         others.iter().map(|other| other.publication.rank.next()).fold(rank, SteadyTime::max)

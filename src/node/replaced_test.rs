@@ -188,13 +188,14 @@ fn another_client_with_the_same_address_does_not_end_a_lease() {
 fn closed_after_a_pause(millis: Millis, probed: Millis, meanwhile: fn(&mut Nodes)) -> Nodes {
     let mut nodes = Nodes::start(3);
     register(&mut nodes, 0, "old", one(1));
-    nodes.pass(1_000);
+    nodes.handle(1, Input::Connect("second".into(), Attributes::default()));
+    nodes.pass(2_000);
     let paused = nodes.nodes[0].take();
     nodes.pass(millis);
     meanwhile(&mut nodes);
     nodes.nodes[0] = paused;
     // Its last request waited too.
-    register(&mut nodes, 0, "old", one(1));
+    register(&mut nodes, 0, "old", batch(&[1]));
     nodes.handle(0, Input::ProbeAnswered { client: "old".into(), sent: Tick(nodes.tick.0 - probed) });
     nodes.handle(0, Input::Disconnect("old".into(), CloseReason::TransportBroke));
     nodes.pass(1_000);
@@ -245,4 +246,22 @@ fn a_lease_does_not_end_while_its_client_may_be_behind_a_short_cut() {
     nodes.mend();
     nodes.pass(2_000);
     assert_eq!(nodes.counts("s"), [1; 2]);
+}
+
+#[test]
+fn a_request_that_is_handled_after_its_connection_does_not_end_the_lease() {
+    let mut nodes = closed_after_a_pause(6_000, 6_000, |_| {});
+    let (now, write) = (nodes.now(), Input::write("old".into(), key("s"), WriteOperation::Register(one(2))));
+    assert!(nodes.nodes[0].as_mut().expect("runs").handle(now, write).is_err());
+    nodes.pass(LONGEST_LEASE_MILLIS);
+    assert_eq!(nodes.counts("s"), [0; 3]);
+}
+
+#[test]
+fn a_client_that_was_connected_before_a_pause_is_no_successor() {
+    let mut nodes = closed_after_a_pause(6_000, 6_000, |_| {});
+    register(&mut nodes, 1, "second", one(1));
+    deregister(&mut nodes, 1, "second");
+    nodes.pass(1_000);
+    assert_eq!(nodes.counts("s"), [1; 3]);
 }

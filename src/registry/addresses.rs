@@ -6,7 +6,7 @@ use foldhash::fast::FixedState;
 use imbl::OrdSet;
 
 use crate::{
-    model::{Address, ClientId, Instance},
+    model::{Address, ClientId, Instance, limits},
     registry::{ClientNo, Publisher, Registry, ServiceNo, ServiceView},
     task::steps,
 };
@@ -87,11 +87,15 @@ impl ServiceView {
 }
 
 impl Registry {
-    /// What other clients than `client` publish for a service with the address of one of these instances.
+    /// What other clients than `client` publish for a service with the address of one of these instances. Not all of them, if
+    /// very many share an address.
     pub fn overlapping(&self, service: ServiceNo, client: &ClientId, instances: &[Instance]) -> Vec<Arc<Publisher>> {
         let view = self.service(service).lock();
         let addresses: BTreeSet<Parts<'_>> = instances.iter().map(Instance::address).collect();
-        let found = addresses.into_iter().flat_map(|address| view.at(address)).map(|(publisher, _)| &publisher.client);
+        let found = addresses
+            .into_iter()
+            .flat_map(|address| view.at(address).take(limits::OVERLAPPING))
+            .map(|(publisher, _)| &publisher.client);
         let others: BTreeSet<ClientNo> = found.filter(|other| other.id != *client).map(|other| other.number).collect();
         others.iter().map(|other| view.publications[other].clone()).collect()
     }

@@ -6,7 +6,7 @@ use imbl::OrdSet;
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::{
-    model::{Attributes, ClientId, Tick, limits},
+    model::{Attributes, ClientId, RegistryError, Tick, limits},
     registry::{Change, DocumentNo, Registry, ServiceNo},
 };
 
@@ -38,6 +38,8 @@ pub struct Client {
 pub(super) struct Activity {
     /// When what it publishes changed last.
     pub(super) updated: Tick,
+    /// Whether its connection has ended, and only its publications stay.
+    is_orphan: bool,
     /// About the memory that it takes.
     pub(super) kept: usize,
     pub(super) publishes: OrdSet<ServiceNo>,
@@ -49,7 +51,7 @@ pub(super) struct Activity {
 impl Client {
     pub(super) fn new(now: Tick, number: ClientNo, id: ClientId, attributes: Attributes) -> Self {
         let (publishes, subscribes, listens) = (OrdSet::new(), OrdSet::new(), OrdSet::new());
-        let activity = Activity { updated: now, kept: 0, publishes, subscribes, listens };
+        let activity = Activity { updated: now, is_orphan: false, kept: 0, publishes, subscribes, listens };
         Self { id, attributes, since: now, number, activity: Mutex::new(activity) }
     }
 
@@ -101,6 +103,12 @@ impl Registry {
         }
     }
 
+    /// The number of a client that makes a request. A request may be handled after the end of its connection.
+    pub fn connected(&self, id: &ClientId) -> Result<ClientNo, RegistryError> {
+        let client = self.client_no(id).filter(|client| !self.client(*client).lock().is_orphan);
+        client.ok_or_else(|| RegistryError::ClientGone(id.clone()))
+    }
+
     /// Removes a client if it neither publishes nor subscribes.
     pub fn disconnect_idle(&mut self, client: ClientNo) {
         let client = self.clients[client.0 as usize].clone();
@@ -115,6 +123,7 @@ impl Registry {
     /// Removes the subscriptions of a client. What it publishes stays until somebody removes it.
     pub fn orphan(&mut self, id: &ClientId) {
         if let Some(client) = self.client_no(id) {
+            self.client(client).lock().is_orphan = true;
             self.leave(client);
         }
     }

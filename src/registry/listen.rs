@@ -52,7 +52,7 @@ impl Registry {
         client: &ClientId,
         documents: &[(DocumentKey, CompactString)],
     ) -> Result<(), RegistryError> {
-        let client = self.client_no(client).ok_or_else(|| RegistryError::ClientGone(client.clone()))?;
+        let client = self.connected(client)?;
         let listens = self.client(client).lock().listens.clone();
         let is_new = |key| self.listened_to.get(key).is_none_or(|document| !listens.contains(document));
         let count = documents.iter().filter(|(key, _)| is_new(key)).count();

@@ -260,7 +260,7 @@ impl Registry {
         service: &ServiceKey,
         client: &ClientId,
     ) -> Result<Option<(ServiceNo, ClientNo)>, RegistryError> {
-        let client = self.client_no(client).ok_or_else(|| RegistryError::ClientGone(client.clone()))?;
+        let client = self.connected(client)?;
         Ok(self.find(service).map(|service| (service, client)))
     }
 

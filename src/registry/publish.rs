@@ -17,7 +17,7 @@ impl Registry {
         publication: Publication,
     ) -> Result<(ServiceNo, ClientNo), RegistryError> {
         let found = self.find_ephemeral(service, &publication)?;
-        let known = self.client_no(client);
+        let known = self.connected(client).ok();
         let before = found.zip(known).and_then(|(service, client)| self.publisher(service, client));
         let client = match known {
             Some(client) => {

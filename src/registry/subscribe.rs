@@ -16,7 +16,7 @@ impl Registry {
         service: &ServiceKey,
         subscriber: Subscriber,
     ) -> Result<(ServiceNo, ClientNo), RegistryError> {
-        let number = self.client_no(client).ok_or_else(|| RegistryError::ClientGone(client.clone()))?;
+        let number = self.connected(client)?;
         let known = self.find(service).and_then(|service| self.subscriber(service, number));
         self.check_room(number, subscriber.bytes(), known.map_or(0, |known| known.subscriber.bytes()))?;
         let service = self.find_or_create(service);

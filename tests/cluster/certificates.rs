@@ -56,6 +56,7 @@ async fn nodes_with_certificates_form_a_cluster_and_nobody_else_gets_in() {
     let [one, two, three] = ["n1", "n2", "n3"].map(|name| files_of(name, &all));
     let cluster = Cluster::launch(&[&["--certificates", &one], &["--certificates", &two], &["--certificates", &three]]);
     cluster.wait_until_whole().await;
+    same_state(&cluster.all(), DEADLINE).await;
     let [first, last] = [&cluster.nodes[0], &cluster.nodes[2]];
     let written = async || (put(&first.address, "ledger", 1, 7).await == WriteOutcome::Done).then_some(());
     until("a persistent write succeeds", DEADLINE, written).await;

@@ -94,9 +94,12 @@ async fn only_a_connection_that_ended_during_a_pause_leaves_a_lease() {
     node.signal("-STOP");
     sleep(Duration::from_millis(CLIENT_TIMEOUT_MILLIS)).await;
     drop(moving);
-    sleep(Duration::from_millis(CLIENT_TIMEOUT_MILLIS)).await;
-    node.signal("-CONT");
-    check_no_member_is_down(node, Instant::now()).await;
+    let resume = async {
+        sleep(Duration::from_millis(CLIENT_TIMEOUT_MILLIS)).await;
+        node.signal("-CONT");
+    };
+    tokio::join!(staying.register("orders", STAYING_PORT), resume);
+    // The write is only done when the client has answered the probe.
     drop(staying);
     all_show(&cluster.all(), "orders", &[MOVING_PORT].into(), DEADLINE).await;
     all_show(&cluster.all(), "orders", &Ports::new(), PAUSE).await;

@@ -51,6 +51,10 @@ pub enum AtHost {
     Duty {
         life: u32,
     },
+    /// The process gets the signal to stop.
+    Terminate {
+        life: u32,
+    },
     Drain {
         life: u32,
         slice: u32,

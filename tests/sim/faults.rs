@@ -1,7 +1,5 @@
 //! Starts and ends the actions of a plan: faults, and changes by clients.
 
-use roster::node::Input;
-
 use crate::{
     event::{AtClient, AtHost, Event, MILLI, SECOND, Timer},
     host::Session,
@@ -189,10 +187,7 @@ impl World {
         let life = stopped.life;
         let Some(process) = stopped.process.as_mut().filter(|process| !process.stopping) else { return };
         process.stopping = true;
-        if stopped.paused == 0 {
-            self.feed(host, Input::Leave);
-        }
-        self.later_at_host(SECOND, host, AtHost::Drain { life, slice: 0 });
+        self.at_host(host, AtHost::Terminate { life });
     }
 
     /// The client gives up a connection if the host has not answered by then.

@@ -82,10 +82,8 @@ impl World {
         let process = self.hosts[host].process.as_mut().expect("it runs");
         let Some((client, request, began)) = process.forwarded.remove(&ticket) else { return };
         let expires = process.node.steady_time(began + limits::CLIENT_TIMEOUT_MILLIS);
-        if let Some(state) = state {
-            self.feed(host, Input::Learn(state));
-        }
-        let answer = match answer {
+        let is_lost = state.is_some_and(|state| matches!(self.feed(host, Input::Learn(state)), Some(Err(_))));
+        let answer = match answer.filter(|_| !(is_lost && matches!(request, Request::Publish { .. }))) {
             Some(answer) => Some(answer),
             None => self.perform(host, client, &request, Some(expires)).map(|(answer, _)| answer),
         };

@@ -105,6 +105,8 @@ pub struct Session {
     pub sent: BTreeMap<u8, (Millis, Bytes)>,
     /// When the host continued after a long pause, if the client has answered no probe since.
     pub unanswered: Option<Tick>,
+    /// Writes that wait for that answer.
+    pub waiting: Vec<Request>,
     /// The services that the client knows.
     pub names: BTreeSet<Arc<ServiceKey>>,
 }

@@ -40,6 +40,10 @@ impl World {
                 self.hosts[host].keep_entries(self.now);
                 self.later_at_host(DUTY_PERIOD, host, AtHost::Duty { life });
             }
+            AtHost::Terminate { life } if runs && life == current => {
+                self.feed(host, Input::Leave);
+                self.later_at_host(SECOND, host, AtHost::Drain { life, slice: 0 });
+            }
             AtHost::Drain { life, slice } if runs && life == current => self.drain(host, slice),
             AtHost::Members { life } if runs && life == current => self.told_members(host),
             AtHost::Checked { life, check, result } if runs && life == current => {
@@ -48,6 +52,7 @@ impl World {
             AtHost::Checked { .. }
             | AtHost::Alarm { .. }
             | AtHost::Duty { .. }
+            | AtHost::Terminate { .. }
             | AtHost::Drain { .. }
             | AtHost::Members { .. } => {}
             AtHost::Dial { life, to } => self.dial(host, life, to),
@@ -65,8 +70,9 @@ impl World {
             AtHost::ProbeAnswered { connection, sent } => {
                 let Some(session) = self.session(host, connection) else { return };
                 session.unanswered = session.unanswered.filter(|resumed| sent < *resumed);
-                let client = session.id.clone();
+                let (client, waiting) = (session.id.clone(), std::mem::take(&mut session.waiting));
                 self.feed(host, Input::ProbeAnswered { client, sent });
+                waiting.iter().for_each(|request| self.asked(host, connection, request));
             }
             what => self.at_http(host, what),
         }
@@ -99,7 +105,8 @@ impl World {
         let incarnation = self.hosts[host].process.as_ref().expect("it serves").node.cluster().this;
         self.oracle.opened(id.clone(), client, (host, incarnation));
         let (sent, names, watcher) = (BTreeMap::new(), BTreeSet::new(), id.clone());
-        let session = Session { client, id, last_arrival: self.now + after, sent, names, unanswered: None };
+        let session =
+            Session { client, id, last_arrival: self.now + after, sent, names, unanswered: None, waiting: Vec::new() };
         self.hosts[host].process.as_mut().expect("it serves").sessions.insert(connection, session);
         self.watch_names(host, &watcher);
         self.later_at_client(after, client, AtClient::Opened { connection });
@@ -125,6 +132,10 @@ impl World {
         };
         let input = session_input(id.clone(), client, request);
         let answer = match self.feed(host, input) {
+            Some(Ok(Reply::InDoubt(_))) => {
+                self.session(host, connection).into_iter().for_each(|session| session.waiting.push(request.clone()));
+                return;
+            }
             Some(Ok(reply)) => self.answer(host, request, reply),
             Some(Err(rejection)) => self.rejected(host, request, &rejection),
             None => return,

@@ -1,13 +1,11 @@
 //! Property 10: each database is checked once per interval, others take over when a node dies, and all members come to show whether
 //! it works.
 
-use roster::model::limits;
-
 use crate::{
     databases::{self, DATABASES, INTERVAL},
     event::{Micros, SECOND},
     oracle::RECOVERY,
-    properties::{Views, settles},
+    properties::{Views, follow_one_clock, settles},
     world::World,
 };
 
@@ -23,7 +21,9 @@ pub fn checked(world: &mut World, host: usize, port: u16) {
     observe(world);
     let now = world.now;
     let Some((before, by)) = world.databases.checked[usize::from(port - 1)].replace((now, host)) else { return };
-    if now - before + SLACK < INTERVAL && nodes_agree(world) {
+    // A node alone checks at once after a restart.
+    let has_forgotten = world.hosts[host].is_alone() && before < world.oracle.began[host];
+    if now - before + SLACK < INTERVAL && !has_forgotten && nodes_agree(world) {
         let pause = (now - before) as f64 / SECOND as f64;
         world.fail("checks", format!("host {host} checks database {port} {pause:.3} s after host {by}"));
     }
@@ -34,8 +34,8 @@ fn observe(world: &mut World) {
     let hosts = 0..world.hosts.len();
     let mut pairs = hosts.clone().flat_map(|a| hosts.clone().map(move |b| (a, b)));
     let is_bad = |(a, b): (usize, usize)| world.network.is_cut(a, b) || world.network.link(a, b).slowed > 0;
-    // A paused node does not recover from an earlier cut, and does not follow the clock of a node that restarts.
-    let is_recovering = world.now - world.databases.troubled_at < RECOVERY;
+    // A paused node does not recover from lost messages, and does not follow the clock of a node that restarts.
+    let is_recovering = world.plan.wild || world.now - world.databases.troubled_at < RECOVERY;
     let mut paused = world.hosts.iter().filter(|host| host.paused > 0);
     let is_delayed =
         paused.any(|host| is_recovering || world.oracle.began.iter().any(|began| *began + RECOVERY > host.paused_at));
@@ -59,10 +59,8 @@ fn observe(world: &mut World) {
 
 /// Whether all nodes had the time to follow the fastest clock, and to hear each other.
 fn nodes_agree(world: &World) -> bool {
-    let skews = || world.hosts.iter().map(|host| host.skew);
-    let differ = skews().max().zip(skews().min()).map_or(0, |(most, least)| most - least);
     let troubled = world.oracle.clocks_set_at.max(world.databases.troubled_at);
-    world.now - troubled > settles(world) && differ < limits::FOLLOWED_MILLIS as i64
+    world.now - troubled > settles(world) && follow_one_clock(world)
 }
 
 pub fn look(world: &mut World, views: &Views, at_end: bool) {

@@ -27,8 +27,9 @@ struct Claim {
     /// The number of the process that showed it.
     life: u32,
     held_since: u32,
-    /// When it was first shown.
+    /// When it was first and last shown.
     since: Micros,
+    seen: Micros,
     revision: u32,
     /// Until when it must stay without further news of the client.
     until: Micros,
@@ -89,14 +90,14 @@ fn follow(
     let everywhere = (0..world.hosts.len()).map(renewed).min().flatten();
     let everywhere_until = everywhere.max(before.map(|claim| claim.everywhere_until)).unwrap_or(0);
     let since = before.map_or(world.now, |claim| claim.since);
-    Ok(Some(Claim { life, held_since, since, revision: entry.revision, until, everywhere_until }))
+    Ok(Some(Claim { life, held_since, since, seen: world.now, revision: entry.revision, until, everywhere_until }))
 }
 
 /// As in `roster chaos`, the next process of a host must begin with an instance that there was time to store. And as there, no
 /// other host may die before it serves.
 fn outlives_restart(world: &World, host: usize, claim: &Claim) -> bool {
     let began = world.oracle.began[host];
-    let is_stored = claim.since + 2 * DUTY_PERIOD < began && world.now < claim.everywhere_until;
+    let is_stored = claim.since + 2 * DUTY_PERIOD < claim.seen && world.now < claim.everywhere_until;
     world.plan.theme == Theme::Handover && is_stored && world.oracle.killed_at < began
 }
 

@@ -21,6 +21,8 @@ pub use stamps::dropped;
 pub use watched::Moves;
 pub use written::look as written;
 
+use roster::model::limits;
+
 use crate::{
     client::Held,
     event::{List, Micros, SECOND},
@@ -95,6 +97,12 @@ impl Views {
 /// reconnect.
 pub fn settles(world: &World) -> Micros {
     if world.plan.wild { 30 * SECOND } else { 12 * SECOND }
+}
+
+/// Whether the clocks of all hosts are so close that they follow the fastest one.
+fn follow_one_clock(world: &World) -> bool {
+    let skews = || world.hosts.iter().map(|host| host.skew);
+    skews().max().zip(skews().min()).is_some_and(|(most, least)| most - least < limits::FOLLOWED_MILLIS as i64)
 }
 
 /// A subscriber has got a new list.

@@ -8,6 +8,7 @@ use roster::{model::Millis, registry::Selection};
 use crate::{
     client::Link,
     event::{Micros, SECOND},
+    properties::follow_one_clock,
     service,
     world::World,
 };
@@ -67,6 +68,10 @@ impl Pushed {
                 let Some((_, hosts, since)) = self.shown.get(&(host, *service)) else { continue };
                 let (Some(confirmed), Some(held)) = (subscribing.confirmed, &subscribing.held) else { continue };
                 if world.now - confirmed.max(*since).max(answering) <= SOON || held.hosts == *hosts {
+                    continue;
+                }
+                // It ignores lists of a node whose clock is days behind that of its last one.
+                if held.host != host && !follow_one_clock(world) {
                     continue;
                 }
                 let (number, shown) = (client.number, String::from_utf8_lossy(hosts));

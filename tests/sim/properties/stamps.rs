@@ -1,23 +1,22 @@
 //! Property 8: the timestamps of a service's lists always grow for a subscriber, also when it connects to another node. Otherwise
 //! its SDK would ignore the list.
 
-use roster::model::limits;
-
-use crate::{properties::settles, world::World};
+use crate::{
+    properties::{follow_one_clock, settles},
+    world::World,
+};
 
 /// The SDK of a subscriber ignores a list of host `to`, because the one from host `from` has a later timestamp.
 pub fn dropped(world: &mut World, (from, to): (usize, usize), what: String) {
     let (now, oracle) = (world.now, &world.oracle);
     // This may happen if the nodes did not hear each other, or if a clock was just changed.
     let knew = oracle.was_well(from, to, now) > settles(world) && now - oracle.clocks_set_at > settles(world);
-    let far = world.hosts.iter().map(|host| host.skew).max().zip(world.hosts.iter().map(|host| host.skew).min());
-    let followed = far.is_some_and(|(most, least)| most - least < limits::FOLLOWED_MILLIS as i64);
     // A restart sets the clock ahead, too. The second host may not have heard the restarted one yet.
     let is_unheard =
         |other: usize| oracle.trouble(other, to, now).is_some_and(|trouble| oracle.began[other] + trouble > now);
     let missed_restart = (0..world.hosts.len()).filter(|other| *other != to).any(is_unheard);
     if knew
-        && followed
+        && follow_one_clock(world)
         && !missed_restart
         && oracle.trouble(from, to, now).is_none_or(|trouble| trouble < settles(world))
     {
