@@ -3,7 +3,7 @@
 use super::*;
 use crate::{
     model::{Published, limits},
-    node::nodes_test::{EPOCH, Nodes, SETTINGS, address, key, one},
+    node::nodes_test::{Nodes, SETTINGS, address, key, one},
     wire::peer::{Message, Regard},
 };
 

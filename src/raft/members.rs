@@ -37,6 +37,8 @@ const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
 const BUSY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause before the leader is asked again.
 const PAUSE: Duration = Duration::from_millis(100);
+/// Pause between two looks for a change of voters that was interrupted.
+const JOINT_PAUSE: Duration = Duration::from_secs(1);
 /// Founders have ids below 1000. A node that joins gets 1000 plus the index of a log entry, so no id is ever used twice.
 const FIRST_JOINED_ID: u64 = 1_000;
 
@@ -113,6 +115,27 @@ impl Group {
             Ok(Err(MemberChangeError::Refused(why))) => Answer::Refused(why),
             Ok(Err(MemberChangeError::Unknown(why))) => Answer::Unknown(why),
             Err(panic) => Answer::Unknown(panic.to_string()),
+        }
+    }
+
+    /// Finishes changes of voters that were left half done, whenever this node leads. Never returns.
+    ///
+    /// Openraft writes the second entry of a change only for a caller that still waits at the same leader. Until then the
+    /// configuration is joint: it also needs a majority of the former voters, and so may not survive the loss of one node.
+    pub(super) async fn leave_joint_configurations(&self, running: &Running) {
+        let is_due =
+            |metrics: &RaftMetrics| metrics.state.is_leader() && metrics.membership_config.get_joint_config().len() > 1;
+        loop {
+            sleep(JOINT_PAUSE).await;
+            // Whoever has the lock finishes their own change.
+            if is_due(&running.metrics())
+                && let Ok(_lock) = self.changing_members.try_lock()
+            {
+                match running.commit_members(ChangeMembers::AddVoterIds(BTreeSet::new())).await {
+                    Ok(()) => tracing::info!("finished a change of the members that was interrupted"),
+                    Err(error) => tracing::debug!(%error, "an interrupted change of the members is not finished yet"),
+                }
+            }
         }
     }
 

@@ -62,7 +62,7 @@ pub struct KnownMember {
     pub address: String,
     /// Disk id of the node.
     pub node: NodeId,
-    /// Whether it votes.
+    /// Whether it votes, and no change that adds or removes it is half done.
     pub votes: bool,
     /// Only on the leader: index of the last log entry that this member has.
     pub matched: Option<u64>,
@@ -108,7 +108,7 @@ impl Running {
             id: *id,
             address: member.address.to_string(),
             node: member.node,
-            votes: voters.contains(id),
+            votes: metrics.membership_config.get_joint_config().iter().all(|voters| voters.contains(id)),
             matched: matched(id),
         });
         MemberStatus {

@@ -141,8 +141,12 @@ pub fn contradictions(choices: &[u8]) -> Vec<u8> {
         };
         let instances = (0..choose(2)).map(|_| instance(choose(3))).collect();
         let content = proto::Content { batch: choose(1) == 1, instances };
-        let publication =
-            proto::Publication { published: number(choose(5)), beating: choose(1) == 1, content: Some(content) };
+        let publication = proto::Publication {
+            published: number(choose(5)),
+            rank: number(choose(5)),
+            beating: choose(1) == 1,
+            content: Some(content),
+        };
         // The owner must have written the version. Other messages are refused, so they are rare here.
         let writer = choose(4);
         let owner = if choose(7) == 0 { choose(4) } else { writer };

@@ -121,7 +121,8 @@ impl Injector {
     async fn member(&self, node: usize) -> Option<u64> {
         let cluster = self.nodes.cluster(node).await?;
         let raft = &cluster["raft"];
-        let votes = raft["role"] == "leader" || raft["role"] == "follower";
+        let votes =
+            raft["voters"].as_array()?.iter().any(|member| member["id"] == raft["id"] && member["votes"] == true);
         raft["id"].as_u64().filter(|_| votes)
     }
 }

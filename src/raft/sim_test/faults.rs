@@ -221,7 +221,15 @@ impl Run {
         self.callers.set_machines(&self.cluster.machines);
         self.cluster.until("it has a vote", JOINED, |cluster| voters(cluster) > before);
         assert!(self.cluster.seen[node].last > 0, "a node without data has a vote");
+        // The leader dies between the two entries of the change. The next one must finish it.
+        let leader = self.leader();
+        self.cluster.until("it hears of its vote", JOINED, |cluster| cluster.seen[node].voters > before);
+        self.cluster.crash(leader, false, false);
+        self.cluster.start(leader);
         self.becomes_voter(node);
+        let is_joint = self.cluster.seen[node].joint;
+        self.cluster.trace.note(&format!("the configuration is joint: {is_joint}"));
+        self.whole(WHOLE);
     }
 
     fn becomes_voter(&mut self, node: usize) {
@@ -296,6 +304,7 @@ pub(super) fn is_whole(cluster: &Cluster, members: &[usize]) -> bool {
     let same = |seen: &super::invariants::NodeState| {
         seen.part == "member"
             && seen.votes
+            && !seen.joint
             && seen.leader.is_some()
             && seen.leader == first.leader
             && seen.term == first.term

@@ -19,6 +19,8 @@ pub(super) struct NodeState {
     pub(super) term: u64,
     pub(super) leads: bool,
     pub(super) votes: bool,
+    /// Whether a change of voters is half done.
+    pub(super) joint: bool,
     pub(super) leader: Option<u64>,
     pub(super) applied: u64,
     pub(super) hash: u64,
@@ -59,6 +61,7 @@ fn look_at(running: &Running, life: u64) -> NodeState {
         term: metrics.current_term,
         leads: metrics.state == ServerState::Leader,
         votes: running.is_voter(),
+        joint: running.metrics().membership_config.get_joint_config().len() > 1,
         leader: metrics.current_leader,
         applied: applied.meta.last_log_id.map_or(0, |last| last.index),
         hash: applied.state.hash(),
