@@ -195,9 +195,13 @@ impl Members {
         others.any(|member| member.may_have_news(now, self.settings.suspect.saturating_add(lease)))
     }
 
-    /// The lives of members that certainly run, and tell a starting node of their clients themselves.
+    /// The lives of members that tell a starting node of their clients themselves. After a pause of this node, a missing stream
+    /// says nothing of a member, and the copies here may be outdated.
     pub fn reachable(&self) -> Vec<Incarnation> {
-        let up = self.all.iter().filter(|member| member.peer.state == Regard::Up && member.progress.is_linked());
+        let runs = |member: &Member| {
+            (member.peer.state == Regard::Up && member.progress.is_linked()) || member.returned > member.has_all
+        };
+        let up = self.all.iter().filter(|member| member.peer.state != Regard::Down && runs(member));
         up.filter(|member| member.peer.phase != Phase::Leaving).filter_map(|member| member.peer.incarnation).collect()
     }
 

@@ -209,7 +209,7 @@ fn a_connection_that_ended_during_a_pause_leaves_a_lease() {
     assert_eq!(nodes.counts("s"), [1; 3]);
     nodes.pass(3_000);
     assert_eq!(nodes.counts("s"), [0; 3], "it runs from the pause");
-    assert_eq!((0..3).map(|index| nodes.stats(index).size.clients).sum::<usize>(), 0);
+    assert_eq!([0, 1, 2].map(|index| nodes.stats(index).size.clients), [0, 1, 0], "only the second one is left");
     assert_eq!(closed_after_a_pause(40_000, 40_000, |_| {}).counts("s"), [0; 3], "it was over before the pause was");
 }
 

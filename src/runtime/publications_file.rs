@@ -275,7 +275,7 @@ mod tests {
         let (node, service) = (NodeId(7), ServiceKey::new("", "", "orders").expect("legal"));
         PublicationState {
             id: PublicationId { client: ClientId::address("10.0.0.1", port), service: Arc::new(service) },
-            version: Version { time: SteadyTime(HybridTime::at(5).0), heard: HybridTime::at(5), node: node },
+            version: Version { time: SteadyTime(HybridTime::at(5).0), heard: HybridTime::at(5), node },
             owner: Incarnation { node, since: 3 },
             lease: None,
             attributes: Attributes::default(),
