@@ -48,7 +48,8 @@ fn check(case: Handover) {
 
 /// Node 0 is killed after a last change, and its next life passes on what it hears.
 fn restart() -> Handover {
-    let client = [register(0, 1_100, 2), register(1, 1_200, 3), register(1, 1_300, 4)];
+    // With a stream to node 1, it leaves it to that node to send its own publications.
+    let client = [register(0, 1_100, 2), link(RESTARTED, 1), register(1, 1_200, 3), register(1, 1_300, 4)];
     case(&[], &[&client, &[link(1, RESTARTED)], &[link(RESTARTED, 2)]], &[1, 2, RESTARTED], 4)
 }
 
