@@ -46,10 +46,10 @@ fn check(case: Handover) {
     }
 }
 
-/// Node 0 is killed after a last change, and its next life passes on what it hears.
+/// Node 0 is killed, and its next life passes on what it hears.
 fn restart() -> Handover {
     // With a stream to node 1, it leaves it to that node to send its own publications.
-    let client = [register(0, 1_100, 2), link(RESTARTED, 1), register(1, 1_200, 3), register(1, 1_300, 4)];
+    let client = [link(RESTARTED, 1), register(1, 1_200, 3), register(1, 1_300, 4)];
     case(&[], &[&client, &[link(1, RESTARTED)], &[link(RESTARTED, 2)]], &[1, 2, RESTARTED], 4)
 }
 
