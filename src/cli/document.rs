@@ -111,7 +111,8 @@ pub(super) async fn run(command: DocumentCommand) -> anyhow::Result<ExitCode> {
         DocumentCommand::Get { name, revision, target } => get(&name, revision, &target).await,
         DocumentCommand::Set { name, file, format, expected, target } => {
             let mut body = name.body();
-            let ending = || Path::new(&name.document).extension().map(|ending| ending.to_string_lossy().into_owned());
+            let ending =
+                || Path::new(&name.document).extension().map(|ending| ending.to_string_lossy().replace("yml", "yaml"));
             body["format"] = format.or_else(ending).unwrap_or_default().into();
             body["expectedMd5"] = expected.into();
             body["text"] = read(&file)?.into();

@@ -75,10 +75,13 @@ pub struct Document {
     pub text: String,
 }
 
+/// The formats that Nacos 2.5.1 knows, besides `text`.
+const FORMATS: [&str; 6] = ["json", "xml", "yaml", "html", "properties", "toml"];
+
 impl Document {
-    /// A new text for a document. Without a format it is `text`. Some SDKs say so, and others leave it out.
+    /// A new text for a document. An unknown format becomes `text`, as in Nacos. So a format always fits into a header.
     pub fn new(key: DocumentKey, format: &str, text: String, changed: ChangedBy) -> Self {
-        let format = if format.trim().is_empty() { "text" } else { format.trim() };
+        let format = FORMATS.into_iter().find(|known| known.eq_ignore_ascii_case(format.trim())).unwrap_or("text");
         Self { key, format: format.into(), md5: md5_of(&text), revision: 0, changed, text }
     }
 }
@@ -145,6 +148,12 @@ mod tests {
         assert_eq!(DocumentKey::new("", "", " "), Err(ParamError::Blank("dataId")));
         assert!(DocumentKey::new("", "", "shop.Orders:1.0::provider:shop").is_ok());
         assert!(DocumentKey::new("", "", "a b").is_err());
+    }
+
+    #[test]
+    fn an_unknown_format_becomes_text() {
+        let format = |given| Document::new(DocumentKey::default(), given, String::new(), ChangedBy::default()).format;
+        assert_eq!(["YAML", "", "yml", "ya\nml"].map(format), ["yaml", "text", "text", "text"]);
     }
 
     #[test]
