@@ -25,6 +25,7 @@ class Client:
     keeps = False  # whether its program registers persistent instances
     moves = False  # whether it can be told a context path
     names = False  # whether it can watch which services exist
+    starts_slowly = False  # whether its start keeps a core busy for seconds
     swaps = True  # whether it can name the MD5 of the document that it replaces
 
     def __init__(self, name, source, **traits):
@@ -98,6 +99,7 @@ class Python(Client):
 class Java(Client):
     tools = ("java", "javac", "mvn")
     moves = True
+    starts_slowly = True
     one_at_a_time = threading.Lock()  # Maven's local repository is not made for two
 
     def __init__(self, version, **traits):
@@ -143,7 +145,7 @@ class Node(Client):
 
 # In this order, each gRPC client registers instances that the next one watches.
 ALL = [
-    Python("python", "python", keeps=True),
+    Python("python", "python", keeps=True, starts_slowly=True),
     Java("2.5.1"),
     Go("go", "go", keeps=True),
     Java("3.0.3", names=True),

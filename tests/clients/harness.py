@@ -80,6 +80,7 @@ class ClientProcess(Process):
         self.clock = clock
         self.last = "nothing"
         self.lines = queue.Queue()
+        self.started = threading.Event()  # set by its first line, or its end
         threading.Thread(target=self._read, args=(directory / "stdout",), daemon=True).start()
 
     def _read(self, path):
@@ -88,7 +89,9 @@ class ClientProcess(Process):
                 copy.write(line)
                 copy.flush()
                 self.lines.put(line.strip())
+                self.started.set()
         self.lines.put(None)
+        self.started.set()
 
     def next_line(self, deadline, wanted):
         try:
