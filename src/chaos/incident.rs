@@ -94,7 +94,8 @@ impl Incident {
 
     /// The faults of the last seconds. Empty if the promise is checked at the end: then the time says nothing about the cause.
     pub fn window<'a>(&self, injected: &'a [Injected]) -> Vec<&'a Injected> {
-        if !matches!(self.promise, Promise::NothingVanishes | Promise::NeverBack | Promise::Bounded) {
+        if !matches!(self.promise, Promise::NothingVanishes | Promise::NeverBack | Promise::Bounded | Promise::Recovers)
+        {
             return Vec::new();
         }
         let earlier = || injected.iter().filter(|one| one.from <= self.from);

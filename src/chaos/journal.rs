@@ -31,6 +31,8 @@ pub enum Promise {
     Bounded,
     /// No node exits by itself, panics, or logs an error that no fault explains.
     Healthy,
+    /// After each fault the nodes become ready, and have a leader.
+    Recovers,
     /// Each requested fault really happened.
     Covered,
 }

@@ -45,7 +45,7 @@ use tokio_util::sync::CancellationToken;
 use self::{
     fault::{FaultGroup, FaultKind},
     inject::Injector,
-    journal::Journal,
+    journal::{Journal, Promise},
     load::Clients,
     nodes::Nodes,
     report::{FAILED, Operations, PASSED, Report},
@@ -158,13 +158,19 @@ async fn break_cluster(args: &ChaosArgs, data: &Path) -> Result<Report> {
     let explaining = tokio::spawn(explanation::collect(nodes.clone(), journal.clone(), end.clone()));
     sleep(PEACE).await;
     load.shared.steady.lock().is_known = true;
-    inject_all(args, &asked, &nodes, &journal, &load).await?;
-    for number in 0..nodes.all.len() {
-        nodes.ready(number).await?;
-    }
-    let (truth, held) = load.quiet().await?;
-    let converged = verdict::converge(&nodes, &load.watches, &truth, &journal).await;
-    let checked = verdict::histories(load.callers.clone(), &nodes, &journal).await?;
+    let outcome = async {
+        inject_all(args, &asked, &nodes, &journal, &load).await?;
+        for number in 0..nodes.all.len() {
+            nodes.ready(number).await?;
+        }
+        let (truth, held) = load.quiet().await?;
+        let converged = verdict::converge(&nodes, &load.watches, &truth, &journal).await;
+        anyhow::Ok((held, converged, verdict::histories(load.callers.clone(), &nodes, &journal).await?))
+    };
+    let (held, converged, checked) = outcome.await.unwrap_or_else(|error| {
+        journal.violated(Promise::Recovers, format!("the run ended early, without the final checks: {error:#}"));
+        Default::default()
+    });
     end.cancel();
     sampling.await.context("the sampler task panicked")?;
     explaining.await.context("the task that explains incidents panicked")?;
