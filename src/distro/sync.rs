@@ -21,7 +21,8 @@ impl Distro {
         mut time: impl FnMut() -> HybridTime,
         out: &mut Vec<(NodeId, Message)>,
     ) {
-        let reachable = members.reachable();
+        let has_new_life = members.all.iter().any(|member| member.progress.scans.contains_key(&None));
+        let reachable = if has_new_life { members.reachable() } else { Vec::new() };
         // States made for one member are sent to the others as well.
         let mut made = BTreeMap::new();
         for progress in members.all.iter_mut().map(|member| &mut member.progress) {

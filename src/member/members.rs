@@ -195,13 +195,12 @@ impl Members {
         others.any(|member| member.may_have_news(now, self.settings.suspect.saturating_add(lease)))
     }
 
-    /// The lives of members that tell a starting node of their clients themselves. After a pause of this node, a missing stream
+    /// The lives of members that tell a starting node of their clients themselves. If this node was away, a missing stream
     /// says nothing of a member, and the copies here may be outdated.
     pub fn reachable(&self) -> Vec<Incarnation> {
-        let runs = |member: &Member| {
-            (member.peer.state == Regard::Up && member.progress.is_linked()) || member.returned > member.has_all
-        };
-        let up = self.all.iter().filter(|member| member.peer.state != Regard::Down && runs(member));
+        let was_away = |member: &Member| member.is_deaf || member.returned > member.has_all;
+        let up =
+            self.all.iter().filter(|member| member.is_heard() && (member.progress.is_linked() || was_away(member)));
         up.filter(|member| member.peer.phase != Phase::Leaving).filter_map(|member| member.peer.incarnation).collect()
     }
 

@@ -37,7 +37,7 @@ const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
 const BUSY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause before the leader is asked again.
 const PAUSE: Duration = Duration::from_millis(100);
-/// Pause between two looks for a change of voters that was interrupted.
+/// Pause before each try to finish a change of voters that was interrupted.
 const JOINT_PAUSE: Duration = Duration::from_secs(1);
 /// Founders have ids below 1000. A node that joins gets 1000 plus the index of a log entry, so no id is ever used twice.
 const FIRST_JOINED_ID: u64 = 1_000;
@@ -126,6 +126,7 @@ impl Group {
         let is_due =
             |metrics: &RaftMetrics| metrics.state.is_leader() && metrics.membership_config.get_joint_config().len() > 1;
         loop {
+            let _ = running.raft.wait(None).metrics(is_due, "the configuration is joint").await;
             sleep(JOINT_PAUSE).await;
             // Whoever has the lock finishes their own change.
             if is_due(&running.metrics())

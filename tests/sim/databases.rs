@@ -29,6 +29,8 @@ pub struct Databases {
     pub troubled_at: Micros,
     /// Since when each host does not run.
     pub down_since: Vec<Option<Micros>>,
+    /// When a host last began to run again.
+    pub returned_at: Micros,
 }
 
 pub fn service() -> ServiceKey {
@@ -54,6 +56,7 @@ impl Databases {
             chance: Chance::new(plan.seed, 6),
             checked: vec![None; usize::from(DATABASES)],
             troubled_at: 0,
+            returned_at: 0,
             down_since: vec![None; plan.skews.len()],
         }
     }

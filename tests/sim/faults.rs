@@ -127,10 +127,9 @@ impl World {
 
     /// A node dies or leaves, and had not noticed the end of this connection.
     pub fn orphan(&mut self, host: usize, connection: u64, session: &Session) {
-        // The members already treated it so when its node was removed.
-        let removed = self.oracle.removed_at(host, self.now).filter(|_| self.hosts[host].away > 0);
-        let at = removed.unwrap_or(self.now);
-        self.oracle.orphaned(&session.id, at);
+        // The members already treated it so when its node was removed. If it was just added again, some may know that.
+        let at = self.oracle.removed_at(host, self.now).unwrap_or(self.now);
+        self.oracle.orphaned(&session.id, if self.hosts[host].away > 0 { at } else { self.now });
         let left = &mut self.clients[session.client];
         left.orphaned = Some((connection, at));
         if left.all_confirmed() {

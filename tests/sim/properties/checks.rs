@@ -53,6 +53,9 @@ fn observe(world: &mut World) {
     for host in hosts {
         let runs = world.hosts[host].process.is_some() && world.hosts[host].paused == 0;
         let since = &mut world.databases.down_since[host];
+        if runs && since.is_some() {
+            world.databases.returned_at = world.now;
+        }
         *since = if runs { None } else { since.or(Some(world.now)) };
     }
 }
@@ -85,7 +88,7 @@ fn is_forgotten(world: &World, last: Option<(Micros, usize)>) -> Option<&'static
     let (at, by) = last.unwrap_or_default();
     if let Some(down) = world.databases.down_since[by] {
         // Nothing else happened since this host died.
-        let is_alone = calm_since <= down + SECOND;
+        let is_alone = calm_since <= down + SECOND && world.databases.returned_at < down;
         return (is_alone && world.now > down + TAKE_OVER && at <= down).then_some("is not taken over");
     }
     (world.now > calm_since.max(at) + PAUSE).then_some("is not checked any more")
