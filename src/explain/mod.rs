@@ -3,6 +3,7 @@
 //! Most things are noted by several nodes. They are the same if they have the same identity, such as the time of a registration,
 //! which is the same on all nodes. The node of the client knows best why something happened.
 
+mod acks;
 mod answer;
 mod end;
 mod sentence;
@@ -13,6 +14,8 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use compact_str::CompactString;
 
+use acks::Acks;
+pub use acks::Informed;
 pub use answer::{Asked, Shown, answer};
 pub use end::{End, EndReason, Place};
 
@@ -22,10 +25,6 @@ use crate::model::{
 
 /// The same setting or state, noted by two nodes within this time, is one event. Registrations are identified exactly.
 const TOGETHER: Millis = 15_000;
-/// A push to all subscribers begins within this time after a change. One that begins later is about another change.
-const PUSHED_WITHIN: Millis = 5_000;
-/// Subscribers that acknowledge a list later than this did so because of another change.
-const INFORMED_WITHIN: Millis = 60_000;
 
 /// What one node noted.
 #[derive(Clone, Debug)]
@@ -56,7 +55,7 @@ pub struct Moment {
     /// The nodes that noted it, and when.
     pub seen: Vec<(CompactString, HybridTime)>,
     /// When the last subscriber acknowledged the new list, and how many subscribers there were.
-    pub informed: Option<(HybridTime, u64)>,
+    pub informed: Option<Informed>,
     /// The client whose registration of the same address is hidden from now on, or shown again.
     pub other: Option<ClientId>,
 }
@@ -74,9 +73,6 @@ pub struct Story {
     names: BTreeMap<NodeId, CompactString>,
 }
 
-/// Acknowledged lists by node and service: when, of which revision, and by how many subscribers.
-type Acknowledged = BTreeMap<(CompactString, Option<Arc<ServiceKey>>), Vec<(HybridTime, HybridTime, u32)>>;
-
 impl Story {
     /// Merges what nodes noted. `names` has the addresses of nodes that noted nothing.
     pub fn new(witnesses: Vec<Witness>, names: impl IntoIterator<Item = (NodeId, CompactString)>) -> Self {
@@ -88,16 +84,14 @@ impl Story {
         }
         all.sort_by_key(|(_, event)| event.at);
         let mut story = Self { names, ..Self::default() };
-        let (mut known, mut acknowledged) = (BTreeMap::new(), Acknowledged::new());
+        let (mut known, mut acks) = (BTreeMap::new(), Acks::default());
         for (node, event) in all {
-            if let EventKind::Acknowledged { revision, subscribers } = event.kind {
-                acknowledged.entry((node, event.service)).or_default().push((event.at, revision, subscribers));
-            } else {
+            if !acks.follow(&node, &event) {
                 story.add(node, event, &mut known);
             }
         }
         for moment in &mut story.moments {
-            moment.find_informed(&acknowledged);
+            moment.informed = acks.informed(moment);
         }
         story.follow_registrations();
         story
@@ -147,24 +141,8 @@ impl Moment {
 
     /// When the last subscriber had acknowledged the new list, by the same clock.
     pub fn acknowledged(&self) -> Option<Millis> {
-        self.informed.map(|(at, _)| at.millis().saturating_sub(self.ahead))
-    }
-
-    fn find_informed(&mut self, acknowledged: &Acknowledged) {
-        if self.address.is_none() {
-            return;
-        }
-        for (node, noted) in &self.seen {
-            let all = acknowledged.get(&(node.clone(), self.service.clone())).into_iter().flatten();
-            let is_about =
-                |revision: &HybridTime| revision >= noted && revision.millis() - noted.millis() <= PUSHED_WITHIN;
-            let first = all.into_iter().find(|(_, revision, _)| is_about(revision));
-            let first = first.filter(|(at, ..)| at.millis() - noted.millis() <= INFORMED_WITHIN);
-            if let Some((at, _, subscribers)) = first {
-                let (latest, count) = self.informed.unwrap_or_default();
-                self.informed = Some((latest.max(*at), count + u64::from(*subscribers)));
-            }
-        }
+        let Informed::Done { at, missed: 0, .. } = self.informed? else { return None };
+        Some(at.millis().saturating_sub(self.ahead))
     }
 }
 
@@ -193,7 +171,11 @@ fn identify(event: &Event) -> (Option<u64>, bool) {
         EventKind::Listed(listed) => (9, "", u64::from(*listed), false),
         EventKind::Configured => (10, "", 0, false),
         EventKind::Member(address, change) => (11, address.as_str(), *change as u64, false),
-        EventKind::Acknowledged { .. } | EventKind::Started | EventKind::Stopping | EventKind::Lost(_) => {
+        EventKind::Pushed { .. }
+        | EventKind::Acknowledged { .. }
+        | EventKind::Started
+        | EventKind::Stopping
+        | EventKind::Lost(_) => {
             return (None, false);
         }
     };

@@ -5,7 +5,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use compact_str::CompactString;
 
 use crate::{
-    explain::{Moment, Story},
+    explain::{Informed, Moment, Story},
     model::{
         Cause, Changes, ClientId, CloseReason, EventKind, Language, MemberChange, Millis, NodeId, Override, Requester,
         phrase,
@@ -60,21 +60,7 @@ impl Story {
             }
             _ => {}
         }
-        if let Some((at, count)) = moment.informed {
-            let late = span(language, at.millis().saturating_sub(moment.at.millis()));
-            sentences.push(match count {
-                1 => phrase!(
-                    language,
-                    "The only subscriber had the new list after {late}.",
-                    "唯一的订阅者在 {late}后获得了新列表。"
-                ),
-                _ => phrase!(
-                    language,
-                    "All {count} subscribers had the new list after {late}.",
-                    "全部 {count} 个订阅者在 {late}后获得了新列表。"
-                ),
-            });
-        }
+        sentences.extend(moment.informed.map(|informed| tell_informed(language, moment, informed)));
         // Other things may be different events that look the same.
         let is_one = matches!(moment.kind, EventKind::Registered { .. } | EventKind::Ended { .. });
         for (node, at) in moment.seen.iter().filter(|_| is_one) {
@@ -136,8 +122,8 @@ impl Story {
                 "Somebody changed the settings of the service. `roster audit` shows who.",
                 "有人修改了服务的设置。`roster audit` 可显示是谁。"
             ),
-            EventKind::Acknowledged { .. } => {
-                phrase!(language, "All subscribers had the list.", "所有订阅者都已获得列表。")
+            EventKind::Pushed { .. } | EventKind::Acknowledged { .. } => {
+                phrase!(language, "The list was pushed.", "列表已推送。")
             }
             EventKind::Member(address, change) => member(language, address, *change, &seen),
             EventKind::Started => phrase!(language, "{seen} started.", "{seen} 启动。"),
@@ -212,6 +198,30 @@ impl Story {
             Language::Chinese => "一个已不是成员的节点",
         };
         self.names.get(&node).cloned().unwrap_or_else(|| gone().into())
+    }
+}
+
+fn tell_informed(language: Language, moment: &Moment, informed: Informed) -> String {
+    let Informed::Done { at, subscribers, missed } = informed else {
+        return phrase!(language, "Some subscribers have not acknowledged the new list.", "部分订阅者尚未确认新列表。");
+    };
+    let (late, all) = (span(language, at.millis().saturating_sub(moment.at.millis())), subscribers + missed);
+    match (subscribers, missed) {
+        (1, 0) => phrase!(
+            language,
+            "The only subscriber had the new list after {late}.",
+            "唯一的订阅者在 {late}后获得了新列表。"
+        ),
+        (_, 0) => phrase!(
+            language,
+            "All {all} subscribers had the new list after {late}.",
+            "全部 {all} 个订阅者在 {late}后获得了新列表。"
+        ),
+        _ => phrase!(
+            language,
+            "{missed} of {all} subscribers left without an ack, or could not get the new list.",
+            "{all} 个订阅者中有 {missed} 个未确认即离开，或无法获得新列表。"
+        ),
     }
 }
 

@@ -24,7 +24,7 @@ fn ended(at: Millis, client: &str, published: Millis, cause: Cause) -> Event {
 }
 
 fn acknowledged(at: Millis, revision: Millis, subscribers: u32) -> Event {
-    let kind = EventKind::Acknowledged { revision: HybridTime::at(revision), subscribers };
+    let kind = EventKind::Acknowledged { revision: HybridTime::at(revision), subscribers, missed: 0 };
     Event { at: HybridTime::at(at), ahead: 0, service: Some(service()), address: None, kind }
 }
 

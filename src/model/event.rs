@@ -47,8 +47,16 @@ pub enum EventKind {
     Listed(bool),
     /// Somebody changed the settings of a service or of one of its clusters.
     Configured,
+    /// This node pushed the list of this revision. It waits for acks until the next [`EventKind::Acknowledged`].
+    Pushed { revision: HybridTime },
     /// All subscribers of the service at this node have acknowledged the list of this revision, or a later one.
-    Acknowledged { revision: HybridTime, subscribers: u32 },
+    Acknowledged {
+        revision: HybridTime,
+        subscribers: u32,
+        /// Further subscribers that left without an ack, or for which the list is too long.
+        #[serde(default)]
+        missed: u32,
+    },
     /// Something happened to the member with this main address, as this node sees it.
     Member(CompactString, MemberChange),
     /// The node serves clients from now on.
@@ -75,6 +83,7 @@ impl EventKind {
             EventKind::Listed(true) => "service_appeared",
             EventKind::Listed(false) => "service_disappeared",
             EventKind::Configured => "service_configured",
+            EventKind::Pushed { .. } => "pushed",
             EventKind::Acknowledged { .. } => "acknowledged",
             EventKind::Member(..) => "node",
             EventKind::Started => "started",

@@ -3,6 +3,8 @@
 //! A request changes the registry. The other parts follow its changes, and then the caller gets the reply. Time is an argument
 //! and nothing is random, so that tests can simulate a node. It has no sockets, files or clocks.
 
+#[cfg(test)]
+mod acks_test;
 mod agreed;
 mod beat;
 #[cfg(test)]
@@ -74,7 +76,7 @@ use crate::{
         SteadyTime, Tick, Version,
     },
     node::{brake::Brake, loading::Loading, pause::Pause},
-    push::{Informed, NameWatches, PushCounts, PushEngine, PushSettings},
+    push::{NameWatches, PushCounts, PushEngine, PushSettings},
     registry::{Change, ClientNo, Registry, RegistryLimits, RegistrySize, ServiceNo, TraceEntry},
     task::DelayedTasks,
     wire::peer::Phase,
@@ -270,7 +272,7 @@ impl Node {
                     self.names.cancel(client, &pattern);
                 }
             }
-            Input::Acked { client, push, success } => return Ok(self.acked(now.tick, &client, push, success)),
+            Input::Acked { client, push, success } => return Ok(self.acked(now, &client, push, success)),
             Input::Unaware { service, before, after } => return Ok(self.unaware(&service, before, after)),
             Input::AckedByDatagram { from, push } => return Ok(self.acked_by_datagram(now.tick, from, push)),
             Input::State(id) => return Ok(Reply::State(self.distro.state(now.tick, &id, &self.registry))),
@@ -314,7 +316,7 @@ impl Node {
             self.poll_checks(now, out);
         }
         self.push.poll(now, &self.registry, &self.clock, out);
-        self.trace_informed();
+        self.trace_informed(now);
     }
 
     /// When [`Node::poll`] has something to do. None if it waits for inputs only.
@@ -340,9 +342,11 @@ impl Node {
     }
 
     /// Notes which changes all subscribers have acknowledged.
-    fn trace_informed(&mut self) {
-        for Informed { service, revision, told } in self.push.take_informed() {
-            self.registry.trace_acknowledged(service, revision, told);
+    fn trace_informed(&mut self, now: Now) {
+        for (service, event) in self.push.take_events() {
+            // An ack changes nothing in the registry, whose time is still that of its last change.
+            self.registry.advance(now.tick, HybridTime::at(self.time(now)));
+            self.registry.trace_push(service, event);
         }
     }
 
@@ -439,7 +443,7 @@ impl Node {
         }
         self.detach_orphaned();
         self.follow_ended(now, !is_replicated && cause != Cause::Heard);
-        self.trace_informed();
+        self.trace_informed(now);
         result
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use compact_str::CompactString;
 
 use crate::{
-    model::{ClientId, NamePattern, Now, Tick},
+    model::{ClientId, NamePattern, Now},
     node::{Node, NodeError, Output, Reply},
     push::{PushNo, Watched},
 };
@@ -24,13 +24,13 @@ impl Node {
     }
 
     /// Handles the answer of a subscriber or a watcher to a push.
-    pub(super) fn acked(&mut self, now: Tick, client: &ClientId, push: Option<PushNo>, success: bool) -> Reply {
+    pub(super) fn acked(&mut self, now: Now, client: &ClientId, push: Option<PushNo>, success: bool) -> Reply {
         let Some(client) = self.registry.client_no(client) else { return Reply::Acked(None) };
         if let Some(push) = push {
-            self.names.acked(now, client, push, success);
+            self.names.acked(now.tick, client, push, success);
         }
-        let delay = self.push.acked(now, client, push, success);
-        self.trace_informed();
+        let delay = self.push.acked(now.tick, client, push, success);
+        self.trace_informed(now);
         Reply::Acked(delay)
     }
 

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
 use crate::{
+    explain::{Story, Witness},
     member::Cluster,
     model::{Attributes, CheckResult, Instance, NodeId, PublicationState, Published, ServiceKey},
     wire::peer::{Heartbeat, Message},
@@ -283,6 +284,17 @@ impl Nodes {
 
     pub(super) fn keep(&mut self, index: usize) {
         self.kept[index] = (self.now().wall, self.what_to_keep(index));
+    }
+
+    /// The story of what happened since the last call.
+    pub(super) fn story(&mut self) -> Story {
+        let witness = |node: &mut Node| {
+            let (mut entries, mut events) = (Vec::new(), Vec::new());
+            node.take_trace(&mut entries);
+            entries.into_iter().for_each(|entry| entry.describe(|event| events.push(event)));
+            Witness { node: node.cluster().this.node, address: node.cluster().address.clone(), events }
+        };
+        Story::new(self.nodes.iter_mut().flatten().map(witness).collect(), [])
     }
 
     pub(super) fn stats(&self, index: usize) -> Stats {

@@ -27,7 +27,7 @@ impl PushEngine {
         }
         let in_flight = self.deliveries.values().filter(|delivery| delivery.in_flight.is_some()).count();
         self.flights.check(in_flight);
-        self.late.check(self.deliveries.values().filter(|delivery| delivery.is_behind).count());
+        self.late.check(|service, client| registry.subscriber(service, client).is_some());
         self.marks.check();
     }
 }

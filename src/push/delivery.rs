@@ -33,15 +33,13 @@ pub(super) struct Delivery {
     pub(super) seen: Option<u64>,
     /// The subscriber has the list of this revision of the service, or a later one.
     pub(super) has: HybridTime,
-    /// Whether it is to get a list that it has not acknowledged. Never by datagram.
-    pub(super) is_behind: bool,
     pub(super) retry: Retry,
 }
 
 impl Delivery {
     pub(super) fn new(retry: Retry) -> Self {
         let has = HybridTime::default();
-        Self { in_flight: None, pending: None, stamp: 0, last: None, seen: None, has, is_behind: false, retry }
+        Self { in_flight: None, pending: None, stamp: 0, last: None, seen: None, has, retry }
     }
 
     pub(super) fn acknowledge(&mut self, landed: &InFlight) {

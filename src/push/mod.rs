@@ -29,17 +29,16 @@ mod watcher;
 use std::collections::BTreeMap;
 
 pub use backlog::{Backlog, Full, QueuedPush, StreamPush};
-pub use informed::Informed;
 pub use large::{LargeList, Outgrown};
 pub use message::{DocumentPush, NameNews, NamePush, Push, PushNo};
 pub use names::{NameWatches, Watched};
 
 use crate::{
-    model::{HybridTime, Millis, Now, SharedClock, Switches, Tick, limits},
+    model::{EventKind, HybridTime, Millis, Now, SharedClock, Switches, Tick, limits},
     push::{
         delivery::{Delivery, InFlight, Retry},
         flights::Flights,
-        informed::LateServices,
+        informed::{LateServices, Receipt},
         large::LargeLists,
         pace::{Burst, Pace},
         round::{Round, bytes_of},
@@ -248,7 +247,7 @@ impl PushEngine {
         // Another filter: what was sent or acknowledged under the old one says nothing of the new.
         delivery.forget_content();
         self.land(topic, client);
-        self.caught_up(topic, client);
+        self.late.settle(topic, client, Receipt::Confirmed);
         if first {
             // Nacos also pushes what it just answered; inside the window, so that the answer comes first.
             let due = now + self.settings.window;
@@ -258,22 +257,13 @@ impl PushEngine {
 
     fn unsubscribed(&mut self, topic: Topic, client: ClientNo) {
         self.land(topic, client);
-        self.caught_up(topic, client);
+        self.late.settle(topic, client, Receipt::Missed);
         self.deliveries.remove(&(topic, client));
         self.marks.remove(Mark::Subscriber(topic, client));
     }
 
-    /// A subscriber has the newest list that it is to get.
-    fn caught_up(&mut self, topic: Topic, client: ClientNo) {
-        let delivery = self.deliveries.get_mut(&(topic, client));
-        let was_behind = delivery.is_some_and(|delivery| std::mem::take(&mut delivery.is_behind));
-        if let (Topic::Service(service), true) = (topic, was_behind) {
-            self.late.catch_up(service);
-        }
-    }
-
-    /// The services whose subscribers have all acknowledged a change since the last call.
-    pub fn take_informed(&mut self) -> Vec<Informed> {
+    /// Which changes were pushed and acknowledged since the last call.
+    pub fn take_events(&mut self) -> Vec<(ServiceNo, EventKind)> {
         self.late.take()
     }
 
@@ -306,7 +296,7 @@ impl PushEngine {
             delivery.acknowledge(&landed);
             match delivery.pending.take() {
                 Some(burst) => self.marks.add(Mark::Subscriber(topic, client), burst, now),
-                None => self.caught_up(topic, client),
+                None => self.late.settle(topic, client, Receipt::Confirmed),
             }
             let delay = now.since(landed.since);
             self.counts.acked_millis += delay;
@@ -412,8 +402,8 @@ impl PushEngine {
         match topic {
             Topic::Service(service) => match self.push_list(service, client, round) {
                 Some(push) => out.push(push.into()),
-                // It has this list already, or never gets it.
-                None => self.caught_up(topic, client),
+                // If it is still awaited, it has this list already.
+                None => self.late.settle(topic, client, Receipt::Confirmed),
             },
             Topic::Document(document) => out.extend(self.push_document(document, client, round).map(O::from)),
         }
@@ -437,6 +427,9 @@ impl PushEngine {
         let readable = by_datagram || self.large.is_readable(service, client, &clusters, bytes_of(&encoded), round);
         let Some(encoded) = encoded.ok().filter(|_| readable) else {
             self.counts.oversized += 1;
+            if !by_datagram {
+                self.late.note(service, client, Receipt::Missed);
+            }
             return None;
         };
         if delivery.in_flight.as_ref().is_some_and(|in_flight| in_flight.fingerprint == encoded.fingerprint) {
@@ -487,9 +480,8 @@ impl PushEngine {
         let supersedes = delivery.last.replace(number);
         if let Topic::Service(service) = topic
             && !delivery.retry.is_datagram()
-            && !std::mem::replace(&mut delivery.is_behind, true)
         {
-            self.late.fall_behind(service);
+            self.late.note(service, client, Receipt::Awaited);
         }
         delivery.in_flight = Some(InFlight { number, fingerprint, revision, since: round.burst.since() });
         let timeout = round.now.tick + delivery.retry.ack_timeout(&self.settings);

@@ -37,10 +37,7 @@ enum Traced {
     Drained(Box<Address>, Option<HybridTime>),
     Listed(bool),
     Configured,
-    Acknowledged {
-        revision: HybridTime,
-        subscribers: u32,
-    },
+    Push(Box<EventKind>),
 }
 
 /// The entries since the last call of [`Registry::take_trace`].
@@ -128,11 +125,11 @@ impl Registry {
         std::mem::take(&mut self.trace.lost)
     }
 
-    /// All subscribers at this node have acknowledged the list of this revision. So many had to be told.
-    pub fn trace_acknowledged(&mut self, service: ServiceNo, revision: HybridTime, subscribers: u32) {
+    /// Notes that the list of a service was pushed or acknowledged.
+    pub fn trace_push(&mut self, service: ServiceNo, event: EventKind) {
         let at = self.next_revision();
         let service = &self.services[service.slot()].key;
-        self.trace.add(at, service, 0, || Traced::Acknowledged { revision, subscribers });
+        self.trace.add(at, service, 0, || Traced::Push(Box::new(event)));
     }
 
     /// Notes what somebody sets on a service. Instances are noted when they are published.
@@ -180,9 +177,7 @@ impl TraceEntry {
             Traced::Drained(address, at) => of(Some(*address), EventKind::Drained(at)),
             Traced::Listed(listed) => of(None, EventKind::Listed(listed)),
             Traced::Configured => of(None, EventKind::Configured),
-            Traced::Acknowledged { revision, subscribers } => {
-                of(None, EventKind::Acknowledged { revision, subscribers });
-            }
+            Traced::Push(event) => of(None, *event),
         }
     }
 }
