@@ -394,3 +394,21 @@ fn what_happened_is_known_after_a_kill() {
     let answer = told.lines().next().expect("an answer");
     assert!(answer.starts_with("10.0.0.5:8080 of orders is missing since ") && answer.ends_with(why), "{told}");
 }
+
+#[test]
+fn an_override_that_ended_is_not_back_after_a_kill() {
+    let (data, instance) = (data(), "/nacos/v1/ns/instance?serviceName=orders&ip=10.0.0.5&port=80");
+    let node = start(data.path());
+    for (method, more) in [("POST", ""), ("PUT", "&enabled=false"), ("DELETE", "")] {
+        assert_eq!(node.ask(method, &format!("{instance}{more}")).0, "200");
+    }
+    // These follow the removal in the log.
+    for port in ["1", "2"] {
+        node.cli_text(&["instance", "register", "other", "--ip", "10.0.0.6", "--port", port, "--persistent"]);
+    }
+    drop(node);
+    let node = start(data.path());
+    node.cli_text(&["instance", "register", "other", "--ip", "10.0.0.6", "--port", "3", "--persistent"]);
+    assert_eq!(node.ask("POST", instance).0, "200");
+    assert!(node.cli_text(&["instance", "list", "orders"]).contains("10.0.0.5"));
+}

@@ -73,7 +73,13 @@ impl Edit<'_> {
                 Outcome::Done
             }
             PersistentOperation::Deregister { service, ip, port } => {
-                Outcome::Deregistered(self.remove(AgreedKey::Instance(service, ip, port)))
+                let key = AgreedKey::Instance(service, ip.clone(), port);
+                let Some(Agreed::Instance { service, instance }) = self.state.get(&key) else {
+                    return Outcome::Deregistered(false);
+                };
+                self.remove(key);
+                self.remove(AgreedKey::Override(service, Address { ip, port, cluster: instance.cluster }));
+                Outcome::Deregistered(true)
             }
             PersistentOperation::Health { service, ip, port, healthy } => {
                 let known = self.state.get(&AgreedKey::Instance(service, ip, port));
@@ -171,12 +177,17 @@ impl Edit<'_> {
     }
 
     fn amend(&mut self, service: &ServiceKey, address: Address, amendment: &Amendment) {
-        let known = self.state.get(&AgreedKey::Override(service.clone(), address.clone()));
-        let before = match known {
+        let key = AgreedKey::Override(service.clone(), address.clone());
+        let before = match self.state.get(&key) {
             Some(Agreed::Override { value, .. }) => Some(value),
             _ => None,
         };
-        self.put(Agreed::Override { service: service.clone(), address, value: amendment.amend(before) });
+        let value = amendment.amend(before);
+        if value.is_empty() {
+            self.remove(key);
+        } else {
+            self.put(Agreed::Override { service: service.clone(), address, value });
+        }
     }
 
     fn namespace(&mut self, operation: NamespaceOperation) -> Outcome {

@@ -191,14 +191,16 @@ fn overrides_build_on_what_was_set_before() {
     let mut group = Alone::default();
     let address = Address { ip: "10.0.0.1".into(), port: 80, cluster: "DEFAULT".into() };
     let mut amend = |weight, enabled| {
-        let amendment = Amendment { weight, enabled, metadata: AmendedMetadata::Keep };
+        let amendment = Amendment { weight, enabled, metadata: AmendedMetadata::Keep, ..Amendment::default() };
         let amendments = vec![(address.clone(), amendment)];
         group.propose(Proposal::Metadata(MetadataOperation::Override { service: service("s"), amendments }));
     };
     amend(Amended::Set(3.0), Amended::Keep(true));
     amend(Amended::Keep(9.0), Amended::Set(false));
     let set = group.state.get(&AgreedKey::Override(service("s"), address));
-    assert!(matches!(set, Some(Agreed::Override { value, .. }) if (value.weight, value.enabled) == (3.0, false)));
+    assert!(
+        matches!(set, Some(Agreed::Override { value, .. }) if (value.weight, value.enabled) == (Some(3.0), Some(false)))
+    );
 }
 
 #[test]

@@ -79,7 +79,9 @@ impl Acks {
 
     /// None if nobody had to be told.
     pub(super) fn informed(&self, moment: &Moment) -> Option<Informed> {
-        moment.address.as_ref()?;
+        if moment.address.is_none() || matches!(moment.kind, EventKind::Inherited(_)) {
+            return None;
+        }
         let at_node = |(node, noted): &(CompactString, HybridTime)| {
             let waits = self.0.get(&(node.clone(), moment.service.clone()))?;
             let wait = waits.iter().find(|wait| wait.last.is_none_or(|last| last >= *noted))?;

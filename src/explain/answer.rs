@@ -114,7 +114,7 @@ fn state(story: &Story, place: &Place, shown: &Shown) -> String {
             phrase!(language, "{name} is registered, but lists do not have it", "{name} 已注册，但列表中没有它");
         explained(hidden, |kind| match kind {
             EventKind::Drained(Some(_)) => true,
-            EventKind::Set(Some(value)) => !value.enabled,
+            EventKind::Set(Some(value)) | EventKind::Inherited(value) => value.enabled == Some(false),
             EventKind::Changed { changes, .. } => changes.enabled == Some(false),
             _ => false,
         })
@@ -129,7 +129,7 @@ fn state(story: &Story, place: &Place, shown: &Shown) -> String {
             "{name} 已注册，但权重为 0，因此不会被调用"
         );
         explained(idle, |kind| match kind {
-            EventKind::Set(value) => value.is_some(),
+            EventKind::Set(Some(value)) | EventKind::Inherited(value) => value.weight.is_some(),
             EventKind::Changed { changes, .. } => changes.weight.is_some(),
             _ => false,
         })

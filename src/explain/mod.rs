@@ -166,12 +166,13 @@ fn identify(event: &Event) -> (Option<u64>, bool) {
         EventKind::Health { client, healthy, .. } => (4, client.as_str(), u64::from(*healthy), false),
         EventKind::Checked { since, .. } => (5, "", since.0, true),
         EventKind::Drained(Some(at)) => (6, "", at.0, true),
-        EventKind::Set(value) => (7, "", value.as_ref().map_or(0, |value| value.weight.to_bits()), false),
+        EventKind::Set(value) => (7, "", value.as_ref().map_or(0, |value| value.at.next().0), false),
         EventKind::Drained(None) => (8, "", 0, false),
         EventKind::Listed(listed) => (9, "", u64::from(*listed), false),
         EventKind::Configured => (10, "", 0, false),
         EventKind::Member(address, change) => (11, address.as_str(), *change as u64, false),
-        EventKind::Pushed { .. }
+        EventKind::Inherited(_)
+        | EventKind::Pushed { .. }
         | EventKind::Acknowledged { .. }
         | EventKind::Started
         | EventKind::Stopping

@@ -110,6 +110,7 @@ impl Story {
                 }
             }
             EventKind::Set(value) => tell_set(language, value.as_ref()),
+            EventKind::Inherited(value) => tell_inherited(language, value),
             EventKind::Drained(at) => tell_drained(language, at.is_some()),
             EventKind::Listed(true) => phrase!(language, "The service appeared.", "服务出现。"),
             EventKind::Listed(false) => phrase!(
@@ -274,13 +275,22 @@ fn tell_health(language: Language, healthy: bool, cause: &Cause) -> String {
 
 fn tell_set(language: Language, value: Option<&Override>) -> String {
     let Some(value) = value else {
-        return phrase!(language, "What somebody had set on it was taken back.", "对它的手动设置已撤销。");
+        return phrase!(language, "What somebody had set on it has ended.", "对它的手动设置已失效。");
     };
     let value = set(language, value);
     phrase!(
         language,
         "Somebody set {value}. `roster audit` shows who.",
         "有人设置了{value}。`roster audit` 可显示是谁。"
+    )
+}
+
+fn tell_inherited(language: Language, value: &Override) -> String {
+    let value = set(language, value);
+    phrase!(
+        language,
+        "It inherited what somebody had set on its address before: {value}.",
+        "它继承了此前对该地址的手动设置：{value}。"
     )
 }
 
@@ -345,14 +355,12 @@ fn is_enabled(language: Language, enabled: bool) -> &'static str {
     }
 }
 
-fn set(language: Language, Override { weight, enabled, metadata }: &Override) -> String {
-    let enabled = is_enabled(language, *enabled);
-    let mut text = phrase!(language, "weight {weight} and {enabled}", "权重 {weight}、{enabled}");
-    if !metadata.is_empty() {
-        let keys = metadata.iter().map(|(key, _)| key).collect::<Vec<_>>().join(", ");
-        text += &phrase!(language, ", and metadata ({keys})", "以及元数据（{keys}）");
-    }
-    text
+fn set(language: Language, Override { weight, enabled, metadata, .. }: &Override) -> String {
+    let weight = weight.map(|weight| phrase!(language, "weight {weight}", "权重 {weight}"));
+    let enabled = enabled.map(|enabled| is_enabled(language, enabled).to_owned());
+    let keys = metadata.iter().map(|(key, _)| key).collect::<Vec<_>>().join(", ");
+    let metadata = (!keys.is_empty()).then(|| phrase!(language, "metadata ({keys})", "元数据（{keys}）"));
+    [weight, enabled, metadata].into_iter().flatten().collect::<Vec<_>>().join(&phrase!(language, " and ", "、"))
 }
 
 fn seen_by(moment: &Moment) -> String {

@@ -168,7 +168,7 @@ mod tests {
 
     #[test]
     fn events_are_found_by_service_address_and_time() {
-        let set = Override { weight: 0.5, enabled: false, metadata: [("a".into(), "b".into())].into_iter().collect() };
+        let set = Override { weight: Some(0.5), ..Override::default() };
         let events = [
             ended(1, "orders", "10.0.0.1"),
             ended(2, "orders", "10.0.0.2"),

@@ -41,6 +41,8 @@ pub enum EventKind {
     Checked { healthy: bool, reason: CompactString, since: HybridTime, by: NodeId },
     /// Somebody set weight, `enabled` and metadata of an instance, or took that back.
     Set(Option<Override>),
+    /// A registration got what was set on its address before. It may be of another process.
+    Inherited(Override),
     /// Somebody drained an instance at this time, or took that back.
     Drained(Option<HybridTime>),
     /// Lists of services show the service from now on, or not any more.
@@ -78,6 +80,7 @@ impl EventKind {
             EventKind::Ended { .. } => "ended",
             EventKind::Set(Some(_)) => "set",
             EventKind::Set(None) => "reset",
+            EventKind::Inherited(_) => "inherited",
             EventKind::Drained(Some(_)) => "drained",
             EventKind::Drained(None) => "undrained",
             EventKind::Listed(true) => "service_appeared",

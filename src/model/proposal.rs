@@ -36,7 +36,7 @@ pub enum Proposal {
 pub enum PersistentOperation {
     /// Adds this instance, or replaces the one with its IP and port. It must have its final id.
     Register { service: ServiceKey, instance: Box<Instance> },
-    /// Removes an instance, if it exists.
+    /// Removes an instance, if it exists, and its override.
     Deregister { service: ServiceKey, ip: CompactString, port: u16 },
     /// Sets the health of an instance, if it exists.
     Health { service: ServiceKey, ip: CompactString, port: u16, healthy: bool },

@@ -4,7 +4,7 @@
 use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 
-use crate::model::{CheckPace, HostPort, Metadata};
+use crate::model::{CheckPace, HostPort, Metadata, SteadyTime};
 
 /// Settings of a service.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -93,38 +93,60 @@ impl Address {
 }
 
 /// What an operator set on one instance. It wins over what the client publishes (Nacos `InstanceMetadata`).
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Override {
     /// Replaces the published weight.
-    pub weight: f64,
+    pub weight: Option<f64>,
     /// Replaces the published flag.
-    pub enabled: bool,
+    pub enabled: Option<bool>,
     /// Added to the published labels. Replaces those with the same key.
     pub metadata: Metadata,
+    /// When it was changed last. An earlier deregistration does not end it.
+    #[serde(default, skip_serializing_if = "SteadyTime::is_zero")]
+    pub at: SteadyTime,
+}
+
+impl Override {
+    /// Whether it sets nothing.
+    pub fn is_empty(&self) -> bool {
+        self.weight.is_none() && self.enabled.is_none() && self.metadata.is_empty()
+    }
 }
 
 /// A change of an [`Override`].
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the fields are those of an override")]
 pub struct Amendment {
     pub weight: Amended<f64>,
     pub enabled: Amended<bool>,
     pub metadata: AmendedMetadata,
+    /// The node that proposes the change fills in this and `ended`.
+    #[serde(default, skip_serializing_if = "SteadyTime::is_zero")]
+    pub at: SteadyTime,
+    /// The override with this time has ended, so nothing of it is kept.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ended: Option<SteadyTime>,
 }
 
 /// A change of one value.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub enum Amended<T> {
-    /// Keeps the value. Without an override this is the value.
-    Keep(T),
+    /// Keeps the value, if one is set.
+    #[default]
+    Unchanged,
     /// Sets the value.
     Set(T),
+    /// The published value counts again.
+    Unset,
+    /// Sets the value, unless one is set. Only in the logs of earlier versions.
+    Keep(T),
 }
 
 /// A change of the labels in an [`Override`].
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub enum AmendedMetadata {
     /// Keeps all labels.
+    #[default]
     Keep,
     /// Replaces all labels.
     Replace(Metadata),
@@ -137,11 +159,10 @@ pub enum AmendedMetadata {
 impl Amendment {
     /// What an override becomes.
     pub fn amend(&self, before: Option<Override>) -> Override {
-        let (weight, enabled, metadata) = match before {
-            Some(before) => (Some(before.weight), Some(before.enabled), before.metadata),
-            None => (None, None, Metadata::default()),
-        };
+        let Override { weight, enabled, metadata, .. } =
+            before.filter(|before| Some(before.at) != self.ended).unwrap_or_default();
         Override {
+            at: self.at,
             weight: self.weight.amend(weight),
             enabled: self.enabled.amend(enabled),
             metadata: match &self.metadata {
@@ -155,10 +176,12 @@ impl Amendment {
 }
 
 impl<T: Copy> Amended<T> {
-    fn amend(self, before: Option<T>) -> T {
+    fn amend(self, before: Option<T>) -> Option<T> {
         match self {
-            Amended::Keep(value) => before.unwrap_or(value),
-            Amended::Set(value) => value,
+            Amended::Keep(value) => before.or(Some(value)),
+            Amended::Set(value) => Some(value),
+            Amended::Unchanged => before,
+            Amended::Unset => None,
         }
     }
 }
@@ -173,16 +196,14 @@ mod tests {
 
     #[test]
     fn an_amendment_keeps_what_it_does_not_set() {
-        let labels = AmendedMetadata::Merge(metadata(&[("b", "2")]));
-        let amendment = Amendment { weight: Amended::Set(3.0), enabled: Amended::Keep(true), metadata: labels };
-        let first = amendment.amend(None);
-        assert_eq!(first, Override { weight: 3.0, enabled: true, metadata: metadata(&[("b", "2")]) });
-        let labels = AmendedMetadata::Merge(metadata(&[("a", "1")]));
-        let amendment = Amendment { weight: Amended::Keep(9.0), enabled: Amended::Set(false), metadata: labels };
-        let second = amendment.amend(Some(first));
-        assert_eq!(second, Override { weight: 3.0, enabled: false, metadata: metadata(&[("a", "1"), ("b", "2")]) });
-        let labels = AmendedMetadata::Remove(metadata(&[("a", "whatever")]));
-        let amendment = Amendment { weight: Amended::Keep(9.0), enabled: Amended::Keep(true), metadata: labels };
-        assert_eq!(amendment.amend(Some(second)).metadata, metadata(&[("b", "2")]));
+        let of = |metadata| Amendment { metadata, ..Amendment::default() };
+        let merge = |key| of(AmendedMetadata::Merge(metadata(&[(key, "1")])));
+        let first = Amendment { weight: Amended::Set(3.0), ..merge("b") }.amend(None);
+        assert_eq!((first.weight, first.enabled), (Some(3.0), None));
+        let second = Amendment { enabled: Amended::Set(false), ..merge("a") }.amend(Some(first));
+        assert_eq!((second.weight, second.enabled), (Some(3.0), Some(false)));
+        assert_eq!(second.metadata, metadata(&[("a", "1"), ("b", "1")]));
+        let remove = of(AmendedMetadata::Remove(metadata(&[("a", "whatever")])));
+        assert_eq!(remove.amend(Some(second)).metadata, metadata(&[("b", "1")]));
     }
 }

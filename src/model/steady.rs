@@ -6,14 +6,21 @@
 
 use std::ops::Add;
 
+use serde::{Deserialize, Serialize};
+
 use crate::model::{HybridTime, Millis, Tick};
 
 /// A time of the [`SteadyClock`], in 1/1024 milliseconds since an arbitrary start.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SteadyTime(pub u64);
 
 impl SteadyTime {
     const PER_MILLI: u64 = 1_024;
+
+    /// Whether it stands for no time.
+    pub fn is_zero(&self) -> bool {
+        self.0 == 0
+    }
 
     /// The next time.
     pub fn next(self) -> Self {

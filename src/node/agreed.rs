@@ -1,7 +1,12 @@
 //! Applies what all nodes agreed on. It is never refused here, because it was checked before it was agreed on.
 
+use std::collections::BTreeMap;
+
 use crate::{
-    model::{Agreed, AgreedChange, AgreedKey, Cause, Now, PersistentOperation, Proposal, RegistryError, Switches},
+    model::{
+        Agreed, AgreedChange, AgreedKey, Cause, MetadataOperation, Now, PersistentOperation, Proposal, RegistryError,
+        SteadyTime, Switches,
+    },
     node::{Input, Node, NodeError, Poll, Reply},
 };
 
@@ -39,7 +44,15 @@ impl Node {
         if let Proposal::Instance(PersistentOperation::Register { service, instance }) = &mut *proposal {
             self.mint(now, service, std::slice::from_mut(instance));
         }
+        if let Proposal::Metadata(MetadataOperation::Override { service, amendments }) = &mut *proposal {
+            self.registry.stamp_amendments(self.steady_time(now.tick), service, amendments);
+        }
         Ok(Reply::Judged(Some(proposal)))
+    }
+
+    /// The overrides that have ended here but are still in the Raft group, with their times.
+    pub fn ended_overrides(&self) -> &BTreeMap<AgreedKey, SteadyTime> {
+        self.registry.ended_overrides()
     }
 
     /// Changes switches on this node.

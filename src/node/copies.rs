@@ -22,6 +22,9 @@ impl Node {
         };
         // A change gets a later revision than the time at which it happened, on every node.
         self.registry.advance(now.tick, state.version.heard);
+        let is_by_client =
+            state.publication.is_some() || matches!(state.ended, Some(Cause::Client | Cause::Request(_)));
+        let overridden = self.registry.overridden(service, client).filter(|_| is_by_client);
         let location = match &state.publication {
             Some(publication) => Some(self.change(now, cause, |registry| {
                 registry.connect(client, state.attributes.clone());
@@ -33,6 +36,10 @@ impl Node {
             }
         };
         self.distro.learned(now.tick, state, location, &mut self.members);
+        if let Some(before) = overridden {
+            let (cause, at) = (Cause::Told(state.owner.node, None), Some(state.version.time));
+            self.change(now, cause, |registry| registry.end_overrides(service, &before, at));
+        }
     }
 
     /// Removes a copy, and its client if that has nothing else.

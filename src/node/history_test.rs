@@ -16,8 +16,8 @@ use crate::wire::List;
 use crate::{
     agreed::Alone,
     model::{
-        Amended, AmendedMetadata, Amendment, Attributes, CheckResult, ClusterFilter, ClusterMetadata, Instance,
-        MetadataOperation, PersistentOperation, Proposal, Published, ServiceKey, ServiceMetadata,
+        Amended, Amendment, Attributes, CheckResult, ClusterFilter, ClusterMetadata, Instance, MetadataOperation,
+        PersistentOperation, Proposal, Published, ServiceKey, ServiceMetadata,
     },
     push::{Push, PushNo},
     registry::{NamePart, Scope, Selection},
@@ -73,7 +73,7 @@ enum Step {
 
 fn operation(service: ServiceKey, which: u8) -> MetadataOperation {
     let metadata = ServiceMetadata { protect_threshold: Some(0.5), ..ServiceMetadata::default() };
-    let amendment = |weight, enabled| Amendment { weight, enabled, metadata: AmendedMetadata::Keep };
+    let amendment = |weight, enabled| Amendment { weight, enabled, ..Amendment::default() };
     let one = |amendment| vec![(crate::registry::address(&instance(3)), amendment)];
     match which {
         0 | 1 => MetadataOperation::Create { service, ephemeral: which == 0, metadata },
@@ -85,7 +85,7 @@ fn operation(service: ServiceKey, which: u8) -> MetadataOperation {
             MetadataOperation::UpdateCluster { service, cluster, metadata }
         }
         6 => {
-            let amendments = one(amendment(Amended::Keep(1.0), Amended::Set(false)));
+            let amendments = one(amendment(Amended::Unchanged, Amended::Set(false)));
             MetadataOperation::Override { service, amendments }
         }
         7 | 8 => {

@@ -41,6 +41,8 @@ mod node_test;
 #[cfg(test)]
 mod nodes_test;
 mod output;
+#[cfg(test)]
+mod overrides_test;
 mod pause;
 mod polling;
 #[cfg(test)]

@@ -69,7 +69,8 @@ impl Node {
         if client.is_address() {
             self.claim(now, &client, &service);
         }
-        match what {
+        let overridden = self.registry.overridden(&service, &client);
+        let reply = match what {
             WriteOperation::Register(content) => self.register(now, &client, &service, content, false),
             WriteOperation::RegisterBeating(instance) => {
                 self.register(now, &client, &service, Published::One(*instance), true)
@@ -78,7 +79,11 @@ impl Node {
             WriteOperation::Deregister => {
                 self.deregister(now, &client, &service, by.map_or(Cause::Client, Cause::Request))
             }
+        };
+        if let Some(before) = overridden {
+            self.change(now, Cause::Client, |registry| registry.end_overrides(&service, &before, None));
         }
+        reply
     }
 
     /// Has a client publish `content` for a service, in place of what it published before. A `beating` registration ends when

@@ -2,11 +2,13 @@
 //!
 //! The leader looks for them and proposes to remove each with the fingerprint that it has at that moment. If somebody changes
 //! a setting before the proposal is applied, the fingerprint differs and the setting stays.
+//!
+//! An override that ended with a deregistration is removed at once, by each node that knows of it.
 
 use std::time::Duration;
 
 use crate::{
-    model::{AgreedKey, Forgotten, Proposal},
+    model::{Agreed, AgreedKey, Forgotten, Proposal},
     node::{Input, Reply},
     raft::{
         Agreement,
@@ -17,6 +19,8 @@ use crate::{
 
 /// Pause between two searches. The same as that of Nacos (`ExpiredMetadataCleaner`).
 const PAUSE: Duration = Duration::from_secs(5);
+/// Pause before a node tries again to remove overrides.
+const RETRY: Duration = Duration::from_millis(200);
 /// The most settings that one log entry removes.
 const BATCH: usize = 256;
 
@@ -27,6 +31,27 @@ impl Group {
             tokio::time::sleep(PAUSE).await;
             if running.leader().is_some_and(|(id, _)| id == running.identity.id) {
                 self.forget_unneeded(running).await;
+            }
+        }
+    }
+
+    /// Removes the overrides that have ended at this node. Never returns.
+    pub(super) async fn forget_ended(&self, running: &Running) {
+        loop {
+            let ended = self.runtime.ended_overrides(BATCH).await;
+            let state = running.shared.current().state;
+            let unchanged = move |(key, at)| match state.get(&key)? {
+                Agreed::Override { value, .. } if value.at == at => {
+                    Some(Forgotten { was: state.fingerprint(&key)?, key })
+                }
+                _ => None,
+            };
+            let things: Vec<Forgotten> = ended.into_iter().filter_map(unchanged).collect();
+            if !things.is_empty()
+                && let Err(error) = self.propose(Proposal::Forget(things)).await
+            {
+                tracing::debug!(%error, "overrides that have ended are not removed yet; trying again");
+                tokio::time::sleep(RETRY).await;
             }
         }
     }

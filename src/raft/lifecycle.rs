@@ -229,6 +229,7 @@ impl Group {
             () = become_voter => End::Stopped,
             () = self.recover() => End::Stopped,
             () = self.forget(running) => End::Stopped,
+            () = self.forget_ended(running) => End::Stopped,
             () = self.leave_joint_configurations(running) => End::Stopped,
         }
     }

@@ -20,6 +20,11 @@ use crate::{
 impl Registry {
     /// Makes a change that all nodes agreed on.
     pub fn agree(&mut self, change: AgreedChange) {
+        if let AgreedChange::Gone(key) = &change
+            && self.ended_overrides.remove(key).is_some()
+        {
+            return;
+        }
         self.trace_agreed(&change);
         match change {
             AgreedChange::Put(Agreed::Service { service, ephemeral, metadata }) => {
@@ -38,7 +43,9 @@ impl Registry {
             }
             AgreedChange::Put(Agreed::Override { service, address, value }) => {
                 let (now, number) = (self.now, self.find_or_create(&service));
-                self.set(number, &AgreedKey::Override(service, address.clone()), |service, record| {
+                let key = AgreedKey::Override(service, address.clone());
+                self.ended_overrides.remove(&key);
+                self.set(number, &key, |service, record| {
                     record.follow(service);
                     record.set_override(now, address, value);
                 });

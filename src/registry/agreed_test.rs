@@ -21,7 +21,12 @@ fn with_threshold(threshold: f64) -> ServiceMetadata {
 
 impl Checked {
     fn set(&mut self, port: u16, weight: f64, enabled: bool, metadata: AmendedMetadata) {
-        let amendment = Amendment { weight: Amended::Set(weight), enabled: Amended::Set(enabled), metadata };
+        let amendment = Amendment {
+            weight: Amended::Set(weight),
+            enabled: Amended::Set(enabled),
+            metadata,
+            ..Amendment::default()
+        };
         let amendments = vec![(address(&instance(port)), amendment)];
         self.operate(MetadataOperation::Override { service: key("s"), amendments }).expect("never refused");
     }
@@ -177,8 +182,12 @@ fn clusters_are_those_with_instances() {
 #[test]
 fn nothing_is_set_where_no_service_is() {
     let mut registry = Checked::new();
-    let amendment =
-        Amendment { weight: Amended::Set(1.0), enabled: Amended::Set(true), metadata: AmendedMetadata::Keep };
+    let amendment = Amendment {
+        weight: Amended::Set(1.0),
+        enabled: Amended::Set(true),
+        metadata: AmendedMetadata::Keep,
+        ..Amendment::default()
+    };
     let address = Address { ip: "10.0.0.1".into(), port: 1, cluster: "DEFAULT".into() };
     let operation = MetadataOperation::Override { service: key("s"), amendments: vec![(address, amendment)] };
     assert_eq!(registry.operate(operation), Ok(Vec::new()));

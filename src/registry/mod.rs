@@ -9,6 +9,7 @@
 //! - `subscribe.rs`: clients subscribe to services.
 //! - `listen.rs`: clients listen to documents.
 //! - `agreed.rs`: persistent instances, and what operators set. `proposals.rs` checks both before they are proposed.
+//! - `overrides.rs`: what operators set on an instance ends with its deregistration.
 //! - `lifecycle.rs`: services are added, listed and removed.
 //! - `trace.rs`: what happens, for the flight recorder.
 
@@ -25,6 +26,7 @@ mod encodings;
 mod history;
 mod lifecycle;
 mod listen;
+mod overrides;
 mod proposals;
 mod publish;
 mod record;
@@ -67,7 +69,7 @@ pub use views::{ClientDetail, Views};
 pub use watch::{NamePart, News, Scope, WatchEvent, Watcher};
 
 use crate::{
-    model::{Cause, ClientId, DocumentKey, HybridTime, Millis, RegistryError, ServiceKey, Tick},
+    model::{AgreedKey, Cause, ClientId, DocumentKey, HybridTime, Millis, RegistryError, ServiceKey, SteadyTime, Tick},
     registry::history::Recorder,
     task::{DelayedTasks, Slots},
 };
@@ -132,6 +134,8 @@ pub struct Registry {
     empty: DelayedTasks<ServiceNo, ()>,
     /// Services with something set on them.
     recorded: BTreeSet<ServiceNo>,
+    /// Overrides that have ended here, with their times, until the Raft group removes or replaces them.
+    ended_overrides: BTreeMap<AgreedKey, SteadyTime>,
     /// Services with a selector.
     selecting: BTreeSet<ServiceNo>,
     /// What health checks found out.
@@ -166,6 +170,7 @@ impl Registry {
             leaving: VecDeque::new(),
             empty: DelayedTasks::default(),
             recorded: BTreeSet::new(),
+            ended_overrides: BTreeMap::new(),
             selecting: BTreeSet::new(),
             verdicts: verdicts::Verdicts::default(),
             revision: HybridTime::default(),

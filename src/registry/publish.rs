@@ -29,6 +29,8 @@ impl Registry {
             None => return Err(RegistryError::ClientGone(client.clone())),
         };
         let service = found.unwrap_or_else(|| self.create(service));
+        // Over HTTP a new process has the same id as the last one at its address.
+        let same_process = before.clone().filter(|before| !before.client.id.is_address());
         // After a reconnect clients repeat all their registrations. A repeated one changes nothing, so that no subscriber and no
         // other node is told of it.
         // But a drained instance that is registered again has started again.
@@ -36,6 +38,7 @@ impl Registry {
         let repeated = before.filter(|before| before.publication.content == publication.content && !is_hidden(before));
         let Publication { published, rank, .. } = *repeated.as_ref().map_or(&publication, |before| &before.publication);
         self.publish(service, client, Publication { published, rank, ..publication });
+        self.trace_inherited(service, client, same_process.as_deref());
         Ok((service, client))
     }
 

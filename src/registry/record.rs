@@ -42,6 +42,8 @@ pub struct Drained {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Overridden {
     pub(super) value: Option<Override>,
+    /// The registration, by its time, that is known to have inherited the value.
+    pub(super) heir: Option<HybridTime>,
     pub(super) drained: Option<Drained>,
     /// Since when nobody publishes the instance; none while somebody does.
     pub(super) absent: Option<Tick>,
@@ -115,7 +117,8 @@ impl Record {
         let Some(set) = self.overrides.get(&address(instance)) else { return Cow::Borrowed(instance) };
         let mut shown = instance.clone();
         if let Some(value) = &set.value {
-            (shown.weight, shown.enabled) = (value.weight, value.enabled);
+            shown.weight = value.weight.unwrap_or(instance.weight);
+            shown.enabled = value.enabled.unwrap_or(instance.enabled);
             shown.metadata = instance.metadata.merged(&value.metadata);
         }
         shown.enabled &= set.drained.is_none_or(|drained| published > drained.at);
@@ -158,7 +161,8 @@ impl Record {
 
     /// Sets something on one instance.
     pub(super) fn set_override(&mut self, now: Tick, address: Address, value: Override) {
-        self.on_instance(now, address).value = Some(value);
+        let set = self.on_instance(now, address);
+        (set.value, set.heir) = (Some(value), None);
     }
 
     /// One instance is about to stop.
@@ -216,7 +220,7 @@ impl ServiceView {
         addresses
     }
 
-    fn with_overrides(&mut self) -> Option<&mut Record> {
+    pub(super) fn with_overrides(&mut self) -> Option<&mut Record> {
         self.record.as_mut().filter(|record| !record.overrides.is_empty()).map(Arc::make_mut)
     }
 

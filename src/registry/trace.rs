@@ -34,6 +34,7 @@ enum Traced {
     /// A health check found out that an instance works, or not.
     Judged(Box<(Address, Verdict)>),
     Set(Box<(Address, Option<Override>)>),
+    Inherited(Box<(Address, Override)>),
     Drained(Box<Address>, Option<HybridTime>),
     Listed(bool),
     Configured,
@@ -86,6 +87,11 @@ impl Trace {
     /// The health of an instance changed, because a health check found something out.
     pub(super) fn judged(&mut self, at: HybridTime, service: &Arc<ServiceKey>, address: &Address, verdict: &Verdict) {
         self.add(at, service, 0, || Traced::Judged(Box::new((address.clone(), verdict.clone()))));
+    }
+
+    /// A registration gets what was set on its address before.
+    pub(super) fn inherited(&mut self, at: HybridTime, service: &Arc<ServiceKey>, address: Address, value: &Override) {
+        self.add(at, service, 0, || Traced::Inherited(Box::new((address, value.clone()))));
     }
 
     /// Lists of services show a service from now on, or not any more.
@@ -174,6 +180,7 @@ impl TraceEntry {
                 let (address, value) = *set;
                 of(Some(address), EventKind::Set(value));
             }
+            Traced::Inherited(set) => of(Some(set.0), EventKind::Inherited(set.1)),
             Traced::Drained(address, at) => of(Some(*address), EventKind::Drained(at)),
             Traced::Listed(listed) => of(None, EventKind::Listed(listed)),
             Traced::Configured => of(None, EventKind::Configured),

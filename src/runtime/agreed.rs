@@ -1,7 +1,7 @@
 //! Applies the changes of the Raft group to the node.
 
 use crate::{
-    model::{AgreedChange, limits},
+    model::{AgreedChange, AgreedKey, SteadyTime, limits},
     node::Input,
     runtime::Runtime,
 };
@@ -14,6 +14,12 @@ impl Runtime {
             let told = self.handle(Input::Agreed(part));
             debug_assert!(told.is_ok(), "the node never refuses `Input::Agreed`");
         }
+    }
+
+    /// Waits for overrides that have ended here but are still in the Raft group. Returns `most` of them, with their times.
+    pub async fn ended_overrides(&self, most: usize) -> Vec<(AgreedKey, SteadyTime)> {
+        self.override_ended.notified().await;
+        self.locked.lock().node.ended_overrides().iter().take(most).map(|(key, at)| (key.clone(), *at)).collect()
     }
 }
 
@@ -42,7 +48,7 @@ fn parts(mut changes: Vec<AgreedChange>) -> Vec<Vec<AgreedChange>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::{AgreedKey, DocumentKey, ServiceKey};
+    use crate::model::{DocumentKey, ServiceKey};
 
     #[test]
     fn a_snapshot_is_applied_in_parts_that_contain_whole_services() {

@@ -56,6 +56,8 @@ pub struct Runtime {
     /// The members as this node sees them.
     cluster: watch::Sender<Arc<Cluster>>,
     wake: Notify,
+    /// Notified while [`Runtime::ended_overrides`] has something to return.
+    override_ended: Notify,
     /// Notified when something happens that [`Runtime::take_trace`] returns.
     happened: Notify,
     /// Whether it was notified since the last call of [`Runtime::take_trace`].
@@ -122,6 +124,7 @@ impl Runtime {
             asked: AtomicU64::new(0),
             ask: Notify::new(),
             wake: Notify::new(),
+            override_ended: Notify::new(),
             happened: Notify::new(),
             is_trace_announced: AtomicBool::new(false),
         });
@@ -189,6 +192,9 @@ impl Runtime {
         *self.stats.lock() = node.stats();
         if !Arc::ptr_eq(&self.cluster.borrow(), node.cluster()) {
             self.cluster.send_replace(node.cluster().clone());
+        }
+        if !node.ended_overrides().is_empty() {
+            self.override_ended.notify_one();
         }
         if node.has_trace() && !self.is_trace_announced.swap(true, Ordering::Relaxed) {
             self.happened.notify_one();

@@ -118,7 +118,12 @@ fn access_operations() -> [AccessOperation; 10] {
 
 fn proposals() -> Vec<Proposal> {
     let ip = || "10.0.0.1".into();
-    let amended = |metadata| Amendment { weight: Amended::Set(2.0), enabled: Amended::Keep(true), metadata };
+    let amended = |metadata| Amendment {
+        weight: Amended::Set(2.0),
+        enabled: Amended::Keep(true),
+        metadata,
+        ..Amendment::default()
+    };
     let all = [
         AmendedMetadata::Keep,
         AmendedMetadata::Replace(labels()),
@@ -153,7 +158,7 @@ fn proposals() -> Vec<Proposal> {
 }
 
 fn things() -> Vec<Agreed> {
-    let value = Override { weight: 2.0, enabled: false, metadata: labels() };
+    let value = Override { weight: Some(2.0), enabled: Some(false), metadata: labels(), ..Override::default() };
     let mut things = vec![
         Agreed::Service { service: service(), ephemeral: false, metadata: set() },
         Agreed::Override { service: service(), address: address(), value },

@@ -24,6 +24,7 @@ mod metadata;
 mod metrics;
 mod openapi;
 mod operator;
+mod overrides;
 mod pages;
 mod persistent;
 mod sdk;

@@ -100,7 +100,7 @@ fn console_replace(call: &Call<'_>) -> Result<Step, NacosError> {
     replace_one(call, false)
 }
 
-/// Sets all values of an instance. `ephemeral` is the default kind, which only appears in the error text.
+/// Replaces all that is set on an instance. `ephemeral` is the default kind, which only appears in the error text.
 fn replace_one(call: &Call<'_>, ephemeral: bool) -> Result<Step, NacosError> {
     let service = call.service()?;
     let instance = call.settings()?;
@@ -112,10 +112,12 @@ fn replace_one(call: &Call<'_>, ephemeral: bool) -> Result<Step, NacosError> {
              name='{name}', ephemeral={ephemeral}, revision=0}}"
         )));
     }
+    let enabled = call.given("enabled").or(call.given("enable").filter(|_| call.generation == V1));
     let amendment = Amendment {
-        weight: Amended::Set(instance.weight),
-        enabled: Amended::Set(instance.enabled),
+        weight: call.given("weight").map_or(Amended::Unset, |_| Amended::Set(instance.weight)),
+        enabled: enabled.map_or(Amended::Unset, |_| Amended::Set(instance.enabled)),
         metadata: AmendedMetadata::Replace(instance.metadata.clone()),
+        ..Amendment::default()
     };
     Ok(propose(MetadataOperation::Override { service, amendments: vec![(address(&instance), amendment)] }))
 }
@@ -135,15 +137,15 @@ fn amend(call: &Call<'_>) -> Result<Step, NacosError> {
     let shown = call.find(&service, (ip, port, cluster))?.instance;
     let weight = call.weight()?;
     let enabled = call.flag("enabled", true)?;
-    let given = |name: &str| call.generation == V3 || call.given(name).is_some();
     let amendment = Amendment {
-        weight: if given("weight") { Amended::Set(weight) } else { Amended::Keep(shown.weight) },
-        enabled: if given("enabled") { Amended::Set(enabled) } else { kept_enabled(call, &service, &shown)? },
+        weight: call.given("weight").map_or(Amended::Unchanged, |_| Amended::Set(weight)),
+        enabled: call.given("enabled").map_or(Amended::Unchanged, |_| Amended::Set(enabled)),
         metadata: if call.given("metadata").is_none() {
             AmendedMetadata::Keep
         } else {
             AmendedMetadata::Replace(call.metadata()?)
         },
+        ..Amendment::default()
     };
     let operation = MetadataOperation::Override { service, amendments: vec![(address(&shown), amendment)] };
     Ok(match call.generation {
@@ -151,13 +153,6 @@ fn amend(call: &Call<'_>) -> Result<Step, NacosError> {
         V2 => Step::propose_for(Proposal::Metadata(operation), Answer::Text("ok".into())),
         _ => propose(operation),
     })
-}
-
-/// The value without a drain, which ends when the instance is registered again.
-fn kept_enabled(call: &Call<'_>, service: &ServiceKey, shown: &Instance) -> Result<Amended<bool>, NacosError> {
-    let found = call.api.reader().service(service)?;
-    let is_drained = found.is_some_and(|(_, view)| view.drained(&address(shown)).is_some());
-    Ok(Amended::Keep(shown.enabled || is_drained))
 }
 
 fn merge(call: &Call<'_>) -> Result<Step, NacosError> {
@@ -178,11 +173,8 @@ fn batch(call: &Call<'_>, metadata: fn(Metadata) -> AmendedMetadata) -> Result<S
     if !wanted.is_empty() {
         all.retain(|it| wanted.contains(&address(&it.instance)));
     }
-    let amended = |Publisher { instance, .. }: &Publisher| {
-        let (weight, enabled) = (Amended::Keep(instance.weight), kept_enabled(call, &service, instance)?);
-        Ok((address(instance), Amendment { weight, enabled, metadata: metadata(labels.clone()) }))
-    };
-    let amendments = all.iter().map(amended).collect::<Result<Vec<_>, NacosError>>()?;
+    let amendment = Amendment { metadata: metadata(labels), ..Amendment::default() };
+    let amendments = all.iter().map(|it| (address(&it.instance), amendment.clone())).collect();
     let shown = |it: &Publisher| {
         let Instance { ip, port, cluster, .. } = &it.instance;
         format!("{ip}:{port}:unknown:{cluster}:{}", if it.is_ephemeral() { "ephemeral" } else { "persist" })

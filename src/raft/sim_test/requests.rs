@@ -106,7 +106,7 @@ fn read(group: &Group, key: u16) -> Answer {
 pub(super) fn version(thing: &Agreed) -> Option<u64> {
     match thing {
         Agreed::Instance { instance, .. } => Some(instance.weight as u64),
-        Agreed::Override { value, .. } => Some(value.weight as u64),
+        Agreed::Override { value, .. } => value.weight.map(|weight| weight as u64),
         _ => None,
     }
 }
@@ -145,11 +145,8 @@ fn deregistration(key: u16) -> Proposal {
 }
 
 fn amendment(key: u16, version: u64) -> Proposal {
-    let amendment = Amendment {
-        weight: Amended::Set(version as f64),
-        enabled: Amended::Keep(true),
-        metadata: AmendedMetadata::Keep,
-    };
+    let amendment =
+        Amendment { weight: Amended::Set(version as f64), metadata: AmendedMetadata::Keep, ..Amendment::default() };
     let amendments = vec![(overridden(key), amendment)];
     Proposal::Metadata(MetadataOperation::Override { service: service(), amendments })
 }

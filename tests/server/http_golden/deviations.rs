@@ -46,6 +46,8 @@ const HEALTH: &str = "The health of persistent instances can be set. Nacos refus
 const FORGERY: &str = "The path of a health check must not contain another host";
 const NAMELESS: &str = "A service must have a name. In Nacos one without a name stops the cleanup of all services";
 
+const ONLY_SET: &str = "An override has only the values that were set. Nacos sets a missing weight to 1";
+const ENDED: &str = "An override ends with a deregistration, because another process may get the address";
 const UNUSED: &str = "An operation only checks the parameters that it uses";
 const BEHIND: &str =
     "A page after the last one is empty. Otherwise clients that read until a page is not full never finish";
@@ -65,6 +67,14 @@ const ADMINS: &str = "There may be several admins";
 const SILENT: &str = "A refused change has an error. Nacos 3.0.3 answers with 200 and nothing";
 
 pub const DEVIATIONS: &[Deviation] = &[
+    Deviation { id: "v1-instance/update-nothing-but-the-key-resets", why: ONLY_SET },
+    Deviation { id: "v2-instance/update-nothing-but-the-key-resets", why: ONLY_SET },
+    Deviation { id: "v3-admin-instance/partial-nothing", why: ONLY_SET },
+    Deviation { id: "v3-admin-instance/partial-metadata-then-weight", why: ONLY_SET },
+    Deviation { id: "v1-instance/update-survives-deregister-and-register", why: ENDED },
+    Deviation { id: "timing/v1-update-survives-a-restart-within-the-minute", why: ENDED },
+    Deviation { id: "timing/v2-update-survives-a-restart-within-the-minute", why: ENDED },
+    Deviation { id: "timing/v3-update-survives-a-restart-within-the-minute", why: ENDED },
     Deviation { id: "v2-instance/register-optional-healthy=false", why: ID },
     Deviation { id: "v2-instance/register-optional-healthy=true", why: ID },
     Deviation { id: "v2-instance/register-optional-healthy=false-2", why: ID },
