@@ -1,18 +1,44 @@
 //! Durations with a unit: `100ms`, `5s`, `1m 30s`.
 
-use std::{fmt, str::FromStr, time::Duration};
+use std::{fmt, ops::RangeInclusive, str::FromStr, time::Duration};
 
 use serde::{Deserialize, Deserializer, de};
+use thiserror::Error;
 
-/// A duration in a setting.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// A duration in a setting: a year at most, so that no sum of times overflows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd)]
 pub struct DurationSetting(pub Duration);
 
+const YEAR: Duration = Duration::from_secs(366 * 24 * 3_600);
+
+/// For intervals and timeouts.
+pub(super) const POSITIVE: RangeInclusive<DurationSetting> = millis(1)..=millis(24 * 3_600_000);
+/// For times during which requests or other nodes wait.
+pub(super) const SHORT: RangeInclusive<DurationSetting> = millis(0)..=millis(600_000);
+/// For both.
+pub(super) const SHORT_POSITIVE: RangeInclusive<DurationSetting> = *POSITIVE.start()..=*SHORT.end();
+
+const fn millis(millis: u64) -> DurationSetting {
+    DurationSetting(Duration::from_millis(millis))
+}
+
+/// A text is no [`DurationSetting`].
+#[derive(Debug, Error)]
+pub enum DurationError {
+    /// It is no duration.
+    #[error(transparent)]
+    Syntax(#[from] humantime::DurationError),
+    /// It is too long.
+    #[error("must be at most a year")]
+    TooLong,
+}
+
 impl FromStr for DurationSetting {
-    type Err = humantime::DurationError;
+    type Err = DurationError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        humantime::parse_duration(text).map(Self)
+        let duration = humantime::parse_duration(text)?;
+        if duration > YEAR { Err(DurationError::TooLong) } else { Ok(Self(duration)) }
     }
 }
 

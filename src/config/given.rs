@@ -1,6 +1,6 @@
 //! Values of settings as they were given: by flags, environment variables and the file.
 
-use std::{collections::BTreeMap, env, fmt::Display, fs, path::Path};
+use std::{collections::BTreeMap, env, fmt::Display, fs, ops::RangeInclusive, path::Path};
 
 use serde::de::DeserializeOwned;
 use thiserror::Error;
@@ -56,6 +56,19 @@ impl Given {
         }
         let value = self.0.get_mut(name).and_then(|(value, _)| value.take());
         value.map(T::deserialize).transpose().map_err(|fault| self.error(name, &fault))
+    }
+
+    /// Refuses a value outside of its range.
+    pub(super) fn check<T: PartialOrd + Display>(
+        &self,
+        name: &str,
+        value: &T,
+        range: &RangeInclusive<T>,
+    ) -> Result<(), ConfigError> {
+        if range.contains(value) {
+            return Ok(());
+        }
+        Err(self.error(name, &format_args!("must be at least {} and at most {}", range.start(), range.end())))
     }
 
     /// A setting that was given but not read, so there is no such setting.

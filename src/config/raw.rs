@@ -2,6 +2,7 @@
 
 use std::{
     net::IpAddr,
+    ops::RangeInclusive,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -18,7 +19,7 @@ use crate::{
         certificates::{NodeFiles, peer_files},
         cluster::check_addresses,
         dns::GivenDns,
-        duration_setting::DurationSetting,
+        duration_setting::{DurationSetting, POSITIVE, SHORT, SHORT_POSITIVE},
         given::Given,
         tls::GivenFiles,
     },
@@ -42,8 +43,12 @@ pub enum LogFormat {
     Json,
 }
 
+/// For limits of memory. With 0 everything would be refused.
+const BYTES: RangeInclusive<usize> = 1..=usize::MAX / 4;
+
+/// Each setting is `name: type = default`, and then the range of its values, unless all values of the type work.
 macro_rules! settings {
-    ($($(#[doc = $help:literal])+ $(#[arg($($shown:tt)+)])? $name:ident: $kind:ty = $default:expr;)*) => {
+    ($($(#[doc = $help:literal])+ $(#[arg($($shown:tt)+)])? $name:ident: $kind:ty = $default:expr $(, $range:expr)?;)*) => {
         /// Every setting as it was given. `None` if it was not given.
         #[derive(Args, Clone, Debug, Default)]
         pub struct RawSettings {
@@ -58,7 +63,9 @@ macro_rules! settings {
         impl Complete {
             /// Flags have priority over `given`, and `given` over the defaults.
             fn merge(flags: RawSettings, given: &mut Given) -> Result<Self, ConfigError> {
-                Ok(Self { $($name: given.read(stringify!($name), flags.$name)?.unwrap_or_else(|| $default),)* })
+                let all = Self { $($name: given.read(stringify!($name), flags.$name)?.unwrap_or_else(|| $default),)* };
+                $($(given.check(stringify!($name), &all.$name, &$range)?;)?)*
+                Ok(all)
             }
         }
     };
@@ -112,57 +119,57 @@ settings! {
     #[arg(hide = true)]
     peer_route: ListSetting<Route> = ListSetting::default();
     /// Collect changes for this long before they are sent to other nodes [default: 50ms]
-    sync_window: DurationSetting = DurationSetting(Duration::from_millis(50));
+    sync_window: DurationSetting = DurationSetting(Duration::from_millis(50)), SHORT;
     /// Report a node as skewed when its clock differs by more than this [default: 1m]
-    clock_skew_max: DurationSetting = DurationSetting(Duration::from_secs(60));
+    clock_skew_max: DurationSetting = DurationSetting(Duration::from_secs(60)), POSITIVE;
     /// Interval between heartbeats to other nodes [default: 500ms]
-    peer_heartbeat: DurationSetting = DurationSetting(Duration::from_millis(500));
+    peer_heartbeat: DurationSetting = DurationSetting(Duration::from_millis(500)), SHORT_POSITIVE;
     /// Suspect a node after this long without a heartbeat [default: 2s]
-    peer_suspect: DurationSetting = DurationSetting(Duration::from_secs(2));
+    peer_suspect: DurationSetting = DurationSetting(Duration::from_secs(2)), SHORT_POSITIVE;
     /// Main addresses of members of a running cluster that this node shall join, separated by commas [default: none]
     join: ListSetting<HostPort> = ListSetting::default();
     /// Timeout for changes of persistent instances; SDKs give up after 3s [default: 2500ms]
-    write_deadline: DurationSetting = DurationSetting(Duration::from_millis(2_500));
+    write_deadline: DurationSetting = DurationSetting(Duration::from_millis(2_500)), SHORT_POSITIVE;
     /// Interval between heartbeats of the Raft leader [default: 200ms]
-    raft_heartbeat: DurationSetting = DurationSetting(Duration::from_millis(200));
+    raft_heartbeat: DurationSetting = DurationSetting(Duration::from_millis(200)), SHORT_POSITIVE;
     /// Raft election timeout; each node adds up to half as much at random [default: 650ms]
-    raft_election: DurationSetting = DurationSetting(Duration::from_millis(650));
+    raft_election: DurationSetting = DurationSetting(Duration::from_millis(650)), SHORT_POSITIVE;
     /// Write a Raft snapshot after this many log entries [default: 20000]
-    snapshot_entries: u64 = 20_000;
+    snapshot_entries: u64 = 20_000, 1..=1_000_000_000;
     /// While starting, refuse lists of persistent instances for at most this long if they may be outdated [default: 5s]
     recovery_limit: DurationSetting = DurationSetting(Duration::from_secs(5));
     /// While starting, wait at most this long for the instances that other nodes know [default: 30s]
     loading_limit: DurationSetting = DurationSetting(Duration::from_secs(30));
     /// At most this percentage of a service may expire within 10s; the rest expires up to 3m later; 0 for no limit [default: 0]
-    removal_brake: u8 = 0;
+    removal_brake: u8 = 0, 0..=100;
     /// Check the health of instances on other machines; false checks only loopback addresses, and no host names [default: true]
     remote_checks: bool = true;
     /// After a push, wait this long and send all further changes of the service as one push; Nacos waits 500ms [default: 100ms]
-    push_window: DurationSetting = DurationSetting(Duration::from_millis(100));
+    push_window: DurationSetting = DurationSetting(Duration::from_millis(100)), SHORT;
     /// Longest push window, used when a service causes too much push traffic [default: 1s]
-    push_window_max: DurationSetting = DurationSetting(Duration::from_secs(1));
+    push_window_max: DurationSetting = DurationSetting(Duration::from_secs(1)), SHORT;
     /// When pushes of one service exceed this many bytes per window, wait longer and merge more changes [default: 262144]
     push_storm_bytes: u64 = 256 * 1024;
     /// Timeout for the client's ack of a push [default: 5s]
-    push_ack_timeout: DurationSetting = DurationSetting(Duration::from_secs(5));
+    push_ack_timeout: DurationSetting = DurationSetting(Duration::from_secs(5)), POSITIVE;
     /// Wait this long before retrying a failed push; doubles with each failure [default: 1s]
-    push_retry: DurationSetting = DurationSetting(Duration::from_secs(1));
+    push_retry: DurationSetting = DurationSetting(Duration::from_secs(1)), POSITIVE;
     /// Longest wait before a push is retried [default: 30s]
-    push_retry_max: DurationSetting = DurationSetting(Duration::from_secs(30));
+    push_retry_max: DurationSetting = DurationSetting(Duration::from_secs(30)), POSITIVE;
     /// Disconnect a client when more than this many bytes of pushes wait for it; one list has at most 10 MiB [default: 67108864]
-    push_connection_bytes: usize = 64 * 1024 * 1024;
+    push_connection_bytes: usize = 64 * 1024 * 1024, BYTES;
     /// Limit for requests and responses in progress on one connection, in bytes; more are refused [default: 67108864]
-    request_connection_bytes: usize = 64 * 1024 * 1024;
+    request_connection_bytes: usize = 64 * 1024 * 1024, BYTES;
     /// Limit for requests and responses in progress on all connections, in bytes; more are refused [default: 536870912]
-    request_bytes: usize = 512 * 1024 * 1024;
+    request_bytes: usize = 512 * 1024 * 1024, BYTES;
     /// Limit for the instances and subscriptions of one gRPC client, in bytes; more are refused [default: 67108864]
-    client_bytes: usize = 64 * 1024 * 1024;
+    client_bytes: usize = 64 * 1024 * 1024, BYTES;
     /// Limit for the metadata of one instance, in bytes of UTF-8 (keys and values); Nacos allows 1024 characters [default: 65536]
-    metadata_bytes: usize = 64 * 1024;
+    metadata_bytes: usize = 64 * 1024, BYTES;
     /// Limit for the text of one document, in bytes; at most 1048576 [default: 102400]
-    document_bytes: usize = 100 * 1024;
+    document_bytes: usize = 100 * 1024, 1..=limits::DOCUMENT_BYTES;
     /// Limit for all documents together, in bytes; former versions take up to 64 MiB more [default: 268435456]
-    document_total_bytes: usize = 256 * 1024 * 1024;
+    document_total_bytes: usize = 256 * 1024 * 1024, BYTES;
     /// Size of the cache for encoded instance lists, in bytes [default: 67108864]
     encoded_bytes: usize = 64 * 1024 * 1024;
     /// Size of the files for `roster explain`, in bytes; 0 for none [default: 67108864]
@@ -172,23 +179,23 @@ settings! {
     /// Remove a service from lists after it had no instances for this long [default: 1m]
     empty_service_expiry: DurationSetting = DurationSetting(Duration::from_secs(60));
     /// Interval between checks for silent clients [default: 3s]
-    connection_scan: DurationSetting = DurationSetting(Duration::from_secs(3));
+    connection_scan: DurationSetting = DurationSetting(Duration::from_secs(3)), POSITIVE;
     /// Probe a client after it was silent for this long [default: 20s]
-    connection_idle: DurationSetting = DurationSetting(Duration::from_secs(20));
+    connection_idle: DurationSetting = DurationSetting(Duration::from_secs(20)), POSITIVE;
     /// Disconnect a probed client that does not respond within this time [default: 5s]
-    connection_probe_timeout: DurationSetting = DurationSetting(Duration::from_secs(5));
+    connection_probe_timeout: DurationSetting = DurationSetting(Duration::from_secs(5)), POSITIVE;
     /// When a request arrives before its connection is set up, wait up to this long for the set-up [default: 300ms]
-    setup_hold: DurationSetting = DurationSetting(Duration::from_millis(300));
+    setup_hold: DurationSetting = DurationSetting(Duration::from_millis(300)), SHORT;
     /// Close a gRPC connection that is not set up within this time [default: 1m]
-    setup_deadline: DurationSetting = DurationSetting(Duration::from_secs(60));
+    setup_deadline: DurationSetting = DurationSetting(Duration::from_secs(60)), POSITIVE;
     /// Limit for client connections; 0 for no limit [default: 0]
     max_connections: usize = 0;
     /// Limit for client connections from one IP address; 0 for no limit [default: 0]
     max_connections_per_ip: usize = 0;
     /// Timeout for HTTP requests [default: 30s]
-    http_timeout: DurationSetting = DurationSetting(Duration::from_secs(30));
+    http_timeout: DurationSetting = DurationSetting(Duration::from_secs(30)), POSITIVE;
     /// Close an HTTP/1.1 connection that sends no request, or does not read a response, for this long [default: 1m]
-    http_idle: DurationSetting = DurationSetting(Duration::from_secs(60));
+    http_idle: DurationSetting = DurationSetting(Duration::from_secs(60)), POSITIVE;
     /// Serve the instances as Prometheus targets below /nacos/prometheus [default: true]
     prometheus_discovery: bool = true;
     /// Path prefix of the Nacos API; / for none [default: /nacos]
@@ -207,7 +214,7 @@ settings! {
     /// Limit for DNS questions over UDP from one IP address per second; more get no answer; 0 for no limit [default: 20000]
     dns_questions_per_ip: u32 = 20_000;
     /// When the node stops, close its connections gradually over this long [default: 1s]
-    shutdown_grace: DurationSetting = DurationSetting(Duration::from_secs(1));
+    shutdown_grace: DurationSetting = DurationSetting(Duration::from_secs(1)), SHORT;
 }
 
 impl RawSettings {
@@ -253,24 +260,6 @@ impl Complete {
             "http_timeout",
             "must be longer than write_deadline; otherwise a request times out before its write has failed or succeeded",
         )?;
-        refuse(self.document_bytes > limits::DOCUMENT_BYTES, "document_bytes", "must be at most 1048576")?;
-        let positive = [
-            ("push_retry", self.push_retry),
-            ("push_ack_timeout", self.push_ack_timeout),
-            ("connection_scan", self.connection_scan),
-            ("connection_idle", self.connection_idle),
-            ("connection_probe_timeout", self.connection_probe_timeout),
-            ("setup_deadline", self.setup_deadline),
-            ("http_timeout", self.http_timeout),
-            ("http_idle", self.http_idle),
-            ("clock_skew_max", self.clock_skew_max),
-            ("peer_heartbeat", self.peer_heartbeat),
-            ("write_deadline", self.write_deadline),
-            ("raft_heartbeat", self.raft_heartbeat),
-        ];
-        for (setting, span) in positive {
-            refuse(millis(span) == 0, setting, "must be at least 1ms")?;
-        }
         let origins = &self.cors_origins.0;
         refuse(
             origins.len() > 1 && origins.iter().any(Origin::is_any),
@@ -298,7 +287,6 @@ impl Complete {
             "raft_election",
             "must be at least three times raft_heartbeat; otherwise one late heartbeat causes an election",
         )?;
-        refuse(self.snapshot_entries == 0, "snapshot_entries", "must be at least 1")?;
         check_addresses(&self.join.0).map_err(|problem| ("join", problem))?;
         refuse(
             !self.join.0.is_empty() && !self.peers.0.is_empty(),
@@ -309,8 +297,7 @@ impl Complete {
             self.port == 0 && !self.join.0.is_empty(),
             "port",
             "must not be 0 with join, because the other nodes need to know the port",
-        )?;
-        refuse(self.removal_brake > 100, "removal_brake", "is a percentage, so it must be at most 100")
+        )
     }
 
     /// Uses the files in the directory `certificates` where no others are set.

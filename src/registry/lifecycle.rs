@@ -50,10 +50,6 @@ impl Registry {
     /// Removes some of what is due: services that had no instances for a while, and what is left of clients that are gone. Call
     /// it again at [`Registry::next_due`].
     pub fn expire(&mut self) {
-        if let Some((client, cause)) = self.leaving.pop_front() {
-            self.set_cause(cause);
-            self.leave(client);
-        }
         for _ in 0..limits::EXPIRED_PER_POLL {
             let Some((number, ())) = self.empty.pop_due(self.now) else { break };
             self.set_listed(number, false);
@@ -61,6 +57,11 @@ impl Registry {
                 Arc::make_mut(record).idle_since = self.now;
             }
             self.forget_if_unused(number);
+        }
+        // Last, because a service that this empties must exist until the node has followed its changes.
+        if let Some((client, cause)) = self.leaving.pop_front() {
+            self.set_cause(cause);
+            self.leave(client);
         }
     }
 }

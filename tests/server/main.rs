@@ -30,6 +30,7 @@ mod persistent;
 mod sdk;
 mod sdk_documents;
 mod search;
+mod settings;
 mod support;
 mod tls;
 mod watch;
