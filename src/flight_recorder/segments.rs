@@ -7,7 +7,8 @@
 use std::{
     collections::VecDeque,
     fs::{self, File},
-    io::{self, Write},
+    io,
+    os::unix::fs::FileExt,
     path::{Path, PathBuf},
 };
 
@@ -33,7 +34,7 @@ pub(super) struct Segments {
     dir: PathBuf,
     settings: RecorderSettings,
     all: VecDeque<Segment>,
-    /// The newest one, if it was begun in this run and no write to it failed.
+    /// The newest one, if it was begun in this run.
     open: Option<File>,
 }
 
@@ -67,18 +68,18 @@ impl Segments {
     /// Writes a block. `now` is the hybrid time.
     pub(super) fn append(&mut self, now: Millis, block: &mut Block) -> io::Result<()> {
         let bytes = block.finish();
-        let is_full = self.all.back().is_none_or(|last| last.bytes >= self.settings.bytes / FILES);
-        let mut file = match self.open.take().filter(|_| !is_full) {
+        let full = (self.settings.bytes / FILES).max(1);
+        let file = match self.open.take().filter(|_| self.all.back().is_some_and(|last| last.bytes < full)) {
             Some(file) => file,
             None => self.begin(now)?,
         };
-        // After a failure the next block goes to a new file.
-        file.write_all(bytes)?;
-        self.open = Some(file);
-        if let Some(last) = self.all.back_mut() {
+        let last = self.all.back_mut().expect("the open file is the newest");
+        // The next block overwrites what a failed write left.
+        let written = self.open.insert(file).write_all_at(bytes, last.bytes);
+        if written.is_ok() {
             last.bytes += bytes.len() as u64;
         }
-        self.remove_old(now)
+        written.and(self.remove_old(now))
     }
 
     fn begin(&mut self, now: Millis) -> io::Result<File> {
@@ -158,7 +159,7 @@ impl Files {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
+    use std::{io::Write, time::Duration};
 
     use super::*;
     use crate::model::{Event, EventKind, HybridTime};
@@ -209,5 +210,23 @@ mod tests {
             let last = path(dir.path(), segments.all.back().expect("one").begins);
             File::options().append(true).open(last).expect("opens").write_all(&[0, 0, 0, 9, 1, 2]).expect("writes");
         }
+    }
+
+    #[test]
+    fn a_full_disk_gets_no_new_files() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let mut segments = Segments::open(dir.path().into(), SETTINGS).expect("opens");
+        write(&mut segments, 1);
+        let mut real = segments.open.replace(File::options().write(true).open("/dev/full").expect("opens"));
+        let mut block = Block::default();
+        block.add(&Event { at: HybridTime::at(2), ahead: 0, service: None, address: None, kind: EventKind::Started });
+        for _ in 0..3 {
+            segments.append(2, &mut block).expect_err("the disk is full");
+        }
+        let end = bytes(dir.path());
+        real.as_mut().expect("open").write_all_at(&[7; 100], end).expect("a part of a block");
+        segments.open = real;
+        write(&mut segments, 3);
+        assert_eq!((times(&segments, 3, 10).0, segments.all.len()), (vec![1, 3], 1));
     }
 }
