@@ -6,6 +6,8 @@ use std::{fmt, ops::Add, sync::Arc};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+use crate::model::limits;
+
 /// A duration, or a time since 1970, in milliseconds.
 pub type Millis = u64;
 
@@ -154,8 +156,16 @@ impl HybridClock {
         here.max(floor.min(most))
     }
 
-    /// A new time that is later than `above`.
+    /// Whether a time comes from a clock that is too far ahead to be followed.
+    pub fn is_skewed(&mut self, now: Now, time: HybridTime) -> bool {
+        time.millis() > self.now(now).saturating_add(limits::FOLLOWED_MILLIS)
+    }
+
+    /// A new time that is later than `above`. If that is skewed, it has no effect on other times.
     pub fn give(&mut self, now: Now, above: HybridTime) -> HybridTime {
+        if self.is_skewed(now, above) {
+            return above.next();
+        }
         self.given = HybridTime::at(self.now(now)).max(self.given.next()).max(above.next());
         self.given
     }

@@ -403,3 +403,19 @@ fn only_what_changed_is_written_again_and_a_beat_is_no_change() {
     nodes.handle(0, Input::write(client, key("s"), WriteOperation::Deregister));
     assert_eq!(written(&mut nodes), 1);
 }
+
+#[test]
+fn a_time_that_is_years_ahead_spoils_no_other_times() {
+    let mut nodes = Nodes::start(2);
+    let (client, ahead) = (ClientId::address("10.0.0.1", 1), HybridTime::at(nodes.now().wall + 100_000_000_000));
+    let register = |port| Input::write(client.clone(), key("s"), WriteOperation::Register(one(port)));
+    nodes.handle(0, register(1));
+    let mut state = nodes.owned(0).remove(0);
+    state.version.heard = ahead;
+    nodes.handle(1, Input::Learn(state.into()));
+    nodes.handle(1, register(2));
+    nodes.publish(1, "other", "t", 1);
+    let reader = nodes.nodes[1].as_ref().expect("runs").reader();
+    let (_, view) = reader.service(&key("t")).expect("serves").expect("exists");
+    assert!(view.revision < ahead && view.publications.values().all(|one| one.publication.published < ahead));
+}

@@ -21,7 +21,9 @@ impl Node {
             false => Cause::Told(state.owner.node, state.ended.clone().map(Box::new)),
         };
         // A change gets a later revision than the time at which it happened, on every node.
-        self.registry.advance(now.tick, state.version.heard);
+        if !self.clock.lock().is_skewed(now, state.version.heard) {
+            self.registry.advance(now.tick, state.version.heard);
+        }
         let is_by_client =
             state.publication.is_some() || matches!(state.ended, Some(Cause::Client | Cause::Request(_)));
         let overridden = self.registry.overridden(service, client).filter(|_| is_by_client);
