@@ -19,7 +19,8 @@ impl Runtime {
     /// Waits for overrides that have ended here but are still in the Raft group. Returns `most` of them, with their times.
     pub async fn ended_overrides(&self, most: usize) -> Vec<(AgreedKey, SteadyTime)> {
         self.override_ended.notified().await;
-        self.locked.lock().node.ended_overrides().iter().take(most).map(|(key, at)| (key.clone(), *at)).collect()
+        let locked = self.locked.hold(&self.clock);
+        locked.node.ended_overrides().iter().take(most).map(|(key, at)| (key.clone(), *at)).collect()
     }
 }
 

@@ -10,6 +10,7 @@ mod data_dir;
 pub mod durable;
 mod log;
 mod node_id;
+mod node_lock;
 mod publications_file;
 
 use std::{
@@ -21,7 +22,7 @@ use std::{
     time::Duration,
 };
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 pub use clock::Clock;
@@ -36,6 +37,7 @@ use crate::{
     model::{Millis, SteadyTime, Tick},
     node::{Input, MemberDetail, Membership, Node, NodeError, NodeSettings, Output, Reader, Reply, Stats},
     registry::TraceEntry,
+    runtime::node_lock::NodeLock,
 };
 
 /// The node of this process, for use from all threads.
@@ -47,9 +49,7 @@ pub struct Runtime {
     asked: AtomicU64,
     /// Notified when `asked` was raised.
     ask: Notify,
-    locked: Mutex<Locked>,
-    /// The longest time that the lock was held, in microseconds.
-    longest_hold: AtomicU64,
+    locked: NodeLock,
     reader: Arc<Reader>,
     /// The statistics after the last input.
     stats: Mutex<Stats>,
@@ -62,39 +62,6 @@ pub struct Runtime {
     happened: Notify,
     /// Whether it was notified since the last call of [`Runtime::take_trace`].
     is_trace_announced: AtomicBool,
-}
-
-struct Locked {
-    node: Node,
-    /// When the dispatcher wakes by itself.
-    armed: Option<Tick>,
-}
-
-/// One hold of the node's lock, from where the lock is taken. Notes how long it was.
-///
-/// If it is dropped by a panic that started under the lock, it ends the process. A panic elsewhere also closes connections,
-/// which takes the lock, and does not end the process.
-struct Hold<'a> {
-    runtime: &'a Runtime,
-    since: Duration,
-    outer_panic: bool,
-}
-
-impl<'a> Hold<'a> {
-    fn begin(runtime: &'a Runtime) -> Self {
-        Self { runtime, since: runtime.clock.elapsed(), outer_panic: std::thread::panicking() }
-    }
-}
-
-impl Drop for Hold<'_> {
-    fn drop(&mut self) {
-        let micros = (self.runtime.clock.elapsed() - self.since).as_micros() as u64;
-        self.runtime.longest_hold.fetch_max(micros, Ordering::Relaxed);
-        if std::thread::panicking() && !self.outer_panic {
-            tracing::error!("a panic left the node in a broken state; ending the process");
-            std::process::abort();
-        }
-    }
 }
 
 impl Runtime {
@@ -117,8 +84,7 @@ impl Runtime {
             reader: node.reader().clone(),
             stats: Mutex::new(node.stats()),
             cluster: watch::Sender::new(node.cluster().clone()),
-            locked: Mutex::new(Locked { node, armed: None }),
-            longest_hold: AtomicU64::new(0),
+            locked: NodeLock::new(node),
             clock,
             ceiling: AtomicU64::new(stored),
             asked: AtomicU64::new(0),
@@ -140,8 +106,7 @@ impl Runtime {
     /// Gives the node one input and returns its reply. Other outputs are passed on by [`Runtime::dispatch`].
     pub fn handle(&self, input: Input) -> Result<Reply, NodeError> {
         let (reply, wake) = {
-            let mut locked = self.locked.lock();
-            let _hold = Hold::begin(self);
+            let mut locked = self.locked.hold(&self.clock);
             let reply = locked.node.handle(self.clock.now(), input);
             self.publish(&locked.node);
             let deadline = locked.node.next_deadline();
@@ -159,17 +124,17 @@ impl Runtime {
 
     /// The current hybrid time.
     pub fn time(&self) -> Millis {
-        self.locked.lock().node.time(self.clock.now())
+        self.locked.hold(&self.clock).node.time(self.clock.now())
     }
 
     /// The steady time at a tick.
     pub fn steady_time(&self, at: Tick) -> SteadyTime {
-        self.locked.lock().node.steady_time(at)
+        self.locked.hold(&self.clock).node.steady_time(at)
     }
 
     /// The other members, with what this node lacks of them and they of it.
     pub fn members(&self) -> Vec<MemberDetail> {
-        self.locked.lock().node.member_details(self.clock.tick())
+        self.locked.hold(&self.clock).node.member_details(self.clock.tick())
     }
 
     /// For reads that do not need the node's lock.
@@ -208,14 +173,14 @@ impl Runtime {
 
     /// Puts what happened since the last call into `entries`, which must be empty. Returns how many entries were lost since then.
     pub fn take_trace(&self, entries: &mut Vec<TraceEntry>) -> u64 {
-        let mut locked = self.locked.lock();
+        let mut locked = self.locked.hold(&self.clock);
         self.is_trace_announced.store(false, Ordering::Relaxed);
         locked.node.take_trace(entries)
     }
 
     /// The current statistics of the node.
     pub fn stats(&self) -> Stats {
-        let longest_hold = self.longest_hold.load(Ordering::Relaxed);
+        let longest_hold = self.locked.longest_hold();
         Stats { longest_hold, ..*self.stats.lock() }
     }
 
@@ -241,15 +206,13 @@ impl Runtime {
     }
 
     fn poll(&self, outputs: &mut Vec<Output>) -> Option<Tick> {
-        let mut locked = self.locked.lock();
-        let hold = Hold::begin(self);
+        let mut locked = self.locked.hold(&self.clock);
         locked.node.poll(self.clock.now(), outputs);
         self.publish(&locked.node);
         locked.armed = locked.node.next_deadline();
         let armed = locked.armed;
-        drop(hold);
         // A waiting request gets the lock now. Otherwise this task could take it again many times before the request gets it.
-        MutexGuard::unlock_fair(locked);
+        locked.unlock_fair();
         armed
     }
 
@@ -326,8 +289,21 @@ mod tests {
             }
             highest = stored(&data);
             let ahead = CEILING_AHEAD.as_millis() as u64;
-            let expected = runtime.locked.lock().node.time(runtime.clock().now()) + ahead;
+            let expected = runtime.time() + ahead;
             assert!(highest >= began && highest <= expected, "{highest} is no more than {ahead} ahead of stamps");
         }
+    }
+
+    #[tokio::test]
+    async fn a_hold_for_reading_is_measured_too() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let data = DataDir::open(directory.path()).expect("usable");
+        let runtime = Runtime::start(SETTINGS, Membership::alone(NodeId(1), "n1:8848"), &data).expect("starts");
+        let longest = runtime.stats().longest_hold;
+        let hold = runtime.locked.hold(&runtime.clock);
+        let end = runtime.clock.elapsed() + Duration::from_micros(longest + 1);
+        while runtime.clock.elapsed() < end {}
+        drop(hold);
+        assert!(runtime.stats().longest_hold > longest);
     }
 }
