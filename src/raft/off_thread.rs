@@ -60,7 +60,9 @@ pub(in crate::raft) mod simulated {
 
     pub(super) async fn run<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
         let ((pause, pauses), (go_on, goes_on)) = (sync_channel(1), sync_channel(1));
+        let runtime = tokio::runtime::Handle::current();
         let thread = thread::spawn(move || {
+            let _simulated_time = runtime.enter();
             PAUSE.set(Some((pause, goes_on)));
             let done = work();
             PAUSE.set(None);

@@ -138,13 +138,15 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             return Err(StoreError::Snapshot { from: "the snapshot of the leader".into(), what }.into());
         }
         let (applied, old, new) = (self.applied.clone(), self.shared.current(), AppliedState { state, meta: read });
-        let compared = off_thread(move || {
+        let (shared, listener) = (self.shared.clone(), self.listener.clone());
+        // Comparing, showing and freeing a whole state may take seconds.
+        let replaced = off_thread(move || {
             applied.replace(new.meta.last_log_id)?;
-            Ok::<_, StoreError>((old.state.differences(&new.state), new))
+            let changes = old.state.differences(&new.state);
+            shared.replace(new, || listener.agreed(changes));
+            Ok::<_, StoreError>(())
         });
-        let (changes, new) = compared.await??;
-        self.shared.replace(new, || self.show(changes));
-        Ok(())
+        Ok(replaced.await??)
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<SnapshotOf<TypeConfig, SnapshotData>>, io::Error> {

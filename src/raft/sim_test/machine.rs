@@ -79,8 +79,10 @@ pub(super) fn address(name: &str) -> CompactString {
 /// The clock of a machine.
 fn clock(machine: &Machine) -> Clock {
     let off = machine.clock_off.clone();
+    // Other threads cannot ask the simulation.
+    let (epoch, start) = (turmoil::since_epoch().expect("in the simulation"), tokio::time::Instant::now());
     Clock::with_wall(move || {
-        let millis = turmoil::since_epoch().expect("in the simulation").as_millis() as u64;
+        let millis = (epoch + start.elapsed()).as_millis() as u64;
         UNIX_EPOCH + Duration::from_millis(millis.saturating_add_signed(off.load(Relaxed)))
     })
 }

@@ -71,13 +71,14 @@ pub(super) fn machine(store: &Store) -> StateMachine {
     store.state_machine(Arc::new(Recorder::default()))
 }
 
-/// Records the changes that it is told of.
+/// Records the changes that it is told of, and the thread of the last ones.
 #[derive(Default)]
-pub(super) struct Recorder(pub(super) Mutex<Vec<AgreedChange>>);
+pub(super) struct Recorder(pub(super) Mutex<Vec<AgreedChange>>, Mutex<Option<std::thread::ThreadId>>);
 
 impl ChangeListener for Recorder {
     fn agreed(&self, changes: Vec<AgreedChange>) {
         self.0.lock().extend(changes);
+        *self.1.lock() = Some(std::thread::current().id());
     }
 }
 
@@ -326,6 +327,7 @@ async fn a_received_snapshot_replaces_the_whole_state() {
     receiving.write(&sent.snapshot.read_at(0, usize::MAX).expect("reads")).expect("takes");
     follower.install_snapshot(&sent.meta, receiving.finish()).await.expect("installs");
     assert_eq!(shown.0.lock().len(), 1 + 1 + 300, "one namespace comes and goes, then instances come");
+    assert_ne!(*shown.1.lock(), Some(std::thread::current().id()), "the thread of Raft stays free");
     let hash = store.shared().current().state.hash();
     apply(&mut follower, entries(1, 300..812)).await;
     let hash_after = store.shared().current().state.hash();
