@@ -327,3 +327,33 @@ fn metrics_and_labels_are_found_in_expressions() {
     assert_eq!(metrics_of(expression), [("roster_a_bucket".to_owned(), labels), ("roster_b".to_owned(), vec![])]);
     assert_eq!(groups_of(expression), BTreeSet::from(["job".to_owned(), "le".to_owned()]));
 }
+
+#[test]
+fn the_example_with_curl_succeeds_only_if_the_instance_is_drained() {
+    let page = text("docs/draining.md");
+    let example = page.split("```").find_map(|block| block.strip_prefix("sh\n")).expect("an example");
+    let data = tempfile::tempdir().expect("a directory");
+    let node = RunningNode::start(data.path(), &["--auth", "on", "--admin-password", "long-enough"]);
+    let run = |script: &str, login| {
+        let mut shell = std::process::Command::new("sh");
+        shell.envs([
+            ("ROSTER_SERVER", &*node.address),
+            ("ROSTER_LOGIN", login),
+            ("POD_IP", "10.0.0.5"),
+            ("no_proxy", "*"),
+        ]);
+        shell.args(["-c", script]).output().expect("runs").status.success()
+    };
+    let admin = "nacos:long-enough";
+    let call = |rest: &str| {
+        let curl = "curl -f --retry 4 --retry-all-errors -u $ROSTER_LOGIN http://$ROSTER_SERVER/nacos/v1/ns/instance";
+        assert!(run(&format!("{curl}{rest}"), admin), "{rest}");
+    };
+    let register = " -d serviceName=orders -d ip=$POD_IP -d port=8080";
+    call(register);
+    assert!(run(example, admin));
+    call(register);
+    call("/list?serviceName=orders");
+    assert!(!run(&example.replace("30}", "1}"), admin), "a client has just read the list");
+    assert!(!run(example, "nacos:wrong"));
+}
