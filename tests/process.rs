@@ -412,3 +412,21 @@ fn an_override_that_ended_is_not_back_after_a_kill() {
     assert_eq!(node.ask("POST", instance).0, "200");
     assert!(node.cli_text(&["instance", "list", "orders"]).contains("10.0.0.5"));
 }
+
+#[test]
+fn no_other_account_can_read_data_or_backups() {
+    let (data, backups) = (data(), data());
+    let open = |path: &Path| {
+        let found = Command::new("find").arg(path).args(["-perm", "/077"]).output().expect("runs");
+        String::from_utf8(found.stdout).expect("UTF-8")
+    };
+    for run in ["new", "existing"] {
+        let node = start(data.path());
+        node.cli_text(&["instance", "register", run, "--ip", "10.0.0.5", "--port", "80", "--persistent"]);
+        let backup = backups.path().join(run);
+        node.cli_text(&["cluster", "backup", backup.to_str().expect("UTF-8")]);
+        drop(node);
+        assert_eq!(open(data.path()) + &open(&backup), "", "{run}");
+        assert!(Command::new("chmod").args(["-R", "go+rX"]).arg(data.path()).status().expect("runs").success());
+    }
+}

@@ -3,7 +3,7 @@
 use std::{
     fs::{self, File, TryLockError},
     io::ErrorKind,
-    os::unix::fs::OpenOptionsExt,
+    os::unix::fs::{OpenOptionsExt, PermissionsExt},
     path::{Path, PathBuf},
 };
 
@@ -41,6 +41,10 @@ impl NewFile {
             Err(TryLockError::WouldBlock) => bail!("another process is writing {}", beside.display()),
             // Some file systems do not support locks.
             Ok(()) | Err(TryLockError::Error(_)) => {}
+        }
+        if readers == Readers::Owner {
+            // A file that was left has its old mode.
+            file.set_permissions(fs::Permissions::from_mode(mode)).with_context(failed)?;
         }
         file.set_len(0).with_context(failed)?;
         Ok(Self { path: path.to_owned(), file: tokio::fs::File::from_std(file), beside })

@@ -3,9 +3,11 @@
 use std::{
     fs::{self, File},
     io,
+    os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
 };
 
+use rustix::{fs::Mode, process::umask};
 use thiserror::Error;
 
 use crate::{
@@ -16,6 +18,13 @@ use crate::{
         publications_file::PublicationsFile,
     },
 };
+
+/// The permissions of the group and of others.
+const SHARED: u32 = 0o077;
+/// Marks a directory of all users, such as `/tmp`.
+const STICKY: u32 = 0o1000;
+/// What a node has in its directory, without extensions. Other files may belong to somebody else.
+const OWN: [&str; 8] = ["admin-password", "audit", "clock", "events", "lock", "node-id", "publications", "raft"];
 
 /// Why a data directory cannot be used.
 #[derive(Debug, Error)]
@@ -45,10 +54,14 @@ pub struct DataDir {
 }
 
 impl DataDir {
-    /// Creates the directory if necessary, and locks it.
+    /// Creates the directory if necessary, and locks it. Only this account can read it, because it has the key for tokens.
+    ///
+    /// Sets the umask of the process: the database creates its files by itself.
     pub fn open(path: &Path) -> Result<Self, DataDirError> {
         let unwritable = |cause| DataDirError::Unwritable { path: path.to_owned(), cause };
+        umask(Mode::RWXG | Mode::RWXO);
         fs::create_dir_all(path).map_err(unwritable)?;
+        protect(path, &|entry| OWN.iter().any(|name| entry.file_prefix() == Some(name.as_ref())));
         let lock = File::create(path.join("lock")).map_err(unwritable)?;
         match lock.try_lock() {
             Ok(()) => Ok(Self { path: path.to_owned(), entries: PublicationsFile::new(path), _lock: lock }),
@@ -74,6 +87,22 @@ impl DataDir {
     /// The id of the node. It is created at the first start and never changes.
     pub fn node_id(&self) -> Result<NodeId, NodeIdError> {
         node_id::load_or_draw(&self.path)
+    }
+}
+
+/// Closes a file or a directory to other accounts, and the entries that are wanted. Follows no links below it.
+fn protect(path: &Path, is_wanted: &dyn Fn(&Path) -> bool) {
+    let closed = fs::metadata(path).and_then(|metadata| match metadata.permissions().mode() {
+        mode if mode & SHARED == 0 || mode & STICKY != 0 => Ok(()),
+        mode => fs::set_permissions(path, fs::Permissions::from_mode(mode & !SHARED)),
+    });
+    // No reason not to start: the root of a volume often belongs to another account.
+    if let Err(error) = closed {
+        tracing::warn!(path = %path.display(), %error, "cannot close this to other accounts");
+    }
+    let entries = fs::read_dir(path).into_iter().flatten().flatten().map(|entry| entry.path());
+    for entry in entries.filter(|entry| is_wanted(entry) && !entry.is_symlink()) {
+        protect(&entry, &|_| true);
     }
 }
 
