@@ -9,8 +9,10 @@ mod http;
 mod mysql;
 #[cfg(test)]
 mod probe_test;
+mod targets;
 
 pub use http::parse_header;
+pub use targets::{CheckTargets, CheckTargetsError};
 
 use std::{sync::Arc, time::Duration};
 
@@ -43,14 +45,14 @@ pub struct Checker {
     running: Mutex<JoinSet<()>>,
     lookups: Arc<Semaphore>,
     delay: Histogram,
-    remote: bool,
+    targets: CheckTargets,
 }
 
 impl Checker {
-    /// Nothing is checked yet. Without `remote` only checks of loopback addresses are made, and the others have no result.
-    pub fn new(runtime: Arc<Runtime>, remote: bool) -> Self {
+    /// Nothing is checked yet. Checks of other addresses than `targets` have no result.
+    pub fn new(runtime: Arc<Runtime>, targets: CheckTargets) -> Self {
         let (running, lookups) = (Mutex::default(), Arc::new(Semaphore::new(LOOKUPS)));
-        Self { runtime, running, lookups, delay: histogram!(names::CHECK_DELAY), remote }
+        Self { runtime, running, lookups, delay: histogram!(names::CHECK_DELAY), targets }
     }
 
     /// Begins a check. The node gets the result. All checks end when this value is dropped.
@@ -58,13 +60,12 @@ impl Checker {
         self.delay.record(late as f64 / 1_000.0);
         let mut running = self.running.lock();
         while running.try_join_next().is_some() {}
-        let is_allowed = self.remote || connect::ip(&probe.ip).is_some_and(|ip| ip.is_loopback());
-        if !is_allowed || running.len() >= AT_ONCE {
+        if running.len() >= AT_ONCE {
             drop(running);
             return report(&self.runtime, id, CheckResult::Unknown);
         }
-        let (runtime, lookups) = (self.runtime.clone(), self.lookups.clone());
-        running.spawn(async move { report(&runtime, id, run(&probe, lookups).await) });
+        let (runtime, targets, lookups) = (self.runtime.clone(), self.targets, self.lookups.clone());
+        running.spawn(async move { report(&runtime, id, run(&probe, targets, lookups).await) });
     }
 }
 
@@ -74,8 +75,8 @@ fn report(runtime: &Runtime, check: CheckId, result: CheckResult) {
 }
 
 /// Checks an instance once.
-async fn run(probe: &Probe, lookups: Arc<Semaphore>) -> CheckResult {
-    match attempt(probe, lookups).await {
+async fn run(probe: &Probe, targets: CheckTargets, lookups: Arc<Semaphore>) -> CheckResult {
+    match attempt(probe, targets, lookups).await {
         Ok(()) => CheckResult::Passed,
         Err(ProbeError::Instance { certain, reason }) => CheckResult::Failed { certain, reason },
         Err(ProbeError::Node(error)) => {
@@ -85,15 +86,21 @@ async fn run(probe: &Probe, lookups: Arc<Semaphore>) -> CheckResult {
     }
 }
 
-async fn attempt(probe: &Probe, lookups: Arc<Semaphore>) -> Result<(), ProbeError> {
+async fn attempt(probe: &Probe, targets: CheckTargets, lookups: Arc<Semaphore>) -> Result<(), ProbeError> {
     let timeout = Duration::from_millis(probe.timeout);
     let deadline = Instant::now() + timeout;
     let late =
         |what: &str| ProbeError::soft(format_compact!("{what}: timeout after {}", humantime::format_duration(timeout)));
-    let addresses = match connect::addresses(&probe.ip, probe.port, lookups, deadline).await? {
-        Some(addresses) => addresses,
-        None => return Err(late("lookup")),
-    };
+    let refused = || ProbeError::Node("the setting check_targets does not allow this address".to_owned());
+    if targets == CheckTargets::Loopback && connect::ip(&probe.ip).is_none() {
+        return Err(refused());
+    }
+    let found = connect::addresses(&probe.ip, probe.port, lookups, deadline).await?;
+    let mut addresses = found.ok_or_else(|| late("lookup"))?;
+    addresses.retain(|address| targets.allows(address.ip()));
+    if addresses.is_empty() {
+        return Err(refused());
+    }
     let is_bare = probe.checker == HealthChecker::Tcp;
     let connected = timeout_at(deadline, connect::first(&addresses, is_bare)).await;
     let stream = connected.map_err(|_| late("connect"))??;

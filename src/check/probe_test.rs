@@ -20,7 +20,7 @@ fn probe(ip: &str, port: u16, checker: HealthChecker) -> Probe {
 }
 
 async fn check(port: u16, checker: HealthChecker) -> CheckResult {
-    run(&probe("127.0.0.1", port, checker), Arc::new(Semaphore::new(1))).await
+    run(&probe("127.0.0.1", port, checker), CheckTargets::All, Arc::new(Semaphore::new(1))).await
 }
 
 /// Checks a port where nobody answers.
@@ -28,7 +28,7 @@ async fn check_silent(checker: HealthChecker) -> CheckResult {
     let silent = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let port = silent.local_addr().expect("bound").port();
     let probe = Probe { timeout: 100, ..probe("127.0.0.1", port, checker) };
-    run(&probe, Arc::new(Semaphore::new(1))).await
+    run(&probe, CheckTargets::All, Arc::new(Semaphore::new(1))).await
 }
 
 fn failed(certain: bool, reason: &str) -> CheckResult {
@@ -59,7 +59,10 @@ async fn a_tcp_check_needs_somebody_who_listens() {
     for _ in 0..20 {
         assert_eq!(check(port, HealthChecker::Tcp).await, CheckResult::Passed);
     }
-    assert_eq!(run(&probe("localhost", port, HealthChecker::Tcp), lookups()).await, CheckResult::Passed);
+    assert_eq!(
+        run(&probe("localhost", port, HealthChecker::Tcp), CheckTargets::All, lookups()).await,
+        CheckResult::Passed
+    );
     #[cfg(target_os = "linux")]
     {
         let listener = listener.into_std().expect("a socket");
@@ -70,9 +73,12 @@ async fn a_tcp_check_needs_somebody_who_listens() {
     assert_eq!(check(port, HealthChecker::Tcp).await, failed(true, "connect: refused"));
     // No DNS question can contain an empty label, so the lookup fails on this machine.
     let unknown = Probe { timeout: 500, ..probe("no-such-host..invalid", 80, HealthChecker::Tcp) };
-    let unknown = run(&unknown, lookups()).await;
+    let unknown = run(&unknown, CheckTargets::All, lookups()).await;
     assert_ne!(unknown, CheckResult::Passed);
-    assert_eq!(run(&probe("a", 80, HealthChecker::Tcp), Arc::new(Semaphore::new(0))).await, CheckResult::Unknown);
+    assert_eq!(
+        run(&probe("a", 80, HealthChecker::Tcp), CheckTargets::All, Arc::new(Semaphore::new(0))).await,
+        CheckResult::Unknown
+    );
 }
 
 #[tokio::test]
@@ -168,4 +174,18 @@ async fn a_mysql_check_logs_in_and_asks() {
     let greeting = HealthChecker::Mysql { user: None, password: None, command: None };
     assert_eq!(check(mysql_server(true, b"").await, greeting.clone()).await, CheckResult::Passed);
     assert_eq!(check_silent(greeting).await, failed(false, "MySQL: timeout after 100ms"));
+}
+
+#[tokio::test]
+async fn a_node_for_other_machines_does_not_check_its_own() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let port = listener.local_addr().expect("bound").port();
+    let targets = CheckTargets::default_for([0, 0, 0, 0].into());
+    for host in ["127.0.0.1", "localhost", "2130706433", "127.1", "0.0.0.0", "::", "[::1]", "::ffff:127.0.0.1"] {
+        let result = run(&probe(host, port, HealthChecker::Tcp), targets, Arc::new(Semaphore::new(1))).await;
+        assert_eq!(result, CheckResult::Unknown, "{host}");
+    }
+    let allows = |ip: &str| targets.allows(ip.parse().expect("an IP"));
+    assert_eq!(["169.254.169.254", "::ffff:169.254.0.1", "fe80::1"].map(allows), [false; 3]);
+    assert_eq!(["10.0.0.1", "2001:db8::1"].map(allows), [true; 2]);
 }

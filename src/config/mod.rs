@@ -24,7 +24,9 @@ pub use login::login_of_commands;
 pub use raw::{LogFormat, RawSettings};
 pub use tls::{TlsMode, TlsModeError, TlsSettings};
 
-use crate::{auth, connection, dns::DnsSettings, flight_recorder::RecorderSettings, http, node, raft};
+use crate::{
+    auth, check::CheckTargets, connection, dns::DnsSettings, flight_recorder::RecorderSettings, http, node, raft,
+};
 
 /// All settings of one node, checked.
 #[derive(Clone, Debug)]
@@ -45,8 +47,8 @@ pub struct ServerSettings {
     pub cluster: ClusterSettings,
     /// The registry, the pushes and the exchange with other members.
     pub node: node::NodeSettings,
-    /// Whether the health of instances on other machines is checked.
-    pub remote_checks: bool,
+    /// The addresses that health checks may connect to.
+    pub check_targets: CheckTargets,
     /// Client connections.
     pub connection: connection::ConnectionSettings,
     /// The Raft group, which keeps persistent instances.

@@ -13,6 +13,7 @@ use serde::Deserialize;
 
 use crate::{
     auth::AuthMode,
+    check::CheckTargets,
     config::{
         ClusterSettings, ConfigError, ListSetting, OptionalSetting, PEER_OFFSET, Route, Secret, ServerSettings,
         TlsMode, TlsSettings,
@@ -142,8 +143,9 @@ settings! {
     loading_limit: DurationSetting = DurationSetting(Duration::from_secs(30));
     /// At most this percentage of a service may expire within 10s; the rest expires up to 3m later; 0 for no limit [default: 0]
     removal_brake: u8 = 0, 0..=100;
-    /// Check the health of instances on other machines; false checks only loopback addresses, and no host names [default: true]
-    remote_checks: bool = true;
+    /// Addresses for health checks: loopback, remote (all but loopback and link-local ones) or all [default: all if host is a
+    /// loopback address, otherwise remote]
+    check_targets: OptionalSetting<CheckTargets> = OptionalSetting(None);
     /// After a push, wait this long and send all further changes of the service as one push; Nacos waits 500ms [default: 100ms]
     push_window: DurationSetting = DurationSetting(Duration::from_millis(100)), SHORT;
     /// Longest push window, used when a service causes too much push traffic [default: 1s]
@@ -389,7 +391,7 @@ impl Complete {
         let (recorder, registry, raft) = (self.recorder(), self.registry(), self.raft());
         ServerSettings {
             recorder,
-            remote_checks: self.remote_checks,
+            check_targets: self.check_targets.0.unwrap_or(CheckTargets::default_for(self.host)),
             cluster,
             auth: self.auth.0.unwrap_or(if self.host.is_loopback() { AuthMode::Off } else { AuthMode::On }),
             admin_password: self.admin_password.0.take(),

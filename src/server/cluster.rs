@@ -8,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
 use crate::{
-    check::Checker,
+    check::{CheckTargets, Checker},
     config::{ClusterSettings, PEER_OFFSET, RoutedMember, ServerSettings},
     connection::Connections,
     datagram::Datagrams,
@@ -105,13 +105,13 @@ impl OutputDelivery {
         connections: Arc<Connections>,
         datagrams: Arc<Datagrams>,
         peers: Arc<Peers>,
-        remote_checks: bool,
+        targets: CheckTargets,
     ) -> Self {
         let loaded = CancellationToken::new();
         if runtime.cluster().phase == Phase::Serving {
             loaded.cancel();
         }
-        let checker = Checker::new(runtime.clone(), remote_checks);
+        let checker = Checker::new(runtime.clone(), targets);
         Self { runtime, connections, datagrams, peers, checker, loaded, left: CancellationToken::new() }
     }
 

@@ -184,9 +184,9 @@ impl Server {
 
         // These tasks go on while the node closes its ports, because it still has to inform the other nodes.
         let ended = CancellationToken::new();
-        let remote = settings.remote_checks;
+        let targets = settings.check_targets;
         let deliver =
-            OutputDelivery::new(runtime.clone(), connections.clone(), datagrams.clone(), peers.clone(), remote);
+            OutputDelivery::new(runtime.clone(), connections.clone(), datagrams.clone(), peers.clone(), targets);
         let (loaded, left) = (deliver.loaded.clone(), deliver.left.clone());
         let mut tasks = JoinSet::new();
         let dns = start_dns(&mut tasks, &stopped, settings, &runtime)?;

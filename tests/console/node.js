@@ -15,7 +15,7 @@ export class RosterNode {
   /** Starts a node that needs logins, and waits until it is ready. */
   static async start(program) {
     const data = mkdtempSync(join(tmpdir(), "roster-console-"));
-    const environment = { ...process.env, ROSTER_ADMIN_PASSWORD: PASSWORD, ROSTER_REMOTE_CHECKS: "false" };
+    const environment = { ...process.env, ROSTER_ADMIN_PASSWORD: PASSWORD, ROSTER_CHECK_TARGETS: "loopback" };
     const child = spawn(program, ["server", "--port", "0", "--data", data, "--auth", "on"], {
       env: environment,
       stdio: ["ignore", "ignore", "pipe"],

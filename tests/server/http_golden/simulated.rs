@@ -2,7 +2,12 @@
 
 use std::sync::Arc;
 
-use roster::{check::Checker, node::Output, raft::Agreement, runtime::Runtime};
+use roster::{
+    check::{CheckTargets, Checker},
+    node::Output,
+    raft::Agreement,
+    runtime::Runtime,
+};
 use tokio::{runtime::Builder, task::JoinSet};
 
 #[path = "../../support/handlers.rs"]
@@ -52,7 +57,7 @@ pub fn on_node_of<T, F: Future<Output = T>>(
     paused.block_on(async {
         let (handlers, runtime) = Handlers::start(group);
         tokio::spawn(async move {
-            let checker = Checker::new(runtime.clone(), false);
+            let checker = Checker::new(runtime.clone(), CheckTargets::Loopback);
             let deliver = |output| {
                 if let Output::Check(check) = output {
                     checker.begin(*check);

@@ -44,7 +44,7 @@ impl Node {
         let data = tempfile::tempdir().expect("a directory for the node");
         let mut raw = RawSettings { port: Some(0), data: Some(data.path().join("node")), ..RawSettings::default() };
         // Tests and recordings have instances at addresses that may exist in the network of this machine.
-        raw.remote_checks = Some(false);
+        raw.check_targets = Some("loopback".parse().expect("legal"));
         change(&mut raw);
         let mut settings = raw.load(None).expect("legal settings");
         amend(&mut settings);

@@ -1,0 +1,51 @@
+//! Which addresses a node may check. Whoever registers an instance chooses where the node connects to.
+
+use std::{net::IpAddr, str::FromStr};
+
+use thiserror::Error;
+
+/// The addresses that are checked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CheckTargets {
+    /// Only loopback addresses, and no host names.
+    Loopback,
+    /// All but loopback, link-local and unspecified addresses. What listens there trusts the machine of the node.
+    Remote,
+    /// All.
+    All,
+}
+
+/// The text is no [`CheckTargets`].
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[error("`{0}` is neither loopback, remote nor all")]
+pub struct CheckTargetsError(String);
+
+impl FromStr for CheckTargets {
+    type Err = CheckTargetsError;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text {
+            "loopback" => Ok(Self::Loopback),
+            "remote" => Ok(Self::Remote),
+            "all" => Ok(Self::All),
+            _ => Err(CheckTargetsError(text.to_owned())),
+        }
+    }
+}
+
+impl CheckTargets {
+    /// The default of a node that listens on `host`.
+    pub fn default_for(host: IpAddr) -> Self {
+        if host.is_loopback() { Self::All } else { Self::Remote }
+    }
+
+    pub(super) fn allows(self, ip: IpAddr) -> bool {
+        match (self, ip.to_canonical()) {
+            (Self::All, _) => true,
+            (Self::Loopback, ip) => ip.is_loopback(),
+            (Self::Remote, ip) if ip.is_loopback() || ip.is_unspecified() => false,
+            (Self::Remote, IpAddr::V4(ip)) => !ip.is_link_local(),
+            (Self::Remote, IpAddr::V6(ip)) => !ip.is_unicast_link_local(),
+        }
+    }
+}
