@@ -267,6 +267,7 @@ fn all_files_use_the_same_ports() {
         let proxy = text(file);
         assert!(proxy.contains(&main.to_string()) && proxy.contains(&grpc.to_string()), "{file} forwards both ports");
         assert!(!proxy.contains(&cluster.to_string()), "{file} does not forward the cluster port");
+        assert!(proxy.contains("/roster/v1/cluster") && proxy.contains("/ops/+raft"), "{file} protects the members");
     }
     for file in ["deploy/kubernetes/services.yaml", "deploy/helm/roster/templates/services.yaml"] {
         let services = text(file);

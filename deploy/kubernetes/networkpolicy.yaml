@@ -1,5 +1,5 @@
-# Only nodes can reach the cluster port. Everybody can reach the other ports. Restrict them to callers you trust, unless
-# ROSTER_AUTH is on. This has an effect only if the network of the Kubernetes cluster supports policies.
+# Only nodes can reach the cluster port. Everybody can reach the other ports, where requests need a login by default.
+# This has an effect only if the network of the Kubernetes cluster supports policies.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

@@ -28,6 +28,8 @@ static_resources:
               routes:
               - match: {prefix: /roster/v1/cluster}
                 direct_response: {status: 403}
+              - match: {safe_regex: {regex: ".*/ops/+raft.*"}}
+                direct_response: {status: 403}
               - match: {prefix: /}
                 route:
                   cluster: http

@@ -136,6 +136,7 @@ class Walk:
             roster instance list ledger --server {proxy} | grep 127.0.0.9
             roster bench push --server {proxy} --subscribers 20 --rounds 5
             test "$(curl -s -o /dev/null -w '%{{http_code}}' http://{proxy}/roster/v1/cluster/backup)" = 403
+            test "$(curl -s -o /dev/null -w '%{{http_code}}' http://{proxy}/nacos/v2/core/ops/raft)" = 403
             """
         )
         self.report("passed", f"through {name}: probes, HTTP, gRPC clients with pushes")
