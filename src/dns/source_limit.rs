@@ -9,7 +9,7 @@ use std::{
     sync::atomic::{AtomicU64, Ordering},
 };
 
-use crate::model::Tick;
+use crate::{model::Tick, runtime::Source};
 
 /// Places in the table. It takes 512 KiB.
 const PLACES: usize = 64 * 1024;
@@ -34,12 +34,7 @@ impl SourceLimit {
         if self.counts.is_empty() {
             return true;
         }
-        let source = match from.to_canonical() {
-            IpAddr::V4(ip) => u64::from(ip.to_bits()),
-            // One machine can have all addresses of a /64 network.
-            IpAddr::V6(ip) => (ip.to_bits() >> 64) as u64,
-        };
-        let place = &self.counts[self.hasher.hash_one(source) as usize % PLACES];
+        let place = &self.counts[self.hasher.hash_one(Source::from(from)) as usize % PLACES];
         let second = (now.0 / 1_000) << 32;
         let counted = |count: u64| if count >> 32 == second >> 32 { count + 1 } else { second + 1 };
         let before = place.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |count| Some(counted(count)));

@@ -13,7 +13,7 @@ use tokio::{
 use crate::{
     connection,
     dns::{Responder, Transport},
-    runtime::draw_bits,
+    runtime::{FairLimit, draw_bits},
 };
 
 /// Connections at the same time. Each needs up to 128 KiB.
@@ -36,15 +36,14 @@ pub(super) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
 /// Accepts connections and answers their questions. Never completes.
 pub(super) async fn accept(listener: TcpListener, responder: Arc<Responder>) {
     let mut connections = JoinSet::new();
+    let limit = Arc::new(FairLimit::new(CONNECTIONS));
     loop {
         let accepted = listener.accept().await;
         while connections.try_join_next().is_some() {}
         match accepted {
-            Ok((stream, _)) if connections.len() < CONNECTIONS => {
-                connections.spawn(serve(stream, responder.clone()));
+            Ok((stream, from)) => {
+                connections.spawn(serve(stream, from, limit.clone(), responder.clone()));
             }
-            // Dropping the stream closes the connection.
-            Ok(_) => responder.limited.increment(1),
             Err(error) => {
                 tracing::warn!(%error, "cannot accept DNS connections");
                 sleep(ACCEPT_PAUSE).await;
@@ -53,9 +52,11 @@ pub(super) async fn accept(listener: TcpListener, responder: Arc<Responder>) {
     }
 }
 
-async fn serve(stream: TcpStream, responder: Arc<Responder>) {
-    if let Err(error) = answer_all(stream, &responder).await {
-        tracing::debug!(%error, "a DNS connection ended");
+async fn serve(stream: TcpStream, from: SocketAddr, limit: Arc<FairLimit>, responder: Arc<Responder>) {
+    match limit.run(from.ip().into(), answer_all(stream, &responder)).await {
+        None => responder.limited.increment(1),
+        Some(Err(error)) => tracing::debug!(%error, "a DNS connection ended"),
+        Some(Ok(())) => {}
     }
 }
 

@@ -18,9 +18,12 @@ use tokio::{
 };
 use tonic::transport::server::Connected;
 
-use crate::peer::{HandshakeError, Peers, handshake::RemoteNode, link::PATIENCE, tls::PeerStream};
+use crate::{
+    peer::{HandshakeError, Peers, handshake::RemoteNode, link::PATIENCE, tls::PeerStream},
+    runtime::{FairLimit, Source},
+};
 
-/// The most handshakes at the same time. Further connections wait until the system accepts them.
+/// The most handshakes at the same time.
 const HANDSHAKES: usize = 1_024;
 
 /// A connection to a node that has passed the handshake.
@@ -37,16 +40,22 @@ pub fn authenticate<S>(
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
+    let limit = Arc::new(FairLimit::new(HANDSHAKES));
     let authenticate = move |accepted: io::Result<_>| {
-        let peers = peers.clone();
+        let (peers, limit) = (peers.clone(), limit.clone());
         async move {
             match accepted {
-                Ok((socket, from)) => peers.authenticate(socket, from).await.map(Ok),
+                Ok((socket, from)) => limit.run(source(from), peers.authenticate(socket, from)).await?.map(Ok),
                 Err(error) => Some(Err(error)),
             }
         }
     };
-    accepted.map(authenticate).buffer_unordered(HANDSHAKES).filter_map(ready)
+    // There is always room for one more, which ends another handshake.
+    accepted.map(authenticate).buffer_unordered(HANDSHAKES + 1).filter_map(ready)
+}
+
+fn source(address: Option<SocketAddr>) -> Source {
+    address.map(|address| address.ip().into()).unwrap_or_default()
 }
 
 impl Peers {
@@ -65,9 +74,9 @@ impl Peers {
         }
     }
 
-    /// Logs why another node is refused, once for each reason.
+    /// Logs why another node is refused, once an hour for each reason.
     pub(super) fn log_refusal(&self, from: Option<SocketAddr>, refusal: &HandshakeError) {
-        if self.refusals.is_new(&refusal.to_string()) {
+        if self.refusals.admits(source(from), refusal.to_string()) {
             tracing::warn!(?from, error = %refusal, "refused a node on the cluster port");
         }
     }

@@ -29,10 +29,10 @@ use crate::{
         forward::{decode_answer, encode_write},
         handshake::{Credentials, RemoteNode},
         link::{Client, Link, LinkError, endpoint, tell},
-        logged_once::LoggedOnce,
         outgoing::{Dropped, dropped},
     },
     proto::peer::{AdmitRequest, peer_client::PeerClient},
+    runtime::LogLimit,
     wire::peer::Message,
 };
 
@@ -51,7 +51,7 @@ pub struct Peers {
     changing: Mutex<()>,
     offset: u16,
     /// Why other nodes were refused.
-    pub(super) refusals: LoggedOnce,
+    pub(super) refusals: LogLimit,
     /// Overrides of where nodes are dialled: by id, and by main address.
     by_id: BTreeMap<NodeId, Endpoint>,
     by_address: BTreeMap<String, Endpoint>,
@@ -70,7 +70,7 @@ impl Peers {
             offset: settings.offset,
             links: watch::Sender::new(Links::default()),
             changing: Mutex::default(),
-            refusals: LoggedOnce::default(),
+            refusals: LogLimit::default(),
             by_id: by_id.collect(),
             by_address,
             core,

@@ -12,6 +12,7 @@ mod log;
 mod node_id;
 mod node_lock;
 mod publications_file;
+mod sources;
 
 use std::{
     future::Future,
@@ -31,6 +32,7 @@ pub use data_dir::{DataDir, DataDirError};
 pub use log::{Log, LogError};
 pub use node_id::{NodeIdError, draw_bits};
 pub use publications_file::PublicationsFileError;
+pub use sources::{FairLimit, LogLimit, Source};
 
 use crate::{
     member::Cluster,

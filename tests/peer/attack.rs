@@ -157,3 +157,16 @@ async fn silent_connections_do_not_keep_members_out() {
     assert_eq!(member.linked().await.0, main_address(1));
     drop((silent, at_other));
 }
+
+#[tokio::test]
+async fn idle_connections_do_not_delay_the_next_handshake() {
+    let member = Member::start(MemberSetup::new(1, &[]), bind().await.0);
+    let (mut callers, accepted): (Vec<_>, Vec<_>) = (0..3_000).map(|_| tokio::io::duplex(4_096)).unzip();
+    let accepted = tokio_stream::iter(accepted.into_iter().map(|socket| Ok((socket, Some(NOBODY)))));
+    tokio::time::pause();
+    tokio::spawn(futures_util::StreamExt::count(roster::peer::authenticate(member.peers.clone(), accepted)));
+    let last = callers.last_mut().expect("many");
+    last.write_all(b"no handshake").await.expect("sent");
+    let answered = timeout(std::time::Duration::from_millis(100), last.read_u8()).await;
+    answered.expect("before any handshake times out").expect("a refusal");
+}

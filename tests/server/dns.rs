@@ -198,3 +198,17 @@ async fn a_source_above_its_limit_gets_no_answers() {
     timeout(DEADLINE, reading).await.expect("most are not answered");
     node.stop().await;
 }
+
+#[tokio::test]
+async fn idle_connections_keep_nobody_out() {
+    let (node, address) = start().await;
+    let mut idle = Vec::new();
+    for _ in 0..1_010 {
+        let mut stream = TcpStream::connect(address).await.expect("connects");
+        send_over_tcp(&mut stream, &question(1, "nacos", Rtype::SOA)).await;
+        read_over_tcp(&mut stream).await;
+        idle.push(stream);
+    }
+    assert_eq!(timeout(DEADLINE, idle[0].read(&mut [0])).await.expect("in time").expect("closed"), 0);
+    node.stop().await;
+}

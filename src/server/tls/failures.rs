@@ -1,21 +1,11 @@
 //! Tells operators why clients cannot connect with TLS, and what to do. The clients themselves only say that they are not
 //! connected.
 
-use std::{
-    collections::HashSet,
-    io,
-    net::{IpAddr, SocketAddr},
-    time::Duration,
-};
+use std::{io, net::SocketAddr};
 
-use parking_lot::Mutex;
-use tokio::time::Instant;
 use tokio_rustls::rustls::{AlertDescription, Error};
 
-/// Each problem of an IP address is logged once in this time.
-const REPEAT: Duration = Duration::from_secs(3_600);
-/// At most this many problems are logged in that time.
-const REPORTS: usize = 1_000;
+use crate::runtime::LogLimit;
 
 /// Why a client cannot connect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -83,50 +73,15 @@ impl Problem {
 
 /// The problems that were logged lately.
 #[derive(Default)]
-pub(super) struct Failures(Mutex<Logged>);
-
-#[derive(Default)]
-struct Logged {
-    since: Option<Instant>,
-    problems: HashSet<(IpAddr, Problem)>,
-}
+pub(super) struct Failures(LogLimit);
 
 impl Failures {
     /// Logs the problem of a client, unless it was logged lately.
     pub(super) fn report(&self, peer: SocketAddr, problem: Problem, error: Option<&io::Error>) {
         let client = peer.ip().to_canonical();
-        if self.0.lock().is_new(client, problem) {
+        if self.0.admits(client.into(), (client, problem)) {
             let error = error.map(|error| format!(" ({error})")).unwrap_or_default();
             tracing::warn!(%client, "a client cannot connect: {}{error}", problem.advice());
         }
-    }
-}
-
-impl Logged {
-    fn is_new(&mut self, client: IpAddr, problem: Problem) -> bool {
-        let now = Instant::now();
-        if self.since.is_none_or(|since| now.duration_since(since) >= REPEAT) {
-            self.problems.clear();
-            self.since = Some(now);
-        }
-        self.problems.len() < REPORTS && self.problems.insert((client, problem))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn each_problem_of_an_address_is_logged_once_an_hour() {
-        let mut logged = Logged::default();
-        let client = |last: u32| IpAddr::from(last.to_be_bytes());
-        assert!(logged.is_new(client(1), Problem::Refused));
-        assert!(!logged.is_new(client(1), Problem::Refused));
-        assert!(logged.is_new(client(1), Problem::Expired) && logged.is_new(client(2), Problem::Refused));
-        let new = (3..5_000).filter(|last| logged.is_new(client(*last), Problem::Refused)).count();
-        assert_eq!(new + 3, REPORTS);
-        tokio::time::advance(REPEAT).await;
-        assert!(logged.is_new(client(1), Problem::Refused));
     }
 }

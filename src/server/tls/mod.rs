@@ -4,14 +4,13 @@
 mod failures;
 mod renewal;
 
-use std::{collections::VecDeque, convert::Infallible, io, net::SocketAddr, sync::Arc, time::Duration};
+use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
 use compact_str::CompactString;
-use parking_lot::{Mutex, RwLock};
+use parking_lot::RwLock;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
-    sync::oneshot,
     time::timeout,
 };
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
@@ -19,7 +18,7 @@ use tokio_util::either::Either;
 
 use crate::{
     config::{ServerSettings, TlsSettings},
-    runtime::Runtime,
+    runtime::{FairLimit, Runtime},
     server::tls::{
         failures::{Failures, Problem},
         renewal::Port,
@@ -53,7 +52,7 @@ pub(super) struct ClientTls {
     silence: Duration,
     /// For new connections. It is replaced when the certificate was renewed.
     current: RwLock<TlsAcceptor>,
-    handshakes: Handshakes,
+    handshakes: FairLimit,
     failures: Failures,
 }
 
@@ -70,7 +69,7 @@ impl ClientTls {
             settings: tls.clone(),
             silence: settings.connection.setup_deadline,
             current: RwLock::new(acceptor(tls, &credentials)?),
-            handshakes: Handshakes::default(),
+            handshakes: FairLimit::new(HANDSHAKES),
             failures: Failures::default(),
         });
         let port = Port::Clients { tls: tls.clone(), address: address.clone() };
@@ -104,12 +103,8 @@ impl ClientTls {
 
     async fn handshake(&self, stream: TcpStream, peer: SocketAddr) -> Option<Box<TlsStream<TcpStream>>> {
         let acceptor = self.current.read().clone();
-        let too_many = self.handshakes.begin();
-        let done = tokio::select! {
-            done = timeout(HANDSHAKE.min(self.silence), acceptor.accept(stream)) => done.ok()?,
-            _ = too_many => return None,
-        };
-        match done {
+        let handshake = timeout(HANDSHAKE.min(self.silence), Box::pin(acceptor.accept(stream)));
+        match self.handshakes.run(peer.ip().into(), handshake).await?.ok()? {
             Ok(stream) => Some(Box::new(stream)),
             Err(error) => {
                 match error.get_ref().and_then(|error| Problem::of(error.downcast_ref()?)) {
@@ -138,46 +133,8 @@ impl ClientTls {
     }
 }
 
-/// One sender for each handshake in progress, and for some that are done. Dropping it ends the handshake.
-#[derive(Default)]
-struct Handshakes(Mutex<VecDeque<oneshot::Sender<Infallible>>>);
-
-impl Handshakes {
-    /// Completes when too many handshakes are in progress and this is the oldest. So strangers that never finish theirs cannot keep
-    /// out clients, who need only milliseconds.
-    fn begin(&self) -> oneshot::Receiver<Infallible> {
-        let (end, ended) = oneshot::channel();
-        let mut all = self.0.lock();
-        while all.front().is_some_and(oneshot::Sender::is_closed) {
-            all.pop_front();
-        }
-        if all.len() == HANDSHAKES {
-            all.pop_front();
-        }
-        all.push_back(end);
-        ended
-    }
-}
-
 fn acceptor(settings: &TlsSettings, credentials: &Credentials) -> Result<TlsAcceptor, TlsError> {
     let config = credentials.server(settings.requires_certificate);
     let unusable = |cause| TlsError::Unusable { path: settings.files.certificate.clone(), cause };
     Ok(TlsAcceptor::from(Arc::new(config.map_err(unusable)?)))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_oldest_handshake_makes_room_for_a_new_one() {
-        let all = Handshakes::default();
-        drop(all.begin());
-        let mut first: Vec<_> = (0..HANDSHAKES).map(|_| all.begin()).collect();
-        let ended =
-            |handshake: &mut oneshot::Receiver<_>| handshake.try_recv() == Err(oneshot::error::TryRecvError::Closed);
-        assert!(!ended(&mut first[0]), "handshakes that are done do not count");
-        let mut last = all.begin();
-        assert!(ended(&mut first[0]) && !ended(&mut first[1]) && !ended(&mut last));
-    }
 }
