@@ -219,6 +219,13 @@ fn functions_are_short() {
 }
 
 #[test]
+fn http_handlers_cannot_read_without_a_proof() {
+    for (path, text) in sources("src/http").into_iter().filter(|(path, _)| !path.ends_with("reads.rs")) {
+        assert!(!text.replace("context.reader()", "").contains(".reader()"), "{} must use reads.rs", path.display());
+    }
+}
+
+#[test]
 fn no_test_sleeps_to_wait_for_something() {
     for (path, text) in sources("tests").into_iter().chain(sources("src")) {
         let slept = text.lines().filter(|line| line.contains("thread::sleep(") && !line.contains("contains("));

@@ -2,6 +2,8 @@
 
 mod operation;
 mod rules;
+mod target;
 
 pub use operation::{Need, OperationId, Scope};
-pub use rules::{AccessRules, Place, Target};
+pub use rules::{AccessRules, Session, Visibility};
+pub use target::{Place, Protected, Target};

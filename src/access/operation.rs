@@ -176,11 +176,10 @@ operations! {
     /// Lists the instances of a service in pages, including disabled ones.
     ListConsoleInstances "listConsoleInstances" Read(Service);
     /// Lists the addresses of a service, and whether each is healthy.
-    ListStatuses "listStatuses" Read(Everything);
+    ListStatuses "listStatuses" Read(Service);
     /// Lists the names of all services, by namespace.
-    ListAllServiceNames "listAllServiceNames" Read(Everything);
-    /// Lists the subscribers of a service. The v1 API lists those of all services whose name contains `serviceName`. Clients
-    /// over gRPC with the same IP address, application and version are shown as one subscriber.
+    ListAllServiceNames "listAllServiceNames" Read(Namespace);
+    /// Lists the subscribers of a service. The v1 API lists those of all services whose name contains `serviceName`.
     ListSubscribers "listSubscribers" Read(Namespace);
     /// Lists the ids of all clients.
     ListClients "listClients" Read(Everything);
@@ -273,6 +272,10 @@ operations! {
     BalanceConnections "balanceConnections" Admin, Audited;
     /// Checks a user name and a password, and returns a token.
     Login "login" Nothing;
+    /// Ends the token of the request, on all nodes.
+    Logout "logout" OwnAccount;
+    /// Lists the addresses of all nodes, for clients that look for one.
+    ListServers "listServers" Nothing;
     /// Subscribes to a service.
     Subscribe "subscribe" Read(Service);
     /// Finds services by the beginnings of words, in pages. Services that the user may not read are left out.
@@ -287,8 +290,8 @@ operations! {
     Explain "explain" Login;
     /// Watches which services exist whose names match a pattern. Those that the user may not read are left out.
     WatchServiceNames "watchServiceNames" Login;
-    /// Ends a subscription.
-    Unsubscribe "unsubscribe" Nothing;
+    /// Ends a subscription. The answer has no instances if the user may not read them.
+    Unsubscribe "unsubscribe" Login;
     /// Sets the protection threshold of a service.
     ProtectService "protectService" Write(Service), Audited GetService;
     /// Returns the health check of a cluster.

@@ -1,91 +1,54 @@
 //! The users, roles, permissions and token keys that all nodes agreed on.
 
-use std::{fmt, sync::Arc};
+use std::sync::Arc;
 
 use compact_str::CompactString;
 use imbl::{OrdMap, OrdSet};
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
-    access::{Need, OperationId},
+    access::{Need, OperationId, Place, Protected, Target},
     model::{
-        ADMIN_ROLE, Action, Agreed, AgreedChange, AgreedKey, DocumentKey, Fingerprint, Permission, ResourceKind,
-        RoleMember, ServiceKey, TokenKeys,
+        ADMIN_ROLE, Action, Agreed, AgreedChange, AgreedKey, Fingerprint, Permission, ResourceKind, RoleMember,
+        ServiceKey, TokenId, TokenKeys, User,
     },
     wire::raft::encode,
 };
 
-/// The services or documents that an operation is for. `*` stands for all groups, or for everything in the group.
+/// Which services somebody may see.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Visibility {
+    /// None.
+    #[default]
+    Nothing,
+    /// Those that this user may read.
+    User(CompactString),
+    /// All, because no permissions are needed.
+    Everything,
+}
+
+/// A login that was valid when it was checked. [`AccessRules::is_valid`] says whether it still is.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Place {
-    /// Id of the namespace. `*` for all.
-    pub namespace: CompactString,
-    /// Name of the group.
-    pub group: CompactString,
-    /// Name of the service or document, without its group.
-    pub name: CompactString,
+pub struct Session {
+    /// Name of the user.
+    pub user: CompactString,
+    /// Fingerprint of the user's password hash at the login. `None` for a token of Nacos.
+    pub password: Option<u64>,
+    /// The token, and the fingerprint of its key. `None` if the request had the password.
+    pub token: Option<(TokenId, u64)>,
 }
 
-impl Place {
-    /// All namespaces.
-    pub fn everything() -> Self {
-        Self { namespace: "*".into(), group: "*".into(), name: "*".into() }
-    }
-
-    /// A whole namespace.
-    pub fn namespace(id: &str) -> Self {
-        Self { namespace: id.into(), ..Self::everything() }
-    }
-}
-
-/// What an operation is for.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Target {
-    /// Services.
-    Services(Place),
-    /// Documents.
-    Documents(Place),
-    /// The user with this name.
-    Account(CompactString),
-    /// The server.
-    Server,
-}
-
-impl fmt::Display for Target {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Target::Services(place) => place.write(ResourceKind::Services, out),
-            Target::Documents(place) => place.write(ResourceKind::Documents, out),
-            Target::Account(name) => write!(out, "user {name}"),
-            Target::Server => out.write_str("the server"),
-        }
-    }
-}
-
-impl From<&ServiceKey> for Place {
-    /// A key without a name stands for its group.
-    fn from(service: &ServiceKey) -> Self {
-        let name = if service.name.trim().is_empty() { "*".into() } else { service.name.clone() };
-        Self { namespace: service.namespace.clone(), group: service.group.clone(), name }
-    }
-}
-
-impl From<&DocumentKey> for Place {
-    fn from(DocumentKey { namespace, group, id }: &DocumentKey) -> Self {
-        Self { namespace: namespace.clone(), group: group.clone(), name: id.clone() }
-    }
-}
-
-impl Place {
-    fn write(&self, kind: ResourceKind, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "{}:{}:{}{}", self.namespace, self.group, kind.prefix(), self.name)
+impl Session {
+    /// Identifies a key, or a password hash. Each hash has its own salt, so this says nothing about the password.
+    pub fn fingerprint(secret: impl AsRef<[u8]>) -> u64 {
+        xxh3_64(secret.as_ref())
     }
 }
 
 /// Users, roles, permissions and token keys. A copy shares its data.
 #[derive(Clone, Debug, Default)]
 pub struct AccessRules {
-    /// The hash of the password, by user.
-    users: OrdMap<CompactString, CompactString>,
+    users: OrdMap<CompactString, Arc<User>>,
     members: OrdSet<RoleMember>,
     /// The roles of each user.
     roles: OrdMap<CompactString, OrdSet<CompactString>>,
@@ -98,7 +61,7 @@ impl AccessRules {
     pub fn change(&mut self, change: &AgreedChange) -> bool {
         match change {
             AgreedChange::Put(Agreed::User(user)) => {
-                self.users.insert(user.name.clone(), user.password.clone());
+                self.users.insert(user.name.clone(), Arc::new(user.clone()));
             }
             AgreedChange::Gone(AgreedKey::User(name)) => {
                 self.users.remove(name);
@@ -130,7 +93,30 @@ impl AccessRules {
 
     /// The hash of a user's password. None if there is no such user.
     pub fn password(&self, user: &str) -> Option<&str> {
-        self.users.get(user).map(CompactString::as_str)
+        self.users.get(user).map(|user| user.password.as_str())
+    }
+
+    /// Whether a session goes on. It ends with its user, its password, its key, or a logout.
+    pub fn is_valid(&self, session: &Session) -> bool {
+        let Some(user) = self.users.get(&session.user) else { return false };
+        let has_password = match session.password {
+            Some(password) => password == Session::fingerprint(&user.password),
+            None => self.keys.as_ref().is_some_and(|keys| !keys.changed_users.contains(&user.name)),
+        };
+        let mut keys =
+            self.keys.iter().flat_map(|keys| keys.previous.iter().map(|(key, _)| key).chain([&keys.current]));
+        let is_live =
+            |(token, key)| !user.has_logged_out(&token) && keys.any(|known| Session::fingerprint(known) == key);
+        has_password && session.token.is_none_or(is_live)
+    }
+
+    /// Whether a service is visible.
+    pub fn shows(&self, visibility: &Visibility, service: &ServiceKey) -> bool {
+        match visibility {
+            Visibility::Nothing => false,
+            Visibility::User(user) => self.allows(user, OperationId::Subscribe, &service.target()),
+            Visibility::Everything => true,
+        }
     }
 
     /// The names of all users, sorted.
@@ -190,9 +176,10 @@ impl AccessRules {
             Target::Account(_) | Target::Server => false,
         };
         let is_allowed = match operation.need() {
-            Need::Nothing => true,
-            // A token outlives a deleted user.
-            Need::Login => self.users.contains_key(user),
+            Need::Nothing | Need::Login => match target {
+                Target::Server => self.users.contains_key(user),
+                _ => permits(Action::Read),
+            },
             Need::Admin => false,
             Need::OwnAccount => matches!(target, Target::Account(name) if name == user),
             Need::Read(_) => permits(Action::Read),
@@ -215,7 +202,6 @@ impl AccessRules {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::User;
 
     fn rules() -> AccessRules {
         let mut rules = AccessRules::default();
@@ -225,7 +211,7 @@ mod tests {
             Agreed::Permission(Permission { role: role.into(), resource, action })
         };
         for thing in [
-            Agreed::User(User { name: "ann".into(), password: "hash".into() }),
+            Agreed::User(User::new("ann", "hash")),
             member(ADMIN_ROLE, "root"),
             member("viewers", "ann"),
             member("shop", "ann"),
@@ -250,7 +236,6 @@ mod tests {
         assert!(!rules.allows("ann", read, &Target::Services(Place::everything())));
         assert!(!rules.allows("bob", read, &place("shop")));
         assert!(rules.allows("root", write, &place("shop")));
-        // A token of a deleted user is still valid.
         let login = OperationId::GetCluster;
         assert!(rules.allows("ann", login, &Target::Server) && !rules.allows("bob", login, &Target::Server));
     }

@@ -31,6 +31,15 @@ impl Edit<'_> {
             }
             AccessOperation::SetPassword(user) => {
                 self.require_user(&user.name)?;
+                self.revoke_nacos_tokens(&user.name);
+                self.put(Agreed::User(user));
+            }
+            AccessOperation::LogOut(name, token) => {
+                let mut user = self.require_user(&name)?;
+                user.logouts.insert(token);
+                if user.logouts.len() > limits::LOGOUTS {
+                    user.logouts.pop_first();
+                }
                 self.put(Agreed::User(user));
             }
             AccessOperation::DeleteUser(name) => self.delete_user(name)?,
@@ -48,7 +57,7 @@ impl Edit<'_> {
             AccessOperation::RemovePermission(permission) => drop(self.remove(AgreedKey::Permission(permission))),
             AccessOperation::FirstKey(key) => {
                 if self.state.get(&AgreedKey::TokenKeys).is_none() {
-                    self.put(Agreed::TokenKeys(TokenKeys { current: key, previous: Vec::new() }));
+                    self.put(Agreed::TokenKeys(TokenKeys { current: key, ..TokenKeys::default() }));
                 }
             }
             AccessOperation::NewKey { key, now, until } => self.change_key(key, now, until),
@@ -72,8 +81,17 @@ impl Edit<'_> {
         for member in roles {
             self.remove(AgreedKey::RoleMember(member));
         }
+        self.revoke_nacos_tokens(&name);
         self.remove(AgreedKey::User(name));
         Ok(())
+    }
+
+    fn revoke_nacos_tokens(&mut self, user: &str) {
+        if let Some(Agreed::TokenKeys(mut keys)) = self.state.get(&AgreedKey::TokenKeys)
+            && keys.changed_users.insert(user.into())
+        {
+            self.put(Agreed::TokenKeys(keys));
+        }
     }
 
     fn remove_role(&mut self, role: &str, user: Option<&str>) -> Result<(), AccessError> {
@@ -98,15 +116,16 @@ impl Edit<'_> {
     }
 
     fn change_key(&mut self, key: Box<[u8]>, now: Millis, until: Millis) {
-        let mut previous = Vec::new();
+        let TokenKeys { mut previous, mut changed_users, .. } = TokenKeys::default();
         if let Some(Agreed::TokenKeys(keys)) = self.state.get(&AgreedKey::TokenKeys) {
-            previous = keys.previous;
+            (previous, changed_users) = (keys.previous, keys.changed_users);
+            previous.iter_mut().for_each(|(_, end)| *end = until.min(*end));
             previous.push((keys.current, until));
         }
         previous.retain(|(old, until)| *until > now && *old != key);
         let excess = previous.len().saturating_sub(limits::TOKEN_KEYS);
         previous.drain(..excess);
-        self.put(Agreed::TokenKeys(TokenKeys { current: key, previous }));
+        self.put(Agreed::TokenKeys(TokenKeys { current: key, previous, changed_users }));
     }
 
     /// All pairs of role and user.
@@ -128,9 +147,11 @@ impl Edit<'_> {
         if admins.any(|admin| stays(admin)) { Ok(()) } else { Err(AccessError::LastAdmin(first)) }
     }
 
-    fn require_user(&self, name: &CompactString) -> Result<(), AccessError> {
-        let known = self.state.get(&AgreedKey::User(name.clone()));
-        known.map(drop).ok_or_else(|| AccessError::NoUser(name.clone()))
+    fn require_user(&self, name: &CompactString) -> Result<User, AccessError> {
+        match self.state.get(&AgreedKey::User(name.clone())) {
+            Some(Agreed::User(user)) => Ok(user),
+            _ => Err(AccessError::NoUser(name.clone())),
+        }
     }
 
     /// Fails if there are too many entries of the kind that begins with `first`.
@@ -146,7 +167,7 @@ mod tests {
     use crate::{agreed::Alone, model::Proposal};
 
     fn user(name: &str) -> User {
-        User { name: name.into(), password: "hash".into() }
+        User::new(name, "hash")
     }
 
     fn member(role: &str, user: &str) -> RoleMember {

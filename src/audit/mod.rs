@@ -1,11 +1,13 @@
 //! The audit trail: who changed what on this node.
 //!
-//! The entries are lines of JSON in two files in the data directory. When the newer file is full, it replaces the older one. So
-//! the newest changes are always there, and the files have a bound.
+//! The entries are lines of JSON in two files in the data directory. When the newer file is full, it is merged into the older one.
+//! Each pair of user and operation keeps its newest entries, and whoever has the most loses the most. So nobody can push the
+//! entries of others out of the trail.
 
 use std::{
+    collections::HashMap,
     fs::{self, File},
-    io::{self, BufRead, BufReader, Write},
+    io::{self, BufRead, BufReader, BufWriter, Write},
     net::IpAddr,
     path::{Path, PathBuf},
     sync::Arc,
@@ -23,6 +25,7 @@ const FILE_BYTES: u64 = 16 * 1024 * 1024;
 /// The longest entry, in bytes. Longer ones are stored without their values.
 const ENTRY_BYTES: usize = 64 * 1024;
 const NEWER: &str = "audit";
+const MERGED: &str = "audit.new";
 const OLDER: &str = "audit.old";
 
 /// A change, or refused requests of one kind within a minute.
@@ -54,7 +57,7 @@ pub struct AuditEntry {
 
 /// Which entries to read. Texts that are empty match everything.
 #[derive(Clone, Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+#[serde(rename_all = "camelCase", default)]
 pub struct AuditFilter {
     /// A part of the target.
     pub target: CompactString,
@@ -124,10 +127,43 @@ impl AuditTrail {
         let newer = self.dir.join(NEWER);
         let mut file = File::options().create(true).append(true).open(&newer)?;
         if file.metadata()?.len() >= self.file_bytes {
-            fs::rename(&newer, self.dir.join(OLDER))?;
+            self.merge()?;
             file = File::options().create(true).append(true).open(&newer)?;
         }
         file.write_all(&lines)
+    }
+
+    /// Replaces the older file by a fair part of both files, and removes the newer one.
+    fn merge(&self) -> io::Result<()> {
+        let owner = |entry: AuditEntry| (entry.user, if entry.status == 403 { None } else { Some(entry.operation) });
+        let mut sizes = HashMap::new();
+        for line in self.lines()? {
+            let (entry, line) = line?;
+            *sizes.entry(owner(entry)).or_default() += line.len() as u64;
+        }
+        let share = fair_share(sizes.values().copied().collect(), self.file_bytes);
+        let mut merged = BufWriter::new(File::create(self.dir.join(MERGED))?);
+        for line in self.lines()? {
+            let (entry, line) = line?;
+            match sizes.get_mut(&owner(entry)) {
+                Some(size) if *size > share => *size -= line.len() as u64,
+                _ => merged.write_all(&line)?,
+            }
+        }
+        merged.into_inner()?.sync_all()?;
+        fs::rename(self.dir.join(MERGED), self.dir.join(OLDER))?;
+        fs::remove_file(self.dir.join(NEWER))
+    }
+
+    /// All entries with their lines, the oldest first.
+    fn lines(&self) -> io::Result<impl Iterator<Item = io::Result<(AuditEntry, Vec<u8>)>>> {
+        let files = [OLDER, NEWER].map(|name| File::open(self.dir.join(name))).into_iter();
+        let files = files.filter(|file| !file.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound));
+        let files = files.collect::<io::Result<Vec<File>>>()?;
+        // The last line is incomplete if the machine failed while it was written.
+        let parse = |line: Vec<u8>| Some((serde_json::from_slice(&line).ok()?, [line, vec![b'\n']].concat()));
+        let lines = files.into_iter().flat_map(|file| BufReader::new(file).split(b'\n'));
+        Ok(lines.filter_map(move |line| line.map(parse).transpose()))
     }
 
     /// The matching entries, the newest first. `now` is the wall clock time.
@@ -138,23 +174,31 @@ impl AuditTrail {
 
     fn find(&self, now: Millis, filter: &AuditFilter) -> io::Result<Vec<AuditEntry>> {
         let mut found = std::collections::VecDeque::new();
-        for name in [OLDER, NEWER] {
-            let file = match File::open(self.dir.join(name)) {
-                Ok(file) => file,
-                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-                Err(error) => return Err(error),
-            };
-            for line in BufReader::new(file).split(b'\n') {
-                // The last line is incomplete if the machine failed while it was written.
-                let Ok(entry) = serde_json::from_slice::<AuditEntry>(&line?) else { continue };
-                if filter.matches(now, &entry) {
-                    found.push_front(entry);
-                    found.truncate(filter.limit());
-                }
+        let turn = self.writing.lock();
+        let lines = self.lines()?;
+        drop(turn);
+        for line in lines {
+            let (entry, _) = line?;
+            if filter.matches(now, &entry) {
+                found.push_front(entry);
+                found.truncate(filter.limit());
             }
         }
         Ok(found.into())
     }
+}
+
+/// The most that each owner may keep, so that all fit into `room` (max-min fairness).
+fn fair_share(mut sizes: Vec<u64>, mut room: u64) -> u64 {
+    sizes.sort_unstable();
+    for (index, size) in sizes.iter().enumerate() {
+        let share = room / (sizes.len() - index) as u64;
+        if *size > share {
+            return share;
+        }
+        room -= size;
+    }
+    u64::MAX
 }
 
 /// The members in which two JSON objects differ. Other values are returned whole.
@@ -224,6 +268,11 @@ mod tests {
         let file_bytes = 10 * ENTRY_BYTES as u64;
         let trail = Arc::new(AuditTrail { dir: dir.path().to_owned(), file_bytes, writing: Mutex::default() });
         let long = AuditEntry { request: "x".repeat(ENTRY_BYTES - 1_000).into(), ..entry(0, "orders") };
+        let rare = [
+            AuditEntry { operation: "createUser".into(), ..entry(0, "rare") },
+            AuditEntry { user: Some("bob".into()), ..entry(0, "rare") },
+        ];
+        trail.write(rare.to_vec()).await;
         for round in 0..4 {
             trail.write((0..11).map(|_| AuditEntry { at: round, ..long.clone() }).collect()).await;
         }
@@ -232,6 +281,8 @@ mod tests {
             .map(|file| file.expect("a file").metadata().expect("known").len())
             .sum();
         assert!(size < 3 * file_bytes, "{size}");
+        let kept = trail.read(4, AuditFilter { target: "rare".into(), ..AuditFilter::default() }).await;
+        assert_eq!(kept.expect("reads").len(), rare.len(), "other users and operations are not pushed out");
         assert_eq!(trail.read(4, AuditFilter::default()).await.expect("reads")[0].at, 3);
         trail.write(vec![AuditEntry { request: "x".repeat(ENTRY_BYTES).into(), ..long }]).await;
         assert_eq!(trail.read(4, AuditFilter::default()).await.expect("reads")[0].request, "too long");

@@ -2,7 +2,7 @@
 
 use std::{
     fs, io,
-    io::Write,
+    io::{IsTerminal, Write},
     os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
     sync::Arc,
@@ -10,7 +10,7 @@ use std::{
 };
 
 use crate::{
-    auth::{AuthMode, Door},
+    auth::{AuthMode, Authorizer},
     model::{AccessOperation, Proposal},
 };
 
@@ -21,8 +21,8 @@ const PAUSE: Duration = Duration::from_secs(1);
 
 /// The task that creates the first admin.
 pub struct FirstAdmin {
-    /// The door of this node.
-    pub door: Arc<Door>,
+    /// The authorizer of this node.
+    pub authorizer: Arc<Authorizer>,
     /// The data directory.
     pub dir: PathBuf,
     /// The password that an operator chose. Without one it is random.
@@ -32,12 +32,12 @@ pub struct FirstAdmin {
 impl FirstAdmin {
     /// Returns when there is an admin. Does nothing if no permissions are needed.
     pub async fn create(self) {
-        if self.door.mode() != AuthMode::On {
+        if self.authorizer.mode() != AuthMode::On {
             return;
         }
         // Before that, this node may not know the users of its cluster.
-        self.door.group.recovered().await;
-        if self.door.rules().has_admin() {
+        self.authorizer.group.recovered().await;
+        if self.authorizer.rules().has_admin() {
             return;
         }
         if let Err(error) = self.create_one().await {
@@ -50,29 +50,30 @@ impl FirstAdmin {
         let chosen = self.password.clone();
         let password = match &chosen {
             Some(password) => password.clone(),
-            None => Door::draw_password()?,
+            None => Authorizer::draw_password()?,
         };
         let file = self.dir.join(PASSWORD_FILE);
         // Written first. Otherwise nobody would know the password if this process ended in between.
         if chosen.is_none() {
             write_private(&file, &password)?;
         }
-        let user = self.door.user_with(Door::FIRST_ADMIN, &password).await?;
-        while !self.door.rules().has_admin() {
+        let user = self.authorizer.user_with(Authorizer::FIRST_ADMIN, &password, &self.authorizer.node()).await?;
+        while !self.authorizer.rules().has_admin() {
             let operation = AccessOperation::CreateFirstAdmin(user.clone());
-            if let Err(error) = self.door.group.propose(Proposal::Access(operation)).await {
+            if let Err(error) = self.authorizer.group.propose(Proposal::Access(operation)).await {
                 tracing::debug!(%error, "the first admin is not created yet; trying again");
                 tokio::time::sleep(PAUSE).await;
             }
         }
-        let is_own = self.door.rules().password(Door::FIRST_ADMIN) == Some(&user.password);
+        let is_own = self.authorizer.rules().password(Authorizer::FIRST_ADMIN) == Some(&user.password);
         match (is_own, chosen) {
             (_, Some(_)) => {}
             (true, None) => tracing::warn!(
-                user = Door::FIRST_ADMIN,
-                password,
+                user = Authorizer::FIRST_ADMIN,
+                // A log that is not a terminal is kept, and many people read it.
+                password = io::stderr().is_terminal().then_some(password),
                 file = %file.display(),
-                "created the first admin; its password is logged only now, and the file has it, too"
+                "created the first admin; the file has its password"
             ),
             (false, None) => fs::remove_file(&file)?,
         }

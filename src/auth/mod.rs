@@ -1,32 +1,42 @@
-//! The door: decides who sends a request, and whether they may do what they ask for.
+//! Decides who sends a request, and whether they may do what they ask for.
 //!
-//! All protocols pass each request through [`Door::admit`], with an entry of the table in `access/operation.rs`. Handlers check
-//! nothing.
+//! [`Authorizer::authenticate`] turns credentials into a [`Principal`]. That turns a decoded value into an [`Authorized`] one, by
+//! the table in `access/operation.rs`. Handlers read and write only with such a proof.
 
 mod changes;
 mod first_admin;
 mod password;
+mod principal;
 mod refusals;
 mod token;
 
-use std::{net::IpAddr, path::Path, str::FromStr, sync::Arc, time::Duration};
+use std::{
+    net::{IpAddr, Ipv4Addr},
+    path::Path,
+    str::FromStr,
+    sync::Arc,
+    time::Duration,
+};
 
 use compact_str::CompactString;
 pub use first_admin::{FirstAdmin, PASSWORD_FILE};
-pub use password::{PASSWORD_BYTES, PasswordError};
+pub use password::{PASSWORD_BYTES, PasswordError, check_new_password};
+pub use principal::{Authorized, Principal};
 pub use refusals::Refusal;
 use refusals::Refusals;
 use thiserror::Error;
 use token::VerifiedTokens;
 pub use token::{ANNOUNCED_LIFETIME, KEY_BYTES, LIFETIME, TokenError, verify};
+use tokio::sync::watch;
 
 use crate::{
-    access::{AccessRules, Need, OperationId, Place, Target},
+    access::{AccessRules, OperationId, Session, Target},
     audit::{AuditEntry, AuditTrail},
-    auth::password::Passwords,
-    model::{AccessOperation, Proposal, ServiceKey, User},
+    auth::{changes::UdpSubscriptions, password::Passwords, principal::Identity},
+    connection::Quota,
+    model::{AccessOperation, Proposal, User, limits},
     node::NodeError,
-    raft::{Agreement, GroupError},
+    raft::{Agreement, GroupError, PROPOSALS},
     runtime::Runtime,
 };
 
@@ -94,15 +104,6 @@ pub enum AuthError {
     Group(#[from] GroupError),
 }
 
-/// Who sent a request that was admitted.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Guest {
-    /// The user. None if nobody had to log in.
-    pub user: Option<CompactString>,
-    /// Whether the sender may do everything.
-    pub is_admin: bool,
-}
-
 /// The result of a login.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Login {
@@ -119,18 +120,22 @@ const AUDIT_PAUSE: Duration = Duration::from_secs(60);
 const NO_TOKEN: &str = "AUTH_DISABLED";
 
 /// Decides about all requests of a node.
-pub struct Door {
+pub struct Authorizer {
     mode: AuthMode,
     runtime: Arc<Runtime>,
     group: Arc<dyn Agreement>,
     passwords: Passwords,
     tokens: VerifiedTokens,
     refusals: Refusals,
+    /// Tells streams that users or permissions changed.
+    changes: watch::Sender<()>,
+    udp: UdpSubscriptions,
+    proposals: Arc<Quota>,
     /// Has the changes that were requested from this node.
     pub audit: Arc<AuditTrail>,
 }
 
-impl Door {
+impl Authorizer {
     /// Name of the first admin. Nacos has the same.
     pub const FIRST_ADMIN: &str = "nacos";
 
@@ -141,10 +146,10 @@ impl Door {
         Ok(key)
     }
 
-    /// Another key for tokens from now on.
-    pub fn new_key(&self, key: Vec<u8>) -> AccessOperation {
+    /// Another key for tokens from now on. With `revoke`, the tokens of all earlier keys end at once.
+    pub fn new_key(&self, key: Vec<u8>, revoke: bool) -> AccessOperation {
         let now = self.runtime.clock().now().wall;
-        AccessOperation::NewKey { key: key.into(), now, until: now + LIFETIME * 1_000 }
+        AccessOperation::NewKey { key: key.into(), now, until: if revoke { now } else { now + LIFETIME * 1_000 } }
     }
 
     /// A random password.
@@ -152,7 +157,7 @@ impl Door {
         Ok(Self::draw_key()?[..12].iter().map(|byte| format!("{byte:02x}")).collect())
     }
 
-    /// The door of a node with this data directory.
+    /// The authorizer of a node with this data directory.
     pub fn new(
         mode: AuthMode,
         runtime: Arc<Runtime>,
@@ -167,6 +172,9 @@ impl Door {
             passwords,
             tokens: VerifiedTokens::default(),
             refusals: Refusals::default(),
+            changes: watch::Sender::new(()),
+            udp: UdpSubscriptions::default(),
+            proposals: Quota::new(PROPOSALS),
             audit: AuditTrail::new(data),
         })
     }
@@ -181,81 +189,88 @@ impl Door {
         self.runtime.reader().access()
     }
 
-    /// Whether everybody may do this.
-    pub fn is_open_for(&self, operation: OperationId) -> bool {
-        self.mode == AuthMode::Off || operation.need() == Need::Nothing
+    /// Whether somebody can log in, if that is needed.
+    pub fn is_ready(&self) -> bool {
+        self.mode != AuthMode::On || self.rules().has_admin()
     }
 
-    /// Whether a user may read a service. Without a user nobody has to log in.
-    pub fn may_read(&self, user: Option<&str>, service: &ServiceKey) -> bool {
-        let target = Target::Services(Place::from(service));
-        user.is_none_or(|user| self.rules().allows(user, OperationId::Subscribe, &target))
+    /// Completes when [`Authorizer::is_ready`].
+    pub async fn ready(&self) {
+        // The sender lives as long as `self`.
+        let _ = self.changes.subscribe().wait_for(|()| self.is_ready()).await;
     }
 
-    /// Decides about a request from the address `from`.
-    pub async fn admit(
-        &self,
-        credentials: Credentials<'_>,
-        operation: OperationId,
-        target: &Target,
-        from: IpAddr,
-    ) -> Result<Guest, AuthError> {
-        if self.is_open_for(operation) {
-            return Ok(Guest { user: None, is_admin: true });
-        }
-        let rules = self.rules();
-        let user = self.user(&rules, credentials).await;
-        let error = match user {
-            Ok(user) if rules.allows(&user, operation, target) => {
-                let is_admin = rules.is_admin(&user);
-                return Ok(Guest { user: Some(user), is_admin });
+    /// Finds out who sends a request from this address. Wrong credentials make an anonymous principal, whose refusals say why.
+    pub async fn authenticate(self: &Arc<Self>, credentials: Credentials<'_>, address: IpAddr) -> Principal {
+        match credentials {
+            Credentials::Password { user, password } if self.mode != AuthMode::Off => {
+                let session = Box::pin(self.check_password(user, password, address)).await;
+                self.principal(address, || session)
             }
-            Ok(user) => AuthError::Denied(user),
-            Err(error) => error,
+            other => self.authenticate_token(other, address),
+        }
+    }
+
+    /// Like [`Authorizer::authenticate`], without waiting. A password counts as no login.
+    pub fn authenticate_token(self: &Arc<Self>, credentials: Credentials<'_>, address: IpAddr) -> Principal {
+        self.principal(address, || {
+            let Credentials::Token(token) = credentials else { return Err(AuthError::NoLogin) };
+            let rules = self.rules();
+            let keys = rules.keys().ok_or(TokenError::Invalid)?;
+            let session = self.tokens.verify(keys, token, self.runtime.clock().now().wall)?;
+            if rules.is_valid(&session) { Ok(session) } else { Err(TokenError::Invalid.into()) }
+        })
+    }
+
+    fn principal(self: &Arc<Self>, address: IpAddr, session: impl FnOnce() -> Result<Session, AuthError>) -> Principal {
+        let identity = match self.mode {
+            AuthMode::Off => Identity::Trusted,
+            _ => session().map_or_else(|why| Identity::Anonymous(Box::new(why)), Identity::User),
         };
+        Principal { authorizer: self.clone(), identity, address: address.to_canonical() }
+    }
+
+    /// A node of the cluster. It may do everything, because it has authorized the request that it works for.
+    pub fn node(self: &Arc<Self>) -> Principal {
+        Principal { authorizer: self.clone(), identity: Identity::Trusted, address: Ipv4Addr::UNSPECIFIED.into() }
+    }
+
+    /// Records that a request lacks a permission. Returns the error if permissions are needed.
+    fn refuse(&self, error: AuthError, operation: OperationId, target: &Target, from: IpAddr) -> Result<(), AuthError> {
         if self.mode == AuthMode::On {
             self.runtime.reader().agreed_access()?;
         }
         self.refusals.note(self.runtime.clock().now(), &error, operation, target, from);
-        if self.mode == AuthMode::Observe { Ok(Guest { user: None, is_admin: true }) } else { Err(error) }
+        if self.mode == AuthMode::On { Err(error) } else { Ok(()) }
     }
 
-    async fn user(&self, rules: &AccessRules, credentials: Credentials<'_>) -> Result<CompactString, AuthError> {
-        let now = self.runtime.clock().now();
-        match credentials {
-            Credentials::None => Err(AuthError::NoLogin),
-            Credentials::Token(token) => {
-                let keys = rules.keys().ok_or(TokenError::Invalid)?;
-                Ok(self.tokens.verify(keys, token, now.wall)?)
-            }
-            Credentials::Password { user, password } => {
-                let is_right = self.passwords.check(now.tick, rules.password(user), password).await?;
-                if is_right { Ok(user.into()) } else { Err(AuthError::NoLogin) }
-            }
+    /// Checks the password of a user, also while no permissions are needed. A wrong one is [`AuthError::NoLogin`].
+    pub async fn check_password(&self, user: &str, password: &str, from: IpAddr) -> Result<Session, AuthError> {
+        let rules = self.rules();
+        let hash = rules.password(user);
+        match self.passwords.check(self.runtime.clock().tick(), from, (user, password), hash).await? {
+            true => Ok(Session { user: user.into(), password: hash.map(Session::fingerprint), token: None }),
+            false => Err(AuthError::NoLogin),
         }
     }
 
     /// Issues a token for a user. The token is genuine even while no permissions are needed, so that it stays valid when they
     /// are. Unknown users then get a text instead, because their clients must work, too.
     pub async fn log_in(&self, user: &str, password: &str, from: IpAddr) -> Result<Login, AuthError> {
-        let error = match self.issue_token(user, password).await {
+        let error = match self.issue_token(user, password, from).await {
             Ok(login) => return Ok(login),
             Err(error) => error,
         };
-        if self.mode == AuthMode::Off {
-            return Ok(Login { token: NO_TOKEN.into(), is_admin: true });
+        if self.mode != AuthMode::Off {
+            let name = &user[..user.floor_char_boundary(limits::ACCOUNT_NAME)];
+            self.refuse(error, OperationId::Login, &Target::Account(name.into()), from)?;
         }
-        let now = self.runtime.clock().now();
-        self.refusals.note(now, &error, OperationId::Login, &Target::Account(user.into()), from);
-        match self.mode {
-            AuthMode::On => Err(error),
-            _ => Ok(Login { token: NO_TOKEN.into(), is_admin: true }),
-        }
+        Ok(Login { token: NO_TOKEN.into(), is_admin: true })
     }
 
-    async fn issue_token(&self, user: &str, password: &str) -> Result<Login, AuthError> {
+    async fn issue_token(&self, user: &str, password: &str, from: IpAddr) -> Result<Login, AuthError> {
+        let session = self.check_password(user, password, from).await?;
         let rules = self.rules();
-        let user = self.user(&rules, Credentials::Password { user, password }).await?;
         let keys = match rules.keys() {
             Some(keys) => keys.clone(),
             None => {
@@ -264,13 +279,14 @@ impl Door {
                 self.rules().keys().cloned().ok_or(TokenError::Invalid)?
             }
         };
-        let token = token::issue(&keys, &user, self.runtime.clock().now().wall)?;
-        Ok(Login { token, is_admin: rules.is_admin(&user) })
+        let nonce = getrandom::u64().map_err(PasswordError::from)?;
+        let token = token::issue(&keys, &session, nonce, self.runtime.clock().now().wall)?;
+        Ok(Login { token, is_admin: rules.is_admin(user) })
     }
 
-    /// A user with a new password.
-    pub async fn user_with(&self, name: &str, password: &str) -> Result<User, PasswordError> {
-        Ok(User { name: name.into(), password: self.passwords.hash(password).await?.into() })
+    /// A user with a new password, which `by` has chosen.
+    pub async fn user_with(&self, name: &str, password: &str, by: &Principal) -> Result<User, PasswordError> {
+        Ok(User::new(name, &self.passwords.hash(by.party(), password).await?))
     }
 
     /// Writes the number of refused requests of each kind to the audit trail, once a minute. Never returns.

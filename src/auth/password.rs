@@ -1,20 +1,21 @@
 //! Hashes and checks passwords.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{collections::HashMap, net::IpAddr, time::Duration};
 
 use argon2::{
     Argon2,
     password_hash::{PasswordHasher, PasswordVerifier, phc::PasswordHash},
 };
+use compact_str::CompactString;
 use parking_lot::Mutex;
 use ring::hmac;
 use thiserror::Error;
-use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore},
-    time::timeout,
-};
+use tokio::time::{Instant, timeout_at};
 
-use crate::model::{Millis, Tick};
+use crate::{
+    connection::{FairQueue, KeyedLock, Party, Turn},
+    model::{Millis, Tick, limits},
+};
 
 /// Longest password, in bytes. Nacos has the same limit, because bcrypt ignores all further bytes.
 pub const PASSWORD_BYTES: usize = 72;
@@ -23,8 +24,8 @@ pub const PASSWORD_BYTES: usize = 72;
 const REMEMBERED: Millis = 5 * 60_000;
 /// The most checked passwords that are remembered.
 const MOST: usize = 10_000;
-/// How many passwords are checked at the same time.
-const AT_ONCE: usize = 1;
+/// Shortest password that the console and the command line set, in characters. The API of Nacos accepts any.
+const PASSWORD_CHARACTERS: usize = 8;
 /// How long a check waits for its turn.
 const PATIENCE: Duration = Duration::from_secs(2);
 /// Checked for unknown users, so that the time of the answer does not tell whether a user exists. Nobody knows the password.
@@ -40,6 +41,9 @@ pub enum PasswordError {
     /// The password is empty or too long.
     #[error("a password must have 1 to {PASSWORD_BYTES} bytes")]
     Length,
+    /// The new password is too easy to guess.
+    #[error("a new password must have at least {PASSWORD_CHARACTERS} characters")]
+    Short,
     /// The system has no random numbers, or no thread for the work.
     #[error("cannot hash the password: {0}")]
     System(String),
@@ -51,7 +55,12 @@ impl From<getrandom::Error> for PasswordError {
     }
 }
 
-/// Identifies a password and the hash that it was checked against.
+/// Refuses a password that is too short to be set by a person.
+pub fn check_new_password(password: &str) -> Result<(), PasswordError> {
+    if password.chars().count() < PASSWORD_CHARACTERS { Err(PasswordError::Short) } else { Ok(()) }
+}
+
+/// Identifies a login and the hash that it was checked against.
 type Fingerprint = [u8; 32];
 
 /// Checks passwords, and remembers the results for a while.
@@ -59,26 +68,37 @@ pub struct Passwords {
     /// A random key for the fingerprints. So the memory of this process contains no password that can be guessed offline.
     key: hmac::Key,
     checked: Mutex<HashMap<Fingerprint, (bool, Tick)>>,
-    turns: Arc<Semaphore>,
+    /// One password is checked at a time. Addresses take turns, and within an address the names of users do.
+    queue: FairQueue,
+    names: KeyedLock<(IpAddr, CompactString)>,
 }
 
 impl Passwords {
     /// Remembers nothing yet. `key` is random.
     pub fn new(key: &[u8]) -> Self {
         let key = hmac::Key::new(hmac::HMAC_SHA256, key);
-        Self { key, checked: Mutex::default(), turns: Arc::new(Semaphore::new(AT_ONCE)) }
+        Self { key, checked: Mutex::default(), queue: FairQueue::default(), names: KeyedLock::default() }
     }
 
     /// Whether the password has this hash. Without a hash the user does not exist.
-    pub async fn check(&self, now: Tick, hash: Option<&str>, password: &str) -> Result<bool, PasswordError> {
-        if password.len() > PASSWORD_BYTES {
+    pub async fn check(
+        &self,
+        now: Tick,
+        from: IpAddr,
+        (user, password): (&str, &str),
+        hash: Option<&str>,
+    ) -> Result<bool, PasswordError> {
+        if password.len() > PASSWORD_BYTES || user.len() > limits::ACCOUNT_NAME {
             return Ok(false);
         }
-        let fingerprint = self.fingerprint(hash.unwrap_or(NOBODY), password);
+        let fingerprint = self.fingerprint([hash.unwrap_or(NOBODY), user, password]);
         if let Some(is_right) = self.remembered(now, &fingerprint) {
             return Ok(is_right);
         }
-        let turn = self.turn().await?;
+        let deadline = Instant::now() + PATIENCE;
+        let _name =
+            timeout_at(deadline, self.names.lock((from, user.into()))).await.map_err(|_| PasswordError::Busy)?;
+        let turn = self.turn(Party::Anonymous(from.into()), deadline).await?;
         // After a restart many clients send the same password at the same time. The first check is enough for all of them.
         if let Some(is_right) = self.remembered(now, &fingerprint) {
             return Ok(is_right);
@@ -88,7 +108,7 @@ impl Passwords {
         let is_right = work(turn, move || has_hash(&password, &hash)).await? && is_known;
         let mut checked = self.checked.lock();
         if checked.len() >= MOST {
-            checked.retain(|_, (_, until)| *until > now);
+            checked.retain(|_, (is_right, until)| *is_right && *until > now);
         }
         if checked.len() >= MOST {
             checked.clear();
@@ -98,20 +118,22 @@ impl Passwords {
     }
 
     /// The hash of a new password.
-    pub async fn hash(&self, password: &str) -> Result<String, PasswordError> {
+    pub async fn hash(&self, by: Party, password: &str) -> Result<String, PasswordError> {
         if password.is_empty() || password.len() > PASSWORD_BYTES {
             return Err(PasswordError::Length);
         }
         let password = password.to_owned();
-        let turn = self.turn().await?;
+        let turn = self.turn(by, Instant::now() + PATIENCE).await?;
         let hashed = work(turn, move || Argon2::default().hash_password(password.as_bytes())).await?;
         hashed.map(|hash| hash.to_string()).map_err(|error| PasswordError::System(error.to_string()))
     }
 
-    fn fingerprint(&self, hash: &str, password: &str) -> Fingerprint {
+    fn fingerprint(&self, parts: [&str; 3]) -> Fingerprint {
         let mut context = hmac::Context::with_key(&self.key);
-        // A hash contains no line break.
-        [hash, "\n", password].into_iter().for_each(|text| context.update(text.as_bytes()));
+        for part in parts {
+            context.update(&part.len().to_le_bytes());
+            context.update(part.as_bytes());
+        }
         let tag = context.sign();
         std::array::from_fn(|at| tag.as_ref()[at])
     }
@@ -122,17 +144,13 @@ impl Passwords {
     }
 
     /// Waits for the turn to do slow work.
-    async fn turn(&self) -> Result<OwnedSemaphorePermit, PasswordError> {
-        let turn = timeout(PATIENCE, self.turns.clone().acquire_owned()).await;
-        turn.map_err(|_| PasswordError::Busy)?.map_err(|_| PasswordError::Busy)
+    async fn turn(&self, party: Party, deadline: Instant) -> Result<Turn, PasswordError> {
+        timeout_at(deadline, self.queue.turn(party)).await.map_err(|_| PasswordError::Busy)
     }
 }
 
 /// Does slow work on a thread for such work. The turn ends with it, even if nobody waits for the result any more.
-async fn work<T: Send + 'static>(
-    turn: OwnedSemaphorePermit,
-    work: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, PasswordError> {
+async fn work<T: Send + 'static>(turn: Turn, work: impl FnOnce() -> T + Send + 'static) -> Result<T, PasswordError> {
     let working = tokio::task::spawn_blocking(move || {
         let _turn = turn;
         work()
@@ -150,32 +168,50 @@ fn has_hash(password: &str, hash: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::{net::Ipv4Addr, sync::Arc};
+
     use super::*;
+
+    const HERE: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
+
+    /// The paused clock stands still while a password is checked, so nobody loses patience.
+    #[tokio::test(start_paused = true)]
+    async fn wrong_logins_do_not_keep_other_addresses_and_names_waiting() {
+        for (from, name) in [(IpAddr::from([127, 0, 0, 2]), "ann"), (HERE, "bob")] {
+            let passwords = Passwords::new(&[1; 32]);
+            let guess = async |number: u8| passwords.check(Tick(0), HERE, ("ann", &number.to_string()), None).await;
+            tokio::select! {
+                biased;
+                _ = futures_util::future::join_all((0..10).map(guess)) => panic!("{name} waited for all guesses"),
+                _ = passwords.check(Tick(0), from, (name, "pass"), None) => {}
+            }
+        }
+    }
 
     #[tokio::test]
     async fn a_password_has_its_own_hash_only() {
         let passwords = Passwords::new(&[1; 32]);
-        let hash = passwords.hash("pass").await.expect("hashed");
+        let hash = passwords.hash(Party::Address(HERE.into()), "pass").await.expect("hashed");
         // The second time the result is remembered.
         for _ in 0..2 {
-            assert_eq!(passwords.check(Tick(0), Some(&hash), "pass").await, Ok(true));
-            assert_eq!(passwords.check(Tick(0), Some(&hash), "Pass").await, Ok(false));
-            assert_eq!(passwords.check(Tick(0), None, "pass").await, Ok(false));
+            assert_eq!(passwords.check(Tick(0), HERE, ("ann", "pass"), Some(&hash)).await, Ok(true));
+            assert_eq!(passwords.check(Tick(0), HERE, ("ann", "Pass"), Some(&hash)).await, Ok(false));
+            assert_eq!(passwords.check(Tick(0), HERE, ("ann", "pass"), None).await, Ok(false));
         }
         assert_eq!(passwords.checked.lock().len(), 3);
-        let other = passwords.hash("pass").await.expect("hashed");
+        let other = passwords.hash(Party::Address(HERE.into()), "pass").await.expect("hashed");
         assert_ne!(hash, other, "each hash has its own salt");
     }
 
     #[tokio::test]
     async fn many_clients_with_the_same_password_need_one_check() {
         let passwords = Arc::new(Passwords::new(&[1; 32]));
-        let hash = passwords.hash("pass").await.expect("hashed");
+        let hash = passwords.hash(Party::Address(HERE.into()), "pass").await.expect("hashed");
         // If each were checked, most of them would lose their patience.
         let mut checks = tokio::task::JoinSet::new();
         for _ in 0..500 {
             let (passwords, hash) = (passwords.clone(), hash.clone());
-            checks.spawn(async move { passwords.check(Tick(0), Some(&hash), "pass").await });
+            checks.spawn(async move { passwords.check(Tick(0), HERE, ("ann", "pass"), Some(&hash)).await });
         }
         assert!(checks.join_all().await.iter().all(|checked| *checked == Ok(true)));
     }
@@ -185,15 +221,15 @@ mod tests {
         // The hash of `nacos` in the database that Nacos comes with.
         let hash = "$2a$10$EuWPZHzz32dJN7jexM34MOeYirDdFAZm2kuWj7VEOJhhZkDrxfvUu";
         let passwords = Passwords::new(&[1; 32]);
-        assert_eq!(passwords.check(Tick(0), Some(hash), "nacos").await, Ok(true));
-        assert_eq!(passwords.check(Tick(0), Some(hash), "nacos1").await, Ok(false));
+        assert_eq!(passwords.check(Tick(0), HERE, ("ann", "nacos"), Some(hash)).await, Ok(true));
+        assert_eq!(passwords.check(Tick(0), HERE, ("ann", "nacos1"), Some(hash)).await, Ok(false));
     }
 
     #[tokio::test]
     async fn a_password_has_a_length_that_both_algorithms_accept() {
         let passwords = Passwords::new(&[1; 32]);
-        assert_eq!(passwords.hash("").await, Err(PasswordError::Length));
-        assert_eq!(passwords.hash(&"x".repeat(73)).await, Err(PasswordError::Length));
+        assert_eq!(passwords.hash(Party::Address(HERE.into()), "").await, Err(PasswordError::Length));
+        assert_eq!(passwords.hash(Party::Address(HERE.into()), &"x".repeat(73)).await, Err(PasswordError::Length));
         assert!(PasswordHash::new(NOBODY).is_ok(), "checking it takes as long as any other");
     }
 }

@@ -1,6 +1,6 @@
 //! Remembers which requests were refused, so that an operator sees which clients lack a permission.
 
-use std::{collections::BTreeMap, net::IpAddr};
+use std::{cmp::Reverse, collections::BTreeMap, net::IpAddr};
 
 use compact_str::CompactString;
 use parking_lot::Mutex;
@@ -17,8 +17,6 @@ use crate::{
 const MOST: usize = 1_000;
 /// A refusal that repeats is logged once in this time.
 const LOG_PAUSE: Millis = 60_000;
-/// A refusal that did not repeat for this long is forgotten.
-const REMEMBERED: Millis = 24 * 60 * 60_000;
 
 /// Refused requests of one kind.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,21 +45,34 @@ type Kind = (IpAddr, &'static str, String, String);
 #[derive(Default)]
 pub(super) struct Refusals(Mutex<BTreeMap<Kind, Refusal>>);
 
+fn user(why: &AuthError) -> Option<CompactString> {
+    if let AuthError::Denied(user) = why { Some(user.clone()) } else { None }
+}
+
+/// Forgets the oldest refusal of the caller that has the most. Returns its address and its user.
+fn make_room(all: &mut BTreeMap<Kind, Refusal>) -> Option<(IpAddr, Option<CompactString>)> {
+    let mut callers = BTreeMap::new();
+    for (kind, refusal) in &*all {
+        let age = Reverse((refusal.last_tick, kind));
+        let (count, oldest) = callers.entry((refusal.from, user(&refusal.why))).or_insert((0, age));
+        (*count, *oldest) = (*count + 1, age.max(*oldest));
+    }
+    let (caller, (_, Reverse((_, oldest)))) = callers.into_iter().max_by_key(|(_, rank)| *rank)?;
+    all.remove(&oldest.clone());
+    Some(caller)
+}
+
 impl Refusals {
     /// Remembers a refusal, and logs it if it is new or was not logged for a while.
     pub(super) fn note(&self, now: Now, why: &AuthError, operation: OperationId, target: &Target, from: IpAddr) {
         let target = target.to_string();
         let key = (from, operation.name(), target.clone(), why.to_string());
         let mut all = self.0.lock();
-        if all.len() >= MOST && !all.contains_key(&key) {
-            all.retain(|_, refusal| now.tick.since(refusal.last_tick) < REMEMBERED);
-            if all.len() >= MOST {
-                return;
-            }
-        }
+        let is_flooding =
+            all.len() >= MOST && !all.contains_key(&key) && make_room(&mut all) == Some((from, user(why)));
         let mut is_logged = true;
         let refusal = all.entry(key).or_insert_with(|| {
-            is_logged = false;
+            is_logged = is_flooding;
             let (why, from) = (why.clone(), from);
             Refusal {
                 why,
@@ -98,17 +109,16 @@ impl Refusals {
     /// All of them, the newest first.
     pub(super) fn all(&self) -> Vec<Refusal> {
         let mut all: Vec<Refusal> = self.0.lock().values().cloned().collect();
-        all.sort_by_key(|refusal| std::cmp::Reverse(refusal.last_tick));
+        all.sort_by_key(|refusal| Reverse(refusal.last_tick));
         all
     }
 }
 
 impl From<&Refusal> for AuditEntry {
     fn from(refusal: &Refusal) -> Self {
-        let user = if let AuthError::Denied(user) = &refusal.why { Some(user.clone()) } else { None };
         Self {
             at: refusal.last,
-            user,
+            user: user(&refusal.why),
             from: refusal.from,
             agent: CompactString::default(),
             operation: refusal.operation.name().into(),
@@ -140,5 +150,19 @@ mod tests {
         assert_eq!((counts(refusals.news()), counts(refusals.news())), (vec![1], vec![]));
         (0..=u8::MAX).for_each(|host| (0..8).for_each(|net| note([10, 1, net, host])));
         assert_eq!(refusals.all().len(), MOST);
+    }
+
+    #[test]
+    fn one_caller_hides_neither_earlier_nor_later_refusals() {
+        let refusals = Refusals::default();
+        let note = |at: u64, host: u8| {
+            let (now, target) = (Now { tick: Tick(at), wall: at }, Target::Account(at.to_string().into()));
+            refusals.note(now, &AuthError::NoLogin, OperationId::Login, &target, [127, 0, 0, host].into());
+        };
+        note(0, 1);
+        (1..=1_005).for_each(|at| note(at, 2));
+        note(2_000, 3);
+        let times: Vec<Millis> = refusals.all().iter().map(|refusal| refusal.last).collect();
+        assert_eq!((times[0], times[1], times[MOST - 1]), (2_000, 1_005, 0));
     }
 }

@@ -1,6 +1,9 @@
 //! Tokens: JWTs as Nacos issues them, signed with the keys that all nodes share.
 
-use std::{collections::HashMap, sync::Once};
+use std::{
+    collections::HashMap,
+    sync::{Arc, Once},
+};
 
 use compact_str::CompactString;
 use jsonwebtoken::{
@@ -14,7 +17,10 @@ use ring::hmac;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::model::{Millis, TokenKeys};
+use crate::{
+    access::Session,
+    model::{Millis, TokenId, TokenKeys},
+};
 
 /// How long a token is valid, in seconds. Nacos has the same default.
 pub const LIFETIME: u64 = 18_000;
@@ -31,7 +37,7 @@ const REMEMBERED_BYTES: usize = 1_024;
 /// Why a token is refused, in the words of Nacos.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum TokenError {
-    /// It cannot be read, or its signature is wrong.
+    /// It cannot be read, its signature is wrong, or it was revoked.
     #[error("token invalid!")]
     Invalid,
     /// It was valid once.
@@ -42,15 +48,20 @@ pub enum TokenError {
 #[derive(Serialize, Deserialize)]
 struct Claims {
     /// Name of the user.
-    sub: String,
+    sub: CompactString,
     /// The end, in seconds since 1970.
     exp: u64,
+    /// See [`Session::password`].
+    pwd: Option<u64>,
+    /// See [`TokenId::nonce`].
+    #[serde(default)]
+    sid: u64,
 }
 
 /// Issues a token for a user. `now` is the wall clock time in milliseconds since 1970.
-pub fn issue(keys: &TokenKeys, user: &str, now: Millis) -> Result<String, TokenError> {
+pub fn issue(keys: &TokenKeys, session: &Session, nonce: u64, now: Millis) -> Result<String, TokenError> {
     install_hmac();
-    let claims = Claims { sub: user.to_owned(), exp: now / 1_000 + LIFETIME };
+    let claims = Claims { sub: session.user.clone(), exp: now / 1_000 + LIFETIME, pwd: session.password, sid: nonce };
     // Nacos derives the algorithm from the length of the key, too.
     let algorithm = match keys.current.len() {
         64.. => Algorithm::HS512,
@@ -61,52 +72,46 @@ pub fn issue(keys: &TokenKeys, user: &str, now: Millis) -> Result<String, TokenE
         .map_err(|_| TokenError::Invalid)
 }
 
-/// The user of a token. Tokens of earlier keys are valid for their lifetime.
-pub fn verify(keys: &TokenKeys, token: &str, now: Millis) -> Result<String, TokenError> {
-    verify_until(keys, token, now).map(|(user, _)| user)
-}
-
 /// Remembers valid tokens, because clients send theirs with each request. A check costs as much as a fifth of a registration.
 #[derive(Default)]
 pub(super) struct VerifiedTokens(Mutex<Verified>);
 
-/// Valid tokens, each with its user and its end.
+/// Valid tokens, each with its session and its end.
 #[derive(Default)]
 struct Verified {
     /// The keys with which they were checked.
-    keys: Option<TokenKeys>,
-    users: HashMap<String, (CompactString, Millis)>,
+    keys: Option<Arc<TokenKeys>>,
+    sessions: HashMap<String, (Session, Millis)>,
 }
 
 impl VerifiedTokens {
     /// Like [`verify`].
-    pub(super) fn verify(&self, keys: &TokenKeys, token: &str, now: Millis) -> Result<CompactString, TokenError> {
+    pub(super) fn verify(&self, keys: &Arc<TokenKeys>, token: &str, now: Millis) -> Result<Session, TokenError> {
         {
             let mut verified = self.0.lock();
             if verified.keys.as_ref() != Some(keys) {
-                *verified = Verified { keys: Some(keys.clone()), users: HashMap::new() };
+                *verified = Verified { keys: Some(keys.clone()), sessions: HashMap::new() };
             }
-            if let Some((user, until)) = verified.users.get(token)
+            if let Some((session, until)) = verified.sessions.get(token)
                 && *until > now
             {
-                return Ok(user.clone());
+                return Ok(session.clone());
             }
         }
-        let (user, until) = verify_until(keys, token, now)?;
-        let user = CompactString::from(user);
+        let (session, until) = verify(keys, token, now)?;
         let mut verified = self.0.lock();
-        if verified.users.len() >= MOST_VERIFIED {
-            verified.users.clear();
+        if verified.sessions.len() >= MOST_VERIFIED {
+            verified.sessions.clear();
         }
         if token.len() <= REMEMBERED_BYTES && verified.keys.as_ref() == Some(keys) {
-            verified.users.insert(token.to_owned(), (user.clone(), until));
+            verified.sessions.insert(token.to_owned(), (session.clone(), until));
         }
-        Ok(user)
+        Ok(session)
     }
 }
 
-/// The user of a token, and the wall clock time until which it is valid.
-fn verify_until(keys: &TokenKeys, token: &str, now: Millis) -> Result<(String, Millis), TokenError> {
+/// The session of a token, and the wall clock time until which its signature is valid.
+pub fn verify(keys: &TokenKeys, token: &str, now: Millis) -> Result<(Session, Millis), TokenError> {
     install_hmac();
     let earlier = keys.previous.iter().filter(|(_, until)| *until > now).map(|(key, until)| (key, *until));
     let mut validation = Validation::new(Algorithm::HS256);
@@ -116,8 +121,11 @@ fn verify_until(keys: &TokenKeys, token: &str, now: Millis) -> Result<(String, M
     for (key, until) in [(&keys.current, Millis::MAX)].into_iter().chain(earlier) {
         match jsonwebtoken::decode::<Claims>(token, &DecodingKey::from_secret(key), &validation) {
             Ok(token) => {
-                let end = token.claims.exp.saturating_mul(1_000);
-                return if end > now { Ok((token.claims.sub, end.min(until))) } else { Err(TokenError::Expired) };
+                let Claims { sub: user, exp, pwd: password, sid: nonce } = token.claims;
+                let expires = exp.saturating_mul(1_000);
+                let session =
+                    Session { user, password, token: Some((TokenId { expires, nonce }, Session::fingerprint(key))) };
+                return if expires > now { Ok((session, expires.min(until))) } else { Err(TokenError::Expired) };
             }
             Err(error) if *error.kind() == ErrorKind::InvalidSignature => {}
             Err(_) => return Err(TokenError::Invalid),
@@ -188,11 +196,17 @@ mod tests {
 
     const NOW: Millis = 1_700_000_000_000;
 
-    fn keys(current: &[u8], previous: &[(&[u8], Millis)]) -> TokenKeys {
-        TokenKeys {
-            current: current.into(),
-            previous: previous.iter().map(|(key, until)| ((*key).into(), *until)).collect(),
-        }
+    fn keys(current: &[u8], previous: &[(&[u8], Millis)]) -> Arc<TokenKeys> {
+        let previous = previous.iter().map(|(key, until)| ((*key).into(), *until)).collect();
+        Arc::new(TokenKeys { current: current.into(), previous, ..TokenKeys::default() })
+    }
+
+    fn issue(keys: &TokenKeys, user: &str, now: Millis) -> Result<String, TokenError> {
+        super::issue(keys, &Session { user: user.into(), password: Some(1), token: None }, 2, now)
+    }
+
+    fn verify(keys: &TokenKeys, token: &str, now: Millis) -> Result<CompactString, TokenError> {
+        super::verify(keys, token, now).map(|(session, _)| session.user)
     }
 
     #[test]
@@ -228,7 +242,11 @@ mod tests {
             (&replaced, NOW + 10, Err(TokenError::Invalid)),
             (&keys(&[2; 32], &[]), NOW, Err(TokenError::Invalid)),
         ] {
-            assert_eq!(tokens.verify(keys, &token, now), expected.map(CompactString::from), "{now}");
+            assert_eq!(
+                tokens.verify(keys, &token, now).map(|session| session.user),
+                expected.map(CompactString::from),
+                "{now}"
+            );
         }
     }
 

@@ -7,12 +7,13 @@ use hyper::Method;
 use serde_json::{Value, json};
 
 use crate::{
-    auth::Door,
+    auth::{Authorizer, check_new_password},
     cli::{
         Target,
         client::{call, call_account},
         printable, table,
     },
+    config::login_of_commands,
     terminal::print,
 };
 
@@ -23,7 +24,7 @@ pub(super) enum UserCommand {
         #[command(flatten)]
         target: Target,
     },
-    /// Create a user. Prints its password.
+    /// Create a user.
     Add {
         /// Name of the user.
         name: String,
@@ -32,7 +33,7 @@ pub(super) enum UserCommand {
         #[command(flatten)]
         target: Target,
     },
-    /// Set the password of a user, and print it.
+    /// Set the password of a user. This ends its logins and disconnects its clients.
     Password {
         /// Name of the user.
         name: String,
@@ -59,6 +60,9 @@ pub(super) enum UserCommand {
         /// that its tokens are valid here. Without this flag the key is random.
         #[arg(long)]
         stdin: bool,
+        /// End all old tokens at once. All clients are disconnected, and must log in again.
+        #[arg(long)]
+        revoke: bool,
         #[command(flatten)]
         target: Target,
     },
@@ -67,14 +71,28 @@ pub(super) enum UserCommand {
 /// Where a new password comes from. Not from a flag, because other users of the machine can see flags.
 #[derive(clap::Args)]
 pub(super) struct PasswordSource {
-    /// Read the password from standard input. Without this flag it is random.
+    /// Read the password from standard input. Without this flag it is random, and is printed.
     #[arg(long)]
     stdin: bool,
 }
 
 impl PasswordSource {
     fn read(&self) -> anyhow::Result<String> {
-        if self.stdin { read_line() } else { Ok(Door::draw_password()?) }
+        let password = if self.stdin { read_line()? } else { Authorizer::draw_password()? };
+        check_new_password(&password)?;
+        Ok(password)
+    }
+
+    /// Says what was done. A random password is printed, because nobody else knows it.
+    fn report(&self, target: &Target, what: &str, password: &str) -> anyhow::Result<()> {
+        match (target.json, self.stdin) {
+            (true, given) => {
+                print(format_args!("{}", json!({"changed": true, "password": (!given).then_some(password)})))?;
+            }
+            (false, true) => print(format_args!("{} the given password", printable(what)))?,
+            (false, false) => print(format_args!("{} the password {password}", printable(what)))?,
+        }
+        Ok(())
     }
 }
 
@@ -130,23 +148,25 @@ fn read_line() -> anyhow::Result<String> {
 pub(super) async fn run_user(command: UserCommand) -> anyhow::Result<ExitCode> {
     match command {
         UserCommand::List { target } => list_users(&target).await?,
-        UserCommand::Add { name, password, target } => {
-            let password = password.read()?;
-            let params = [("username", name.as_str()), ("password", &password)];
-            change(&target, Method::POST, "/user", &params, &format!("created {name} with the password {password}"))
+        UserCommand::Add { name, password: source, target } => {
+            let password = source.read()?;
+            call_account(&target.server, Method::POST, "/user", &[("username", &name), ("password", &password)])
                 .await?;
+            source.report(&target, &format!("created {name} with"), &password)?;
         }
-        UserCommand::Password { name, password, target } => {
-            let password = password.read()?;
-            let params = [("username", name.as_str()), ("newPassword", &password)];
-            change(&target, Method::PUT, "/user", &params, &format!("{name} has the password {password}")).await?;
+        UserCommand::Password { name, password: source, target } => {
+            let password = source.read()?;
+            let (_, old) = login_of_commands().filter(|(user, _)| *user == name).unwrap_or_default();
+            let body = json!({"user": name, "password": password, "oldPassword": old});
+            call(&target.server, Method::POST, "/access/password", &[], Some(&body)).await?;
+            source.report(&target, &format!("{name} has"), &password)?;
         }
         UserCommand::Remove { name, target } => {
             change(&target, Method::DELETE, "/user", &[("username", &name)], &format!("{name} is deleted")).await?;
         }
         UserCommand::Refused { target } => list_refused(&target).await?,
-        UserCommand::TokenKey { stdin, target } => {
-            let key = if stdin { json!({"key": read_line()?}) } else { json!({}) };
+        UserCommand::TokenKey { stdin, revoke, target } => {
+            let key = json!({"key": stdin.then(read_line).transpose()?, "revoke": revoke});
             let answer = call(&target.server, Method::POST, "/access/key", &[], Some(&key)).await?;
             match target.json {
                 true => print(format_args!("{answer}"))?,

@@ -176,17 +176,14 @@ async fn register(args: RegisterArgs) -> anyhow::Result<ExitCode> {
     let metadata: Map<String, Value> = args.metadata.into_iter().map(|(key, value)| (key, value.into())).collect();
     let body = json!({
         "namespace": args.place.namespace,
-        "groupName": args.place.group,
-        "serviceName": args.service,
-        "type": "registerInstance",
-        "instance": {
-            "ip": args.address.ip,
-            "port": args.address.port,
-            "clusterName": args.cluster,
-            "weight": args.weight,
-            "metadata": metadata,
-            "ephemeral": !args.persistent,
-        },
+        "group": args.place.group,
+        "service": args.service,
+        "ip": args.address.ip,
+        "port": args.address.port,
+        "cluster": args.cluster,
+        "weight": args.weight,
+        "metadata": metadata,
+        "ephemeral": !args.persistent,
     });
     let answer = call(&args.target.server, Method::POST, "/instances", &[], Some(&body)).await?;
     if args.target.json {

@@ -2,7 +2,7 @@
 
 use std::env;
 
-use crate::auth::Door;
+use crate::auth::Authorizer;
 
 /// The user and the password with which commands log in, from `ROSTER_LOGIN`. Without it, this is the first admin, if the
 /// environment has its password. So commands in the container of a node need no login of their own.
@@ -12,5 +12,5 @@ pub fn login_of_commands() -> Option<(String, String)> {
         return Some((user.to_owned(), password.to_owned()));
     }
     let password = env::var("ROSTER_ADMIN_PASSWORD").ok().filter(|password| !password.is_empty())?;
-    Some((Door::FIRST_ADMIN.to_owned(), password))
+    Some((Authorizer::FIRST_ADMIN.to_owned(), password))
 }

@@ -61,8 +61,8 @@ pub struct ServerSettings {
     pub recorder: Option<RecorderSettings>,
     /// The HTTP API.
     pub http: http::HttpSettings,
-    /// Timeout of HTTP requests.
-    pub http_timeout: Duration,
+    /// The networks of proxies whose headers name the client.
+    pub trusted_proxies: Vec<ipnet::IpNet>,
     /// How long an HTTP/1.1 connection may be idle, or not read a response, before it is closed.
     pub http_idle: Duration,
     /// The DNS server, if it is on.

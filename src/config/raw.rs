@@ -205,6 +205,8 @@ settings! {
     /// Web origins that may call this node (CORS), such as https://ops.example.com, separated by commas; * for all [default:
     /// none]
     cors_origins: ListSetting<Origin> = ListSetting::default();
+    /// Networks of proxies whose X-Forwarded-For names the client, such as 192.0.2.5/32, separated by commas [default: none]
+    trusted_proxies: ListSetting<ipnet::IpNet> = ListSetting::default();
     /// Port for DNS, over UDP and TCP, such as 8853; 0 turns DNS off [default: 0]
     dns: u16 = 0;
     /// Namespaces that DNS serves to everybody, separated by commas; names without a namespace use the first [default: public]
@@ -441,8 +443,9 @@ impl Complete {
                 prometheus_discovery: self.prometheus_discovery,
                 context: self.context_path,
                 browsers: http::BrowserRules { origins: self.cors_origins.0, is_loopback: self.host.is_loopback() },
+                timeout: self.http_timeout.0,
             },
-            http_timeout: self.http_timeout.0,
+            trusted_proxies: self.trusted_proxies.0,
             http_idle: self.http_idle.0,
             dns: None,
             shutdown_grace: self.shutdown_grace.0,

@@ -1,12 +1,15 @@
 //! Limits the memory for requests and responses, per connection and for all connections together.
 //!
-//! A request reserves its memory before its body is read, and releases it when it is answered. A response releases its memory
-//! when the transport has taken all of it. Short messages reserve nothing: their number is limited by the number of concurrent
+//! A request reserves its memory as its bytes arrive, and releases it when it is answered. A response releases its memory when
+//! the transport has taken all of it. Short messages reserve nothing: their number is limited by the number of concurrent
 //! requests per connection.
 
 use std::{
     pin::Pin,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
     task::{Context, Poll, ready},
 };
 
@@ -16,14 +19,16 @@ use hyper::{
     body::{Frame, SizeHint},
 };
 use thiserror::Error;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::metrics::names;
+use crate::{
+    connection::{Party, Quota, Share},
+    metrics::names,
+};
 
 /// Messages up to this length reserve nothing.
 const SHORT: usize = 16 * 1024;
-/// Reservations are counted in units of this many bytes.
-const UNIT: usize = 1024;
+/// All callers without a login together get this fraction of the limit of the node, in addition to it.
+const ANONYMOUS_FRACTION: usize = 16;
 /// A response is given to the transport in pieces of this size, and releases its memory after the last one.
 const PIECE: usize = 64 * 1024;
 
@@ -35,59 +40,89 @@ pub enum BudgetError {
         "this connection has reached its limit of {0} bytes of requests and responses in progress; try again later"
     )]
     Connection(usize),
-    /// The node has reached its limit.
-    #[error("this node has reached its limit of {0} bytes of requests and responses in progress; try again later")]
+    /// The caller has its whole share of the limit of the node.
+    #[error(
+        "this caller has used up its share of the node's {0} bytes for requests and responses in progress; try again later"
+    )]
     Node(usize),
 }
 
-/// A limit in bytes, and how much of it is free.
-#[derive(Clone, Debug)]
+/// The limits of a node, in bytes, and who has how much.
+#[derive(Debug)]
 pub(super) struct Budget {
-    bytes: usize,
-    free: Arc<Semaphore>,
+    connection: usize,
+    node: usize,
+    trusted: Arc<Quota>,
+    anonymous: Arc<Quota>,
 }
 
 /// The reserved memory of one message. Dropping it releases the memory.
 #[derive(Debug, Default)]
-pub struct Reservation {
-    _taken: Vec<OwnedSemaphorePermit>,
+pub struct Reservation(Option<Reserved>);
+
+#[derive(Debug)]
+struct Reserved {
+    share: Share,
+    /// The most that the share may have.
+    limit: usize,
+    /// The bytes of all messages of the connection, and those of this one.
+    connection: Arc<AtomicUsize>,
+    bytes: usize,
+}
+
+impl Drop for Reserved {
+    fn drop(&mut self) {
+        self.connection.fetch_sub(self.bytes, Relaxed);
+    }
 }
 
 impl Budget {
-    pub(super) fn new(bytes: usize) -> Self {
-        Self { bytes, free: Arc::new(Semaphore::new((bytes / UNIT).min(Semaphore::MAX_PERMITS))) }
+    pub(super) fn new(connection: usize, node: usize) -> Self {
+        Self { connection, node, trusted: Quota::new(node), anonymous: Quota::new(node / ANONYMOUS_FRACTION) }
     }
 
-    /// Reserves `bytes`. A message larger than the whole budget needs all of it, so it can only pass alone.
-    fn take(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
-        let units = u32::try_from(bytes.min(self.bytes) / UNIT).unwrap_or(u32::MAX);
-        self.free.clone().try_acquire_many_owned(units).ok()
+    /// Lets a reservation grow to `bytes`. A message larger than a limit needs all of it, so it can only pass alone.
+    pub(super) fn grow(
+        &self,
+        reservation: &mut Reservation,
+        connection: &Arc<AtomicUsize>,
+        party: impl FnOnce() -> Party,
+        bytes: usize,
+    ) -> Result<(), BudgetError> {
+        if bytes <= SHORT {
+            return Ok(());
+        }
+        let refused = |budget, full| {
+            ::metrics::counter!(names::REFUSED_MESSAGES, "budget" => budget).increment(1);
+            Err(full)
+        };
+        let mut reserved = reservation.0.take().unwrap_or_else(|| {
+            let party = party();
+            let quota = if matches!(party, Party::Anonymous(_)) { &self.anonymous } else { &self.trusted };
+            let share = quota.take(party, 0).expect("nothing is always available");
+            Reserved { share, limit: quota.limit(0), connection: connection.clone(), bytes: 0 }
+        });
+        let more = bytes.min(self.connection).saturating_sub(reserved.bytes);
+        reserved.bytes += more;
+        if connection.fetch_add(more, Relaxed) + more > self.connection {
+            return refused("connection", BudgetError::Connection(self.connection));
+        }
+        if !reserved.share.resize(bytes.min(reserved.limit)) {
+            return refused("node", BudgetError::Node(self.node));
+        }
+        reservation.0 = Some(reserved);
+        Ok(())
     }
 }
 
 impl Reservation {
-    /// Reserves memory for a message of `bytes` in both budgets, or in none.
-    pub(super) fn take(connection: &Budget, node: &Budget, bytes: usize) -> Result<Self, BudgetError> {
-        if bytes <= SHORT {
-            return Ok(Self::default());
-        }
-        let refused = |budget, full| {
-            ::metrics::counter!(names::REFUSED_MESSAGES, "budget" => budget).increment(1);
-            full
-        };
-        let own =
-            connection.take(bytes).ok_or_else(|| refused("connection", BudgetError::Connection(connection.bytes)))?;
-        let shared = node.take(bytes).ok_or_else(|| refused("node", BudgetError::Node(node.bytes)))?;
-        Ok(Self { _taken: vec![own, shared] })
-    }
-
     /// Keeps the reservation until the transport has taken the whole response.
     pub fn hold<B>(self, response: Response<B>) -> Response<Body>
     where
         B: HttpBody<Data = Bytes> + Send + 'static,
         B::Error: Into<axum::BoxError>,
     {
-        if self._taken.is_empty() {
+        if self.0.is_none() {
             return response.map(Body::new);
         }
         response.map(|body| Body::new(Held { body: Body::new(body), rest: Bytes::new(), _reserved: self }))
@@ -144,32 +179,37 @@ mod tests {
 
     const MIB: usize = 1024 * 1024;
 
+    fn reserve(budget: &Budget, connection: &Arc<AtomicUsize>, bytes: usize) -> Result<Reservation, BudgetError> {
+        let mut reservation = Reservation::default();
+        budget.grow(&mut reservation, connection, || Party::User("ann".into()), bytes).map(|()| reservation)
+    }
+
     #[test]
     fn a_reservation_is_released_and_a_refused_message_reserves_nothing() {
-        let (one, other, node) = (Budget::new(2 * MIB), Budget::new(2 * MIB), Budget::new(3 * MIB));
-        let first = Reservation::take(&one, &node, 2 * MIB).expect("free");
-        assert_eq!(Reservation::take(&one, &node, MIB).map(drop), Err(BudgetError::Connection(2 * MIB)));
-        assert_eq!(Reservation::take(&other, &node, 2 * MIB).map(drop), Err(BudgetError::Node(3 * MIB)));
-        Reservation::take(&other, &node, MIB).expect("a refused message reserves nothing");
-        assert!(Reservation::take(&one, &node, SHORT).is_ok(), "short messages reserve nothing");
+        let (one, other, budget) = (Arc::default(), Arc::default(), Budget::new(2 * MIB, 4 * MIB));
+        let first = reserve(&budget, &one, 2 * MIB).expect("free");
+        assert_eq!(reserve(&budget, &one, MIB).map(drop), Err(BudgetError::Connection(2 * MIB)));
+        assert_eq!(reserve(&budget, &other, 2 * MIB).map(drop), Err(BudgetError::Node(4 * MIB)));
+        reserve(&budget, &other, MIB).expect("a refused message reserves nothing");
+        assert!(reserve(&budget, &one, SHORT).is_ok(), "short messages reserve nothing");
         drop(first);
-        Reservation::take(&one, &node, 9 * MIB).expect("a message larger than the budget passes alone");
-        assert_eq!((one.free.available_permits(), node.free.available_permits()), (2 * 1024, 3 * 1024));
+        reserve(&budget, &one, 9 * MIB).expect("a message larger than the budget passes alone");
+        assert_eq!((one.load(Relaxed), other.load(Relaxed)), (0, 0));
     }
 
     #[tokio::test]
     async fn a_response_keeps_its_reservation_until_it_is_sent() {
-        let (connection, node) = (Budget::new(MIB), Budget::new(MIB));
-        let reserved = Reservation::take(&connection, &node, MIB).expect("free");
+        let connection = Arc::default();
+        let reserved = reserve(&Budget::new(MIB, MIB), &connection, MIB).expect("free");
         let mut body = reserved.hold(Response::new(Body::from(vec![7; MIB]))).into_body();
         assert_eq!(body.size_hint().exact(), Some(MIB as u64));
         let mut taken = 0;
         while taken < MIB {
-            assert_eq!(node.free.available_permits(), 0, "after {taken} bytes");
+            assert_eq!(connection.load(Relaxed), MIB, "after {taken} bytes");
             taken += body.frame().await.expect("more").expect("bytes").into_data().expect("bytes").len();
         }
         assert!(body.is_end_stream());
         drop(body);
-        assert_eq!(node.free.available_permits(), 1024);
+        assert_eq!(connection.load(Relaxed), 0);
     }
 }

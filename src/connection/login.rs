@@ -1,31 +1,34 @@
 //! Who uses a connection. Only requests contain a login, so the node has to remember it to act on a change of permissions.
 
-use compact_str::CompactString;
-
-use crate::access::{OperationId, Target};
+use crate::access::{OperationId, Session, Target};
 
 /// The most refusals that are remembered of a connection. The client has to repeat all of them anyway.
 const REFUSED: usize = 16;
 
-/// The user of a connection, and what was refused to it.
+/// The users of a connection, and what was refused to them.
 #[derive(Clone, Debug, Default)]
 pub struct ConnectionLogin {
-    /// The last user. None if nobody had to log in.
-    pub user: Option<CompactString>,
-    /// What this user was not allowed to do.
+    /// The last session of each user. SDKs have one user.
+    pub sessions: Vec<Session>,
+    /// What they were not allowed to do.
     pub refused: Vec<(OperationId, Target)>,
+    /// Whether the client listens to documents.
+    pub listens: bool,
 }
 
 impl ConnectionLogin {
-    /// Records a request of a user, and what it was refused, if it was.
-    pub(super) fn record(&mut self, user: &CompactString, refused: Option<(OperationId, Target)>) {
-        if self.user.as_ref() != Some(user) {
-            *self = Self { user: Some(user.clone()), refused: Vec::new() };
+    /// Records the session of a request.
+    pub fn record(&mut self, session: &Session) {
+        match self.sessions.iter_mut().find(|known| known.user == session.user) {
+            Some(known) => known.clone_from(session),
+            None => self.sessions.push(session.clone()),
         }
-        if let Some(refused) = refused
-            && self.refused.len() < REFUSED
-            && !self.refused.contains(&refused)
-        {
+    }
+
+    /// Records a refusal.
+    pub fn refuse(&mut self, operation: OperationId, target: Target) {
+        let refused = (operation, target);
+        if self.refused.len() < REFUSED && !self.refused.contains(&refused) {
             self.refused.push(refused);
         }
     }

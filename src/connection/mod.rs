@@ -9,6 +9,7 @@
 mod budget;
 mod detector;
 mod discovery_readers;
+mod fair;
 mod listen;
 mod login;
 mod outbound;
@@ -20,18 +21,19 @@ use std::{
     net::SocketAddr,
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
     time::Duration,
 };
 
 use compact_str::CompactString;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 pub use budget::{BudgetError, Reservation};
 pub use detector::Liveness;
 pub use discovery_readers::{DiscoveryReader, DiscoveryReaders};
+pub use fair::{FairQueue, KeyedLock, Party, Quota, Share, Turn};
 pub use listen::listen;
 pub use login::ConnectionLogin;
 pub(crate) use outbound::payload;
@@ -39,11 +41,7 @@ pub use outbound::{Outbound, OutboundStream};
 pub use table::{ConnectionSettings, Connections, Limits, SetupError, Transport};
 pub use watches::{Watch, Watches};
 
-use crate::{
-    access::{OperationId, Target},
-    connection::budget::Budget,
-    model::{Attributes, ClientId, CloseReason, Tick},
-};
+use crate::model::{Attributes, ClientId, CloseReason, Tick};
 
 /// One accepted transport (a TCP connection). It identifies the client: all calls on it come from the same client.
 #[derive(Debug)]
@@ -65,8 +63,8 @@ pub struct Connection {
     /// Notified when `phase` changes, and when the client answers the probe after a pause.
     changed: Notify,
     login: Mutex<ConnectionLogin>,
-    /// Budget for requests and responses in progress.
-    budget: Budget,
+    /// Bytes of requests and responses in progress.
+    reserved: Arc<AtomicUsize>,
 }
 
 #[derive(Debug)]
@@ -141,14 +139,9 @@ impl Connection {
         }
     }
 
-    /// The user of the connection.
-    pub fn login(&self) -> ConnectionLogin {
-        self.login.lock().clone()
-    }
-
-    /// Records a request of a user, and what it was refused, if it was.
-    pub fn record_login(&self, user: &CompactString, refused: Option<(OperationId, Target)>) {
-        self.login.lock().record(user, refused);
+    /// Who uses the connection.
+    pub fn login(&self) -> MutexGuard<'_, ConnectionLogin> {
+        self.login.lock()
     }
 
     /// Whether the connection is set up. Waits up to `hold` if a set-up may still arrive.

@@ -17,7 +17,7 @@ use tonic::Status;
 
 use crate::{
     connection::{
-        BudgetError, Connection, DiscoveryReaders, Liveness, Outbound, Phase, Reservation, Watches,
+        BudgetError, Connection, DiscoveryReaders, Liveness, Outbound, Party, Phase, Reservation, Watches,
         budget::Budget,
         detector::{Verdict, judge},
         request_id,
@@ -121,7 +121,7 @@ impl Transport {
 impl Connections {
     /// An empty table.
     pub fn new(runtime: Arc<Runtime>, settings: ConnectionSettings) -> Arc<Self> {
-        let budget = Budget::new(settings.node_budget);
+        let budget = Budget::new(settings.connection_budget, settings.node_budget);
         Arc::new(Self {
             runtime,
             settings,
@@ -186,14 +186,20 @@ impl Connections {
             phase: Mutex::new(Phase::New),
             changed: Notify::new(),
             login: Mutex::default(),
-            budget: Budget::new(self.settings.connection_budget),
+            reserved: Arc::default(),
         };
         Transport { connections: self.clone(), connection: Arc::new(connection) }
     }
 
-    /// Reserves memory for a request or a response of `bytes`.
-    pub fn reserve(&self, connection: &Connection, bytes: usize) -> Result<Reservation, BudgetError> {
-        Reservation::take(&connection.budget, &self.budget, bytes)
+    /// Lets the reservation of a request or a response grow to `bytes`. After an error it is empty.
+    pub fn reserve(
+        &self,
+        reservation: &mut Reservation,
+        connection: &Connection,
+        party: impl FnOnce() -> Party,
+        bytes: usize,
+    ) -> Result<(), BudgetError> {
+        self.budget.grow(reservation, &connection.reserved, party, bytes)
     }
 
     /// Sets up the connection. Pushes are sent to `outbound` from now on. If the client sends a second set-up, nothing changes:

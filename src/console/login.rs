@@ -7,17 +7,16 @@ use axum::{
     Form,
     body::Body,
     extract::State,
-    http::{HeaderMap, Request, StatusCode, Uri, header},
+    http::{Extensions, HeaderMap, Request, StatusCode, Uri, header},
     response::{Html, IntoResponse, Redirect, Response},
 };
 use serde::Deserialize;
 use tower::ServiceExt;
 
 use crate::{
-    access::OperationId,
-    auth::LIFETIME,
+    auth::{AuthMode, LIFETIME},
     console::{Console, ROOT, assets::Assets, frame::url, texts::Texts, visit::params},
-    http::{PeerAddress, SESSION_COOKIE, is_from_own_page},
+    http::{ClientAddress, SESSION_COOKIE, is_from_own_page, session_token},
 };
 
 #[derive(Template)]
@@ -58,7 +57,7 @@ fn inside(to: &str) -> &str {
 pub(super) async fn show(State(console): State<Arc<Console>>, uri: Uri, headers: HeaderMap) -> Response {
     let params = params(&uri);
     let to = params.iter().find(|(name, _)| name == "to").map_or("", |(_, to)| to.as_str());
-    if console.door.is_open_for(OperationId::GetCluster) {
+    if console.authorizer.mode() == AuthMode::Off {
         return Redirect::to(inside(to)).into_response();
     }
     let text = Texts::for_browser(&headers);
@@ -68,7 +67,7 @@ pub(super) async fn show(State(console): State<Arc<Console>>, uri: Uri, headers:
 /// `POST /console/login`: asks the API for a token, and keeps it in a cookie.
 pub(super) async fn log_in(
     State(console): State<Arc<Console>>,
-    peer: Option<axum::Extension<PeerAddress>>,
+    extensions: Extensions,
     uri: Uri,
     headers: HeaderMap,
     Form(Entered { username, password, to }): Form<Entered>,
@@ -85,9 +84,7 @@ pub(super) async fn log_in(
         Request::post("/v3/auth/user/login").header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
     let mut request =
         request.body(Body::from(form.trim_start_matches('?').to_owned())).expect("a request with plain headers");
-    if let Some(axum::Extension(peer)) = peer {
-        request.extensions_mut().insert(peer);
-    }
+    request.extensions_mut().insert(ClientAddress(ClientAddress::of(&extensions)));
     let answer = console.api.clone().oneshot(request).await.unwrap_or_else(|never| match never {});
     let status = answer.status();
     let body = axum::body::to_bytes(answer.into_body(), usize::MAX).await.unwrap_or_default();
@@ -106,12 +103,26 @@ pub(super) async fn log_in(
     }
 }
 
-/// `POST /console/logout`
-pub(super) async fn log_out(uri: Uri, headers: HeaderMap) -> Response {
+/// `POST /console/logout`: ends the token on all nodes. The cookie is removed even if that fails.
+pub(super) async fn log_out(
+    State(console): State<Arc<Console>>,
+    extensions: Extensions,
+    uri: Uri,
+    headers: HeaderMap,
+) -> Response {
     if !is_from_own_page(&uri, &headers) {
         return StatusCode::FORBIDDEN.into_response();
     }
-    ([(header::SET_COOKIE, session("", 0, &headers))], Redirect::to("/console/login")).into_response()
+    let request = Request::post("/roster/v1/access/logout").extension(ClientAddress(ClientAddress::of(&extensions)));
+    let request = request.header("accesstoken", session_token(&headers).unwrap_or_default()).body(Body::empty());
+    let answer = console.api.clone().oneshot(request.expect("the token comes from a header")).await;
+    let status = answer.unwrap_or_else(|never| match never {}).status();
+    let (cookie, text) = ([(header::SET_COOKIE, session("", 0, &headers))], Texts::for_browser(&headers));
+    if status.is_server_error() {
+        let page = LoginPage { text, assets: Assets::get(), to: ROOT, user: "", error: text.logout_failed };
+        return (cookie, shown(status, &page)).into_response();
+    }
+    (cookie, Redirect::to("/console/login")).into_response()
 }
 
 /// The cookie with a token. With TLS browsers send it only with TLS. The page says whether it was loaded with TLS, also behind a

@@ -23,21 +23,27 @@ mod services;
 mod texts;
 mod visit;
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use axum::{
     Router,
-    extract::Request,
+    extract::{DefaultBodyLimit, Request, State},
     http::{HeaderValue, StatusCode, header},
     middleware::{self, Next},
     response::Response,
     routing::{get, post},
 };
 
-use crate::{auth::Door, console::visit::page, http::ContextPath};
+use crate::{
+    auth::Authorizer,
+    console::visit::page,
+    http::{HttpSettings, in_time},
+};
 
 /// Where the pages are.
 const ROOT: &str = "/console/";
+/// Limit for the form of the login page, in bytes.
+const FORM_BYTES: usize = 16 * 1024;
 /// Pages load nothing from other hosts, run only the script of the console, and cannot be shown inside other pages.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
                       form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
@@ -46,14 +52,15 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
 pub(crate) struct Console {
     /// The handlers of the public API.
     api: Router,
-    door: Arc<Door>,
+    authorizer: Arc<Authorizer>,
     /// The path prefix of the Nacos API.
     context: String,
 }
 
 /// Adds the console to the public API. The root and the context path show its first page.
-pub fn router(api: Router, door: Arc<Door>, context: &ContextPath) -> Router {
-    let console = Arc::new(Console { api: api.clone(), door, context: context.prefix().to_owned() });
+pub fn router(api: Router, authorizer: Arc<Authorizer>, settings: &HttpSettings) -> Router {
+    let context = &settings.context;
+    let console = Arc::new(Console { api: api.clone(), authorizer, context: context.prefix().to_owned() });
     let first = context.and_root().flat_map(|prefix| ["/", "/index.html"].map(|path| format!("{prefix}{path}")));
     let pages = first
         .fold(Router::new(), |pages, path| pages.route(&path, page(overview::show)))
@@ -73,7 +80,8 @@ pub fn router(api: Router, door: Arc<Door>, context: &ContextPath) -> Router {
         .route("/console/login", get(login::show).post(login::log_in))
         .route("/console/logout", post(login::log_out))
         .with_state(console)
-        .layer(middleware::from_fn(protected))
+        .layer(DefaultBodyLimit::max(FORM_BYTES))
+        .layer(middleware::from_fn_with_state(settings.timeout, protected))
         .route("/console/assets/{name}", get(assets::serve));
     let without_slash = [context.prefix(), "/console"].into_iter().filter(|path| !path.is_empty());
     without_slash.fold(api.merge(pages), |all, path| {
@@ -82,8 +90,8 @@ pub fn router(api: Router, door: Arc<Door>, context: &ContextPath) -> Router {
     })
 }
 
-async fn protected(request: Request, next: Next) -> Response {
-    let mut response = next.run(request).await;
+async fn protected(State(timeout): State<Duration>, request: Request, next: Next) -> Response {
+    let mut response = in_time(timeout, next.run(request)).await;
     for (name, value) in [
         (header::CONTENT_SECURITY_POLICY, POLICY),
         (header::REFERRER_POLICY, "same-origin"),

@@ -62,11 +62,13 @@ texts! {
     user_name: "User name", "用户名";
     password: "Password", "密码";
     login_failed: "The user name or the password is wrong.", "用户名或密码错误。";
+    logout_failed: "This browser has forgotten your login, but the cluster could not end it. A copy of it may still work.",
+        "此浏览器已清除登录信息，但集群未能注销该会话，其副本可能仍然有效。";
     login_unavailable: "This node cannot check passwords now. Try again, or use another node.",
         "此节点暂时无法验证密码。请重试，或使用其他节点。";
     other_site: "A page of another site sent this login.", "此登录请求来自其他网站。";
-    first_login: "First login? The user is nacos. Its password is in the log of a node, and in the file admin-password in the data directory.",
-        "首次登录？用户名为 nacos。密码在某个节点的日志中，也保存在数据目录的 admin-password 文件里。";
+    first_login: "First login? The user is nacos. Its password is in the file admin-password in the data directory of one node.",
+        "首次登录？用户名为 nacos。密码保存在某个节点数据目录的 admin-password 文件里。";
     // Lists.
     namespace: "Namespace", "命名空间";
     group: "Group", "分组";
@@ -209,6 +211,7 @@ texts! {
     permissions: "Permissions", "权限";
     new_user: "New user", "新建用户";
     first_admin: "Create the admin nacos", "创建管理员 nacos";
+    old_password: "Old password", "旧密码";
     new_password: "New password", "新密码";
     set_password: "Set password", "设置密码";
     give_role: "Give a role", "授予角色";

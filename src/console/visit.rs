@@ -1,6 +1,6 @@
 //! One request for a page: who asks, in which language, and what the public API answers this visitor.
 
-use std::{net::IpAddr, sync::Arc};
+use std::sync::Arc;
 
 use askama::Template;
 use axum::{
@@ -16,23 +16,18 @@ use thiserror::Error;
 use tower::ServiceExt;
 
 use crate::{
-    access::{OperationId, Target},
-    auth::{AuthError, AuthMode, Credentials, Guest},
+    access::OperationId,
+    auth::{AuthError, AuthMode, Credentials, Principal},
     console::{
         Console,
         frame::{Frame, Section, url},
         texts::{LANGUAGE_COOKIE, Texts},
     },
-    http::{PeerAddress, session_token},
+    http::{ClientAddress, session_token},
 };
 
 /// Headers of the browser that the API uses: for its protection against other sites, and for the audit trail.
-const PASSED_ON: [HeaderName; 4] = [
-    header::HOST,
-    header::USER_AGENT,
-    HeaderName::from_static("x-forwarded-for"),
-    HeaderName::from_static("x-real-ip"),
-];
+const PASSED_ON: [HeaderName; 2] = [header::HOST, header::USER_AGENT];
 
 /// Why a page cannot be shown.
 #[derive(Debug, Error)]
@@ -83,7 +78,7 @@ pub(super) struct Visit {
     pub(super) uri: Uri,
     params: Vec<(String, String)>,
     headers: HeaderMap,
-    peer: Option<PeerAddress>,
+    principal: Principal,
 }
 
 /// The parameters in the query of a URL.
@@ -103,19 +98,15 @@ impl FromRequestParts<Arc<Console>> for Visit {
                 format!("{LANGUAGE_COOKIE}={}; Path=/; Max-Age=31536000; SameSite=Lax", Texts::of(&chosen.1).code);
             return Err(([(header::SET_COOKIE, cookie)], Redirect::to(&target)).into_response());
         }
-        let peer = parts.extensions.get::<PeerAddress>().copied();
         let token = session_token(&parts.headers);
-        let from = peer.map_or(IpAddr::from([0, 0, 0, 0]), |peer| peer.0.ip().to_canonical());
+        let login = token.map_or(Credentials::None, Credentials::Token);
+        let principal = console.authorizer.authenticate_token(login, ClientAddress::of(&parts.extensions));
         let admitted = match token {
-            Some(token) => {
-                let login = Credentials::Token(token);
-                console.door.admit(login, OperationId::GetCluster, &Target::Server, from).await
-            }
             // Nobody refuses somebody who is about to log in, so the audit trail does not have it.
-            None if console.door.mode() == AuthMode::On => Err(AuthError::NoLogin),
-            None => Ok(Guest { user: None, is_admin: true }),
+            None if console.authorizer.mode() == AuthMode::On => Err(AuthError::NoLogin),
+            _ => principal.require_login(OperationId::GetCluster),
         };
-        let guest = admitted.map_err(|why| match why {
+        admitted.map_err(|why| match why {
             AuthError::NoLogin | AuthError::Token(_) | AuthError::Denied(_) => {
                 let wanted = parts.uri.path_and_query().map_or("", |wanted| wanted.as_str());
                 Redirect::to(&url("/console/login", [("to", wanted)])).into_response()
@@ -134,12 +125,12 @@ impl FromRequestParts<Arc<Console>> for Visit {
         Ok(Self {
             text,
             console: console.clone(),
-            user: guest.user,
-            is_admin: guest.is_admin,
+            user: principal.user(),
+            is_admin: principal.is_admin(),
             uri: parts.uri.clone(),
             params,
             headers,
-            peer,
+            principal,
         })
     }
 }
@@ -174,9 +165,7 @@ impl Visit {
         let mut request =
             Request::get(url(path, query)).body(Body::empty()).map_err(|error| PageError::Page(error.to_string()))?;
         *request.headers_mut() = self.headers.clone();
-        if let Some(peer) = self.peer {
-            request.extensions_mut().insert(peer);
-        }
+        request.extensions_mut().insert(ClientAddress(self.principal.address()));
         let response = self.console.api.clone().oneshot(request).await.unwrap_or_else(|never| match never {});
         let status = response.status();
         let broken = |error: &dyn std::fmt::Display| PageError::Page(format!("{path}: {error}"));
@@ -234,7 +223,7 @@ where
         let (visit, render) = (Arc::new(visit), render.clone());
         async move {
             let error = match render(visit.clone()).await {
-                Ok(page) => return Html(page).into_response(),
+                Ok(page) => return (axum::Extension(visit.principal.party()), Html(page)).into_response(),
                 Err(error) => error,
             };
             let (status, title) = match error {

@@ -1,96 +1,84 @@
-//! Passes each gRPC request through the door (`auth/`) before it is performed.
+//! Authenticates and authorizes gRPC requests.
 
 use std::{collections::HashMap, sync::Arc};
 
-use compact_str::CompactString;
 use tonic::Status;
 
 use crate::{
-    access::{OperationId, Place, Target},
-    auth::{AuthError, Credentials, Door},
+    access::{OperationId, Protected, Target},
+    auth::{AuthError, Authorized, Authorizer, Credentials, Principal},
     connection::Connection,
-    wire::{DocumentRequest, InstanceOperation, PersistentInstanceOperation, Request, RequestError},
+    model::limits,
+    wire::{self, InstanceOperation, PersistentInstanceOperation, Request, RequestError, RequestType},
 };
 
-/// Refuses the request if its sender may not do what it asks for. Returns the user, if a login is needed.
-pub(super) async fn admit(
-    door: &Door,
+/// Decodes a request, if its sender may do what it says. Without a login, nothing is decoded that needs one or is long.
+pub(super) fn authorize(
+    principal: &Principal,
     connection: &Connection,
-    headers: Option<&HashMap<String, String>>,
-    request: &Request,
-) -> Result<Option<CompactString>, RequestError> {
-    let Some((id, target)) = operation(request) else { return Ok(None) };
-    if door.is_open_for(id) {
-        return Ok(None);
+    kind: RequestType,
+    body: &[u8],
+) -> Result<Authorized<Request>, RequestError> {
+    let refused = |why| refused(&why, &connection.agent());
+    principal.require_login(operation(kind)).map_err(refused)?;
+    if operation(kind) == OperationId::IsLive && body.len() > limits::STREAM_MESSAGE_BYTES {
+        principal.require_login(OperationId::GetNodeState).map_err(refused)?;
     }
-    match door.admit(credentials(headers), id, &target, connection.peer().ip()).await {
-        Ok(guest) => {
-            if let Some(user) = &guest.user {
-                connection.record_login(user, None);
-            }
-            Ok(guest.user)
+    let request = wire::decode(kind, body)?;
+    let operation = match &request {
+        Request::Instance(_, InstanceOperation::Deregister)
+        | Request::PersistentInstance(_, PersistentInstanceOperation::Deregister { .. }) => {
+            OperationId::DeregisterInstance
         }
-        Err(why) => {
-            if let AuthError::Denied(user) = &why {
-                connection.record_login(user, Some((id, target)));
-            }
-            Err(refused(&why, &connection.agent()))
-        }
-    }
-}
-
-/// The entry in the table of operations, and what the request is for. None for requests that everybody may send.
-fn operation(request: &Request) -> Option<(OperationId, Target)> {
-    let (id, service) = match request {
-        Request::HealthCheck | Request::NotImplemented(_) => return None,
-        Request::Instance(service, InstanceOperation::Register(_))
-        | Request::PersistentInstance(service, PersistentInstanceOperation::Register(_))
-        | Request::Batch(service, _) => (OperationId::RegisterInstance, service),
-        Request::Instance(service, InstanceOperation::Deregister)
-        | Request::PersistentInstance(service, PersistentInstanceOperation::Deregister { .. }) => {
-            (OperationId::DeregisterInstance, service)
-        }
-        Request::Subscribe { service, subscribe: true, .. } => (OperationId::Subscribe, service),
-        Request::Subscribe { service, subscribe: false, .. } => (OperationId::Unsubscribe, service),
-        Request::Query { service, .. } => (OperationId::ListInstances, service),
-        Request::List { group, .. } => (OperationId::ListServiceNames, group),
-        Request::Names(_) => return Some((OperationId::WatchServiceNames, Target::Server)),
-        Request::Document(request) => return Some(document_operation(request)),
+        Request::Subscribe { subscribe: false, .. } => OperationId::Unsubscribe,
+        _ => operation(kind),
     };
-    Some((id, Target::Services(Place::from(service))))
+    let Some(session) = principal.session() else { return principal.authorize(operation, request).map_err(refused) };
+    connection.login().record(session);
+    let target = request.target();
+    principal
+        .authorize(operation, request)
+        .inspect_err(|_| connection.login().refuse(operation, target))
+        .map_err(refused)
 }
 
-/// Decides about a stream, whose login is in the metadata of its request. Returns the user. None if nobody has to log in.
-pub(super) async fn admit_stream<T>(
-    door: &Door,
-    request: &tonic::Request<T>,
-    operation: OperationId,
-) -> Result<Option<CompactString>, Status> {
+/// The entry in the table of operations, as far as the type of a request tells it.
+fn operation(kind: RequestType) -> OperationId {
+    match kind {
+        RequestType::Instance | RequestType::BatchInstance | RequestType::PersistentInstance => {
+            OperationId::RegisterInstance
+        }
+        RequestType::SubscribeService => OperationId::Subscribe,
+        RequestType::ServiceQuery => OperationId::ListInstances,
+        RequestType::ServiceList => OperationId::ListServiceNames,
+        RequestType::NamingFuzzyWatch => OperationId::WatchServiceNames,
+        RequestType::ConfigQuery => OperationId::GetDocument,
+        RequestType::ConfigPublish => OperationId::PublishDocument,
+        RequestType::ConfigRemove => OperationId::RemoveDocument,
+        RequestType::ConfigBatchListen => OperationId::ListenToDocuments,
+        RequestType::ServerCheck
+        | RequestType::HealthCheck
+        | RequestType::NotImplemented(..)
+        | RequestType::ClusterOnly(_) => OperationId::IsLive,
+    }
+}
+
+/// The sender of a request to watch services. Its login is in the metadata.
+pub(super) fn watcher<T>(authorizer: &Arc<Authorizer>, request: &tonic::Request<T>) -> Result<Principal, Status> {
     let connection = request.extensions().get::<Arc<Connection>>().ok_or_else(|| Status::internal("no connection"))?;
     let text = |name| request.metadata().get(name).and_then(|value| value.to_str().ok());
     let token = text("accesstoken").or_else(|| text("authorization").and_then(|text| text.strip_prefix("Bearer ")));
-    let credentials = token.map_or(Credentials::None, Credentials::Token);
-    let guest = door.admit(credentials, operation, &Target::Server, connection.peer().ip()).await;
-    guest.map(|guest| guest.user).map_err(|why| match why {
-        AuthError::Node(_) | AuthError::Group(_) => Status::unavailable(why.to_string()),
-        _ => Status::unauthenticated(why.to_string()),
-    })
-}
-
-fn document_operation(request: &DocumentRequest) -> (OperationId, Target) {
-    let (id, key) = match request {
-        DocumentRequest::Query(key) => (OperationId::GetDocument, key),
-        DocumentRequest::Publish { key, .. } => (OperationId::PublishDocument, key),
-        DocumentRequest::Remove(key) => (OperationId::RemoveDocument, key),
-        DocumentRequest::Listen(_) | DocumentRequest::Ignore(_) => {
-            return (OperationId::ListenToDocuments, Target::Server);
-        }
-    };
-    (id, Target::Documents(Place::from(key)))
+    let principal =
+        authorizer.authenticate_token(token.map_or(Credentials::None, Credentials::Token), connection.peer().ip());
+    match principal.authorize(OperationId::WatchServices, Target::Server) {
+        Ok(_) => Ok(principal),
+        Err(why @ (AuthError::Node(_) | AuthError::Group(_))) => Err(Status::unavailable(why.to_string())),
+        Err(why) => Err(Status::unauthenticated(why.to_string())),
+    }
 }
 
 /// The login in the headers of the payload.
-fn credentials(headers: Option<&HashMap<String, String>>) -> Credentials<'_> {
+pub(super) fn credentials(headers: Option<&HashMap<String, String>>) -> Credentials<'_> {
     let header =
         |name| headers.and_then(|headers| headers.get(name)).map(String::as_str).filter(|text| !text.is_empty());
     let bearer = || header("Authorization").and_then(|text| text.strip_prefix("Bearer "));

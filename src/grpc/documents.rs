@@ -1,12 +1,11 @@
 //! Requests about documents.
 
-use compact_str::CompactString;
-
 use crate::{
-    access::{OperationId, Place, Target},
+    access::OperationId,
+    auth::Principal,
     connection::Connection,
     grpc::request::Unary,
-    model::{ChangedBy, Document, DocumentError, DocumentKey, DocumentOperation, Proposal, RegistryError, limits},
+    model::{Document, DocumentError, DocumentOperation, Proposal, RegistryError, limits},
     node::{Input, NodeError},
     raft::GroupError,
     runtime::Runtime,
@@ -14,14 +13,13 @@ use crate::{
 };
 
 impl Unary {
-    /// Answers a request of `user`. None if nobody had to log in.
+    /// Answers a request that is authorized.
     pub(super) async fn document(
         &self,
         request: DocumentRequest,
         connection: &Connection,
-        user: Option<CompactString>,
+        principal: &Principal,
     ) -> Result<Body, RequestError> {
-        let by = || ChangedBy::new(self.runtime().clock().now().wall, user.clone(), connection.peer().ip());
         match request {
             DocumentRequest::Query(key) => {
                 let ask = |runtime: &Runtime| Ok(runtime.reader().agreed_documents()?.get(&key));
@@ -29,11 +27,13 @@ impl Unary {
                 wire::document(document.as_ref())
             }
             DocumentRequest::Publish { key, text, format, expected } => {
-                let document = Box::new(Document::new(key, &format, text, by()));
-                self.change(DocumentOperation::Publish { document, expected }).await
+                let document = Box::new(Document::new(key, &format, text, principal.author()));
+                self.change(principal, DocumentOperation::Publish { document, expected }).await
             }
-            DocumentRequest::Remove(key) => self.change(DocumentOperation::Remove { key, by: by() }).await,
-            DocumentRequest::Listen(documents) => self.listen(documents, connection, user.as_deref()).await,
+            DocumentRequest::Remove(key) => {
+                self.change(principal, DocumentOperation::Remove { key, by: principal.author() }).await
+            }
+            DocumentRequest::Listen(documents) => self.listen(documents, connection, principal).await,
             DocumentRequest::Ignore(documents) => {
                 for some in documents.chunks(limits::LISTENED_AT_ONCE) {
                     let documents = some.iter().map(|one| one.key.clone()).collect();
@@ -44,8 +44,8 @@ impl Unary {
         }
     }
 
-    async fn change(&self, operation: DocumentOperation) -> Result<Body, RequestError> {
-        let changed = self.group.propose(Proposal::Document(operation)).await;
+    async fn change(&self, principal: &Principal, operation: DocumentOperation) -> Result<Body, RequestError> {
+        let changed = self.propose(principal, Proposal::Document(operation)).await;
         changed.map_err(|failure| match failure {
             GroupError::Rejected(rejection) => refused(&rejection),
             GroupError::Unavailable(_) | GroupError::Unknown(_) | GroupError::Busy => {
@@ -60,11 +60,11 @@ impl Unary {
         &self,
         mut documents: Vec<Listening>,
         connection: &Connection,
-        user: Option<&str>,
+        principal: &Principal,
     ) -> Result<Body, RequestError> {
-        if let Some(user) = user {
-            documents.retain(|one| self.may_read(user, &one.key, connection));
-        }
+        // A document that the user may not read is left out, because the others must still work.
+        connection.login().listens = true;
+        documents.retain(|one| principal.filter(OperationId::GetDocument, &one.key).is_some());
         for some in documents.chunks(limits::LISTENED_AT_ONCE) {
             let documents = some.iter().map(|one| (one.key.clone(), one.namespace.clone())).collect();
             self.handle(Input::Listen { client: connection.id().clone(), documents })?;
@@ -72,17 +72,6 @@ impl Unary {
         let known = self.read(|runtime| runtime.reader().agreed_documents()).await;
         let known = known.map_err(|rejection| refused(&rejection))?;
         Ok(wire::changed_documents(documents.iter().filter(|one| known.md5(&one.key) != one.md5)))
-    }
-
-    /// A document that the user may not read is left out in silence, because the others must still work. The connection
-    /// remembers it, and is closed when the user gets the permission.
-    fn may_read(&self, user: &str, key: &DocumentKey, connection: &Connection) -> bool {
-        let (operation, target) = (OperationId::GetDocument, Target::Documents(Place::from(key)));
-        let allowed = self.door.rules().allows(user, operation, &target);
-        if !allowed {
-            connection.record_login(&user.into(), Some((operation, target)));
-        }
-        allowed
     }
 }
 

@@ -23,13 +23,9 @@ use tonic::codec::CompressionEncoding;
 use tower::Service;
 
 use crate::{
-    auth::Door,
+    auth::Authorizer,
     connection::{Connection, Connections, Reservation},
-    grpc::{
-        request_budget::{BudgetedBody, RequestReservation},
-        watch::ServiceWatch,
-        xds::Xds,
-    },
+    grpc::{watch::ServiceWatch, xds::Xds},
     metrics::Metrics,
     model::limits,
     proto::{
@@ -45,6 +41,7 @@ use crate::{
 #[derive(Clone)]
 pub struct Grpc {
     connections: Arc<Connections>,
+    authorizer: Arc<Authorizer>,
     unary: RequestServer<request::Unary>,
     stream: BiRequestStreamServer<stream::Streams>,
     discovery: AggregatedDiscoveryServiceServer<Xds>,
@@ -57,15 +54,17 @@ impl Grpc {
         connections: Arc<Connections>,
         metrics: Arc<Metrics>,
         group: Arc<dyn Agreement>,
-        door: Arc<Door>,
+        authorizer: Arc<Authorizer>,
         watches: Watches,
     ) -> Self {
-        let watch = ServiceWatchServer::new(ServiceWatch { watches, door: door.clone() });
-        let discovery = Xds::service(connections.clone(), group.clone(), door.clone());
-        let unary = request::Unary::new(connections.clone(), metrics.clone(), group, door);
+        let watch = ServiceWatchServer::new(ServiceWatch { watches, authorizer: authorizer.clone() })
+            .max_decoding_message_size(limits::STREAM_MESSAGE_BYTES);
+        let discovery = Xds::service(connections.clone(), group.clone(), authorizer.clone());
+        let unary = request::Unary::new(connections.clone(), metrics.clone(), group, authorizer.clone());
         let streams = stream::Streams::new(connections.clone(), metrics);
         Self {
             connections,
+            authorizer,
             unary: RequestServer::new(unary)
                 .accept_compressed(CompressionEncoding::Gzip)
                 .max_decoding_message_size(limits::MESSAGE_BYTES),
@@ -101,13 +100,18 @@ impl Grpc {
     }
 
     /// Answers a unary call. The reservation of the response is kept until the response is sent.
-    async fn call_unary(&self, mut request: Request<hyper::body::Incoming>) -> Response<Body> {
+    async fn call_unary(&self, request: Request<hyper::body::Incoming>) -> Response<Body> {
         let Some(connection) = request.extensions().get::<Arc<Connection>>().cloned() else {
             return status::unreadable().into_http();
         };
-        let reservation = RequestReservation::default();
-        request.extensions_mut().insert(reservation.clone());
-        let request = request.map(|body| BudgetedBody::new(body, self.connections.clone(), connection, reservation));
+        let (mut head, body) = request.into_parts();
+        let Ok((message, reservation)) = self.read_message(body, &connection).await else {
+            return status::unreadable().into_http();
+        };
+        if let Err(error) = &reservation {
+            head.extensions.insert(*error);
+        }
+        let request = Request::from_parts(head, http_body_util::Full::new(message));
         let mut response = status::as_nacos(infallible(self.unary.clone().call(request).await));
         let reserved = response.extensions_mut().remove::<Arc<Reservation>>().and_then(Arc::into_inner);
         reserved.unwrap_or_default().hold(response)

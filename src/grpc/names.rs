@@ -2,10 +2,8 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use compact_str::CompactString;
-
 use crate::{
-    access::{OperationId, Place, Target},
+    auth::Principal,
     connection::Connection,
     grpc::request::{Unary, refusal},
     model::{NamePattern, RegistryError, ServiceKey, limits},
@@ -27,14 +25,19 @@ impl Unary {
         &self,
         NamesRequest { pattern, watch }: NamesRequest,
         connection: &Connection,
-        user: Option<CompactString>,
+        principal: &Principal,
     ) -> Result<Body, RequestError> {
         let client = connection.id();
         let Some(NamesWatch { known, initial }) = watch else {
             self.handle(Input::IgnoreNames { client: client.clone(), pattern })?;
             return Ok(wire::done());
         };
-        let watch = Input::WatchNames { client: client.clone(), pattern: pattern.clone(), user: user.clone(), initial };
+        let watch = Input::WatchNames {
+            client: client.clone(),
+            pattern: pattern.clone(),
+            visibility: principal.visibility(),
+            initial,
+        };
         self.runtime().handle(watch).map_err(|rejection| match rejection {
             NodeError::Registry(RegistryError::TooManyPatterns) => {
                 RequestError::typed(rejection.code(), RegistryError::TooManyPatterns.to_string())
@@ -42,7 +45,7 @@ impl Unary {
             _ => refusal(&rejection),
         })?;
         let known: BTreeSet<ServiceKey> = known.into_iter().collect();
-        let compare = |runtime: &Runtime| self.differences(runtime, &pattern, &known, user.as_deref());
+        let compare = |runtime: &Runtime| self.differences(runtime, &pattern, &known, principal);
         let (differences, is_full) = self.read(compare).await.map_err(|rejection| refusal(&rejection))?;
         let mut rest = differences.chunks(limits::LISTENED_AT_ONCE).peekable();
         loop {
@@ -64,13 +67,9 @@ impl Unary {
         runtime: &Runtime,
         pattern: &NamePattern,
         known: &BTreeSet<ServiceKey>,
-        user: Option<&str>,
+        principal: &Principal,
     ) -> Result<Differences, NodeError> {
-        let rules = self.door.rules();
-        let may_read = |service: &Arc<ServiceKey>| {
-            let target = || Target::Services(Place::from(&**service));
-            user.is_none_or(|user| rules.allows(user, OperationId::Subscribe, &target()))
-        };
+        let may_read = |service: &Arc<ServiceKey>| principal.may_read(service);
         let all = runtime.reader().complete()?.matching(pattern).filter(may_read).take(limits::MATCHES + 1);
         let mut all: BTreeSet<Arc<ServiceKey>> = all.collect();
         let is_full = all.len() > limits::MATCHES;

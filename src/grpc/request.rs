@@ -2,14 +2,13 @@
 
 use std::{sync::Arc, time::Duration};
 
-use compact_str::CompactString;
 use tokio::time::{Instant, timeout};
 use tonic::{Request, Response, Status, async_trait};
 
 use crate::{
-    auth::Door,
+    auth::{Authorized, Authorizer, Principal},
     connection::{BudgetError, Connection, Connections, Reservation, payload},
-    grpc::{admission, request_budget::RequestReservation, status},
+    grpc::{admission, status},
     metrics::{Metrics, RequestResult},
     model::{
         CONSISTENCY, ClusterFilter, Consistency, ConsistencyError, PersistentOperation, Proposal, Published,
@@ -33,8 +32,8 @@ const CATCHING_UP: Duration = Duration::from_secs(2);
 pub(super) struct Unary {
     connections: Arc<Connections>,
     metrics: Arc<Metrics>,
-    pub(super) group: Arc<dyn Agreement>,
-    pub(super) door: Arc<Door>,
+    group: Arc<dyn Agreement>,
+    authorizer: Arc<Authorizer>,
 }
 
 #[async_trait]
@@ -42,22 +41,26 @@ impl request_server::Request for Unary {
     async fn request(&self, request: Request<Payload>) -> Result<Response<Payload>, Status> {
         let since = Instant::now();
         let connection = request.extensions().get::<Arc<Connection>>().cloned().ok_or_else(status::unreadable)?;
-        let reservation = request.extensions().get::<RequestReservation>().cloned().unwrap_or_default();
+        let over_budget = request.extensions().get::<BudgetError>().copied();
         let payload = request.into_inner();
         let kind = payload.metadata.as_ref().and_then(|metadata| RequestType::of(&metadata.r#type));
         if kind == Some(RequestType::ServerCheck) {
             status::refused_in(self.connections.runtime().cluster().phase)?;
         }
-        let answer = match (reservation.get(), kind) {
-            (Some(Err(error)), _) => Err(overloaded(kind, *error)),
-            (_, Some(kind)) => self.answer(kind, &connection, &payload).await,
+        let credentials = admission::credentials(payload.metadata.as_ref().map(|metadata| &metadata.headers));
+        let principal = self.authorizer.authenticate(credentials, connection.peer().ip()).await;
+        let rules = principal.session().map(|_| self.authorizer.rules());
+        let mut answer = match (over_budget, kind) {
+            (Some(error), _) => Err(overloaded(kind, error)),
+            (_, Some(kind)) => self.answer(kind, &principal, &connection, &payload).await,
             (_, None) => Err(RequestError::state(302, "RequestHandler Not Found")),
         };
-        let reserved = self.connections.reserve(&connection, answer.as_ref().map_or(0, Body::len));
-        let (answer, reserved) = match reserved {
-            Ok(reserved) => (answer, reserved),
-            Err(error) => (Err(overloaded(kind, error)), Reservation::default()),
-        };
+        // The permission may have ended while the request was in progress.
+        rules.inspect(|rules| self.authorizer.review(&self.connections, &connection, rules));
+        let (mut reserved, bytes) = (Reservation::default(), answer.as_ref().map_or(0, Body::len));
+        if let Err(error) = self.connections.reserve(&mut reserved, &connection, || principal.party(), bytes) {
+            answer = Err(overloaded(kind, error));
+        }
         let mut response = Response::new(self.render(kind, answer, since));
         response.extensions_mut().insert(Arc::new(reserved));
         Ok(response)
@@ -69,9 +72,9 @@ impl Unary {
         connections: Arc<Connections>,
         metrics: Arc<Metrics>,
         group: Arc<dyn Agreement>,
-        door: Arc<Door>,
+        authorizer: Arc<Authorizer>,
     ) -> Self {
-        Self { connections, metrics, group, door }
+        Self { connections, metrics, group, authorizer }
     }
 
     pub(super) fn runtime(&self) -> &Runtime {
@@ -102,6 +105,7 @@ impl Unary {
     async fn answer(
         &self,
         kind: RequestType,
+        principal: &Principal,
         connection: &Connection,
         payload: &Payload,
     ) -> Result<Body, RequestError> {
@@ -118,8 +122,7 @@ impl Unary {
         }
         let body = payload.body.as_ref().map_or(&[][..], |body| &body.value);
         let headers = payload.metadata.as_ref().map(|metadata| &metadata.headers);
-        let request = wire::decode(kind, body)?;
-        let user = admission::admit(&self.door, connection, headers, &request).await?;
+        let request = admission::authorize(principal, connection, kind, body)?;
         request.check_metadata(self.connections.settings().metadata)?;
         connection.touch(now);
         if reads(&request) {
@@ -129,7 +132,7 @@ impl Unary {
             self.catch_up(consistency).await?;
         }
         let app = headers.and_then(|headers| headers.get(APP)).map_or("", String::as_str);
-        self.perform(request, connection, user, app).await
+        self.perform(request, connection, principal, app).await
     }
 
     /// Waits until this node may answer a read with the requested consistency.
@@ -140,8 +143,18 @@ impl Unary {
         }
     }
 
+    pub(super) async fn propose(&self, principal: &Principal, proposal: Proposal) -> Result<Reply, GroupError> {
+        let _place = principal.begin_proposal()?;
+        self.group.propose(proposal).await
+    }
+
     /// Proposes a change of a persistent instance to the Raft group.
-    async fn persist(&self, service: ServiceKey, operation: PersistentInstanceOperation) -> Result<Body, RequestError> {
+    async fn persist(
+        &self,
+        principal: &Principal,
+        service: ServiceKey,
+        operation: PersistentInstanceOperation,
+    ) -> Result<Body, RequestError> {
         let (operation, answer) = match operation {
             PersistentInstanceOperation::Register(instance) => {
                 (PersistentOperation::Register { service, instance }, wire::registered())
@@ -150,23 +163,23 @@ impl Unary {
                 (PersistentOperation::Deregister { service, ip, port }, wire::deregistered())
             }
         };
-        self.group.propose(Proposal::Instance(operation)).await.map_err(failed)?;
+        self.propose(principal, Proposal::Instance(operation)).await.map_err(failed)?;
         Ok(answer)
     }
 
-    /// `user` is None if nobody had to log in. `app` is the application, if the request names it.
+    /// `app` is the application, if the request names it.
     async fn perform(
         &self,
-        request: wire::Request,
+        request: Authorized<wire::Request>,
         connection: &Connection,
-        user: Option<CompactString>,
+        principal: &Principal,
         app: &str,
     ) -> Result<Body, RequestError> {
         let client = connection.id().clone();
-        match request {
+        match request.into_inner() {
             wire::Request::HealthCheck => Ok(wire::done()),
-            wire::Request::Document(request) => Box::pin(self.document(request, connection, user)).await,
-            wire::Request::Names(request) => Box::pin(self.watch_names(request, connection, user)).await,
+            wire::Request::Document(request) => Box::pin(self.document(request, connection, principal)).await,
+            wire::Request::Names(request) => Box::pin(self.watch_names(request, connection, principal)).await,
             wire::Request::NotImplemented(kind) => {
                 Err(RequestError::typed(501, format!("{} is not supported by this server", kind.name())))
             }
@@ -177,7 +190,9 @@ impl Unary {
             wire::Request::Instance(service, InstanceOperation::Deregister) => {
                 self.write(connection, service, WriteOperation::Deregister).await.map(|_| wire::deregistered())
             }
-            wire::Request::PersistentInstance(service, operation) => Box::pin(self.persist(service, operation)).await,
+            wire::Request::PersistentInstance(service, operation) => {
+                Box::pin(self.persist(principal, service, operation)).await
+            }
             wire::Request::Batch(service, content) => self
                 .write(connection, service, WriteOperation::Register(content))
                 .await
@@ -193,6 +208,8 @@ impl Unary {
                     let Reply::Snapshot(snapshot) = runtime.handle(input.clone())? else {
                         unreachable!("a subscription is answered with a list")
                     };
+                    let snapshot =
+                        if subscribe || principal.may_read(&service) { snapshot } else { Snapshot::default() };
                     match runtime.reader().list(runtime.clock().tick(), &snapshot, most) {
                         // Clients ignore the list in the response to an unsubscription, so an empty one is sent if it is too
                         // long.

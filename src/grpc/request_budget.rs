@@ -1,20 +1,17 @@
-//! Reserves memory for a unary request before its body is read.
+//! Reads the message of a unary request, and reserves memory for its bytes as they arrive.
 //!
-//! A gRPC message starts with its length. If there is not enough memory for it, the body is read and dropped, and the handler
-//! gets an empty message of the same type instead. So the client gets an error with the response type that it expects.
+//! If there is not enough memory, the rest is read and dropped, and the handler gets an empty message of the same type instead. So
+//! the client gets an error with the response type that it expects.
 
-use std::{
-    pin::Pin,
-    sync::{Arc, OnceLock},
-    task::{Context, Poll, ready},
-};
-
-use axum::body::{Bytes, HttpBody};
-use hyper::body::{Frame, Incoming};
+use axum::body::Bytes;
+use bytes::BytesMut;
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
 use prost::{Message, encoding};
 
 use crate::{
-    connection::{BudgetError, Connection, Connections, Reservation},
+    connection::{BudgetError, Connection, Party, Reservation},
+    grpc::{Grpc, admission::credentials},
     model::limits,
     proto::{Metadata, Payload},
 };
@@ -22,82 +19,65 @@ use crate::{
 /// Length of the gRPC prefix: a byte that says whether the message is compressed, and the length of the message.
 const PREFIX: usize = 5;
 
-/// The reservation of a request, or why there is none. Not set until the first bytes arrive.
-pub(super) type RequestReservation = Arc<OnceLock<Result<Reservation, BudgetError>>>;
-
-/// The body of a request. It reserves memory when the first bytes arrive.
-pub(super) struct BudgetedBody {
-    body: Incoming,
-    connections: Arc<Connections>,
-    connection: Arc<Connection>,
-    reservation: RequestReservation,
-    /// The empty message that the handler gets if there is not enough memory.
-    instead: Option<Bytes>,
-}
-
-impl BudgetedBody {
-    pub(super) fn new(
-        body: Incoming,
-        connections: Arc<Connections>,
-        connection: Arc<Connection>,
-        reservation: RequestReservation,
-    ) -> Self {
-        Self { body, connections, connection, reservation, instead: None }
-    }
-
-    /// Reserves memory for the message that starts with these bytes.
-    fn admit(&mut self, begin: &Bytes) {
-        let reservation = self.connections.reserve(&self.connection, announced(begin));
-        if reservation.is_err() {
-            self.instead = Some(nothing_but(kind(begin)));
+impl Grpc {
+    /// The message with its prefix, and its reservation or why there is none. Of a message that is too long only the beginning.
+    pub(super) async fn read_message(
+        &self,
+        mut body: Incoming,
+        connection: &Connection,
+    ) -> hyper::Result<(Bytes, Result<Reservation, BudgetError>)> {
+        let (mut message, mut reservation) = (BytesMut::new(), Reservation::default());
+        let mut reserve = |message: &[u8], bytes| {
+            self.connections.reserve(&mut reservation, connection, || self.party(message, connection), bytes)
+        };
+        let mut reserved = Ok(());
+        while !is_too_long(&message)
+            && let Some(frame) = body.frame().await
+        {
+            if let (Ok(data), Ok(())) = (frame?.into_data(), reserved) {
+                message.extend_from_slice(&data);
+                reserved = reserve(&message, message.len());
+                if reserved.is_err() {
+                    message = nothing_but(metadata(&message).r#type).into();
+                }
+            }
         }
-        // This is the only place that sets it.
-        let _ = self.reservation.set(reservation);
+        // A compressed message may unfold to any length.
+        if message.first() == Some(&1)
+            && let Err(error) = reserve(&message, limits::MESSAGE_BYTES)
+        {
+            return Ok((nothing_but(String::new()), Err(error)));
+        }
+        Ok((message.freeze(), reserved.map(|()| reservation)))
     }
-}
 
-impl HttpBody for BudgetedBody {
-    type Data = Bytes;
-    type Error = hyper::Error;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
-        loop {
-            let frame = ready!(Pin::new(&mut self.body).poll_frame(context)?);
-            if self.reservation.get().is_none()
-                && let Some(data) = frame.as_ref().and_then(Frame::data_ref).filter(|data| !data.is_empty())
-            {
-                self.admit(&data.clone());
-            }
-            match frame {
-                Some(_) if self.instead.is_some() => {}
-                Some(frame) => return Poll::Ready(Some(Ok(frame))),
-                None => return Poll::Ready(self.instead.take().map(|instead| Ok(Frame::data(instead)))),
-            }
+    /// Who sends the message that starts with these bytes. If they have no token, the earlier requests of the connection tell.
+    fn party(&self, begin: &[u8], connection: &Connection) -> Party {
+        let headers = metadata(begin).headers;
+        let party = self.authorizer.authenticate_token(credentials(Some(&headers)), connection.peer().ip()).party();
+        match (party, connection.login().sessions.last()) {
+            (Party::Anonymous(_), Some(session)) => Party::User(session.user.clone()),
+            (party, _) => party,
         }
     }
 }
 
-/// The largest size in memory of the message that starts with these bytes.
-fn announced(begin: &[u8]) -> usize {
-    match begin.first_chunk::<PREFIX>() {
-        Some([0, length @ ..]) => (u32::from_be_bytes(*length) as usize).min(limits::MESSAGE_BYTES),
-        // The message is compressed, or these bytes do not contain its whole length.
-        _ => limits::MESSAGE_BYTES,
-    }
+/// Whether the message that starts with these bytes is longer than the limit, or says that it is.
+fn is_too_long(begin: &[u8]) -> bool {
+    begin.split_first_chunk::<PREFIX>().is_some_and(|([_, length @ ..], rest)| {
+        rest.len().max(u32::from_be_bytes(*length) as usize) > limits::MESSAGE_BYTES
+    })
 }
 
-/// The type of the message that starts with these bytes. Empty if the metadata is not at the start, where all clients write it.
-fn kind(begin: &Bytes) -> String {
-    let mut rest = begin.slice(PREFIX.min(begin.len())..);
-    let mut metadata = || {
+/// The metadata of the message that starts with these bytes. Empty if it is not at the start, where all clients write it.
+fn metadata(begin: &[u8]) -> Metadata {
+    let read = || {
+        let mut rest = begin.get(PREFIX..)?;
         let (field, _) = encoding::decode_key(&mut rest).ok()?;
         let length = encoding::decode_varint(&mut rest).ok()? as usize;
         (field == METADATA_FIELD).then(|| Metadata::decode(rest.get(..length)?).ok())?
     };
-    metadata().map(|metadata| metadata.r#type).unwrap_or_default()
+    read().unwrap_or_default()
 }
 
 /// Field number of the metadata in a `Payload`.
@@ -119,12 +99,11 @@ mod tests {
     fn a_message_is_known_by_its_beginning() {
         let message = payload("InstanceRequest", "10.0.0.1".into(), vec![b' '; 100_000].into()).encode_to_vec();
         let whole = [&[0], &(message.len() as u32).to_be_bytes()[..], &message].concat();
-        let begin = Bytes::from(whole).slice(..1_000);
-        assert_eq!((announced(&begin), kind(&begin).as_str()), (message.len(), "InstanceRequest"));
+        assert_eq!(metadata(&whole[..1_000]).r#type, "InstanceRequest");
         for cut in 0..30 {
-            assert_eq!(kind(&begin.slice(..cut)), "");
+            assert_eq!(metadata(&whole[..cut]).r#type, "");
         }
-        assert_eq!(announced(&[1, 0, 0, 0, 1]), limits::MESSAGE_BYTES, "it may unfold to any length");
-        assert_eq!(kind(&nothing_but("x".into())), "x");
+        assert!(is_too_long(&[0, 1, 0, 0, 0]) && !is_too_long(&whole));
+        assert_eq!(metadata(&nothing_but("x".into())).r#type, "x");
     }
 }

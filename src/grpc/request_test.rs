@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tonic::Request;
 
 use crate::{
-    auth::{AuthMode, Door},
+    auth::{AuthMode, Authorizer},
     connection::{ConnectionSettings, Connections, Limits, Liveness, Transport, payload},
     grpc::request::Unary,
     metrics::Metrics,
@@ -79,9 +79,9 @@ impl Client {
         connections.register(connection, setup.attributes(), &outbound).expect("set up");
         let group = Arc::new(Divided { failure, caught_up: Mutex::default(), recovers: Mutex::default() });
         let (runtime, own) = (connections.runtime().clone(), group.clone());
-        let door = Door::new(AuthMode::Off, runtime, own, directory.path()).expect("random numbers");
+        let authorizer = Authorizer::new(AuthMode::Off, runtime, own, directory.path()).expect("random numbers");
         let metrics = Metrics::install().expect("metrics");
-        let unary = Unary::new(connections.clone(), metrics, group.clone(), Arc::new(door));
+        let unary = Unary::new(connections.clone(), metrics, group.clone(), Arc::new(authorizer));
         Self { unary, connections, group, transport, _data: directory }
     }
 

@@ -8,8 +8,7 @@ use futures_util::stream;
 use tonic::{Request, Response, Status, async_trait};
 
 use crate::{
-    access::OperationId,
-    auth::Door,
+    auth::Authorizer,
     connection::Connection,
     grpc::admission,
     model::{Address, Metadata, ServiceKey, ServiceMetadata},
@@ -21,7 +20,7 @@ use crate::{
 /// Serves watches on the gRPC port.
 pub(super) struct ServiceWatch {
     pub(super) watches: Watches,
-    pub(super) door: Arc<Door>,
+    pub(super) authorizer: Arc<Authorizer>,
 }
 
 type Events = Pin<Box<dyn Stream<Item = Result<WatchEvent, Status>> + Send>>;
@@ -31,7 +30,7 @@ impl service_watch_server::ServiceWatch for ServiceWatch {
     type WatchStream = Events;
 
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<Events>, Status> {
-        let user = admission::admit_stream(&self.door, &request, OperationId::WatchServices).await?;
+        let principal = admission::watcher(&self.authorizer, &request)?;
         // The client needs no other stream on this connection.
         request.extensions().get::<Arc<Connection>>().inspect(|connection| connection.set_discovery());
         let WatchRequest { namespace, group, service, revision } = request.into_inner();
@@ -39,7 +38,7 @@ impl service_watch_server::ServiceWatch for ServiceWatch {
         let scope = scope.map_err(|error| Status::invalid_argument(error.to_string()))?;
         let known: Known =
             revision.parse().map_err(|error: RevisionError| Status::invalid_argument(error.to_string()))?;
-        let watch = self.watches.begin(scope, known, user).await.map_err(|why| match why {
+        let watch = self.watches.begin(scope, known, principal).await.map_err(|why| match why {
             WatchError::TooMany => Status::resource_exhausted(why.to_string()),
             WatchError::Stopping => Status::unavailable(why.to_string()),
         })?;

@@ -1,30 +1,52 @@
 //! The sender of a request, as its headers describe it.
 
 use std::{
-    convert::Infallible,
-    net::{IpAddr, SocketAddr},
+    net::{IpAddr, Ipv4Addr},
     time::Duration,
 };
 
-use axum::{
-    extract::FromRequestParts,
-    http::{HeaderMap, Uri, header::COOKIE, request::Parts},
-};
+use axum::http::{Extensions, HeaderMap, Uri, header::COOKIE};
 use base64::{Engine, prelude::BASE64_STANDARD};
 use compact_str::CompactString;
+use ipnet::IpNet;
 
-use crate::{auth::Credentials, http::is_from_own_page, model::Language};
+use crate::{auth::Credentials, http::is_from_own_page};
 
 /// Address of the client. The server adds it to the extensions of each request.
 #[derive(Clone, Copy, Debug)]
-pub struct PeerAddress(pub SocketAddr);
+pub struct ClientAddress(pub IpAddr);
+
+impl ClientAddress {
+    /// Follows `X-Forwarded-For`, or else `X-Real-IP`, back from the other end of the connection while it is a trusted proxy. Each
+    /// proxy appends the address that it sees. Clients can write anything before that.
+    pub fn resolve(peer: IpAddr, headers: &HeaderMap, proxies: &[IpNet]) -> Self {
+        let is_proxy = |ip: IpAddr| proxies.iter().any(|proxy| proxy.contains(&ip));
+        let mut client = peer.to_canonical();
+        if is_proxy(client) {
+            let name = if headers.contains_key("x-forwarded-for") { "x-forwarded-for" } else { "x-real-ip" };
+            let hops = headers.get_all(name).iter().flat_map(|line| line.as_bytes().split(|byte| *byte == b','));
+            let mut hops = hops.rev().map_while(|hop| str::from_utf8(hop).ok()?.trim().parse::<IpAddr>().ok());
+            while is_proxy(client)
+                && let Some(hop) = hops.next()
+            {
+                client = hop.to_canonical();
+            }
+        }
+        Self(client)
+    }
+
+    /// The address in the extensions of a request. Unspecified for a request that came over no socket.
+    pub fn of(extensions: &Extensions) -> IpAddr {
+        extensions.get::<Self>().map_or(Ipv4Addr::UNSPECIFIED.into(), |address| address.0)
+    }
+}
 
 /// Name and version of the client software, from `User-Agent` or, for the C++ SDK, from `Client-Version`.
 pub(super) fn agent(headers: &HeaderMap) -> &str {
     first_of(headers, ["User-Agent", "Client-Version"])
 }
 
-fn text<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
+pub(super) fn text<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
     headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default().trim()
 }
 
@@ -87,14 +109,6 @@ impl HeaderLogin {
     }
 }
 
-impl<S: Send + Sync> FromRequestParts<S> for Language {
-    type Rejection = Infallible;
-
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
-        Ok(Self::accepted(text(&parts.headers, "Accept-Language")))
-    }
-}
-
 /// The sender of a request.
 #[derive(Clone, Default)]
 pub(super) struct Caller {
@@ -104,25 +118,17 @@ pub(super) struct Caller {
     pub(super) app: CompactString,
     /// Who the sender says to be.
     pub(super) login: HeaderLogin,
-    /// IP address of the other end of the connection. Nobody can forge it.
-    pub(super) peer: Option<IpAddr>,
-    /// IP address of the client. If a proxy sent the request, the address in its headers.
-    pub(super) ip: Option<IpAddr>,
     /// How long the sender waits for a change of a document.
     pub(super) poll: Option<Duration>,
 }
 
 impl Caller {
-    fn read(uri: &Uri, headers: &HeaderMap, peer: Option<IpAddr>) -> Self {
+    pub(super) fn read(uri: &Uri, headers: &HeaderMap) -> Self {
         let text = |name| text(headers, name);
-        let forwarded = text("X-Forwarded-For").split(',').next().unwrap_or_default().trim();
-        let named = [forwarded, text("X-Real-IP")].into_iter().find_map(|ip| ip.parse().ok());
         Self {
             agent: agent(headers).into(),
             app: first_of(headers, ["app", "Client-AppName"]).into(),
             login: HeaderLogin::read(uri, headers),
-            peer,
-            ip: named.or(peer),
             poll: text("Long-Pulling-Timeout")
                 .parse()
                 .ok()
@@ -132,22 +138,16 @@ impl Caller {
     }
 }
 
-impl<S: Send + Sync> FromRequestParts<S> for Caller {
-    type Rejection = Infallible;
-
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
-        let peer = parts.extensions.get::<PeerAddress>().map(|peer| peer.0.ip().to_canonical());
-        Ok(Self::read(&parts.uri, &parts.headers, peer))
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn caller(headers: &[(&'static str, &'static str)]) -> Caller {
-        let headers = headers.iter().map(|(name, value)| (name.parse().expect("a name"), value.parse().expect("text")));
-        Caller::read(&Uri::default(), &headers.collect(), Some(IpAddr::from([10, 0, 0, 9])))
+    fn header_map(headers: &[(&str, &str)]) -> HeaderMap {
+        headers.iter().map(|(name, value)| (name.parse().expect("a name"), value.parse().expect("text"))).collect()
+    }
+
+    fn caller(headers: &[(&str, &str)]) -> Caller {
+        Caller::read(&Uri::default(), &header_map(headers))
     }
 
     #[test]
@@ -184,10 +184,18 @@ mod tests {
     }
 
     #[test]
-    fn the_address_is_that_of_the_first_proxy_header_or_of_the_connection() {
-        let ip = |headers: &[(&'static str, &'static str)]| caller(headers).ip.expect("known").to_string();
-        assert_eq!(ip(&[("x-forwarded-for", "10.1.1.1, 10.2.2.2"), ("x-real-ip", "10.3.3.3")]), "10.1.1.1");
-        assert_eq!(ip(&[("x-forwarded-for", "unknown"), ("x-real-ip", "10.3.3.3")]), "10.3.3.3");
-        assert_eq!(ip(&[]), "10.0.0.9");
+    fn only_trusted_proxies_can_name_the_client() {
+        let proxies = ["10.0.0.0/24".parse().expect("a network")];
+        let (forwarded, real) = ("x-forwarded-for", "x-real-ip");
+        for (peer, headers, client) in [
+            ("10.9.9.9", &[(forwarded, "10.1.1.1"), (real, "10.1.1.1")][..], "10.9.9.9"),
+            ("10.0.0.9", &[(forwarded, "10.1.1.1, 10.2.2.2, 10.0.0.8"), (real, "10.3.3.3")], "10.2.2.2"),
+            ("10.0.0.9", &[(forwarded, "10.1.1.1"), (forwarded, "10.2.2.2")], "10.2.2.2"),
+            ("10.0.0.9", &[(forwarded, "10.1.1.1, unknown")], "10.0.0.9"),
+            ("::ffff:10.0.0.9", &[(real, "10.3.3.3")], "10.3.3.3"),
+        ] {
+            let found = ClientAddress::resolve(peer.parse().expect("an address"), &header_map(headers), &proxies);
+            assert_eq!(found.0.to_string(), client, "{peer} {headers:?}");
+        }
     }
 }

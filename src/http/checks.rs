@@ -1,32 +1,24 @@
 //! Health checks in Roster's own API, which the command line uses: the check of a cluster, and why instances are unhealthy.
 
-use std::sync::Arc;
-
-use axum::{Json, body::Bytes, extract::State};
+use axum::{Json, body::Bytes};
 use compact_str::CompactString;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::{
     check::parse_header,
-    http::{Api, ApiError, bad_request, params::Params, roster_api::service},
+    http::{ApiError, bad_request, context::Context},
     model::{
-        ClusterMetadata, DEFAULT_CLUSTER, HealthChecker, MetadataOperation, Param, Proposal, ServiceKey, check_param,
-        check_port,
+        ClusterMetadata, DEFAULT_CLUSTER, HealthChecker, MetadataOperation, Param, Proposal, check_param, check_port,
     },
     registry::ServiceView,
     wire::{self, CheckerJson},
 };
 
-/// A change of the check of a cluster. `group` and `namespace` have the usual defaults.
+/// A change of the check of a cluster.
 #[derive(Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[serde(rename_all = "camelCase")]
 struct Change {
-    service: String,
-    #[serde(default)]
-    group: String,
-    #[serde(default)]
-    namespace: String,
     cluster: Option<CompactString>,
     /// As `healthChecker` in the API of Nacos.
     checker: Value,
@@ -34,19 +26,20 @@ struct Change {
     port: Option<i64>,
 }
 
-fn cluster_name(given: &str) -> Result<CompactString, ApiError> {
+pub(super) fn cluster_name(given: &str) -> Result<CompactString, ApiError> {
     let name = if given.is_empty() { DEFAULT_CLUSTER } else { given };
     check_param(Param::Cluster, name).map_err(bad_request)?;
     Ok(name.into())
 }
 
 /// `GET /roster/v1/services/check?service=&group=&namespace=&cluster=`: shows the health check of a cluster.
-pub(super) async fn show(State(api): State<Arc<Api>>, params: Params) -> Result<Json<Value>, ApiError> {
-    let (service, cluster) = (service(&params)?, cluster_name(params.text("cluster"))?);
-    let found = api.reader().service(&service)?.filter(|(_, view)| view.listed);
+pub(super) async fn show(context: &Context) -> Result<Json<Value>, ApiError> {
+    let Context { api, params, .. } = context;
+    let (service, cluster) = (context.service()?, cluster_name(params.text("cluster"))?);
+    let found = api.service(&service)?.filter(|(_, view)| view.listed);
     let Some((_, view)) = found else { return Err(ApiError::not_found(format!("there is no service {service}"))) };
     let ClusterMetadata { checker, check_port, use_instance_port, pace, .. } = view.settings(&cluster);
-    let mut shown = json!(CheckerJson(&checker, pace));
+    let mut shown = json!(CheckerJson::new(&checker, pace).with_secrets(context.principal.is_admin()));
     if let Some(checker) = shown.as_object_mut() {
         checker.remove("pwd");
     }
@@ -55,18 +48,20 @@ pub(super) async fn show(State(api): State<Arc<Api>>, params: Params) -> Result<
 }
 
 /// `POST /roster/v1/services/check`: replaces the health check of a cluster. What is left out gets its default.
-pub(super) async fn change(State(api): State<Arc<Api>>, body: Bytes) -> Result<Json<Value>, ApiError> {
-    let asked: Change = serde_json::from_slice(&body).map_err(bad_request)?;
-    let service = ServiceKey::new(&asked.namespace, &asked.group, &asked.service).map_err(bad_request)?;
-    if service.name.trim().is_empty() {
-        return Err(bad_request("Param 'service' is blank"));
-    }
+pub(super) async fn change(context: &Context) -> Result<Json<Value>, ApiError> {
+    let asked: Change = context.body()?;
+    let service = context.service()?.into_inner();
     let cluster = cluster_name(asked.cluster.as_deref().unwrap_or_default())?;
     let known = ["TCP", "HTTP", "MYSQL", "NONE"];
     if !asked.checker["type"].as_str().is_some_and(|kind| known.contains(&kind)) {
         return Err(bad_request(format!("the type of the checker must be one of {}", known.join(", "))));
     }
     let (checker, pace) = wire::decode_checker(&asked.checker.to_string()).map_err(bad_request)?;
+    let used = json!(CheckerJson::new(&checker, pace));
+    let mut given = asked.checker.as_object().into_iter().flatten();
+    if let Some((name, _)) = given.find(|(name, value)| !value.is_null() && used.get(name).is_none()) {
+        return Err(bad_request(format!("a checker of this type has no member `{name}`")));
+    }
     if let HealthChecker::Http { headers, .. } = &checker
         && let Some(wrong) = headers.split('|').find(|header| !header.is_empty() && parse_header(header).is_none())
     {
@@ -80,7 +75,7 @@ pub(super) async fn change(State(api): State<Arc<Api>>, body: Bytes) -> Result<J
         use_instance_port: port.is_none(),
         ..ClusterMetadata::default()
     };
-    api.propose(Proposal::Metadata(MetadataOperation::Check { service, cluster, metadata })).await?;
+    context.propose(Proposal::Metadata(MetadataOperation::Check { service, cluster, metadata })).await?;
     Ok(Json(json!({"changed": true})))
 }
 

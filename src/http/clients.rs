@@ -2,15 +2,14 @@
 
 use std::sync::Arc;
 
-use axum::{Extension, Json, extract::State, http::StatusCode};
-use compact_str::CompactString;
+use axum::{Json, http::StatusCode};
 use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::task::spawn_blocking;
 
 use crate::{
-    auth::Guest,
-    http::{Api, ApiError, bad_request, params::Params},
+    access::Visibility,
+    http::{Api, ApiError, bad_request, context::Context},
     model::{Attributes, ServiceKey},
     registry::{Client, ClientDetail},
 };
@@ -27,8 +26,8 @@ pub(super) struct ClientQuery {
     pub(super) text: String,
     /// The whole IP address. Empty for all.
     pub(super) ip: String,
-    /// Finds only clients of services that this user may read. None if nobody had to log in.
-    pub(super) user: Option<CompactString>,
+    /// Finds only clients of these services.
+    pub(super) visibility: Visibility,
 }
 
 /// A client that subscribes to services.
@@ -56,16 +55,13 @@ impl ClientQuery {
 
 /// `GET /roster/v1/clients?text=&ip=`: finds clients by the beginning of their IP address, or by their application. Nodes that do
 /// not answer are named.
-pub(super) async fn find(
-    State(api): State<Arc<Api>>,
-    guest: Option<Extension<Guest>>,
-    params: Params,
-) -> Result<Json<Value>, ApiError> {
+pub(super) async fn find(context: &Context) -> Result<Json<Value>, ApiError> {
+    let Context { api, params, .. } = context;
     let (text, ip) = (params.text("text").to_owned(), params.text("ip").to_owned());
     if text.trim().is_empty() && ip.is_empty() {
         return Err(bad_request("name an IP address, or a part of the name of an application"));
     }
-    let query = ClientQuery { text, ip, user: guest.and_then(|Extension(guest)| guest.user) };
+    let query = ClientQuery { text, ip, visibility: context.principal.visibility() };
     let others = api.other_nodes();
     let (own, answers) = tokio::join!(api.find_clients(query.clone()), others.clients(&query));
     let silent = others.silent(|peer| answers.iter().any(|(node, _)| node == peer));
@@ -81,7 +77,7 @@ impl Api {
     pub(super) async fn find_clients(self: &Arc<Self>, query: ClientQuery) -> Result<Vec<FoundClient>, ApiError> {
         let api = self.clone();
         let found = spawn_blocking(move || {
-            let views = api.reader().views();
+            let (views, rules) = (api.unfiltered()?, api.authorizer.rules());
             let found = views.subscribers().filter_map(|client| {
                 // Some clients name their application only when they subscribe.
                 let may_match = client.attributes.app.is_empty() || query.matches(&client, &client.attributes);
@@ -90,7 +86,7 @@ impl Api {
                 }
                 let ClientDetail { subscribes, .. } = views.client(&client.id)?;
                 let mut subscribes = subscribes.into_iter().filter(|(service, attributes)| {
-                    query.matches(&client, attributes) && api.door.may_read(query.user.as_deref(), service)
+                    query.matches(&client, attributes) && rules.shows(&query.visibility, service)
                 });
                 let (first, attributes) = subscribes.next()?;
                 let mut services = vec![ServiceKey::clone(&first)];
@@ -109,10 +105,10 @@ impl Api {
                     count,
                 })
             });
-            found.take(MOST).collect()
+            Ok(found.take(MOST).collect())
         });
         found.await.map_err(|_| {
             ApiError(StatusCode::INTERNAL_SERVER_ERROR, "the search failed; see the log of this node".to_owned())
-        })
+        })?
     }
 }

@@ -1,11 +1,8 @@
 //! `/roster/v1/cluster/…`: operations on the members of the cluster, snapshots and backups.
 
-use std::sync::Arc;
-
 use axum::{
     Json,
     body::Body,
-    extract::State,
     http::{StatusCode, header},
     response::{IntoResponse, Response},
 };
@@ -13,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::{
-    http::{Api, ApiError, bad_request, params::Params},
+    http::{Api, ApiError, bad_request, context::Context},
     model::HostPort,
     raft::{GroupError, KnownMember, MemberChange, MemberStatus, Status},
 };
@@ -100,7 +97,6 @@ impl From<KnownMember> for Voter {
 }
 
 #[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
 struct AddressBody {
     address: Option<String>,
 }
@@ -111,22 +107,25 @@ fn address(text: &str) -> Result<String, ApiError> {
 }
 
 /// `POST /roster/v1/cluster/members` with `{"address": "host:port"}`: adds the new node at this address to the cluster.
-pub(super) async fn join(State(api): State<Arc<Api>>, body: axum::body::Bytes) -> Result<Json<Value>, ApiError> {
-    let named: AddressBody = serde_json::from_slice(&body).map_err(bad_request)?;
+pub(super) async fn join(context: &Context) -> Result<Json<Value>, ApiError> {
+    let Context { api, .. } = context;
+    let named: AddressBody = context.body()?;
     let joining = address(&named.address.unwrap_or_default())?;
-    change(&api, MemberChange::Join(joining)).await
+    change(api, MemberChange::Join(joining)).await
 }
 
 /// `DELETE /roster/v1/cluster/members?address=host:port`: removes a node from the cluster.
-pub(super) async fn remove(State(api): State<Arc<Api>>, params: Params) -> Result<Json<Value>, ApiError> {
-    change(&api, MemberChange::Remove(address(params.required("address")?)?)).await
+pub(super) async fn remove(context: &Context) -> Result<Json<Value>, ApiError> {
+    let Context { api, params, .. } = context;
+    change(api, MemberChange::Remove(address(params.required("address")?)?)).await
 }
 
 /// `POST /roster/v1/cluster/leader` with `{"address": "host:port"}`, or `{}` for any node: makes another node the Raft leader.
-pub(super) async fn transfer(State(api): State<Arc<Api>>, body: axum::body::Bytes) -> Result<Json<Value>, ApiError> {
-    let named: AddressBody = serde_json::from_slice(&body).map_err(bad_request)?;
+pub(super) async fn transfer(context: &Context) -> Result<Json<Value>, ApiError> {
+    let Context { api, .. } = context;
+    let named: AddressBody = context.body()?;
     let to = named.address.as_deref().map(address).transpose()?;
-    change(&api, MemberChange::Transfer(to)).await
+    change(api, MemberChange::Transfer(to)).await
 }
 
 async fn change(api: &Api, change: MemberChange) -> Result<Json<Value>, ApiError> {
@@ -141,13 +140,15 @@ async fn change(api: &Api, change: MemberChange) -> Result<Json<Value>, ApiError
 }
 
 /// `POST /roster/v1/cluster/snapshot`: writes a Raft snapshot on this node.
-pub(super) async fn snapshot(State(api): State<Arc<Api>>) -> Result<Json<Value>, ApiError> {
+pub(super) async fn snapshot(context: &Context) -> Result<Json<Value>, ApiError> {
+    let Context { api, .. } = context;
     api.group.snapshot().await?;
     Ok(Json(json!({"begun": true})))
 }
 
 /// `GET /roster/v1/cluster/backup`: returns the applied Raft state of this node as a snapshot file.
-pub(super) async fn backup(State(api): State<Arc<Api>>) -> Result<Response, ApiError> {
+pub(super) async fn backup(context: &Context) -> Result<Response, ApiError> {
+    let Context { api, .. } = context;
     let failed = |error: std::io::Error| ApiError(StatusCode::INTERNAL_SERVER_ERROR, error.to_string());
     let file = tokio::fs::File::from_std(api.group.backup().await.map_err(no_backup)?);
     let length = file.metadata().await.map_err(failed)?.len();

@@ -1,16 +1,13 @@
 //! `GET /roster/v1/cluster`: the members of the cluster, as this node sees them.
 
-use std::sync::Arc;
-
 use axum::{
     Json,
-    extract::State,
     response::{IntoResponse, Response},
 };
 use serde::Serialize;
 
 use crate::{
-    http::{Api, cluster_admin},
+    http::{cluster_admin, context::Context},
     member::{Cluster, Peer},
     model::{Incarnation, Millis},
     node::MemberDetail,
@@ -112,7 +109,8 @@ fn shown(cluster: &Cluster, members: Vec<MemberDetail>, raft: Status) -> Cluster
     }
 }
 
-pub(super) async fn show(State(api): State<Arc<Api>>) -> Response {
+pub(super) async fn show(context: &Context) -> Response {
+    let Context { api, .. } = context;
     let members = api.connections.runtime().members();
     Json(shown(&api.cluster(), members, api.group.status())).into_response()
 }

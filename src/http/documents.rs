@@ -1,16 +1,13 @@
 //! Documents in Roster's own API, which the command line uses: also their former versions.
 
-use std::sync::Arc;
-
-use axum::{Extension, Json, body::Bytes, extract::State};
+use axum::Json;
 use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::{
-    auth::Guest,
-    documents::Documents,
-    http::{Api, ApiError, bad_request, caller::Caller, document_names::DocumentNames, params::Params},
+    auth::Authorized,
+    http::{Api, ApiError, bad_request, context::Context, reads::DocumentSearch},
     model::{ChangedBy, Document, DocumentKey, DocumentOperation, FormerDocument, Proposal},
 };
 
@@ -54,21 +51,14 @@ impl<'a> From<&'a Document> for Version<'a> {
     }
 }
 
-/// All versions of a document, the newest first.
-fn versions(documents: &Documents, key: &DocumentKey) -> Vec<FormerDocument> {
-    let current =
-        documents.get(key).map(|document| FormerDocument { document, ended: ChangedBy::default(), removed: false });
-    current.into_iter().chain(documents.history(key)).collect()
-}
-
-fn find(api: &Api, key: &DocumentKey, revision: Option<u64>) -> Result<Document, ApiError> {
-    let documents = api.reader().agreed_documents()?;
+fn find(api: &Api, key: &Authorized<DocumentKey>, revision: Option<u64>) -> Result<Document, ApiError> {
     let found = match revision {
-        None => documents.get(key),
-        Some(revision) => {
-            let all = versions(&documents, key).into_iter().map(|version| version.document);
-            all.into_iter().find(|document| document.revision == revision)
-        }
+        None => api.document(key)?,
+        Some(revision) => api
+            .versions(key)?
+            .into_iter()
+            .map(|version| version.document)
+            .find(|document| document.revision == revision),
     };
     let what = revision.map_or_else(String::new, |revision| format!(" with revision {revision}"));
     found.ok_or_else(|| ApiError::not_found(format!("there is no document {key}{what}")))
@@ -76,31 +66,31 @@ fn find(api: &Api, key: &DocumentKey, revision: Option<u64>) -> Result<Document,
 
 /// `GET /roster/v1/documents?namespace=&group=&document=`: lists documents. `*` in a name stands for any text, and an empty name
 /// for all.
-pub(super) async fn list(State(api): State<Arc<Api>>, params: Params) -> Result<Json<Value>, ApiError> {
-    let names = DocumentNames::of(&params);
-    let documents = api.reader().agreed_documents()?;
-    let namespace = names.namespace().map_err(bad_request)?;
-    let found = documents.keys(Some(&namespace)).filter(|key| names.admits(key));
-    let found = found.filter_map(|key| documents.get(key)).map(|document| json!(Version::from(&document)));
-    Ok(Json(found.collect()))
+pub(super) async fn list(context: &Context) -> Result<Json<Value>, ApiError> {
+    let Context { api, params, .. } = context;
+    let search = DocumentSearch::new(params.text("namespace"), params.text("group"), params.text("document"));
+    let (_, found) = api.documents(&context.authorize(search.map_err(bad_request)?)?, 0..usize::MAX)?;
+    Ok(Json(found.map(|document| json!(Version::from(&document))).collect()))
 }
 
 /// `GET /roster/v1/documents/text?namespace=&group=&document=&revision=`: returns a document, or a version of it.
-pub(super) async fn get(State(api): State<Arc<Api>>, params: Params) -> Result<Json<Value>, ApiError> {
+pub(super) async fn get(context: &Context) -> Result<Json<Value>, ApiError> {
+    let Context { api, params, .. } = context;
     let revision = match params.text("revision") {
         "" => None,
         given => Some(given.parse().map_err(|_| bad_request("revision is not a number"))?),
     };
-    let document = find(&api, &DocumentNames::of(&params).key().map_err(bad_request)?, revision)?;
+    let document = find(api, &context.document()?, revision)?;
     let mut shown = json!(Version::from(&document));
     shown["text"] = document.text.into();
     Ok(Json(shown))
 }
 
 /// `GET /roster/v1/documents/versions?namespace=&group=&document=`: lists the versions of a document, the newest first.
-pub(super) async fn history(State(api): State<Arc<Api>>, params: Params) -> Result<Json<Value>, ApiError> {
-    let key = DocumentNames::of(&params).key().map_err(bad_request)?;
-    let all = versions(&api.reader().agreed_documents()?, &key);
+pub(super) async fn history(context: &Context) -> Result<Json<Value>, ApiError> {
+    let Context { api, .. } = context;
+    let key = context.document()?;
+    let all = api.versions(&key)?;
     let shown = all.iter().map(|FormerDocument { document, ended, removed }| {
         json!(Version { removed: removed.then_some(ended), ..Version::from(document) })
     });
@@ -109,13 +99,8 @@ pub(super) async fn history(State(api): State<Arc<Api>>, params: Params) -> Resu
 
 /// A change of a document.
 #[derive(Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[serde(rename_all = "camelCase")]
 struct Change {
-    #[serde(default)]
-    namespace: String,
-    #[serde(default)]
-    group: String,
-    document: String,
     text: Option<String>,
     #[serde(default)]
     format: String,
@@ -124,52 +109,39 @@ struct Change {
     revision: Option<u64>,
 }
 
-fn by(api: &Api, caller: &Caller, guest: Option<Extension<Guest>>) -> ChangedBy {
-    let user = guest.and_then(|Extension(guest)| guest.user);
-    ChangedBy::new(api.connections.runtime().clock().now().wall, user, caller.address())
-}
-
 /// `POST /roster/v1/documents/text`: sets the text of a document, if it has the MD5 `expectedMd5` or does not exist.
-pub(super) async fn publish(
-    State(api): State<Arc<Api>>,
-    caller: Caller,
-    guest: Option<Extension<Guest>>,
-    body: Bytes,
-) -> Result<Json<Value>, ApiError> {
-    let change: Change = serde_json::from_slice(&body).map_err(bad_request)?;
-    let key = DocumentKey::new(&change.namespace, &change.group, &change.document).map_err(bad_request)?;
+pub(super) async fn publish(context: &Context) -> Result<Json<Value>, ApiError> {
+    let change: Change = context.body()?;
+    let key = context.document()?;
     let text = change.text.filter(|text| !text.is_empty()).ok_or_else(|| bad_request("text is missing"))?;
-    let document = Box::new(Document::new(key.clone(), &change.format, text, by(&api, &caller, guest)));
+    let document = Box::new(Document::new(DocumentKey::clone(&key), &change.format, text, context.principal.author()));
     let md5 = document.md5.clone();
-    api.propose(Proposal::Document(DocumentOperation::Publish { document, expected: change.expected_md5 })).await?;
+    context.propose(Proposal::Document(DocumentOperation::Publish { document, expected: change.expected_md5 })).await?;
     Ok(Json(json!({"published": key.to_string(), "md5": md5})))
 }
 
 /// `POST /roster/v1/documents/restore`: gives a document the text that it had at `revision`. It may be removed meanwhile.
-pub(super) async fn restore(
-    State(api): State<Arc<Api>>,
-    caller: Caller,
-    guest: Option<Extension<Guest>>,
-    body: Bytes,
-) -> Result<Json<Value>, ApiError> {
-    let change: Change = serde_json::from_slice(&body).map_err(bad_request)?;
-    let key = DocumentKey::new(&change.namespace, &change.group, &change.document).map_err(bad_request)?;
+pub(super) async fn restore(context: &Context) -> Result<Json<Value>, ApiError> {
+    let Context { api, .. } = context;
+    let change: Change = context.body()?;
+    let key = context.document()?;
     let revision = change.revision.ok_or_else(|| bad_request("revision is missing"))?;
-    let former = find(&api, &key, Some(revision))?;
-    let document = Box::new(Document { changed: by(&api, &caller, guest), ..former });
-    api.propose(Proposal::Document(DocumentOperation::Publish { document, expected: None })).await?;
+    let former = find(api, &key, Some(revision))?;
+    let document = Box::new(Document { changed: context.principal.author(), ..former });
+    context.propose(Proposal::Document(DocumentOperation::Publish { document, expected: None })).await?;
     Ok(Json(json!({"restored": key.to_string(), "revision": revision})))
 }
 
 /// `DELETE /roster/v1/documents/text?namespace=&group=&document=`: removes a document. Its versions stay.
-pub(super) async fn remove(
-    State(api): State<Arc<Api>>,
-    caller: Caller,
-    guest: Option<Extension<Guest>>,
-    params: Params,
-) -> Result<Json<Value>, ApiError> {
-    let key = DocumentNames::of(&params).key().map_err(bad_request)?;
-    let existed = api.reader().agreed_documents()?.get(&key).is_some();
-    api.propose(Proposal::Document(DocumentOperation::Remove { key, by: by(&api, &caller, guest) })).await?;
+pub(super) async fn remove(context: &Context) -> Result<Json<Value>, ApiError> {
+    let Context { api, .. } = context;
+    let key = context.document()?;
+    let existed = api.document(&key)?.is_some();
+    context
+        .propose(Proposal::Document(DocumentOperation::Remove {
+            key: key.into_inner(),
+            by: context.principal.author(),
+        }))
+        .await?;
     Ok(Json(json!({"removed": existed})))
 }

@@ -5,14 +5,15 @@
 
 use std::{sync::Arc, time::Duration};
 
-use axum::{Json, body::Bytes, extract::State};
+use axum::Json;
 use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use crate::{
-    http::{Api, ApiError, bad_request},
+    auth::Authorized,
+    http::{Api, ApiError, bad_request, context::Context},
     model::{Address, HybridTime, MetadataOperation, Millis, Proposal, ServiceKey},
     node::{Input, NodeError, Reply},
     registry::address,
@@ -41,7 +42,7 @@ const NAMED: usize = 100;
 /// An instance that is being drained.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Drain {
-    pub(super) service: ServiceKey,
+    pub(super) service: Authorized<ServiceKey>,
     pub(super) address: Address,
     pub(super) at: HybridTime,
 }
@@ -76,13 +77,8 @@ impl Left {
 }
 
 #[derive(Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[serde(rename_all = "camelCase")]
 struct Asked {
-    service: CompactString,
-    #[serde(default)]
-    group: CompactString,
-    #[serde(default)]
-    namespace: CompactString,
     ip: CompactString,
     port: u16,
     /// In seconds.
@@ -126,9 +122,10 @@ struct OnNode {
 }
 
 /// Drains an instance, or shows it again.
-pub(super) async fn drain(State(api): State<Arc<Api>>, body: Bytes) -> Result<Json<Value>, ApiError> {
-    let asked: Asked = serde_json::from_slice(&body).map_err(bad_request)?;
-    let service = ServiceKey::new(&asked.namespace, &asked.group, &asked.service).map_err(bad_request)?;
+pub(super) async fn drain(context: &Context) -> Result<Json<Value>, ApiError> {
+    let Context { api, .. } = context;
+    let asked: Asked = context.body()?;
+    let service = context.service()?;
     let timeout = Duration::from_secs(asked.timeout);
     if timeout > LONGEST_TIMEOUT {
         return Err(bad_request(format!("timeout must be at most {} seconds", LONGEST_TIMEOUT.as_secs())));
@@ -140,21 +137,21 @@ pub(super) async fn drain(State(api): State<Arc<Api>>, body: Bytes) -> Result<Js
     let (since, all) = (Instant::now(), api.addresses_at(&service, &asked.ip, asked.port)?);
     if asked.undo {
         for (address, _) in &all {
-            api.hide(&service, address, None).await?;
+            api.hide(context, &service, address, None).await?;
         }
         return Ok(Json(json!({"drained": false, "instances": all.len()})));
     }
     let mut drains = Vec::new();
     for (address, published) in all {
-        drains.push(api.begin_drain(&service, address, published).await?);
+        drains.push(api.begin_drain(context, &service, address, published).await?);
     }
-    let mut result = api.wait_for_all(&mut drains, since + timeout).await?;
+    let mut result = api.wait_for_all(context, &mut drains, since + timeout).await?;
     // A registration during the grace period begins a new drain, which needs its own grace period.
     let mut before = Vec::new();
     while result.drained && drains != before {
         before.clone_from(&drains);
         tokio::time::sleep(grace).await;
-        result = api.wait_for_all(&mut drains, since + timeout).await?;
+        result = api.wait_for_all(context, &mut drains, since + timeout).await?;
     }
     let result = Drained { instances: drains.len(), millis: since.elapsed().as_millis() as u64, ..result };
     Ok(Json(serde_json::to_value(&result).map_err(bad_request)?))
@@ -162,8 +159,13 @@ pub(super) async fn drain(State(api): State<Arc<Api>>, body: Bytes) -> Result<Js
 
 impl Api {
     /// The instances with this IP and port that lists show, and when each was published.
-    fn addresses_at(&self, service: &ServiceKey, ip: &str, port: u16) -> Result<Vec<(Address, HybridTime)>, NodeError> {
-        let Some((_, view)) = self.reader().service(service)? else { return Ok(Vec::new()) };
+    fn addresses_at(
+        &self,
+        service: &Authorized<ServiceKey>,
+        ip: &str,
+        port: u16,
+    ) -> Result<Vec<(Address, HybridTime)>, NodeError> {
+        let Some((_, view)) = self.service(service)? else { return Ok(Vec::new()) };
         let published = view.publications.values().flat_map(|publisher| {
             let at = publisher.publication.published;
             publisher.instances().iter().map(move |instance| (instance, at))
@@ -178,19 +180,26 @@ impl Api {
         Ok(all)
     }
 
-    async fn hide(&self, service: &ServiceKey, address: &Address, at: Option<HybridTime>) -> Result<(), ApiError> {
-        let operation = MetadataOperation::Drain { service: service.clone(), address: address.clone(), at };
-        self.propose(Proposal::Metadata(operation)).await?;
+    async fn hide(
+        &self,
+        context: &Context,
+        service: &Authorized<ServiceKey>,
+        address: &Address,
+        at: Option<HybridTime>,
+    ) -> Result<(), ApiError> {
+        let operation = MetadataOperation::Drain { service: ServiceKey::clone(service), address: address.clone(), at };
+        context.propose(Proposal::Metadata(operation)).await?;
         Ok(())
     }
 
     async fn begin_drain(
         &self,
-        service: &ServiceKey,
+        context: &Context,
+        service: &Authorized<ServiceKey>,
         address: Address,
         published: HybridTime,
     ) -> Result<Drain, ApiError> {
-        let known = self.reader().service(service)?.and_then(|(_, view)| view.drained(&address));
+        let known = self.service(service)?.and_then(|(_, view)| view.drained(&address));
         if let Some(known) = known.filter(|known| known.at >= published) {
             // It is hidden already. Another time would begin the wait for readers again.
             return Ok(Drain { service: service.clone(), address, at: known.at });
@@ -198,7 +207,7 @@ impl Api {
         // The instance may come from a node whose clock is ahead.
         let now = HybridTime::at(self.connections.runtime().time() + 1);
         let at = now.max(published);
-        self.hide(service, &address, Some(at)).await?;
+        self.hide(context, service, &address, Some(at)).await?;
         Ok(Drain { service: service.clone(), address, at })
     }
 
@@ -211,10 +220,10 @@ impl Api {
     }
 
     /// Waits until nobody uses any of the instances, or until `end`.
-    async fn wait_for_all(&self, drains: &mut [Drain], end: Instant) -> Result<Drained, ApiError> {
+    async fn wait_for_all(&self, context: &Context, drains: &mut [Drain], end: Instant) -> Result<Drained, ApiError> {
         let mut result = Drained { drained: true, ..Drained::default() };
         for drain in drains {
-            result = self.wait(drain, end).await?;
+            result = self.wait(context, drain, end).await?;
             if !result.drained {
                 break;
             }
@@ -223,7 +232,7 @@ impl Api {
     }
 
     /// Waits until nobody uses the instance any more, or until `end`. Drains it again if it is registered again.
-    async fn wait(&self, drain: &mut Drain, end: Instant) -> Result<Drained, ApiError> {
+    async fn wait(&self, context: &Context, drain: &mut Drain, end: Instant) -> Result<Drained, ApiError> {
         loop {
             let others = self.other_nodes();
             let (own, answers) = tokio::join!(self.left(drain), others.drain(drain));
@@ -249,7 +258,7 @@ impl Api {
             }
             // Its client may have registered again, or this node had not heard of the last registration yet.
             if let Some(published) = self.registered_after(drain, drain.at)? {
-                *drain = self.begin_drain(&drain.service, drain.address.clone(), published).await?;
+                *drain = self.begin_drain(context, &drain.service, drain.address.clone(), published).await?;
             }
         }
     }
@@ -276,7 +285,7 @@ impl Api {
 
     fn left_now(&self, drain: &Drain) -> Result<Left, NodeError> {
         let runtime = self.connections.runtime();
-        let Some((service, view)) = self.reader().service(&drain.service)? else { return Ok(Left::default()) };
+        let Some((service, view)) = self.service(&drain.service)? else { return Ok(Left::default()) };
         let drained = view.drained(&drain.address).filter(|drained| drained.at >= drain.at);
         let Some(drained) = drained else { return Ok(Left::default()) };
         // Then lists have the instance again, and acknowledgements prove nothing.
@@ -292,7 +301,7 @@ impl Api {
         left.waiting.extend(discovering.into_iter().take(NAMED).map(of_xds));
         let mut after = None;
         loop {
-            let asked = Input::Unaware { service: drain.service.clone(), before: drained.before, after };
+            let asked = Input::Unaware { service: ServiceKey::clone(&drain.service), before: drained.before, after };
             let Reply::Unaware(some, next) = runtime.handle(asked)? else {
                 unreachable!("the answer to this question")
             };

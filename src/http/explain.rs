@@ -4,17 +4,18 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use axum::{Extension, Json, extract::State, http::StatusCode};
+use axum::{Json, http::StatusCode};
 use compact_str::CompactString;
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::{
-    auth::Guest,
+    access::OperationId,
+    auth::{Authorized, Principal},
     explain::{Asked, Moment, Place, Shown, Story, Witness, answer},
     flight_recorder::{EventFilter, FoundEvents},
-    http::{Api, ApiError, bad_request, params::Params, roster_api},
-    model::{Address, Language, Millis, NodeId, ServiceKey},
+    http::{Api, ApiError, bad_request, context::Context},
+    model::{Address, Millis, NodeId, ServiceKey},
     registry::{ServiceView, address},
 };
 
@@ -108,24 +109,16 @@ impl<'a> Told<'a> {
 /// `GET /roster/v1/explain?namespace=&group=&service=&ip=&port=&within=&limit=`: tells what happened to instances within some
 /// milliseconds until now, and which of them are registered. `limit` is the most events of each node. Without a service and an IP it
 /// tells what happened to all instances and nodes.
-pub(super) async fn explain(
-    State(api): State<Arc<Api>>,
-    guest: Option<Extension<Guest>>,
-    language: Language,
-    params: Params,
-) -> Result<Json<Value>, ApiError> {
-    let user = guest.and_then(|Extension(guest)| guest.user);
+pub(super) async fn explain(context: &Context) -> Result<Json<Value>, ApiError> {
+    let Context { api, params, .. } = context;
     let text = |name| Some(params.text(name)).filter(|text| !text.is_empty());
     let number = |name: &str| format!("{name} must be a number");
-    let service = text("service").map(|_| roster_api::service(&params)).transpose()?;
+    let service = text("service").map(|_| context.service()).transpose()?.map(Authorized::into_inner);
     let ip = text("ip").map(str::to_owned);
     let port = text("port").map(str::parse).transpose().map_err(|_| bad_request(number("port")))?;
     let within: Millis = text("within").map_or(Ok(DAY), str::parse).map_err(|_| bad_request(number("within")))?;
     let most = text("limit").map_or(Ok(MOST_EVENTS), str::parse).map_err(|_| bad_request(number("limit")))?;
     let is_about_all = service.is_none() && ip.is_none();
-    if service.as_ref().is_some_and(|service| !api.door.may_read(user.as_deref(), service)) {
-        return Err(ApiError(StatusCode::FORBIDDEN, "you may not read this service".to_owned()));
-    }
     let time = api.connections.runtime().time();
     let now_wall = api.connections.runtime().clock().now().wall;
     // After a restart the time of events is ahead of the clock for a while.
@@ -146,13 +139,12 @@ pub(super) async fn explain(
     let cluster = api.cluster();
     let names = cluster.peers.iter().filter_map(|peer| Some((peer.id()?, peer.address.clone())));
     let mut story = Story::new(witnesses.collect(), names);
-    story.language = language;
-    story.retain(|service| api.door.may_read(user.as_deref(), service));
+    story.language = context.language();
+    story.retain(|service| context.principal.may_read(service));
     if !is_about_all {
         story.begin_with_services();
     }
-    let mut now = if is_about_all { BTreeMap::new() } else { api.registered(&filter, ahead).await? };
-    now.retain(|(service, _), _| api.door.may_read(user.as_deref(), service));
+    let now = if is_about_all { BTreeMap::new() } else { api.registered(&context.principal, &filter, ahead).await? };
     let EventFilter { service, ip, port, .. } = filter;
     let asked = Asked { service, ip: ip.map(Into::into), port, begins };
     let events: Vec<Told<'_>> = story.moments.iter().map(|moment| Told::new(&story, moment)).collect();
@@ -187,20 +179,21 @@ impl Api {
     /// The instances that are registered now.
     async fn registered(
         self: &Arc<Self>,
+        principal: &Principal,
         filter: &EventFilter,
         ahead: Millis,
     ) -> Result<BTreeMap<Place, Shown>, ApiError> {
-        self.reader().complete()?;
+        self.unfiltered()?;
         let services = match (&filter.service, &filter.ip) {
             (Some(service), _) => vec![Arc::new(service.clone())],
             (None, ip) => {
                 let start = format!("{}:", ip.as_deref().unwrap_or_default());
-                self.search.search(self, true, move |search, _| search.all(&start)).await?
+                self.search.search(self, principal, true, move |search, _| search.all(&start)).await?
             }
         };
         let mut all = BTreeMap::new();
-        for key in services {
-            if let Some((service, view)) = self.reader().service(&key)? {
+        for key in services.iter().filter_map(|key| principal.filter(OperationId::Explain, &**key)) {
+            if let Some((service, view)) = self.service(&key)? {
                 all.extend(shown(&view, filter, ahead).map(|(address, shown)| ((service.key.clone(), address), shown)));
             }
         }

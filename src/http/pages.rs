@@ -16,19 +16,20 @@ use axum::{
 use serde_json::{Value, json};
 
 use crate::{
+    access::OperationId,
     http::{Api, roster_api},
     member::Cluster,
 };
 
 /// Pages that are served below the context path and at the root.
-pub(super) fn routes() -> [(&'static str, MethodRouter<Arc<Api>>); 6] {
+pub(super) fn routes() -> [(&'static str, OperationId, MethodRouter<Arc<Api>>); 6] {
     [
-        ("/serverlist", get(servers)),
-        ("/actuator", get(actuator)),
-        ("/actuator/health", get(health)),
-        ("/actuator/prometheus", get(roster_api::metrics_as_nacos)),
-        ("/v3/console/cs/{*any}", any(no_configurations)),
-        ("/v3/admin/cs/{*any}", any(no_configurations)),
+        ("/serverlist", OperationId::ListServers, get(servers)),
+        ("/actuator", OperationId::GetDescription, get(actuator)),
+        ("/actuator/health", OperationId::IsReady, get(health)),
+        ("/actuator/prometheus", OperationId::GetMetricsPage, get(roster_api::metrics_as_nacos)),
+        ("/v3/console/cs/{*any}", OperationId::GetServerState, any(no_configurations)),
+        ("/v3/admin/cs/{*any}", OperationId::GetServerState, any(no_configurations)),
     ]
 }
 

@@ -1,25 +1,27 @@
 //! Reads the parameters of a request from its path, its query and its body. Nacos clients use all of them.
 
 use axum::{
-    body::{Bytes, HttpBody},
+    body::{Body, Bytes},
     extract::{
-        DefaultBodyLimit, FromRequest, FromRequestParts, Multipart, RawPathParams, Request,
+        FromRequest, FromRequestParts, Multipart, RawPathParams, Request,
         multipart::{MultipartError, MultipartRejection},
-        rejection::BytesRejection,
     },
-    http::{StatusCode, Uri, header::CONTENT_TYPE},
+    http::{HeaderMap, StatusCode, header::CONTENT_TYPE, request::Parts},
     response::{IntoResponse, Response},
 };
 use compact_str::CompactString;
 use serde_json::Value;
 use thiserror::Error;
 
-use crate::http::{ApiError, BODY_BYTES, bad_request};
+use crate::{
+    connection::BudgetError,
+    http::{ApiError, BODY_BYTES, bad_request, overloaded},
+};
 
 /// Limit for the number of parameters. No operation has more than twenty.
 const MOST: usize = 1_000;
 /// Parameters that nobody may read. The text of a document may contain passwords.
-const SECRETS: [&str; 6] = ["password", "newPassword", "accessToken", "key", "content", "text"];
+const SECRETS: [&str; 7] = ["password", "oldPassword", "newPassword", "accessToken", "key", "content", "text"];
 /// Most requests have at most this many parameters.
 const EXPECTED: usize = 16;
 
@@ -27,23 +29,44 @@ const EXPECTED: usize = 16;
 #[derive(Clone, Default)]
 pub(super) struct Params {
     pairs: Vec<(CompactString, CompactString)>,
-    /// The body if it is JSON. It is not split into parameters.
-    json: Option<Bytes>,
+    /// The body if it is JSON, or why it cannot be parsed.
+    json: Option<Result<Value, String>>,
+}
+
+/// How a body is read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum BodyFormat {
+    Form,
+    Multipart,
+    Json,
+}
+
+impl BodyFormat {
+    /// The format that `Content-Type` names.
+    pub(super) fn of(headers: &HeaderMap) -> Option<Self> {
+        let given = headers.get(CONTENT_TYPE)?.as_bytes();
+        let all = [
+            ("application/x-www-form-urlencoded", Self::Form),
+            ("multipart/form-data", Self::Multipart),
+            ("application/json", Self::Json),
+        ];
+        all.into_iter().find_map(|(name, format)| given.starts_with(name.as_bytes()).then_some(format))
+    }
 }
 
 /// Why the parameters cannot be read.
 #[derive(Debug, Error)]
 pub(super) enum ParamsError {
-    /// The body is too long or incomplete.
+    #[error("the body is incomplete: {0}")]
+    Body(#[from] axum::Error),
     #[error(transparent)]
-    Body(#[from] BytesRejection),
+    Budget(#[from] BudgetError),
     /// A multipart body has no boundary.
     #[error(transparent)]
     Parts(#[from] MultipartRejection),
     /// A part of a multipart body is too long or broken.
     #[error(transparent)]
     Part(#[from] MultipartError),
-    /// The `Content-Length` is too large.
     #[error("the body has more than {BODY_BYTES} bytes")]
     TooLong,
     #[error("the request has more than {MOST} parameters")]
@@ -53,11 +76,11 @@ pub(super) enum ParamsError {
 impl IntoResponse for ParamsError {
     fn into_response(self) -> Response {
         match self {
-            ParamsError::Body(fault) => fault.into_response(),
+            ParamsError::Budget(full) => overloaded(full),
             ParamsError::Parts(fault) => fault.into_response(),
             ParamsError::Part(fault) => fault.into_response(),
             ParamsError::TooLong => ApiError(StatusCode::PAYLOAD_TOO_LARGE, self.to_string()).into_response(),
-            ParamsError::TooMany => bad_request(self).into_response(),
+            ParamsError::Body(_) | ParamsError::TooMany => bad_request(self).into_response(),
         }
     }
 }
@@ -68,14 +91,19 @@ impl Params {
         self.pairs.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
     }
 
+    /// All values of the parameter `name`.
+    pub(super) fn all(&self, name: &str) -> impl Iterator<Item = &str> {
+        self.pairs.iter().filter(move |(key, _)| key == name).map(|(_, value)| value.as_str())
+    }
+
     /// The value of the parameter `name`, or an empty string if it is missing.
     pub(super) fn text(&self, name: &str) -> &str {
         self.get(name).unwrap_or_default()
     }
 
     /// The parsed JSON body. `None` if there is no body or it is not JSON.
-    pub(super) fn json(&self) -> Option<serde_json::Result<Value>> {
-        self.json.as_ref().map(|json| serde_json::from_slice(json))
+    pub(super) fn json(&self) -> Result<Option<&Value>, &String> {
+        self.json.as_ref().map(Result::as_ref).transpose()
     }
 
     /// The value of the parameter `name`, or an error if it is missing.
@@ -89,15 +117,15 @@ impl Params {
         self.pairs.push((name, value));
     }
 
-    /// These parameters with a JSON body.
-    pub(super) fn with_json(self, body: Bytes) -> Self {
-        Self { json: Some(body).filter(|body| !body.is_empty()), ..self }
+    /// The names of the parameters, without those in a JSON body.
+    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
+        self.pairs.iter().map(|(name, _)| name.as_str())
     }
 
     /// All parameters as JSON, for people. Passwords and keys are left out.
     pub(super) fn without_secrets(&self) -> Value {
         let mut all = match self.json() {
-            Some(Ok(Value::Object(body))) => body,
+            Ok(Some(Value::Object(body))) => body.clone(),
             _ => serde_json::Map::new(),
         };
         all.extend(self.pairs.iter().rev().map(|(name, value)| (name.to_string(), Value::from(value.as_str()))));
@@ -105,46 +133,35 @@ impl Params {
         all.into()
     }
 
-    /// The parameters in the query.
-    pub(super) fn of_query(uri: &Uri) -> Result<Self, ParamsError> {
-        let mut params = Self::default();
-        params.read_pairs(uri.query().unwrap_or_default().as_bytes())?;
-        Ok(params)
-    }
-
-    async fn read(request: Request) -> Result<Self, ParamsError> {
-        let (mut head, body) = request.into_parts();
-        if body.size_hint().lower() > BODY_BYTES as u64 {
-            return Err(ParamsError::TooLong);
-        }
+    /// The parameters in the path and in the query.
+    pub(super) async fn of_head(head: &mut Parts) -> Result<Self, ParamsError> {
         let mut params = Self { pairs: Vec::with_capacity(EXPECTED), json: None };
         // A path that cannot be decoded has no parameters.
-        if let Ok(path) = RawPathParams::from_request_parts(&mut head, &()).await {
+        if let Ok(path) = RawPathParams::from_request_parts(head, &()).await {
             path.iter().try_for_each(|(name, value)| params.push(name.into(), value.into()))?;
         }
         params.read_pairs(head.uri.query().unwrap_or_default().as_bytes())?;
-        let kind = head.headers.get(CONTENT_TYPE).map_or(&b""[..], |value| value.as_bytes());
-        let is = |expected: &str| kind.starts_with(expected.as_bytes());
-        let (form, json, parts) =
-            (is("application/x-www-form-urlencoded"), is("application/json"), is("multipart/form-data"));
-        if form || json || parts {
-            let mut request = Request::from_parts(head, body);
-            DefaultBodyLimit::max(BODY_BYTES).apply(&mut request);
-            // Boxed, because most requests have no body, and the future for reading one is large.
-            Box::pin(params.read_body(request, form, json)).await?;
-        }
         Ok(params)
     }
 
-    async fn read_body(&mut self, request: Request, form: bool, json: bool) -> Result<(), ParamsError> {
-        if form {
-            self.read_pairs(&Bytes::from_request(request, &()).await?)
-        } else if json {
-            self.json = Some(Bytes::from_request(request, &()).await?).filter(|body| !body.is_empty());
-            Ok(())
-        } else {
-            self.read_parts(Multipart::from_request(request, &()).await?).await
+    /// Adds the parameters in the body.
+    pub(super) async fn read_body(
+        &mut self,
+        body: Bytes,
+        format: BodyFormat,
+        headers: &HeaderMap,
+    ) -> Result<(), ParamsError> {
+        match format {
+            BodyFormat::Form => self.read_pairs(&body)?,
+            BodyFormat::Json if body.is_empty() => {}
+            BodyFormat::Json => self.json = Some(serde_json::from_slice(&body).map_err(|error| error.to_string())),
+            BodyFormat::Multipart => {
+                let mut request = Request::new(Body::from(body));
+                request.headers_mut().clone_from(headers);
+                self.read_parts(Multipart::from_request(request, &()).await?).await?;
+            }
         }
+        Ok(())
     }
 
     fn read_pairs(&mut self, encoded: &[u8]) -> Result<(), ParamsError> {
@@ -167,14 +184,6 @@ impl Params {
         }
         self.add(name, value);
         Ok(())
-    }
-}
-
-impl<S: Send + Sync> FromRequest<S> for Params {
-    type Rejection = Response;
-
-    async fn from_request(request: Request, _: &S) -> Result<Self, Self::Rejection> {
-        Self::read(request).await.map_err(IntoResponse::into_response)
     }
 }
 

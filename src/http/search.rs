@@ -2,21 +2,22 @@
 
 use std::{sync::Arc, time::Duration};
 
-use axum::{Extension, Json, extract::State, http::StatusCode};
+use axum::{Json, http::StatusCode};
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::{
-    sync::Semaphore,
     task::{AbortHandle, spawn_blocking},
     time::sleep,
 };
 
 use crate::{
-    access::{OperationId, Place, Target},
-    auth::Guest,
-    http::{Api, ApiError, bad_request, params::Params, roster_api::flag},
+    access::OperationId,
+    auth::Principal,
+    connection::FairQueue,
+    http::{Api, ApiError, bad_request, context::Context, reads::AllServices, roster_api::flag},
     model::{ServiceKey, limits},
+    registry::Views,
     search::{Found, Page, Query, Search, Totals},
 };
 
@@ -26,18 +27,13 @@ const PAGE: usize = 50;
 const KEPT: Duration = Duration::from_secs(600);
 
 /// The index for searches. It exists only while people search.
+#[derive(Default)]
 pub(super) struct SearchIndex {
     /// None before the first search, after a pause, and during a search.
     idle: Arc<Mutex<Option<Search>>>,
     /// Drops the index later.
     forgetting: Mutex<Option<AbortHandle>>,
-    turn: Semaphore,
-}
-
-impl Default for SearchIndex {
-    fn default() -> Self {
-        Self { idle: Arc::default(), forgetting: Mutex::default(), turn: Semaphore::new(1) }
-    }
+    queue: FairQueue,
 }
 
 impl SearchIndex {
@@ -46,21 +42,23 @@ impl SearchIndex {
     pub(super) async fn search<T: Send + 'static>(
         &self,
         api: &Arc<Api>,
+        principal: &Principal,
         for_words: bool,
-        act: impl FnOnce(&Search, &Api) -> T + Send + 'static,
+        act: impl FnOnce(&Search, &Views) -> T + Send + 'static,
     ) -> Result<T, ApiError> {
         let failed = |text: &str| ApiError(StatusCode::INTERNAL_SERVER_ERROR, text.to_owned());
-        let _turn = self.turn.acquire().await.map_err(|_| failed("the node stops"))?;
+        let turn = self.queue.turn(principal.party()).await;
         let idle = self.idle.lock().take().filter(|search| search.has_texts || !for_words);
         let mut search = idle.unwrap_or_else(|| Search::new(for_words));
-        let own = api.clone();
+        let (api, idle) = (api.clone(), self.idle.clone());
+        // The turn lasts as long as the work, even if nobody waits for the result any more.
         let searched = spawn_blocking(move || {
-            search.follow(own.reader().views());
-            let result = act(&search, &own);
-            (search, result)
+            let (_turn, views) = (turn, api.unfiltered()?);
+            search.follow(views);
+            let result = act(&search, views);
+            *idle.lock() = Some(search);
+            Ok(result)
         });
-        let (search, result) = searched.await.map_err(|_| failed("the search failed; see the log of this node"))?;
-        *self.idle.lock() = Some(search);
         let idle = self.idle.clone();
         let forgetting = tokio::spawn(async move {
             sleep(KEPT).await;
@@ -69,7 +67,7 @@ impl SearchIndex {
         if let Some(earlier) = self.forgetting.lock().replace(forgetting.abort_handle()) {
             earlier.abort();
         }
-        Ok(result)
+        searched.await.map_err(|_| failed("the search failed; see the log of this node"))?
     }
 }
 
@@ -97,11 +95,8 @@ impl<'a> From<&'a Found> for Shown<'a> {
 
 /// `GET /roster/v1/services/search?text=&namespace=&failing=&after=&size=`: finds services by the beginnings of words. Without `text`
 /// it lists all. The namespace `*` stands for all of them. The totals are those of all services there, for users who may list them.
-pub(super) async fn search(
-    State(api): State<Arc<Api>>,
-    guest: Option<Extension<Guest>>,
-    params: Params,
-) -> Result<Json<Value>, ApiError> {
+pub(super) async fn search(context: &Context) -> Result<Json<Value>, ApiError> {
+    let Context { api, params, .. } = context;
     let size = params.text("size");
     let namespace = match params.text("namespace") {
         "*" => None,
@@ -110,21 +105,18 @@ pub(super) async fn search(
     let query = Query {
         namespace,
         text: params.text("text").to_owned(),
-        failing: flag(&params, "failing", false)?,
+        failing: flag(params, "failing", false)?,
         after: params.get("after").filter(|after| !after.is_empty()).map(str::to_owned),
         size: if size.is_empty() { PAGE } else { size.parse().map_err(|_| bad_request("size is not a number"))? },
     };
     if !(1..=limits::FOUND).contains(&query.size) {
         return Err(bad_request(format!("size must be between 1 and {}", limits::FOUND)));
     }
-    api.reader().complete()?;
-    let user = guest.and_then(|Extension(guest)| guest.user);
+    let principal = context.principal.clone();
     let for_words = !query.text.trim().is_empty();
-    let found = api.search.search(&api, for_words, move |search, api| {
-        let page = search.find(&query, |service| api.door.may_read(user.as_deref(), service))?;
-        let place = query.namespace.as_ref().map_or_else(Place::everything, |namespace| Place::namespace(namespace));
-        let rules = api.door.rules();
-        let may_list = user.is_none_or(|user| rules.allows(&user, OperationId::ListServices, &Target::Services(place)));
+    let found = api.search.search(api, &context.principal, for_words, move |search, _| {
+        let page = search.find(&query, |service| principal.may_read(service))?;
+        let may_list = principal.filter(OperationId::ListServices, AllServices(query.namespace.clone())).is_some();
         Ok((page, may_list.then(|| search.totals(query.namespace.as_deref()))))
     });
     let (Page { found, next }, totals) = found.await?.map_err(|error: crate::search::AfterError| bad_request(error))?;

@@ -3,13 +3,13 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use axum::{Json, extract::State};
+use axum::Json;
 use compact_str::CompactString;
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::{
-    http::{Api, ApiError, bad_request, params::Params, roster_api::service},
+    http::{Api, ApiError, bad_request, context::Context, params::Params},
     member::Cluster,
     model::{Address, ClientId, Incarnation, Instance, Millis, PublicationId, ServiceKey},
     node::{Input, NodeError, Reply},
@@ -79,8 +79,9 @@ fn number(params: &Params, name: &str, default: usize) -> Result<usize, ApiError
 
 /// The answer for `?service=&group=&namespace=&address=&pageNo=&pageSize=`. With `address`, only instances whose `ip:port` contains
 /// it are listed, or one of several texts between commas. The totals are those of all instances.
-pub(super) async fn list(State(api): State<Arc<Api>>, params: Params) -> Result<Json<Value>, ApiError> {
-    let service = service(&params)?;
+pub(super) async fn list(context: &Context) -> Result<Json<Value>, ApiError> {
+    let Context { api, params, .. } = context;
+    let service = context.service()?;
     let wanted: Vec<&str> = params.text("address").split(',').map(str::trim).filter(|part| !part.is_empty()).collect();
     let is_wanted = |instance: &Instance| {
         if wanted.is_empty() {
@@ -89,8 +90,8 @@ pub(super) async fn list(State(api): State<Arc<Api>>, params: Params) -> Result<
         let address = format!("{}:{}", instance.ip, instance.port);
         wanted.iter().any(|part| address.contains(part))
     };
-    let (page, size) = (number(&params, "pageNo", 1)?, number(&params, "pageSize", USUAL)?.min(MOST));
-    let found = api.reader().service(&service)?.filter(|(_, view)| view.listed);
+    let (page, size) = (number(params, "pageNo", 1)?, number(params, "pageSize", USUAL)?.min(MOST));
+    let found = api.service(&service)?.filter(|(_, view)| view.listed);
     let Some((_, view)) = found else { return Err(ApiError::not_found(format!("there is no service {service}"))) };
     let (mut totals, mut count, mut listed) = (Totals::default(), 0, Vec::new());
     let first = (page - 1).saturating_mul(size);

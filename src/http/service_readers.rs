@@ -1,14 +1,13 @@
 //! `GET /roster/v1/services/subscribers`: who subscribes to a service on all nodes, and who has its newest list.
 
-use std::sync::Arc;
-
-use axum::{Json, extract::State};
+use axum::Json;
 use compact_str::CompactString;
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::{
-    http::{Api, ApiError, params::Params, roster_api::service},
+    auth::Authorized,
+    http::{Api, ApiError, context::Context},
     model::{ClientId, HybridTime, Millis, ServiceKey},
     node::{Input, NodeError, Reply},
     registry::Subscription,
@@ -66,8 +65,9 @@ struct OnNode {
 }
 
 /// The answer for `?service=&group=&namespace=`. Nodes that do not answer are named.
-pub(super) async fn list(State(api): State<Arc<Api>>, params: Params) -> Result<Json<Value>, ApiError> {
-    let service = service(&params)?;
+pub(super) async fn list(context: &Context) -> Result<Json<Value>, ApiError> {
+    let Context { api, .. } = context;
+    let service = context.service()?;
     let others = api.other_nodes();
     let own = (api.cluster().address.clone(), api.readers_of(&service)?);
     let answers = others.readers(&service).await;
@@ -89,13 +89,13 @@ pub(super) async fn list(State(api): State<Arc<Api>>, params: Params) -> Result<
 
 impl Api {
     /// The subscribers of a service that are connected to this node.
-    pub(super) fn readers_of(&self, service: &ServiceKey) -> Result<ServiceReaders, NodeError> {
-        let Some((_, view)) = self.reader().service(service)? else { return Ok(ServiceReaders::default()) };
+    pub(super) fn readers_of(&self, service: &Authorized<ServiceKey>) -> Result<ServiceReaders, NodeError> {
+        let Some((_, view)) = self.service(service)? else { return Ok(ServiceReaders::default()) };
         let runtime = self.connections.runtime();
         let (now, before) = (runtime.clock().tick(), HybridTime(view.revision.0.saturating_sub(1)));
         let (mut named, mut late, mut after) = (Vec::new(), 0, None);
         loop {
-            let asked = Input::Unaware { service: service.clone(), before, after };
+            let asked = Input::Unaware { service: ServiceKey::clone(service), before, after };
             let Reply::Unaware(some, next) = runtime.handle(asked)? else {
                 unreachable!("the answer to this question")
             };

@@ -1,11 +1,9 @@
 //! `GET /roster/v1/watch`: services and their changes as server-sent events.
 
-use std::{convert::Infallible, sync::Arc};
+use std::convert::Infallible;
 
 use axum::{
-    Extension,
-    extract::State,
-    http::{HeaderMap, StatusCode},
+    http::StatusCode,
     response::{IntoResponse, Response, Sse, sse::Event},
 };
 use futures_util::stream;
@@ -13,16 +11,13 @@ use serde::Serialize;
 use serde_json::json;
 
 use crate::{
-    auth::Guest,
-    http::{Api, ApiError, bad_request, params::Params},
+    http::{ApiError, bad_request, context::Context},
     model::{Address, Millis, ServiceKey},
     registry::Scope,
     watch::{Known, ServiceUpdate, Update, WatchError, WatchedInstance},
     wire::{Host, MetadataJson},
 };
 
-/// The path of the operation.
-pub(super) const PATH: &str = "/roster/v1/watch";
 /// The header in which a client that was disconnected repeats the last revision.
 const LAST_EVENT: &str = "Last-Event-ID";
 
@@ -124,18 +119,14 @@ fn event(update: &Update) -> Event {
 }
 
 /// `GET /roster/v1/watch?namespace=&group=&service=&revision=`: sends services as server-sent events, and then their changes.
-pub(super) async fn watch(
-    State(api): State<Arc<Api>>,
-    guest: Option<Extension<Guest>>,
-    headers: HeaderMap,
-    params: Params,
-) -> Result<Response, ApiError> {
+pub(super) async fn watch(context: &Context) -> Result<Response, ApiError> {
+    let Context { api, params, .. } = context;
     let names = [params.text("namespace"), params.text("group"), params.text("service")];
     let scope = Scope::parse(names[0], names[1], names[2]).map_err(bad_request)?;
-    let last = headers.get(LAST_EVENT).and_then(|value| value.to_str().ok()).unwrap_or(params.text("revision"));
+    let last =
+        context.head.headers.get(LAST_EVENT).and_then(|value| value.to_str().ok()).unwrap_or(params.text("revision"));
     let known: Known = last.parse().map_err(bad_request)?;
-    let user = guest.and_then(|Extension(guest)| guest.user);
-    let watch = api.watches.begin(scope, known, user).await?;
+    let watch = api.watches.begin(scope, known, context.principal.clone()).await?;
     let events = stream::unfold(watch, |mut watch| async {
         let update = watch.next().await?;
         Some((Ok::<_, Infallible>(event(&update)), watch))

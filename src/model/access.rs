@@ -1,10 +1,12 @@
 //! Users, roles and permissions, in the model of Nacos, and the keys that sign tokens.
 
+use std::collections::BTreeSet;
+
 use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::model::{DEFAULT_NAMESPACE, Millis};
+use crate::model::{DEFAULT_NAMESPACE, Millis, limits};
 
 /// The role whose users may do everything.
 pub const ADMIN_ROLE: &str = "ROLE_ADMIN";
@@ -16,6 +18,30 @@ pub struct User {
     pub name: CompactString,
     /// The hash of the password. Its beginning names the algorithm: `$argon2id$`, or `$2a$` for users from Nacos.
     pub password: CompactString,
+    /// The tokens that ended with a logout: the [`limits::LOGOUTS`] that expire last.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub logouts: BTreeSet<TokenId>,
+}
+
+impl User {
+    /// A user whose password has this hash.
+    pub fn new(name: &str, hash: &str) -> Self {
+        Self { name: name.into(), password: hash.into(), logouts: BTreeSet::new() }
+    }
+
+    /// Whether a token ended with a logout. If it is so old that its logout may be forgotten, it counts as ended.
+    pub fn has_logged_out(&self, token: &TokenId) -> bool {
+        self.logouts.contains(token) || (self.logouts.len() >= limits::LOGOUTS && self.logouts.first() > Some(token))
+    }
+}
+
+/// Identifies a token of a user.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct TokenId {
+    /// Its end, in milliseconds since 1970.
+    pub expires: Millis,
+    /// A random number. 0 in tokens of Nacos.
+    pub nonce: u64,
 }
 
 /// A user has a role.
@@ -171,12 +197,16 @@ pub fn matches_pattern(pattern: &str, text: &str) -> bool {
 }
 
 /// A key that signs tokens, and the keys before it.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenKeys {
     /// The key for new tokens, 32 bytes or more.
     pub current: Box<[u8]>,
     /// Keys whose tokens are still valid, and until when, in milliseconds since 1970.
     pub previous: Vec<(Box<[u8]>, Millis)>,
+    /// Users that were deleted or got another password. Their tokens from Nacos are refused, because these do not say which
+    /// password they are for.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub changed_users: BTreeSet<CompactString>,
 }
 
 impl std::fmt::Debug for TokenKeys {
@@ -196,6 +226,8 @@ pub enum AccessOperation {
     SetPassword(User),
     /// Removes a user with its roles, if it exists.
     DeleteUser(CompactString),
+    /// Ends a token of a user.
+    LogOut(CompactString, TokenId),
     /// Gives a role to a user.
     AddRole(RoleMember),
     /// Takes a role from a user. Without a user, takes it from all.
@@ -206,13 +238,13 @@ pub enum AccessOperation {
     RemovePermission(Permission),
     /// Sets the first key for tokens, if there is none.
     FirstKey(Box<[u8]>),
-    /// Sets another key for tokens. The old keys stay valid as long as their tokens.
+    /// Sets another key for tokens.
     #[expect(missing_docs, reason = "described below")]
     NewKey {
         key: Box<[u8]>,
         /// Wall clock time of the change, in milliseconds since 1970.
         now: Millis,
-        /// When the last token of the current key ends.
+        /// When the tokens of all earlier keys end at the latest.
         until: Millis,
     },
 }

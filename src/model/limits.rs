@@ -14,6 +14,8 @@ pub const NAMESPACES: usize = 10_000;
 pub const ACCESS_ENTRIES: usize = 10_000;
 /// Longest name of a user or a role, in bytes. Nacos has the same limit.
 pub const ACCOUNT_NAME: usize = 50;
+/// Logouts that are remembered of one user. With more, the oldest tokens of that user end early.
+pub const LOGOUTS: usize = 256;
 /// Most old keys whose tokens stay valid.
 pub const TOKEN_KEYS: usize = 8;
 /// Longest value of a switch. Some are lists that each request searches.

@@ -32,7 +32,7 @@ mod time;
 
 pub use access::{
     ADMIN_ROLE, AccessError, AccessOperation, Action, ActionError, Permission, Resource, ResourceError, ResourceKind,
-    RoleMember, TokenKeys, User, matches_pattern,
+    RoleMember, TokenId, TokenKeys, User, matches_pattern,
 };
 pub use agreed::{Agreed, AgreedChange, AgreedKey};
 pub use attributes::Attributes;

@@ -5,6 +5,7 @@ use std::{net::IpAddr, sync::Arc};
 use compact_str::CompactString;
 
 use crate::{
+    access::Visibility,
     health::CheckId,
     model::{
         AgreedChange, Attributes, CheckResult, ClientId, CloseReason, DocumentKey, HybridTime, Incarnation, Millis,
@@ -45,9 +46,9 @@ pub enum Input {
     Listen { client: ClientId, documents: Vec<(DocumentKey, CompactString)> },
     /// A client does not listen to documents any more.
     Ignore { client: ClientId, documents: Vec<DocumentKey> },
-    /// A client watches which services exist whose names match a pattern. `user` is none if nobody has to log in. An `initial`
+    /// A client watches which services exist whose names match a pattern. An `initial`
     /// request waits until the client has heard of all of them.
-    WatchNames { client: ClientId, pattern: Arc<NamePattern>, user: Option<CompactString>, initial: bool },
+    WatchNames { client: ClientId, pattern: Arc<NamePattern>, visibility: Visibility, initial: bool },
     /// Services of which the client of [`Input::WatchNames`] has to hear, some at a time.
     TellNames { client: ClientId, pattern: Arc<NamePattern>, services: Vec<Arc<ServiceKey>>, last: bool },
     /// A client does not watch a pattern any more.

@@ -261,8 +261,8 @@ impl Node {
                 let (keys, last) = self.registry.forgettable(now.tick, after);
                 return Ok(Reply::Forgettable(keys, last));
             }
-            Input::WatchNames { client, pattern, user, initial } => {
-                self.watch_names(&client, &pattern, user, initial)?;
+            Input::WatchNames { client, pattern, visibility, initial } => {
+                self.watch_names(&client, &pattern, visibility, initial)?;
             }
             Input::TellNames { client, pattern, services, last } => {
                 if let Some(client) = self.registry.client_no(&client) {

@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
-use compact_str::CompactString;
-
 use crate::{
+    access::Visibility,
     model::{ClientId, NamePattern, Now},
     node::{Node, NodeError, Output, Reply},
     push::{PushNo, Watched},
@@ -16,11 +15,11 @@ impl Node {
         &mut self,
         client: &ClientId,
         pattern: &Arc<NamePattern>,
-        user: Option<CompactString>,
+        visibility: Visibility,
         initial: bool,
     ) -> Result<(), NodeError> {
         let number = self.registry.connected(client)?;
-        Ok(self.names.watch(number, pattern, user, initial)?)
+        Ok(self.names.watch(number, pattern, visibility, initial)?)
     }
 
     /// Handles the answer of a subscriber or a watcher to a push.

@@ -9,6 +9,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::{
+    access::Visibility,
     model::{
         Agreed, AgreedChange, Attributes, Instance, NamePattern, Permission, Published, RegistryError, Resource,
         RoleMember, ServiceKey, User, limits,
@@ -68,8 +69,9 @@ impl Scene {
         let (client, pattern) = (client(number), pattern.clone());
         self.handle(Input::Connect(client.clone(), Attributes::default()));
         let known = self.seen.entry(client.clone()).or_default().entry(pattern.clone()).or_default().clone();
-        let (user, initial) = (user.map(CompactString::from), known.is_empty());
-        self.handle(Input::WatchNames { client: client.clone(), pattern: pattern.clone(), user, initial });
+        let (visibility, initial) =
+            (user.map_or(Visibility::Everything, |user| Visibility::User(user.into())), known.is_empty());
+        self.handle(Input::WatchNames { client: client.clone(), pattern: pattern.clone(), visibility, initial });
         let all: BTreeSet<_> = self.node.reader().complete().expect("complete").matching(&pattern).collect();
         let gone = known.iter().filter(|service| !all.contains(*service)).cloned().map(Arc::new);
         let services = all.iter().filter(|service| !known.contains(&***service)).cloned().chain(gone).collect();
@@ -190,7 +192,7 @@ fn nobody_hears_of_services_that_the_user_may_not_read() {
     let member = RoleMember { role: "r".into(), user: "ann".into() };
     let resource: Resource = "public:DEFAULT_GROUP:naming/s1".parse().expect("a resource");
     let permission = Permission { role: "r".into(), resource, action: "r".parse().expect("an action") };
-    let user = User { name: "ann".into(), password: "x".into() };
+    let user = User::new("ann", "x");
     let rules = [Agreed::User(user), Agreed::RoleMember(member), Agreed::Permission(permission)];
     scene.handle(Input::Agreed(rules.map(AgreedChange::Put).into()));
     scene.publish(3, true);
@@ -211,7 +213,10 @@ fn a_client_has_a_limit_of_its_own() {
     scene.handle(Input::Connect(client(1), Attributes::default()));
     let watch = |scene: &mut Scene, number: usize, text: usize| {
         let pattern = Arc::new(NamePattern::new(&format!("public>>*>>{text}")));
-        scene.node.handle(scene.now, Input::WatchNames { client: client(number), pattern, user: None, initial: true })
+        scene.node.handle(
+            scene.now,
+            Input::WatchNames { client: client(number), pattern, visibility: Visibility::Everything, initial: true },
+        )
     };
     for text in 0..limits::PATTERNS_PER_CLIENT {
         watch(&mut scene, 0, text).expect("below the limit");
@@ -220,6 +225,19 @@ fn a_client_has_a_limit_of_its_own() {
     assert_eq!(refused, NodeError::Registry(RegistryError::TooManyPatterns));
     watch(&mut scene, 0, 0).expect("not a new one");
     watch(&mut scene, 1, 1_000).expect("another client");
+}
+
+#[test]
+fn one_user_cannot_take_all_patterns() {
+    let Scene { mut node, now, .. } = Scene::new();
+    let mut watch = |user: &str, number: usize| {
+        let (client, visibility) = (client(number / limits::PATTERNS_PER_CLIENT), Visibility::User(user.into()));
+        let pattern = Arc::new(NamePattern::new(&format!("public>>*>>{number}")));
+        node.handle(now, Input::Connect(client.clone(), Attributes::default())).expect("never refused");
+        node.handle(now, Input::WatchNames { client, pattern, visibility, initial: true }).is_ok()
+    };
+    assert_eq!((0..limits::PATTERNS).filter(|number| watch("ann", *number)).count(), 7_500);
+    assert!(watch("bob", limits::PATTERNS));
 }
 
 #[derive(Clone, Debug)]

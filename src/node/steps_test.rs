@@ -4,6 +4,7 @@
 
 use super::*;
 use crate::{
+    access::Visibility,
     distro::ToKeep,
     model::{
         Agreed, AgreedChange, Attributes, CheckResult, HybridTime, Instance, NamePattern, Publication, PublicationId,
@@ -261,8 +262,8 @@ impl Counted {
         for number in 0..5_000 {
             let client = ClientId::from(format!("names{number}").as_str());
             self.handle(Input::Connect(client.clone(), Attributes::default()));
-            let (pattern, user, initial) = (pattern.clone(), None, false);
-            self.handle(Input::WatchNames { client, pattern, user, initial });
+            let (pattern, visibility, initial) = (pattern.clone(), Visibility::Everything, false);
+            self.handle(Input::WatchNames { client, pattern, visibility, initial });
         }
         let what = WriteOperation::Register(Published::One(*instance(0)));
         let service = ServiceKey::new("", "", "new").expect("legal");

@@ -37,8 +37,12 @@ impl Node {
         service: &ServiceKey,
         clusters: &str,
     ) -> Result<Reply, NodeError> {
-        if let Some((service, client)) = self.registry.require(service, client)? {
-            self.change(now, Cause::Client, |registry| registry.unsubscribe(service, client));
+        match self.registry.require(service, client)? {
+            Some(numbers) if client.is_address() => self.end_polling(now, numbers),
+            Some((service, client)) => {
+                self.change(now, Cause::Client, |registry| registry.unsubscribe(service, client));
+            }
+            None => {}
         }
         let selection = Selection { filter: ClusterFilter::parse(clusters), ..Selection::default() };
         let (service, stamp) = self.registry.views().stamped(service, |floor| self.clock.lock().stamp(now, floor));

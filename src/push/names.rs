@@ -9,10 +9,8 @@ use std::{
     sync::Arc,
 };
 
-use compact_str::CompactString;
-
 use crate::{
-    access::{AccessRules, OperationId, Place, Target},
+    access::{AccessRules, Visibility},
     model::{NamePattern, RegistryError, ServiceKey, Tick, limits},
     push::{
         NamePush, PushNo, PushSettings,
@@ -29,6 +27,9 @@ pub struct NameWatches {
     settings: PushSettings,
     /// Who watches each pattern.
     patterns: BTreeMap<Arc<NamePattern>, BTreeSet<ClientNo>>,
+    /// Who watched each pattern first, and how many patterns each of them has added in this way.
+    owners: BTreeMap<Arc<NamePattern>, Visibility>,
+    owned: BTreeMap<Visibility, usize>,
     watchers: BTreeMap<ClientNo, Watcher>,
     /// Services that appeared or disappeared.
     log: NameLog,
@@ -60,9 +61,8 @@ pub struct Watched<'a> {
 }
 
 impl Watched<'_> {
-    fn known(&self, user: Option<&str>, service: &ServiceKey) -> Known {
-        let target = || Target::Services(Place::from(service));
-        if user.is_some_and(|user| !self.rules.allows(user, OperationId::Subscribe, &target())) {
+    fn known(&self, visibility: &Visibility, service: &ServiceKey) -> Known {
+        if !self.rules.shows(visibility, service) {
             Known::Hidden
         } else if self.registry.is_published(service) {
             Known::Exists
@@ -76,6 +76,8 @@ impl NameWatches {
     /// Without watchers.
     pub fn new(settings: PushSettings) -> Self {
         Self {
+            owners: BTreeMap::new(),
+            owned: BTreeMap::new(),
             settings,
             patterns: BTreeMap::new(),
             watchers: BTreeMap::new(),
@@ -97,19 +99,26 @@ impl NameWatches {
         &mut self,
         client: ClientNo,
         pattern: &Arc<NamePattern>,
-        user: Option<CompactString>,
+        visibility: Visibility,
         initial: bool,
     ) -> Result<(), RegistryError> {
         let own = self.watchers.get(&client).map(|watcher| &watcher.patterns);
         let is_new = own.is_none_or(|own| !own.contains_key(pattern));
+        // A user gets three quarters of what the others leave.
+        let has_share =
+            self.owned.get(&visibility).copied().unwrap_or_default() >= 3 * (limits::PATTERNS - self.patterns.len());
         let is_full = own.is_some_and(|own| own.len() >= limits::PATTERNS_PER_CLIENT)
-            || (self.patterns.len() >= limits::PATTERNS && !self.patterns.contains_key(pattern));
+            || (has_share && !self.patterns.contains_key(pattern));
         if is_new && is_full {
             return Err(RegistryError::TooManyPatterns);
         }
+        self.owners.entry(pattern.clone()).or_insert_with(|| {
+            *self.owned.entry(visibility.clone()).or_default() += 1;
+            visibility.clone()
+        });
         self.patterns.entry(pattern.clone()).or_default().insert(client);
         let watcher = self.watchers.entry(client).or_insert_with(|| Watcher::new(self.log.last()));
-        watcher.user = user;
+        watcher.visibility = visibility;
         watcher.ask(pattern, initial, &self.log);
         Ok(())
     }
@@ -155,6 +164,10 @@ impl NameWatches {
         clients.remove(&client);
         if clients.is_empty() {
             self.patterns.remove(pattern);
+            let owner = self.owners.remove(pattern).expect("a pattern has an owner");
+            if let Some(owned @ 2..) = self.owned.remove(&owner) {
+                self.owned.insert(owner, owned - 1);
+            }
         }
         if self.patterns.is_empty() {
             self.log.clear();
@@ -200,8 +213,8 @@ impl NameWatches {
             cost += 1;
             let Some(watcher) = self.watchers.get_mut(&client) else { continue };
             watcher.time_out(now, &self.settings);
-            let user = watcher.user.clone();
-            let known = |service: &ServiceKey| watched.known(user.as_deref(), service);
+            let visibility = watcher.visibility.clone();
+            let known = |service: &ServiceKey| watched.known(&visibility, service);
             while let Some(news) = watcher.next(now, &self.log, known, &mut cost) {
                 let number = number();
                 watcher.take_off(now, number, news.clone());

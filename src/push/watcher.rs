@@ -5,9 +5,8 @@ use std::{
     sync::Arc,
 };
 
-use compact_str::CompactString;
-
 use crate::{
+    access::Visibility,
     model::{NamePattern, ServiceKey, Tick, limits},
     push::{NameNews, PushNo, PushSettings, delivery::Retry, name_log::NameLog},
 };
@@ -29,8 +28,7 @@ pub(super) enum Known {
 /// A client that watches names.
 #[derive(Debug)]
 pub(super) struct Watcher {
-    /// None if nobody has to log in.
-    pub(super) user: Option<CompactString>,
+    pub(super) visibility: Visibility,
     pub(super) patterns: BTreeMap<Arc<NamePattern>, Answer>,
     /// The last change in the log that was read for this client.
     read: u64,
@@ -60,7 +58,7 @@ impl Watcher {
     /// One that hears of later changes than `read`.
     pub(super) fn new(read: u64) -> Self {
         let (patterns, again, sent) = (BTreeMap::new(), BTreeSet::new(), BTreeMap::new());
-        Self { user: None, patterns, read, again, sent, retry: Retry::NAMES, paused: Tick(0) }
+        Self { visibility: Visibility::Nothing, patterns, read, again, sent, retry: Retry::NAMES, paused: Tick(0) }
     }
 
     /// The client asks again for all services of a pattern.

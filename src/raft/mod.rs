@@ -40,7 +40,7 @@ pub mod types;
 
 pub use agreement::{Agreement, MemberChange};
 pub use error::GroupError;
-pub use group::{Bootstrap, Group, RaftSettings};
+pub use group::{Bootstrap, Group, PROPOSALS, RaftSettings};
 pub use identity::MemberIdentityError;
 pub use members::OPERATION_TIMEOUT;
 pub use metrics::publish_metrics;

@@ -47,6 +47,9 @@ async fn serve(app: Arc<App>, tls: Option<Arc<ClientTls>>, stream: TcpStream, pe
     let Ok(local) = stream.local_addr() else {
         return;
     };
+    let Some(_socket) = app.sockets.take(connection::Party::Address(peer.ip().into()), 1) else {
+        return tracing::debug!(%peer, "refused a connection: this address has its share of the limit for open files");
+    };
     // Without this, a small response could wait for the TCP ack of the response before it.
     if let Err(error) = stream.set_nodelay(true) {
         tracing::debug!(%peer, %error, "cannot set TCP_NODELAY");

@@ -25,7 +25,7 @@ use tokio::{net::TcpListener, sync::watch, task::JoinSet, time::timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    auth::{Door, FirstAdmin},
+    auth::{Authorizer, FirstAdmin},
     config::{GRPC_OFFSET, PEER_OFFSET, ServerSettings},
     connection::Connections,
     console,
@@ -43,7 +43,7 @@ use crate::{
     server::{
         cluster::{OutputDelivery, raft_bootstrap, restore},
         tls::ClientTls,
-        transport::{App, HttpTimeouts},
+        transport::App,
     },
     tls::TlsError,
 };
@@ -118,18 +118,24 @@ pub struct Server {
     addresses: [SocketAddr; 2],
     dns: Option<SocketAddr>,
     connections: Arc<Connections>,
+    auth: Arc<Authorizer>,
     recorder: Option<Arc<FlightRecorder>>,
     data: Arc<DataDir>,
+    signals: Signals,
+    tasks: JoinSet<()>,
+    group: Arc<Group>,
+    raft: std::thread::JoinHandle<()>,
+    grace: Duration,
+}
+
+/// How the tasks of a node tell each other of its start and its end.
+struct Signals {
     /// Becomes true when the node starts to stop.
     stop: watch::Sender<bool>,
     /// Cancelled when the other nodes have been told everything.
     ended: CancellationToken,
     loaded: CancellationToken,
     left: CancellationToken,
-    tasks: JoinSet<()>,
-    group: Arc<Group>,
-    raft: std::thread::JoinHandle<()>,
-    grace: Duration,
 }
 
 /// When the node stops, it closes its connections in this many groups.
@@ -171,16 +177,12 @@ impl Server {
         let recorder = open_recorder(settings, &runtime, &data)?;
         let process = Process { stopping: stopped.clone(), log, recorder: recorder.clone() };
         let (of, http) = (metrics.clone(), settings.http.clone());
-        let door = Arc::new(Door::new(settings.auth, runtime.clone(), group.clone(), &settings.data)?);
-        let api = Api::new(connections.clone(), of, peers.clone(), group.clone(), process, http, door.clone());
+        let auth = Arc::new(Authorizer::new(settings.auth, runtime.clone(), group.clone(), &settings.data)?);
+        let api = Api::new(connections.clone(), of, peers.clone(), group.clone(), process, http, auth.clone());
         let member_services = group.routes().add_service(http::operator_service(api.clone()));
-        let app = Arc::new(App::new(
-            connections.clone(),
-            Grpc::new(connections.clone(), metrics.clone(), group.clone(), door.clone(), api.watches().clone()),
-            console::router(http::router(api), door.clone(), &settings.http.context),
-            http::cors(&settings.http.browsers.origins),
-            HttpTimeouts { request: settings.http_timeout, idle: settings.http_idle },
-        ));
+        let grpc = Grpc::new(connections.clone(), metrics.clone(), group.clone(), auth.clone(), api.watches().clone());
+        let router = console::router(http::router(api), auth.clone(), &settings.http);
+        let app = Arc::new(App::new(connections.clone(), grpc, router, settings));
 
         // These tasks go on while the node closes its ports, because it still has to inform the other nodes.
         let ended = CancellationToken::new();
@@ -201,7 +203,7 @@ impl Server {
         tasks.spawn(until(stopped.clone(), runtime.keep_publications(data.clone())));
         tasks.spawn(cluster::serve(peers.clone(), cluster_port, member_services, ended.clone()));
         tasks.spawn(until_ended(ended.clone(), peers.dial()));
-        tasks.spawn(until(stopped.clone(), keep_access(settings, door, connections.clone())));
+        tasks.spawn(until(stopped.clone(), keep_access(settings, auth.clone(), connections.clone())));
         for certificate in certificate.into_iter().chain(node_certificate) {
             tasks.spawn(until(stopped.clone(), certificate.keep()));
         }
@@ -213,7 +215,8 @@ impl Server {
         }
         let dns = open_ports(&mut tasks, &stopped, listeners, &app, tls.as_ref(), dns);
         let grace = settings.shutdown_grace;
-        Ok(Self { addresses, dns, connections, recorder, data, stop, ended, loaded, left, tasks, group, raft, grace })
+        let signals = Signals { stop, ended, loaded, left };
+        Ok(Self { addresses, dns, connections, auth, recorder, data, signals, tasks, group, raft, grace })
     }
 
     /// The main address and the address for gRPC clients.
@@ -232,9 +235,10 @@ impl Server {
     }
 
     /// Completes when the node is ready for clients. Before that, a node of a cluster loads the instances that other nodes
-    /// know.
+    /// know, and a new cluster creates its first admin.
     pub async fn ready(&self) {
-        self.loaded.cancelled().await;
+        self.signals.loaded.cancelled().await;
+        self.auth.ready().await;
     }
 
     /// Completes when this node was removed from the cluster.
@@ -257,8 +261,8 @@ impl Server {
         let leaving = runtime.handle(Input::Leave);
         debug_assert!(leaving.is_ok(), "nothing to refuse");
         self.record(vec![EventKind::Stopping]).await;
-        self.stop.send_replace(true);
-        if timeout(LEAVING, self.left.cancelled()).await.is_err() {
+        self.signals.stop.send_replace(true);
+        if timeout(LEAVING, self.signals.left.cancelled()).await.is_err() {
             tracing::warn!("not all members know that this node leaves; they will find out");
         }
         self.connections.drain(DRAIN_SLICES, self.grace / DRAIN_SLICES as u32).await;
@@ -266,7 +270,7 @@ impl Server {
         if let Err(error) = runtime.store_publications_now(&self.data).await {
             tracing::warn!(%error, "what clients published is not kept");
         }
-        self.ended.cancel();
+        self.signals.ended.cancel();
         while self.tasks.join_next().await.is_some() {}
         let raft = self.raft;
         let ended = tokio::task::spawn_blocking(move || raft.join()).await;
@@ -349,13 +353,13 @@ async fn until_ended(ended: CancellationToken, work: impl Future<Output = ()>) {
 /// Creates the first admin, applies changes of permissions to connected clients, and notes who is refused.
 fn keep_access(
     settings: &ServerSettings,
-    door: Arc<Door>,
+    authorizer: Arc<Authorizer>,
     connections: Arc<Connections>,
 ) -> impl Future<Output = ()> + use<> {
     let password = settings.admin_password.as_ref().map(|password| password.reveal().to_owned());
-    let first_admin = FirstAdmin { door: door.clone(), dir: settings.data.clone(), password };
+    let first_admin = FirstAdmin { authorizer: authorizer.clone(), dir: settings.data.clone(), password };
     async move {
-        tokio::join!(first_admin.create(), door.clone().follow_changes(connections), door.audit_refusals());
+        tokio::join!(first_admin.create(), authorizer.clone().follow_changes(connections), authorizer.audit_refusals());
     }
 }
 

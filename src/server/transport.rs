@@ -16,18 +16,21 @@ use axum::{
     body::{Body, HttpBody},
 };
 use http_body_util::BodyExt;
-use hyper::{Request, Response, StatusCode, Version, body::Incoming, service::service_fn};
+use hyper::{Request, Response, Version, body::Incoming, service::service_fn};
 use hyper_util::{
     rt::{TokioExecutor, TokioIo, TokioTimer},
     server::conn::auto,
 };
+use ipnet::IpNet;
+use rustix::process::{Resource, getrlimit};
 use tower::{Layer, ServiceExt, service_fn as tower_fn};
 use tower_http::cors::CorsLayer;
 
 use crate::{
-    connection::{Connection, Connections},
+    config::ServerSettings,
+    connection::{Connection, Connections, Party, Quota, Reservation},
     grpc::Grpc,
-    http::{self, BODY_BYTES, PeerAddress},
+    http::{self, ClientAddress, in_time},
     model::{CloseReason, Tick, limits},
     server::{tls::ClientStream, unread_body::ReadToEnd},
 };
@@ -48,16 +51,19 @@ pub(super) struct App {
     /// The CORS headers. `None` if no other web page may call the node.
     cors: Option<CorsLayer>,
     timeouts: HttpTimeouts,
+    trusted_proxies: Vec<IpNet>,
+    /// The file descriptors of the process, which the addresses of clients share.
+    pub(super) sockets: Arc<Quota>,
     builder: auto::Builder<TokioExecutor>,
 }
 
-/// Timeouts for plain HTTP.
+/// Timeouts of connections.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct HttpTimeouts {
-    /// From the request line to the response. The body must arrive within this time.
-    pub(super) request: Duration,
+struct HttpTimeouts {
+    /// From a gRPC call to its response. Routes for plain HTTP have their own.
+    request: Duration,
     /// From the response to the next request, over HTTP/1.1. The client must also read the response within this time.
-    pub(super) idle: Duration,
+    idle: Duration,
 }
 
 /// What all requests on one connection share.
@@ -68,13 +74,10 @@ struct Shared {
 }
 
 impl App {
-    pub(super) fn new(
-        connections: Arc<Connections>,
-        grpc: Grpc,
-        http: Router,
-        cors: Option<CorsLayer>,
-        timeouts: HttpTimeouts,
-    ) -> Self {
+    pub(super) fn new(connections: Arc<Connections>, grpc: Grpc, http: Router, settings: &ServerSettings) -> Self {
+        let (cors, trusted_proxies) = (http::cors(&settings.http.browsers.origins), settings.trusted_proxies.clone());
+        let timeouts = HttpTimeouts { request: settings.http.timeout, idle: settings.http_idle };
+        let sockets = Quota::new(getrlimit(Resource::Nofile).current.map_or(usize::MAX, |files| files as usize));
         let mut builder = auto::Builder::new(TokioExecutor::new());
         // hyper's own timer would also run between requests, and would be created again for each request.
         builder.http1().header_read_timeout(None).max_buf_size(HEAD_BYTES);
@@ -83,7 +86,7 @@ impl App {
             .timer(TokioTimer::new())
             .max_concurrent_streams(limits::STREAMS_PER_CONNECTION)
             .max_header_list_size(HEADER_BYTES);
-        Self { connections, grpc, http, cors, timeouts, builder }
+        Self { connections, grpc, http, cors, timeouts, trusted_proxies, sockets, builder }
     }
 
     /// Serves one connection until the client or the node closes it.
@@ -118,7 +121,7 @@ impl App {
                     } else if until <= clock.tick() {
                         return;
                     } else {
-                        deadline = Some(until);
+                        deadline = Some(until.min(clock.tick() + self.timeouts.idle.as_millis() as u64));
                     }
                 }
             }
@@ -134,24 +137,20 @@ impl App {
 
     async fn answer(self: &Arc<Self>, mut request: Request<Incoming>, shared: &Arc<Shared>) -> Response<Body> {
         let HttpTimeouts { request: usual, idle } = self.timeouts;
+        request.extensions_mut().insert(shared.connection.clone());
         if Grpc::is_grpc(&request) {
-            request.extensions_mut().insert(shared.connection.clone());
             return in_time(usual, self.grpc.call(request)).await;
         }
         let is_plain = request.version() < Version::HTTP_2;
         if is_plain {
             shared.connection.set_plain_http();
         }
-        let (is_operation, is_streamed) =
-            (http::is_operation(request.uri().path()), http::is_streamed(request.uri().path()));
-        let limit = match request.uri().path() {
-            _ if is_operation => usual.max(http::OPERATION),
-            path => usual.max(http::waiting_time(path).unwrap_or_default()),
-        };
-        self.allow(shared, limit + idle);
-        request.extensions_mut().insert(PeerAddress(shared.connection.peer()));
+        // The route has the timeout.
+        shared.until.store(u64::MAX, Relaxed);
+        let address = ClientAddress::resolve(shared.connection.peer().ip(), request.headers(), &self.trusted_proxies);
+        request.extensions_mut().insert(address);
         let request = if is_plain { ReadToEnd::wrap(request).map(Body::new) } else { request.map(Body::new) };
-        let answer = |request| async { Ok(in_time(limit, self.answer_http(request, &shared.connection)).await) };
+        let answer = |request| async { Ok(self.answer_http(request, address, &shared.connection).await) };
         let response = match &self.cors {
             None => answer(request).await,
             // The CORS layer also adds its headers to errors. Otherwise a web page could not read them.
@@ -159,7 +158,7 @@ impl App {
         };
         let response = response.unwrap_or_else(|never: Infallible| match never {});
         self.allow(shared, idle);
-        if !is_streamed {
+        if response.body().size_hint().exact().is_some() {
             return response;
         }
         // The connection stays open as long as the client reads.
@@ -172,18 +171,20 @@ impl App {
         })
     }
 
-    /// Answers a plain HTTP request, if there is enough memory for the request and its response.
-    async fn answer_http(&self, request: Request<Body>, connection: &Connection) -> Response<Body> {
-        let announced = request.body().size_hint().upper().unwrap_or(u64::MAX).min(BODY_BYTES as u64);
-        let _room = match self.connections.reserve(connection, announced as usize) {
-            Ok(room) => room,
-            Err(full) => return http::overloaded(full),
-        };
+    /// Answers a plain HTTP request, if there is enough memory for the response.
+    async fn answer_http(
+        &self,
+        request: Request<Body>,
+        from: ClientAddress,
+        connection: &Connection,
+    ) -> Response<Body> {
         let response = self.http.clone().oneshot(request).await.unwrap_or_else(|never| match never {});
         // A response without a known length is created while it is sent, so it needs no reservation.
         let length = response.body().size_hint().exact().unwrap_or_default();
-        match self.connections.reserve(connection, length as usize) {
-            Ok(room) => room.hold(response),
+        let party = || response.extensions().get().cloned().unwrap_or(Party::Anonymous(from.0.into()));
+        let mut room = Reservation::default();
+        match self.connections.reserve(&mut room, connection, party, length as usize) {
+            Ok(()) => room.hold(response),
             Err(full) => http::overloaded(full),
         }
     }
@@ -192,27 +193,5 @@ impl App {
     fn allow(&self, shared: &Shared, time: Duration) {
         let until = self.connections.runtime().clock().tick() + time.as_millis() as u64;
         shared.until.store(until.0, Relaxed);
-    }
-}
-
-/// The response, or status 408 if it takes longer than `limit`.
-async fn in_time(limit: Duration, answer: impl Future<Output = Response<Body>>) -> Response<Body> {
-    tokio::time::timeout(limit, answer).await.unwrap_or_else(|_| {
-        let mut response = Response::new(Body::from(
-            "the request took too long; if it changes something, the change may still happen",
-        ));
-        *response.status_mut() = StatusCode::REQUEST_TIMEOUT;
-        response
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn an_answer_that_does_not_come_is_a_request_timeout() {
-        let response = in_time(Duration::from_millis(1), std::future::pending()).await;
-        assert_eq!(response.status(), StatusCode::REQUEST_TIMEOUT);
     }
 }

@@ -6,18 +6,16 @@
 use std::{collections::VecDeque, str::FromStr, sync::Arc, time::Duration, vec};
 
 use ::metrics::gauge;
-use compact_str::CompactString;
 use thiserror::Error;
 use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore},
     task::yield_now,
     time::{Instant, sleep_until, timeout_at},
 };
 
 use crate::{
-    access::AccessRules,
-    auth::Door,
-    connection::{self, Connections},
+    access::{AccessRules, Visibility},
+    auth::{Authorizer, Principal},
+    connection::{self, Connections, Quota, Share},
     metrics::names,
     model::{Address, Instance, ServiceKey, ServiceMetadata, Verdict, limits},
     raft::Agreement,
@@ -38,7 +36,7 @@ const FORGOTTEN: &str = "this node does not remember the state with this revisio
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum WatchError {
     /// The node has no room for another one.
-    #[error("this node has {} watches, which is its limit; use another node", limits::WATCHES)]
+    #[error("this caller has used up its share of the node's {} watches; use another node", limits::WATCHES)]
     TooMany,
     /// The node is about to stop.
     #[error("this node stops; use another node")]
@@ -115,8 +113,8 @@ pub struct WatchedInstance {
 pub struct Watches {
     connections: Arc<Connections>,
     group: Arc<dyn Agreement>,
-    door: Arc<Door>,
-    free: Arc<Semaphore>,
+    authorizer: Arc<Authorizer>,
+    free: Arc<Quota>,
 }
 
 /// A service that is being told.
@@ -130,10 +128,9 @@ struct Telling {
 
 /// One watch.
 pub struct Watch {
-    door: Arc<Door>,
+    authorizer: Arc<Authorizer>,
     runtime: Arc<Runtime>,
-    /// None if nobody has to log in.
-    user: Option<CompactString>,
+    principal: Principal,
     rules: Arc<AccessRules>,
     watcher: Watcher,
     changes: connection::Watch<Arc<ServiceKey>>,
@@ -151,7 +148,7 @@ pub struct Watch {
 
 /// Held as long as a watch is open.
 struct Open {
-    _permit: OwnedSemaphorePermit,
+    _permit: Share,
     /// While this exists, the node says which services change.
     _changes: Arc<()>,
 }
@@ -164,20 +161,19 @@ impl Drop for Open {
 
 /// What the revisions of a user are masked with. With other permissions the user knows other services of the same state, so nobody
 /// may go on from there.
-fn mask(rules: &AccessRules, user: Option<&str>) -> u64 {
-    user.map_or(0, |user| rules.fingerprint(user))
+fn mask(rules: &AccessRules, principal: &Principal) -> u64 {
+    if let Visibility::User(user) = principal.visibility() { rules.fingerprint(&user) } else { 0 }
 }
 
 impl Watches {
     /// Watches of a node.
-    pub fn new(connections: Arc<Connections>, group: Arc<dyn Agreement>, door: Arc<Door>) -> Self {
-        Self { connections, group, door, free: Arc::new(Semaphore::new(limits::WATCHES)) }
+    pub fn new(connections: Arc<Connections>, group: Arc<dyn Agreement>, authorizer: Arc<Authorizer>) -> Self {
+        Self { connections, group, authorizer, free: Quota::new(limits::WATCHES) }
     }
 
-    /// Begins a watch for a user who may log in. None stands for everybody, if nobody has to. Waits until this node has the
-    /// lists of the cluster.
-    pub async fn begin(&self, scope: Scope, known: Known, user: Option<CompactString>) -> Result<Watch, WatchError> {
-        let permit = self.free.clone().try_acquire_owned().map_err(|_| WatchError::TooMany)?;
+    /// Begins a watch. Waits until this node has the lists of the cluster.
+    pub async fn begin(&self, scope: Scope, known: Known, principal: Principal) -> Result<Watch, WatchError> {
+        let permit = self.free.take(principal.party(), 1).ok_or(WatchError::TooMany)?;
         let runtime = self.connections.runtime().clone();
         let mut cluster = runtime.cluster_changes();
         cluster.wait_for(|cluster| cluster.phase != Phase::Loading).await.map_err(|_| WatchError::Stopping)?;
@@ -189,20 +185,20 @@ impl Watches {
             Some(service) => changes.add(Arc::new(service)),
             None => changes.add_everything(),
         }
-        let (rules, views) = (self.door.rules(), runtime.reader().views());
+        let (rules, views) = (self.authorizer.rules(), runtime.reader().views());
         let (watcher, reason) = match known {
             Known::Nothing => (Watcher::new(scope), "the watch begins"),
             Known::Everything => (Watcher::from_now(scope, views), TOO_SLOW),
             Known::State(revision) => {
-                let state = revision.masked(mask(&rules, user.as_deref()));
+                let state = revision.masked(mask(&rules, &principal));
                 (Watcher::resume(scope, state, views), FORGOTTEN)
             }
         };
         Ok(Watch {
-            door: self.door.clone(),
+            authorizer: self.authorizer.clone(),
             rules,
             runtime,
-            user,
+            principal,
             watcher,
             changes,
             events: VecDeque::new(),
@@ -217,8 +213,17 @@ impl Watches {
 }
 
 impl Watch {
-    /// Waits for the next update. None when the node stops. Then the client should go on at another node.
+    /// Waits for the next update. None when the node stops or the login ends. Then the client should begin again.
     pub async fn next(&mut self) -> Option<Update> {
+        let principal = self.principal.clone();
+        tokio::select! {
+            biased;
+            () = principal.revoked() => None,
+            update = self.next_update() => update,
+        }
+    }
+
+    async fn next_update(&mut self) -> Option<Update> {
         let keep_alive = Instant::now() + KEEP_ALIVE;
         loop {
             // Many new watches of large services must not keep others waiting.
@@ -246,7 +251,7 @@ impl Watch {
 
     fn revision(&mut self) -> Option<Update> {
         self.told = self.state.or(self.told);
-        self.told.map(|state| Update::Revision(state.masked(mask(&self.rules, self.user.as_deref()))))
+        self.told.map(|state| Update::Revision(state.masked(mask(&self.rules, &self.principal))))
     }
 
     /// Waits until something changes that may be of interest. Returns false if nothing does.
@@ -261,8 +266,8 @@ impl Watch {
 
     /// Reads what is new.
     fn read(&mut self) {
-        let rules = self.door.rules();
-        if self.user.as_ref().is_some_and(|user| !rules.has_same(&self.rules, user)) {
+        let rules = self.authorizer.rules();
+        if matches!(self.principal.visibility(), Visibility::User(user) if !rules.has_same(&self.rules, &user)) {
             // The user may now read other services than before.
             self.watcher = Watcher::new(self.watcher.scope().clone());
             self.reason = "the permissions of the user changed";
@@ -287,7 +292,7 @@ impl Watch {
                     self.told = None;
                     return Some(Update::Reset(std::mem::replace(&mut self.reason, TOO_SLOW)));
                 }
-                WatchEvent::Gone(service) if self.door.may_read(self.user.as_deref(), &service) => {
+                WatchEvent::Gone(service) if self.principal.may_read(&service) => {
                     self.told = None;
                     return Some(Update::Gone(service));
                 }
@@ -300,7 +305,7 @@ impl Watch {
                     (service, view, false, settings, instances.into_iter().collect::<Vec<_>>())
                 }
             };
-            if self.door.may_read(self.user.as_deref(), &service.key) {
+            if self.principal.may_read(&service.key) {
                 self.told = None;
                 self.telling = Some(Telling { service, view, replace, settings, rest: rest.into_iter() });
             }

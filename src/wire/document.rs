@@ -61,6 +61,8 @@ struct Form {
     content: Option<CompactString>,
     #[serde(deserialize_with = "json::text")]
     cas_md5: CompactString,
+    #[serde(deserialize_with = "json::text")]
+    tag: CompactString,
     addition_map: Object<AdditionForm>,
     #[serde(deserialize_with = "json::optional_boolean")]
     listen: Option<bool>,
@@ -78,6 +80,8 @@ struct AdditionForm {
     tag: CompactString,
     #[serde(deserialize_with = "json::text")]
     beta_ips: CompactString,
+    #[serde(deserialize_with = "json::text")]
+    gray_name: CompactString,
     #[serde(deserialize_with = "json::text")]
     encrypted_data_key: CompactString,
 }
@@ -109,13 +113,18 @@ pub(super) fn decode(request: RequestType, body: &[u8]) -> Result<DocumentReques
             let expected = Some(form.cas_md5).filter(|md5| !md5.is_empty());
             DocumentRequest::Publish { key, text: text.into(), format: addition.format, expected }
         }
-        RequestType::ConfigRemove => DocumentRequest::Remove(key()?),
+        RequestType::ConfigRemove => {
+            AdditionForm { tag: form.tag.clone(), ..AdditionForm::default() }.check()?;
+            DocumentRequest::Remove(key()?)
+        }
         RequestType::ConfigBatchListen => {
             let contexts = form.config_listen_contexts.into_iter().flatten().filter_map(|context| context.0);
             let contexts = contexts.filter_map(ListeningForm::into_listening).collect();
             let listens = form.listen != Some(false);
             if listens { DocumentRequest::Listen(contexts) } else { DocumentRequest::Ignore(contexts) }
         }
+        // No document has a variant with a tag.
+        _ if !form.tag.is_empty() => return Err(absent()),
         // The Python SDK crashes after an error with code 400. A document with an illegal name does not exist.
         _ => DocumentRequest::Query(key().map_err(|_| absent())?),
     })
@@ -127,6 +136,7 @@ impl AdditionForm {
         let unknown = [
             (&self.tag, "documents for some clients only (`tag`)"),
             (&self.beta_ips, "documents for some clients only (`betaIps`)"),
+            (&self.gray_name, "documents for some clients only (`grayName`)"),
             (&self.encrypted_data_key, "documents that a plug-in of the client encrypts"),
         ];
         match unknown.iter().find(|(value, _)| !value.is_empty()) {

@@ -32,7 +32,7 @@ pub use request_type::RequestType;
 pub use response::{Body, batch_registered, deregistered, done, registered, server_check, service_list, service_view};
 pub use service_info::{Host, List, ServiceInfo, encode_host, room_for_hosts};
 pub use service_metadata::{
-    CheckerJson, HealthCheckerError, MetadataJson, PaceForm, SELECTOR_TYPES, SelectorError, SelectorJson,
+    CheckerJson, HealthCheckerError, MASK, MetadataJson, PaceForm, SELECTOR_TYPES, SelectorError, SelectorJson,
     decode_checker, decode_selector,
 };
 pub use setup::{Setup, decode_setup};

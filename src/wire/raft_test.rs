@@ -78,7 +78,7 @@ fn namespace() -> Namespace {
 }
 
 fn user() -> User {
-    User { name: "ann".into(), password: "$argon2id$".into() }
+    User::new("ann", "$argon2id$")
 }
 
 fn member() -> RoleMember {
@@ -167,7 +167,11 @@ fn things() -> Vec<Agreed> {
         Agreed::User(user()),
         Agreed::RoleMember(member()),
         Agreed::Permission(permission()),
-        Agreed::TokenKeys(TokenKeys { current: [8; 32].into(), previous: vec![([7; 32].into(), 9)] }),
+        Agreed::TokenKeys(TokenKeys {
+            current: [8; 32].into(),
+            previous: vec![([7; 32].into(), 9)],
+            ..TokenKeys::default()
+        }),
     ];
     let former = FormerDocument { document: document(), ended: document().changed, removed: true };
     things.push(Agreed::FormerDocument { former: Box::new(former), until: 10 });

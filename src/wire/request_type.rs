@@ -58,30 +58,28 @@ const CLUSTER_ONLY: [&str; 5] = [
 ];
 
 impl RequestType {
+    /// The types that this server performs.
+    pub const SERVED: [Self; 13] = [
+        Self::Instance,
+        Self::HealthCheck,
+        Self::SubscribeService,
+        Self::ServiceQuery,
+        Self::ServerCheck,
+        Self::BatchInstance,
+        Self::PersistentInstance,
+        Self::ServiceList,
+        Self::NamingFuzzyWatch,
+        Self::ConfigQuery,
+        Self::ConfigPublish,
+        Self::ConfigRemove,
+        Self::ConfigBatchListen,
+    ];
+
     /// The type of that name; none for whatever no handler of a Nacos server exists for.
     pub fn of(name: &str) -> Option<Self> {
-        Some(match name {
-            "ServerCheckRequest" => Self::ServerCheck,
-            "HealthCheckRequest" => Self::HealthCheck,
-            "InstanceRequest" => Self::Instance,
-            "BatchInstanceRequest" => Self::BatchInstance,
-            "PersistentInstanceRequest" => Self::PersistentInstance,
-            "ServiceQueryRequest" => Self::ServiceQuery,
-            "ServiceListRequest" => Self::ServiceList,
-            "SubscribeServiceRequest" => Self::SubscribeService,
-            "NamingFuzzyWatchRequest" => Self::NamingFuzzyWatch,
-            "ConfigQueryRequest" => Self::ConfigQuery,
-            "ConfigPublishRequest" => Self::ConfigPublish,
-            "ConfigRemoveRequest" => Self::ConfigRemove,
-            "ConfigBatchListenRequest" => Self::ConfigBatchListen,
-            _ => {
-                let foreign = NOT_IMPLEMENTED.iter().find(|(request, _)| *request == name);
-                if let Some((request, response)) = foreign {
-                    return Some(Self::NotImplemented(request, response));
-                }
-                Self::ClusterOnly(CLUSTER_ONLY.into_iter().find(|request| *request == name)?)
-            }
-        })
+        let foreign = NOT_IMPLEMENTED.iter().map(|(request, response)| Self::NotImplemented(request, response));
+        let cluster_only = CLUSTER_ONLY.iter().copied().map(Self::ClusterOnly);
+        Self::SERVED.iter().copied().chain(foreign).chain(cluster_only).find(|kind| kind.name() == name)
     }
 
     /// Whether it is a request of the config module.

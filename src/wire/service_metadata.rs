@@ -122,6 +122,9 @@ pub fn decode_checker(text: &str) -> Result<(HealthChecker, CheckPace), HealthCh
         pace: PaceForm,
     }
     let form: Form = read(text).map_err(|fault| HealthCheckerError::Unreadable(fault.to_string()))?;
+    if [&form.pwd, &form.headers].into_iter().flatten().any(|secret| secret == MASK) {
+        return Err(HealthCheckerError::Unreadable(format!("{MASK} stands for a hidden value; send the value itself")));
+    }
     let checker = match form.r#type.as_deref() {
         Some("TCP") => HealthChecker::Tcp,
         Some("HTTP") => {
@@ -185,7 +188,31 @@ impl From<CheckPace> for PaceForm {
 }
 
 /// A health checker as it is written. The pace is shown only where it is set.
-pub struct CheckerJson<'a>(pub &'a HealthChecker, pub CheckPace);
+/// Its password and its headers are masked.
+pub struct CheckerJson<'a> {
+    checker: &'a HealthChecker,
+    pace: CheckPace,
+    shows_secrets: bool,
+}
+
+/// What is shown in place of a secret.
+pub const MASK: &str = "******";
+
+impl<'a> CheckerJson<'a> {
+    /// Shows a health check without its secrets.
+    pub fn new(checker: &'a HealthChecker, pace: CheckPace) -> Self {
+        Self { checker, pace, shows_secrets: false }
+    }
+
+    /// Shows the secrets to an admin, whose tools write back what they read.
+    pub fn with_secrets(self, is_admin: bool) -> Self {
+        Self { shows_secrets: is_admin, ..self }
+    }
+
+    fn masked(&self, secret: &'a str) -> &'a str {
+        if self.shows_secrets || secret.is_empty() { secret } else { MASK }
+    }
+}
 
 impl Serialize for CheckerJson<'_> {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
@@ -204,17 +231,19 @@ impl Serialize for CheckerJson<'_> {
             #[serde(flatten)]
             pace: PaceForm,
         }
-        let checker = match self.0 {
+        let checker = match self.checker {
             HealthChecker::Tcp => Form::Tcp,
             HealthChecker::Http { path, headers, expected_response_code } => {
-                Form::Http { path, headers, expected_response_code: *expected_response_code }
+                Form::Http { path, headers: self.masked(headers), expected_response_code: *expected_response_code }
             }
-            HealthChecker::Mysql { user, password, command } => {
-                Form::Mysql { user: user.as_deref(), pwd: password.as_deref(), cmd: command.as_deref() }
-            }
+            HealthChecker::Mysql { user, password, command } => Form::Mysql {
+                user: user.as_deref(),
+                pwd: password.as_deref().map(|password| self.masked(password)),
+                cmd: command.as_deref(),
+            },
             HealthChecker::None => Form::None,
         };
-        Whole { checker, pace: self.1.into() }.serialize(to)
+        Whole { checker, pace: self.pace.into() }.serialize(to)
     }
 }
 
@@ -257,8 +286,9 @@ mod tests {
     #[test]
     fn checkers_read_and_are_written_as_nacos_writes_them() {
         let rewritten = |text: &str| {
-            decode_checker(text)
-                .map(|(checker, pace)| serde_json::to_string(&CheckerJson(&checker, pace)).expect("text keys"))
+            decode_checker(text).map(|(checker, pace)| {
+                serde_json::to_string(&CheckerJson::new(&checker, pace).with_secrets(true)).expect("text keys")
+            })
         };
         for same in [
             r#"{"type":"TCP"}"#,

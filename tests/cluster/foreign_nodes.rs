@@ -6,8 +6,7 @@ use serde_json::json;
 use crate::support::{Cluster, DEADLINE, Ports, call, roster, until};
 
 async fn register(address: &str, port: u16) {
-    let body = json!({"serviceName": "orders", "groupName": "DEFAULT_GROUP", "type": "registerInstance",
-        "instance": {"ip": "10.0.0.1", "port": port}});
+    let body = json!({"service": "orders", "ip": "10.0.0.1", "port": port});
     let (status, answer) = call(address, "POST", "/roster/v1/instances", &body.to_string()).await.expect("answered");
     assert_eq!(status, 200, "{answer}");
 }

@@ -8,8 +8,7 @@ use crate::support::{Cluster, Watch, all_show, call};
 async fn a_watcher_of_a_killed_node_gets_only_changes_from_the_next_one() {
     let mut cluster = Cluster::start().await;
     let register = async |node: usize, service: &str, port: u16| {
-        let instance = json!({"ip": "10.0.0.1", "port": port});
-        let body = json!({"serviceName": service, "type": "registerInstance", "instance": instance}).to_string();
+        let body = json!({"service": service, "ip": "10.0.0.1", "port": port}).to_string();
         let answer = call(&cluster.nodes[node].address, "POST", "/roster/v1/instances", &body).await;
         assert_eq!(answer.expect("answered").0, 200);
     };

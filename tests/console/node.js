@@ -60,9 +60,9 @@ export class RosterNode {
     await Promise.all(Array.from({ length: 32 }, work));
   }
 
-  async register(serviceName, ip, port, more = {}) {
+  async register(service, ip, port, more = {}) {
     const instance = { ip, port, metadata: { zone: "a", version: "1.4.2" }, ...more };
-    await this.ask("POST", "/roster/v1/instances", { type: "registerInstance", serviceName, instance });
+    await this.ask("POST", "/roster/v1/instances", { service, ...instance });
   }
 
   async deregister(service, ip, port) {

@@ -47,12 +47,14 @@ pub const CLAIMS: &str = r#"{"sub":"ann","exp":18446744073709551615}"#;
 /// Checks `bytes` as a token, and as the claims of a token with the right signature. Returns the user of the second one.
 pub fn token(bytes: &[u8]) -> Option<String> {
     const NOW: u64 = 1_700_000_000_000;
-    let keys = TokenKeys { current: vec![7; 32].into(), previous: Vec::new() };
+    let keys = TokenKeys { current: vec![7; 32].into(), ..TokenKeys::default() };
     assert!(verify(&keys, &String::from_utf8_lossy(bytes), NOW).is_err(), "nobody knows the key");
     // {"alg":"HS256"}
     let signed = format!("eyJhbGciOiJIUzI1NiJ9.{}", BASE64_URL_SAFE_NO_PAD.encode(bytes));
     let signature = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &keys.current), signed.as_bytes());
-    verify(&keys, &format!("{signed}.{}", BASE64_URL_SAFE_NO_PAD.encode(signature)), NOW).ok()
+    verify(&keys, &format!("{signed}.{}", BASE64_URL_SAFE_NO_PAD.encode(signature)), NOW)
+        .ok()
+        .map(|(session, _)| session.user.into())
 }
 
 /// Decodes `bytes` as a datagram. Returns the number of the acknowledged push, if it is an ack.

@@ -81,8 +81,8 @@ impl Server {
 
 fn operations(description: &Value) -> Vec<Operation> {
     let paths = description["paths"].as_object().expect("paths");
-    // Switches can change the status of all other operations.
-    let steady = paths.iter().filter(|(path, _)| !path.ends_with("/switches"));
+    // Switches can change the status of all other operations. Roster's own API has no forms.
+    let steady = paths.iter().filter(|(path, _)| path.starts_with("/nacos") && !path.ends_with("/switches"));
     let all = steady.flat_map(|(path, methods)| {
         methods.as_object().into_iter().flatten().map(move |(method, described)| operation(path, method, described))
     });

@@ -46,13 +46,20 @@ pub async fn ask(node: &Node, method: &str, target: &str, token: &str, body: Opt
     (answer.status, String::from_utf8_lossy(&answer.body).into_owned())
 }
 
-async fn done(node: &Node, method: &str, target: &str, token: &str) {
+/// A gRPC request with a token.
+pub fn signed(kind: &str, body: &Value, token: &str) -> roster::proto::Payload {
+    let mut request = payload(kind, body.to_string());
+    request.metadata.as_mut().expect("metadata").headers.insert("accessToken".into(), token.into());
+    request
+}
+
+pub async fn done(node: &Node, method: &str, target: &str, token: &str) {
     let (status, body) = ask(node, method, target, token, None).await;
     assert_eq!(status, 200, "{method} {target}: {body}");
 }
 
 /// Logs in until it works, because the first admin is created after the start.
-async fn log_in(node: &Node, user: &str, password: &str) -> String {
+pub async fn log_in(node: &Node, user: &str, password: &str) -> String {
     let query = form_urlencoded::Serializer::new(String::new())
         .extend_pairs([("username", user), ("password", password)])
         .finish();
@@ -129,46 +136,11 @@ async fn each_http_operation_needs_its_permission_and_a_refused_one_changes_noth
     let (admin, users) = Users::create(&node).await;
     done(&node, "POST", "/nacos/v1/ns/instance?serviceName=orders&ip=10.0.0.1&port=8080&ephemeral=false", &admin).await;
     let before = state(&node, &admin).await;
-    let (_, description) = node.http("GET", "/roster/v1/openapi.json").await;
-    let description: Value = serde_json::from_str(&description).expect("JSON");
-    let all = openapi::by_tag(&description);
-    for Described { method, target, needs, .. } in all.values().flatten() {
-        // A login is answered by the password, and not by a permission.
-        if !target.contains("/login") {
-            users.check(&node, (method, target), None, needs).await;
+    for Described { method, target, body, needs, is_stream, .. } in openapi::all(&node).await {
+        // A login is answered by the password, and a logout would end the tokens of this test.
+        if !is_stream && !target.contains("/login") && !target.contains("/logout") {
+            users.check(&node, (method, &target), body.as_ref(), &needs).await;
         }
-    }
-    let instance = json!({
-        "serviceName": "s", "groupName": "g", "type": "registerInstance", "instance": {"ip": "10.0.0.1", "port": 1},
-    });
-    let query = "service=orders&ip=10.0.0.1&port=1";
-    for (method, path, body, needs) in [
-        ("GET", "services".into(), None, "read namespace"),
-        ("POST", "services/protection".into(), Some(json!({"service": "orders", "threshold": 0.5})), "write service"),
-        ("GET", "services/check?service=orders".into(), None, "read service"),
-        (
-            "POST",
-            "services/check".into(),
-            Some(json!({"service": "orders", "checker": {"type": "TCP"}})),
-            "write service",
-        ),
-        ("GET", format!("instances?{query}"), None, "read service"),
-        ("POST", "instances".into(), Some(instance), "write service"),
-        ("DELETE", format!("instances?{query}"), None, "write service"),
-        ("GET", "documents".into(), None, "read documents of namespace"),
-        ("GET", "documents/text?document=a".into(), None, "read document"),
-        ("GET", "documents/versions?document=a".into(), None, "read document"),
-        ("POST", "documents/text".into(), Some(json!({"document": "a", "text": "x"})), "write document"),
-        ("POST", "documents/restore".into(), Some(json!({"document": "a", "revision": 1})), "write document"),
-        ("DELETE", "documents/text?document=a".into(), None, "write document"),
-        ("GET", "cluster".into(), None, "login"),
-        ("POST", "cluster/members".into(), Some(json!({"address": "10.0.0.1:1"})), "admin"),
-        ("DELETE", "cluster/members?address=10.0.0.1:1".into(), None, "admin"),
-        ("POST", "cluster/leader".into(), Some(json!({})), "admin"),
-        ("POST", "cluster/snapshot".into(), None, "admin"),
-        ("GET", "cluster/backup".into(), None, "admin"),
-    ] {
-        users.check(&node, (method, &format!("/roster/v1/{path}")), body.as_ref(), needs).await;
     }
     assert_eq!(state(&node, &admin).await, before);
     node.stop().await;
@@ -198,12 +170,13 @@ async fn each_grpc_request_needs_its_permission() {
         ),
         ("ServiceQueryRequest", with(json!({"cluster": ""})), "read service"),
         ("SubscribeServiceRequest", with(json!({"subscribe": true, "clusters": ""})), "read service"),
-        ("SubscribeServiceRequest", with(json!({"subscribe": false, "clusters": ""})), "nothing"),
+        ("SubscribeServiceRequest", with(json!({"subscribe": false, "clusters": ""})), "login"),
         ("ServiceListRequest", with(json!({"pageNo": 1, "pageSize": 10})), "read group"),
         ("ConfigQueryRequest", json!({"dataId": "a"}).to_string(), "read document"),
         ("ConfigPublishRequest", json!({"dataId": "a", "content": "x"}).to_string(), "write document"),
         ("ConfigRemoveRequest", json!({"dataId": "a"}).to_string(), "write document"),
         ("ConfigBatchListenRequest", json!({"listen": true}).to_string(), "login"),
+        ("InstanceRequest", "no JSON".into(), "login"),
         ("HealthCheckRequest", "{}".into(), "nothing"),
         ("ServerCheckRequest", "{}".into(), "nothing"),
     ] {
@@ -218,32 +191,6 @@ async fn each_grpc_request_needs_its_permission() {
     }
     let (_, list) = ask(&node, "GET", "/nacos/v1/ns/instance/list?serviceName=orders", &admin, None).await;
     assert!(list.contains(r#""hosts":[]"#), "{list}");
-    node.stop().await;
-}
-
-/// Once, the door read the names in the body, and the handler those in the query.
-#[tokio::test]
-async fn a_request_cannot_name_one_thing_for_the_door_and_another_for_the_handler() {
-    let node = Node::start_with(auth_on).await;
-    let admin = log_in(&node, "nacos", ADMIN).await;
-    let ann = user(&node, &admin, "ann", "public:*:*/mine", "rw").await;
-    let at = "ip=10.0.0.1&port=80&ephemeral=false";
-    done(&node, "POST", &format!("/nacos/v1/ns/instance?serviceName=theirs&{at}"), &admin).await;
-    done(&node, "POST", "/nacos/v1/cs/configs?dataId=theirs&group=g&content=x", &admin).await;
-    let mine = json!({"service": "mine", "document": "mine"});
-    for target in [
-        format!("/roster/v1/instances?service=theirs&{at}"),
-        "/roster/v1/documents/text?document=theirs&group=g".into(),
-        "/nacos/v1/cs/configs?dataId=theirs&group=g&document=mine".into(),
-        "/nacos/v2/cs/config?dataId=theirs&group=g&serviceName=mine".into(),
-    ] {
-        for method in ["GET", "DELETE"] {
-            let (status, text) = ask(&node, method, &target, &ann, Some(&mine)).await;
-            assert_eq!(status, 403, "{method} {target}: {text}");
-        }
-    }
-    let search = "/nacos/v1/cs/configs?search=blur&dataId=mine&group=&pageNo=1&pageSize=9";
-    assert_eq!(ask(&node, "GET", search, &ann, None).await.0, 403, "a search needs the whole namespace");
     node.stop().await;
 }
 
@@ -265,7 +212,7 @@ async fn listeners_hear_only_of_documents_that_they_may_read() {
     assert_eq!(ask(&node, "POST", listener, &ann, None).await, (200, "mine%02g%01".to_owned()));
     // With the permission, the client reconnects and asks again.
     done(&node, "POST", "/nacos/v3/auth/permission?role=of-ann&action=r&resource=public:g:config/theirs", &admin).await;
-    closed(&node, &session).await;
+    closed(&session).await;
     node.stop().await;
 }
 
@@ -385,11 +332,12 @@ async fn the_first_admin_has_a_random_password_in_a_private_file() {
     let path = directory.clone();
     let node = Node::start_with(move |raw| (raw.auth, raw.data) = ("on".parse().ok(), Some(path))).await;
     let file = directory.join(PASSWORD_FILE);
-    node.until(|_| std::fs::read_to_string(&file).is_ok_and(|text| text.ends_with('\n'))).await;
+    let ready = async { while node.http("GET", "/v3/console/health/readiness").await.0 != 200 {} };
+    tokio::time::timeout(crate::support::DEADLINE, ready).await.expect("ready");
     let password = std::fs::read_to_string(&file).expect("written");
     assert_eq!(std::fs::metadata(&file).expect("a file").permissions().mode() & 0o777, 0o600);
     assert_eq!(password.trim().len(), 24);
-    log_in(&node, "nacos", password.trim()).await;
+    done(&node, "POST", &format!("/nacos/v1/auth/login?username=nacos&password={}", password.trim()), "").await;
     node.stop().await;
 }
 
@@ -414,8 +362,8 @@ async fn another_key_for_tokens_keeps_the_old_tokens_valid() {
 }
 
 /// Waits until the node closes the connection.
-async fn closed(node: &Node, session: &Session) {
-    node.wait_for(&session.client.id().await, false).await;
+pub async fn closed(session: &Session) {
+    assert_eq!(session.stream.wait_end().await, Some(tonic::Code::Unavailable));
 }
 
 #[tokio::test]
@@ -442,11 +390,11 @@ async fn a_change_of_permissions_reaches_connected_clients() {
 
     let permission = "/nacos/v3/auth/permission?role=of-ann&action=rw&resource=public:*:naming";
     done(&node, "POST", &format!("{permission}/bills"), &admin).await;
-    closed(&node, &go).await;
+    closed(&go).await;
     assert_eq!(ask(&java, "InstanceRequest", "bills").await, Some(0), "it repeats requests by itself");
 
     done(&node, "DELETE", &format!("{permission}/orders"), &admin).await;
-    closed(&node, &java).await;
+    closed(&java).await;
     node.stop().await;
 }
 

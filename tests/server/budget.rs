@@ -3,7 +3,10 @@
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use crate::support::{DEADLINE, HttpRequest, Node, RawClient, Session, payload};
+use crate::{
+    auth,
+    support::{DEADLINE, HttpRequest, Node, RawClient, Session, payload},
+};
 
 const MIB: usize = 1024 * 1024;
 
@@ -36,13 +39,58 @@ async fn answered_with(client: &RawClient, kind: &str, body: &str, result: i64) 
     timeout(DEADLINE, calls).await.unwrap_or_else(|_| panic!("{kind} is answered with {result}"))
 }
 
+/// Lets `holder` send most of a long request, until `long` of `other` is refused. If `long` takes the memory first, tries again.
+async fn block(holder: &RawClient, other: &RawClient, long: &str) -> (Vec<impl Sized + use<>>, Value) {
+    let mut stuck = Vec::new();
+    for _ in 0..100 {
+        stuck.push(holder.start_call(&payload("InstanceRequest", registration("stuck", MIB)), MIB * 5 / 8));
+        for _ in 0..3 {
+            let answer = other.call("InstanceRequest", long).await.expect("an answer");
+            assert_eq!(answer.kind, "InstanceResponse");
+            if answer.body["errorCode"] == 503 {
+                return (stuck, answer.body);
+            }
+        }
+    }
+    panic!("never refused")
+}
+
+#[tokio::test]
+async fn bytes_that_are_only_announced_cost_nothing() {
+    let node = start(MIB, MIB).await;
+    let session = Session::connect(&node).await;
+    let _stuck = session.client.start_call(&payload("InstanceRequest", registration("stuck", MIB)), 1_000);
+    for _ in 0..5 {
+        let answer = session.client.call("InstanceRequest", registration("s", MIB / 2)).await.expect("an answer");
+        assert_eq!(answer.body["errorCode"], 0);
+    }
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn callers_without_a_login_take_no_memory_from_users() {
+    let node = Node::start_with(|raw| {
+        (raw.auth, raw.admin_password, raw.request_bytes) = ("on".parse().ok(), "an admin".parse().ok(), Some(MIB));
+    })
+    .await;
+    let token = auth::log_in(&node, "nacos", "an admin").await;
+    let (stranger, user, long) =
+        (Session::connect(&node).await, Session::connect(&node).await, registration("s", MIB / 2));
+    let _stuck = block(&stranger.client, &stranger.client, &long).await;
+    let request = auth::signed("InstanceRequest", &serde_json::from_str(&long).expect("JSON"), &token);
+    assert_eq!(user.client.unary(request).await.expect("an answer").body["errorCode"], 0);
+    let document = json!({"document": "a", "text": "x".repeat(100_000)});
+    assert_eq!(auth::ask(&node, "POST", "/roster/v1/documents/text", &token, Some(&document)).await.0, 200);
+    auth::done(&node, "GET", "/roster/v1/documents/text?document=a", &token).await;
+    node.stop().await;
+}
+
 #[tokio::test]
 async fn requests_of_one_connection_have_a_memory_limit() {
     let node = start(MIB, 64 * MIB).await;
     let (session, other) = (Session::connect(&node).await, Session::connect(&node).await);
     let long = registration("s", MIB / 2);
-    let stuck = session.client.start_call(&payload("InstanceRequest", registration("stuck", MIB * 3 / 4)), 1_000);
-    let refused = answered_with(&session.client, "InstanceRequest", &long, 500).await;
+    let (stuck, refused) = block(&session.client, &session.client, &long).await;
     assert_eq!(refused["errorCode"], 503);
     assert!(
         refused["message"]
@@ -61,22 +109,17 @@ async fn requests_of_all_connections_have_a_memory_limit() {
     let node = start(MIB, MIB).await;
     let (session, other) = (Session::connect(&node).await, Session::connect(&node).await);
     let long = registration("s", MIB / 2);
-    let stuck = session.client.start_call(&payload("InstanceRequest", registration("stuck", MIB * 3 / 4)), 1_000);
-    let refused = answered_with(&other.client, "InstanceRequest", &long, 500).await;
-    assert!(
-        refused["message"]
-            .as_str()
-            .is_some_and(|message| message.contains("this node has reached its limit of 1048576 bytes"))
-    );
+    let (stuck, refused) = block(&session.client, &other.client, &long).await;
+    assert!(refused["message"].as_str().is_some_and(|message| message.contains("share of the node's 1048576 bytes")));
     let request = |bytes: usize| HttpRequest {
         method: "POST".into(),
         target: "/nacos/v1/ns/instance".into(),
         headers: vec![("Content-Type".into(), "application/x-www-form-urlencoded".into())],
         body: Some(format!("serviceName=s&ip=10.0.0.1&port=80&pad={}", "x".repeat(bytes)).into_bytes()),
     };
-    let refused = request(4 * MIB).send(node.http_port()).await.expect("an answer");
+    let refused = request(MIB / 2).send(node.http_port()).await.expect("an answer");
     assert_eq!(refused.status, 503);
-    assert!(String::from_utf8_lossy(&refused.body).contains("this node has reached its limit of 1048576 bytes"));
+    assert!(String::from_utf8_lossy(&refused.body).contains("share of the node's 1048576 bytes"));
     // The connection ends in the middle of a request.
     drop(session);
     answered_with(&other.client, "InstanceRequest", &long, 200).await;

@@ -296,5 +296,6 @@ async fn the_api_accepts_the_cookie_only_from_pages_of_the_console() {
     assert!(services.contains(">made</a>"), "{services}");
     let answer = ask(&node, "POST", "/console/logout", &[("Cookie", &cookie), ("Origin", &own)], None).await;
     assert!(answer.status == 303 && answer.header("set-cookie").is_some_and(|cookie| cookie.contains("Max-Age=0")));
+    assert_eq!(page(&node, "/console/services", &[("Cookie", &cookie)]).await.0, 303, "a copy of the cookie");
     node.stop().await;
 }

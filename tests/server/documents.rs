@@ -121,3 +121,35 @@ async fn http_clients_read_write_and_wait_for_changes() {
     assert_eq!(node.http("GET", &format!("{v1}?{name}")).await.0, 404);
     node.stop().await;
 }
+
+/// Nacos 2.5.1 and 3.0.3 take `casMd5` and `betaIps` from headers.
+#[tokio::test]
+async fn what_changes_the_meaning_of_a_write_is_honored_or_refused() {
+    let node = Node::start_with(|_| {}).await;
+    let session = Session::connect(&node).await;
+    for path in ["v1/cs/configs", "v2/cs/config", "v3/admin/cs/config"] {
+        let send = async |method: &str, more: &str, header: Option<(&str, &str)>| {
+            let target = format!("/nacos/{path}?dataId=a&group=DEFAULT_GROUP&content=new&{more}");
+            let headers = header.map(|(name, value)| (name.into(), value.into())).into_iter().collect();
+            HttpRequest { method: method.into(), target, headers, body: None }
+                .send(node.http_port())
+                .await
+                .expect("answered")
+                .status
+        };
+        publish(&session, "a", "old", "").await;
+        let before = query(&session, "a", "").await;
+        assert_eq!(send("POST", "", Some(("casMd5", "0"))).await, 409);
+        assert_eq!(send("POST", "", Some(("betaIps", "10.0.0.1"))).await, 400);
+        for more in ["beta=true", "tag=blue", "tag=&tag=blue", "delType=ids", "clone=true", "groupName=other"] {
+            assert_eq!((send("POST", more, None).await, send("DELETE", more, None).await), (400, 400), "{more}");
+        }
+        assert_eq!(
+            ask(&session, "ConfigRemoveRequest", json!({"dataId": "a", "tag": "blue"})).await.1["errorCode"],
+            501
+        );
+        assert_eq!(query(&session, "a", "").await, before);
+        assert_eq!(send("POST", "tag=&beta=false", Some(("casMd5", "149603e6c03516362a8da23f624db945"))).await, 200);
+    }
+    node.stop().await;
+}

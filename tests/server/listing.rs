@@ -205,3 +205,21 @@ async fn a_single_node_is_responsible_for_all_clients() {
     assert_eq!(get(&node, "/nacos/v1/ns/operator/distro/client?ip=10.0.0.1&port=80").await, own);
     node.stop().await;
 }
+
+/// Nacos 2.5.1 lists three.
+#[tokio::test]
+async fn each_connection_of_a_host_is_a_subscriber() {
+    let (node, mut sessions) = (Node::start_with(|_| {}).await, Vec::new());
+    for _ in 0..3 {
+        let session = Session::connect(&node).await;
+        session
+            .client
+            .call("SubscribeServiceRequest", r#"{"serviceName":"s","subscribe":true}"#)
+            .await
+            .expect("answered");
+        sessions.push(session);
+    }
+    let (_, listed) = node.http("GET", "/nacos/v1/ns/service/subscribers?serviceName=s").await;
+    assert!(listed.contains(r#""count":3"#), "{listed}");
+    node.stop().await;
+}

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 
-use crate::support::Node;
+use crate::{auth, support::Node};
 
 const ANSWERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/http/nacos/examples.json");
 /// In this order, one example prepares the next one.
@@ -35,6 +35,10 @@ pub struct Described {
     pub needs: String,
     /// The path and query of the example.
     pub target: String,
+    /// The JSON body of the example.
+    pub body: Option<Value>,
+    /// Whether the response never ends.
+    pub is_stream: bool,
     documented: Option<Value>,
 }
 
@@ -47,7 +51,7 @@ async fn the_responses_to_all_examples_are_as_described() {
     node.stop().await;
 
     let mut answers = BTreeMap::new();
-    for described in by_tag(&description).into_values() {
+    for (_, described) in by_tag(&description).into_iter().filter(|(tag, _)| tag != "roster") {
         let node = Node::start_with(|_| {}).await;
         prepare(&node).await;
         for one in described {
@@ -71,6 +75,31 @@ async fn the_responses_to_all_examples_are_as_described() {
     assert!(faults.is_empty(), "{} of {} examples\n{}", faults.len(), answers.len(), faults.join("\n"));
 }
 
+#[tokio::test]
+async fn rosters_own_api_accepts_its_examples_and_no_other_names() {
+    let node = Node::start_with(|_| {}).await;
+    prepare(&node).await;
+    for Described { key, method, target, body, is_stream, .. } in
+        all(&node).await.into_iter().filter(|one| one.tag == "roster")
+    {
+        let status = async |target: &str, body: Option<&Value>| auth::ask(&node, method, target, "", body).await.0;
+        assert_eq!(status(&format!("{target}&namespaceId=a"), body.as_ref()).await, 400, "{key}");
+        if let Some(mut body) = body.clone() {
+            body["namespaceId"] = "a".into();
+            assert_eq!(status(&target, Some(&body)).await, 400, "{key}");
+        }
+        assert!(is_stream || status(&target, body.as_ref()).await != 400, "{key}");
+    }
+    assert_eq!(node.http("GET", "/roster/v1/instances?service=a&service=b").await.0, 400);
+    node.stop().await;
+}
+
+/// All operations of a node over HTTP.
+pub async fn all(node: &Node) -> Vec<Described> {
+    let (_, description) = node.http("GET", "/roster/v1/openapi.json").await;
+    by_tag(&serde_json::from_str(&description).expect("JSON")).into_values().flatten().collect()
+}
+
 /// Creates an instance for the examples. Its cluster has no health checker, so that its health can be set.
 async fn prepare(node: &Node) {
     let instance = "/nacos/v3/client/ns/instance?serviceName=orders&ip=10.0.0.1&port=8080&metadata=zone%3Da";
@@ -87,7 +116,7 @@ async fn prepare(node: &Node) {
 }
 
 /// All operations, in an order in which their examples work.
-pub fn by_tag(description: &Value) -> BTreeMap<String, Vec<Described>> {
+fn by_tag(description: &Value) -> BTreeMap<String, Vec<Described>> {
     let paths = description["paths"].as_object().expect("paths");
     let mut all: BTreeMap<String, Vec<Described>> = BTreeMap::new();
     for method in METHODS {
@@ -135,6 +164,8 @@ fn described(path: &str, method: &'static str, operation: &Value) -> Described {
         method,
         needs: operation["x-needs"].as_str().expect("a need").to_owned(),
         target: format!("{target}?{}", query.finish()),
+        body: operation["requestBody"]["content"]["application/json"].get("example").cloned(),
+        is_stream: content.is_some_and(|content| content.contains_key("text/event-stream")),
         documented,
     }
 }

@@ -143,8 +143,7 @@ async fn a_generated_instance_id_does_not_change() {
 async fn rosters_own_api_registers_both_kinds() {
     let node = Node::start_with(|_| {}).await;
     let post = async |ephemeral: Value| {
-        let body = json!({"serviceName": "store", "type": "registerInstance",
-            "instance": {"ip": "10.7.7.7", "port": 1, "ephemeral": ephemeral}});
+        let body = json!({"service": "store", "ip": "10.7.7.7", "port": 1, "ephemeral": ephemeral});
         let request = crate::support::HttpRequest {
             method: "POST".to_owned(),
             target: "/roster/v1/instances".to_owned(),

@@ -63,6 +63,11 @@ impl Stream {
         next.expect("in time").expect("no error").expect("open")
     }
 
+    /// Waits until the node ends the stream.
+    pub async fn end(&mut self) -> tonic::Code {
+        tokio::time::timeout(DEADLINE, self.responses.message()).await.expect("in time").expect_err("an end").code()
+    }
+
     /// Also asks for the endpoints of this service, and returns their ports.
     pub async fn find(&mut self, service: &str) -> Vec<u32> {
         self.services.push(service.to_owned());

@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use roster::{
+    access::Visibility,
     model::{ClientId, NamePattern, ServiceKey},
     node::Input,
     push::{NameNews, NamePush},
@@ -23,7 +24,12 @@ impl World {
     /// A client that has just connected asks for all names.
     pub fn watch_names(&mut self, host: usize, client: &ClientId) {
         let pattern = Arc::new(pattern());
-        let watch = Input::WatchNames { client: client.clone(), pattern: pattern.clone(), user: None, initial: true };
+        let watch = Input::WatchNames {
+            client: client.clone(),
+            pattern: pattern.clone(),
+            visibility: Visibility::Everything,
+            initial: true,
+        };
         self.feed(host, watch);
         let services = shown(&self.hosts[host]).into_iter().flatten().collect();
         self.feed(host, Input::TellNames { client: client.clone(), pattern, services, last: true });

@@ -6,7 +6,7 @@ use axum::Router;
 use parking_lot::Mutex;
 use roster::{
     agreed::State,
-    auth::Door,
+    auth::Authorizer,
     config::RawSettings,
     connection::Connections,
     http::{self, Api, Process},
@@ -39,7 +39,8 @@ impl Handlers {
         let runtime = Runtime::start(settings.node, membership, &directory).expect("a node");
         let (running, stopping) = watch::channel(false);
         let group = group(&runtime);
-        let door = Door::new(settings.auth, runtime.clone(), group.clone(), &settings.data).expect("random numbers");
+        let authorizer =
+            Authorizer::new(settings.auth, runtime.clone(), group.clone(), &settings.data).expect("random numbers");
         let router = http::router(Api::new(
             Connections::new(runtime.clone(), settings.connection),
             Metrics::install().expect("metrics"),
@@ -47,7 +48,7 @@ impl Handlers {
             group,
             Process { stopping, log: None, recorder: None },
             settings.http,
-            Arc::new(door),
+            Arc::new(authorizer),
         ));
         (Self { router, _data: data, _running: running }, runtime)
     }

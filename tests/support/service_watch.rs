@@ -26,18 +26,23 @@ pub struct Watch {
 
 impl Watch {
     pub async fn open(port: u16, query: &str, token: &str) -> Self {
+        Self::at(port, &format!("/roster/v1/watch?{query}"), token).await.expect("a watch")
+    }
+
+    /// The error is the status of a refusal.
+    pub async fn at(port: u16, target: &str, token: &str) -> Result<Self, u16> {
         let socket = TcpStream::connect(("127.0.0.1", port)).await.expect("the node accepts");
         let (mut send, connection) = http1::handshake(TokioIo::new(socket)).await.expect("the node speaks HTTP/1.1");
         tokio::spawn(connection);
-        let request = Request::get(format!("/roster/v1/watch?{query}")).header("host", "127.0.0.1");
+        let request = Request::get(target).header("host", "127.0.0.1");
         let request = request.header("accessToken", token).body(Empty::<Bytes>::new()).expect("a request");
         let answer = send.send_request(request).await.expect("answered");
-        assert_eq!(
-            (answer.status().as_u16(), &answer.headers()["content-type"]),
-            (200, &"text/event-stream".parse().expect("text"))
-        );
+        if answer.status() != 200 {
+            return Err(answer.status().as_u16());
+        }
+        assert_eq!(answer.headers()["content-type"], "text/event-stream");
         let (known, resets) = (BTreeMap::new(), Vec::new());
-        Self { body: answer.into_body(), text: String::new(), known, revision: String::new(), resets, bytes: 0 }
+        Ok(Self { body: answer.into_body(), text: String::new(), known, revision: String::new(), resets, bytes: 0 })
     }
 
     /// The next event with its data. None at the end, also if the node died.

@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep_until};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
+    auth::Principal,
     connection::{DiscoveryReader, Watch},
     grpc::xds::{
         Source,
@@ -41,8 +42,7 @@ pub(super) struct Resource {
 /// The client of one stream.
 pub(super) struct Client {
     source: Arc<Source>,
-    /// None if nobody has to log in.
-    user: Option<CompactString>,
+    pub(super) principal: Principal,
     watch: Watch<Arc<ServiceKey>>,
     /// What the client has acknowledged.
     reader: DiscoveryReader,
@@ -56,10 +56,20 @@ pub(super) struct Client {
 }
 
 impl Client {
-    pub(super) fn new(source: Arc<Source>, user: Option<CompactString>, reader: DiscoveryReader) -> Self {
+    pub(super) fn new(source: Arc<Source>, principal: Principal, reader: DiscoveryReader) -> Self {
         let watch = source.connections.service_watches().begin();
         let (names, asked) = (BTreeMap::new(), Default::default());
-        Self { source, user, watch, reader, names, asked, has_everything: false, last: 0, quiet_until: Instant::now() }
+        Self {
+            source,
+            principal,
+            watch,
+            reader,
+            names,
+            asked,
+            has_everything: false,
+            last: 0,
+            quiet_until: Instant::now(),
+        }
     }
 
     pub(super) fn asked(&mut self, kind: Kind) -> &mut Asked {
@@ -73,7 +83,8 @@ impl Client {
             self.has_everything = true;
             // First watches and then reads, so that no service is missed.
             self.watch.add_everything();
-            let all: Vec<ServiceKey> = self.source.services().filter(|service| self.may_read(service)).collect();
+            let all: Vec<ServiceKey> =
+                self.source.services().filter(|service| self.principal.may_read(service)).collect();
             for service in all {
                 self.asked(kind).add(name::of(&service).into(), None, false)?;
             }
@@ -108,16 +119,12 @@ impl Client {
                 self.asked[Kind::Endpoints as usize].changed(name);
             }
             let clusters = &self.asked[Kind::Cluster as usize];
-            if clusters.everything && self.source.is_listed(&service) && self.may_read(&service) {
+            if clusters.everything && self.source.is_listed(&service) && self.principal.may_read(&service) {
                 // A client with too many names gets no more.
                 let _ = self.asked(Kind::Cluster).add(name::of(&service).into(), None, false);
             }
         }
         self.quiet_until = Instant::now() + PAUSE;
-    }
-
-    fn may_read(&self, service: &ServiceKey) -> bool {
-        self.source.door.may_read(self.user.as_deref(), service)
     }
 
     /// The next response: its kind, its number, and the resources that changed.
@@ -175,7 +182,7 @@ impl Client {
             Kind::Listener => (resource::listener(name), FIXED),
             Kind::Cluster => (resource::cluster(name), FIXED),
             Kind::Endpoints => {
-                let service = name::service(name).ok().filter(|service| self.may_read(service));
+                let service = name::service(name).ok().filter(|service| self.principal.may_read(service));
                 let endpoints = service.map(|service| self.source.endpoints(&service)).unwrap_or_default();
                 (resource::assignment(name, &endpoints), xxh3_64(&endpoints))
             }

@@ -25,13 +25,11 @@ pub use resource::{Kind, assignment, cluster, listener};
 use ::metrics::gauge;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::{Request, Response, Status, Streaming, async_trait};
 
 use crate::{
-    access::OperationId,
-    auth::Door,
-    connection::{Connection, Connections},
+    auth::Authorizer,
+    connection::{Connection, Connections, Quota, Share},
     grpc::{
         admission,
         xds::{
@@ -73,7 +71,7 @@ pub fn served_path(path: &str) -> Option<&'static str> {
 /// The services as all streams see them.
 struct Source {
     connections: Arc<Connections>,
-    door: Arc<Door>,
+    authorizer: Arc<Authorizer>,
     /// The encoded endpoints of each service, with its revision.
     encoded: Mutex<BTreeMap<ServiceKey, (HybridTime, Bytes)>>,
 }
@@ -113,18 +111,18 @@ impl Source {
 pub struct Xds {
     source: Arc<Source>,
     group: Arc<dyn Agreement>,
-    streams: Arc<Semaphore>,
+    streams: Arc<Quota>,
 }
 
 /// Held as long as a stream is open.
 struct Open {
-    _permit: OwnedSemaphorePermit,
+    _permit: Share,
     /// While this exists, the node says which services change.
     _changes: Arc<()>,
 }
 
 impl Open {
-    fn new(permit: OwnedSemaphorePermit, changes: Arc<()>) -> Self {
+    fn new(permit: Share, changes: Arc<()>) -> Self {
         gauge!(names::XDS_STREAMS).increment(1.0);
         Self { _permit: permit, _changes: changes }
     }
@@ -141,10 +139,10 @@ impl Xds {
     pub fn service(
         connections: Arc<Connections>,
         group: Arc<dyn Agreement>,
-        door: Arc<Door>,
+        authorizer: Arc<Authorizer>,
     ) -> AggregatedDiscoveryServiceServer<Self> {
-        let source = Arc::new(Source { connections, door, encoded: Mutex::default() });
-        let streams = Arc::new(Semaphore::new(limits::XDS_STREAMS));
+        let source = Arc::new(Source { connections, authorizer, encoded: Mutex::default() });
+        let streams = Quota::new(limits::XDS_STREAMS);
         AggregatedDiscoveryServiceServer::new(Self { source, group, streams })
     }
 
@@ -152,18 +150,18 @@ impl Xds {
     async fn admit<T>(&self, request: &Request<T>) -> Result<(Client, Open), Status> {
         let connection =
             request.extensions().get::<Arc<Connection>>().ok_or_else(|| Status::internal("no connection"))?;
-        let permit = self.streams.clone().try_acquire_owned();
-        let permit = permit.map_err(|_| Status::resource_exhausted("this node has too many streams for xDS"))?;
         let runtime = self.source.connections.runtime();
         let mut cluster = runtime.cluster_changes();
         let served = cluster.wait_for(|cluster| cluster.phase != Phase::Loading).await;
         served.map_err(|_| Status::unavailable("this node stops"))?;
         self.group.recovered().await;
-        let user = admission::admit_stream(&self.source.door, request, OperationId::WatchServices).await?;
+        let principal = admission::watcher(&self.source.authorizer, request)?;
+        let permit = self.streams.take(principal.party(), 1);
+        let permit = permit.ok_or_else(|| Status::resource_exhausted("this caller has too many streams for xDS"))?;
         let open = Open::new(permit, runtime.reader().watch_services());
         connection.set_discovery();
         let reader = self.source.connections.discovery_readers().begin(connection.id().as_str());
-        Ok((Client::new(self.source.clone(), user, reader), open))
+        Ok((Client::new(self.source.clone(), principal, reader), open))
     }
 }
 

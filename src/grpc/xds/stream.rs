@@ -26,10 +26,15 @@ pub(super) trait Form: Send + 'static {
 /// The responses of one stream.
 pub(super) type Responses<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-/// Answers requests until the client ends the stream.
+/// Answers requests until the client ends the stream, or its login ends.
 pub(super) fn respond<F: Form>(form: F, requests: Streaming<F::Request>, open: Open) -> Responses<F::Response> {
     Box::pin(stream::unfold((form, requests, open), |(mut form, mut requests, open)| async {
-        let response = next(&mut form, &mut requests).await?;
+        let principal = form.client().principal.clone();
+        let response = tokio::select! {
+            biased;
+            () = principal.revoked() => Err(Status::unauthenticated("the login has ended; log in again")),
+            response = next(&mut form, &mut requests) => response?,
+        };
         Some((response, (form, requests, open)))
     }))
 }

@@ -284,18 +284,17 @@ impl Api {
         language: Language,
         recorded: bool,
     ) -> Result<Vec<Finding>, ApiError> {
-        self.reader().complete()?;
+        let node = self.authorizer.node();
         let runtime = self.connections.runtime();
         let time = runtime.clock().now().wall;
         let mut all: Vec<Finding> = runtime.members().iter().filter_map(|member| of_member(language, member)).collect();
         all.extend(of_group(language, &self.group.status()));
-        let refusals = self.door.refusals();
+        let refusals = self.authorizer.refusals();
         all.extend(refusals.iter().filter_map(|refusal| of_refusal(language, time, refusal)).take(NAMED));
         let now = Duration::from_millis(time);
         let certificates = self.metrics.certificate_expiries();
         all.extend(certificates.iter().filter_map(|(users, expires)| of_certificate(language, now, users, *expires)));
-        let of_services = self.search.search(self, false, move |search, api| {
-            let views = api.reader().views();
+        let of_services = self.search.search(self, &node, false, move |search, views| {
             let mut awaited = views.awaited();
             let empty = search.empty().take(limits::FOUND).filter_map(|name| views.find(name));
             awaited.extend(empty.filter(|service| !service.view().subscribers.is_empty()));

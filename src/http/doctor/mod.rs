@@ -2,9 +2,9 @@
 
 mod findings;
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
-use axum::{Json, extract::State};
+use axum::Json;
 use compact_str::CompactString;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -14,8 +14,8 @@ pub(super) use self::findings::Finding;
 use crate::{
     http::{
         Api, ApiError,
+        context::Context,
         nacos::{OnNode, OtherNodes},
-        params::Params,
         roster_api::flag,
     },
     model::{Language, phrase},
@@ -39,16 +39,14 @@ struct Found {
 /// `GET /roster/v1/doctor?here=&recorded=`: asks all nodes. `here=true`: only says what this node finds. `recorded=false`: this node
 /// does not look at the events of the last hour. If nodes have different lists, the
 /// response takes a while, because changes may be on their way.
-pub(super) async fn examine(
-    State(api): State<Arc<Api>>,
-    language: Language,
-    params: Params,
-) -> Result<Json<Value>, ApiError> {
-    let recorded = flag(&params, "recorded", true)?;
-    let others = if flag(&params, "here", false)? { None } else { Some(api.other_nodes()) };
+pub(super) async fn examine(context: &Context) -> Result<Json<Value>, ApiError> {
+    let Context { api, params, .. } = context;
+    let language = context.language();
+    let recorded = flag(params, "recorded", true)?;
+    let others = if flag(params, "here", false)? { None } else { Some(api.other_nodes()) };
     let of_others = async {
         match &others {
-            Some(others) => tokio::join!(others.examine(language), divergence(language, &api, others)),
+            Some(others) => tokio::join!(others.examine(language), divergence(language, api, others)),
             None => (Vec::new(), None),
         }
     };
@@ -91,7 +89,7 @@ async fn divergence(language: Language, api: &Api, others: &OtherNodes) -> Optio
 
 /// The nodes with each state of all lists.
 async fn states(api: &Api, others: &OtherNodes) -> BTreeMap<StateHash, Vec<CompactString>> {
-    let own = (api.cluster().address.clone(), api.reader().views().state());
+    let own = (api.cluster().address.clone(), api.state_hash());
     let mut states = BTreeMap::<_, Vec<_>>::new();
     for (node, state) in others.states().await.into_iter().chain([own]) {
         states.entry(state).or_default().push(node);

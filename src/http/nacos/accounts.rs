@@ -5,8 +5,8 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 
 use crate::{
-    access::{AccessRules, OperationId},
-    auth::{ANNOUNCED_LIFETIME, AuthError, Door, PasswordError},
+    access::{AccessRules, OperationId, Target},
+    auth::{ANNOUNCED_LIFETIME, AuthError, Authorizer, PasswordError},
     http::nacos::{
         Answer, Call,
         Generation::{self, V1, V3},
@@ -23,6 +23,7 @@ use crate::{
     },
     node::NodeError,
     raft::GroupError,
+    wire::MASK,
 };
 
 pub(super) const ROUTES: &[Route] = &[
@@ -168,7 +169,7 @@ const HAS_PERMISSION: Operation = Operation {
 
 impl Call<'_> {
     fn rules(&self) -> Result<Arc<AccessRules>, NacosError> {
-        Ok(self.api.reader().agreed_access()?)
+        Ok(self.context.reader()?.agreed_access()?)
     }
 
     /// The name of a user or a role.
@@ -196,9 +197,9 @@ fn propose(call: &Call<'_>, operation: AccessOperation, text: &str) -> Step {
 fn login(call: &Call<'_>) -> Result<Step, NacosError> {
     let (user, password) =
         (call.single("username", "String")?.to_owned(), call.single("password", "String")?.to_owned());
-    let (door, from) = (call.api.door.clone(), call.caller.address());
+    let (authorizer, from) = (call.api.authorizer.clone(), call.principal.address());
     Ok(Step::wait(async move {
-        let login = door.log_in(&user, &password, from).await?;
+        let login = authorizer.log_in(&user, &password, from).await?;
         Ok(Answer::bare(&json!({
             "accessToken": login.token,
             "tokenTtl": ANNOUNCED_LIFETIME,
@@ -214,24 +215,26 @@ fn with_password(
     (user, password): (&str, &str),
     operation: fn(crate::model::User) -> AccessOperation,
     text: &'static str,
-) -> Step {
+) -> Result<Step, NacosError> {
+    // Also before the slow work.
+    call.authorize(Target::Account(user.into()))?;
     let (user, password, generation) = (user.to_owned(), password.to_owned(), call.generation);
-    let (door, group) = (call.api.door.clone(), call.api.group.clone());
-    Step::wait(async move {
-        let user = door.user_with(&user, &password).await?;
-        group.propose(Proposal::Access(operation(user))).await?;
+    let (api, principal, id) = (call.context.api.clone(), call.principal.clone(), call.context.operation);
+    Ok(Step::wait(async move {
+        let user = api.authorizer.user_with(&user, &password, &principal).await?;
+        api.group.propose(principal.authorize(id, Proposal::Access(operation(user)))?.into_inner()).await?;
         Ok(done(generation, text))
-    })
+    }))
 }
 
 fn create_user(call: &Call<'_>) -> Result<Step, NacosError> {
     let login = (call.name("username")?, call.single("password", "String")?);
-    Ok(with_password(call, login, AccessOperation::CreateUser, "create user ok!"))
+    with_password(call, login, AccessOperation::CreateUser, "create user ok!")
 }
 
 fn set_password(call: &Call<'_>) -> Result<Step, NacosError> {
     let login = (call.name("username")?, call.single("newPassword", "String")?);
-    Ok(with_password(call, login, AccessOperation::SetPassword, "update user ok!"))
+    with_password(call, login, AccessOperation::SetPassword, "update user ok!")
 }
 
 fn delete_user(call: &Call<'_>) -> Result<Step, NacosError> {
@@ -240,15 +243,16 @@ fn delete_user(call: &Call<'_>) -> Result<Step, NacosError> {
 }
 
 fn create_first_admin(call: &Call<'_>) -> Result<Step, NacosError> {
-    let (door, group, generation) = (call.api.door.clone(), call.api.group.clone(), call.generation);
-    let password = call.given("password").map(str::to_owned);
+    let (authorizer, group, generation) = (call.api.authorizer.clone(), call.api.group.clone(), call.generation);
+    let (password, principal) = (call.given("password").map(str::to_owned), call.principal.clone());
     Ok(Step::wait(async move {
+        let is_given = password.is_some();
         let password = match password {
             Some(password) => password,
-            None => Door::draw_password().map_err(PasswordError::from)?,
+            None => Authorizer::draw_password().map_err(PasswordError::from)?,
         };
-        let admin = door.user_with(Door::FIRST_ADMIN, &password).await?;
-        let created = json!({"username": admin.name, "password": password});
+        let admin = authorizer.user_with(Authorizer::FIRST_ADMIN, &password, &principal).await?;
+        let created = json!({"username": admin.name, "password": if is_given { MASK } else { &password }});
         let exists = RegistryError::Access(AccessError::AdminExists);
         match group.propose(Proposal::Access(AccessOperation::CreateFirstAdmin(admin))).await {
             Ok(_) => Ok(Answer::of(&created)),
@@ -350,7 +354,7 @@ impl From<AuthError> for NacosError {
             AuthError::Password(error) => error.into(),
             AuthError::Group(error) => error.into(),
             AuthError::Node(error) => error.into(),
-            _ => Self::forbidden(error.to_string()),
+            _ => Self::Forbidden(error),
         }
     }
 }
@@ -358,7 +362,7 @@ impl From<AuthError> for NacosError {
 impl From<PasswordError> for NacosError {
     fn from(error: PasswordError) -> Self {
         match error {
-            PasswordError::Length => Self::validation(error.to_string()),
+            PasswordError::Length | PasswordError::Short => Self::validation(error.to_string()),
             PasswordError::Busy | PasswordError::System(_) => Self::unavailable(error.to_string()),
         }
     }

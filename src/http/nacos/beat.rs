@@ -93,7 +93,9 @@ fn beat(call: &Call<'_>) -> Result<Step, NacosError> {
         Some(FullBeat { ip, port, instance: Err(illegal) }) => (ClientId::address(&ip, port), None, Some(illegal)),
         None => match call.address() {
             Ok((ip, port)) => (ClientId::address(ip, port), None, None),
-            Err(NacosError::Missing { .. }) => return Ok(result(Beat::Unknown, &switches).into()),
+            Err(NacosError::Missing { .. }) => {
+                return call.authorize(service).map(|_| result(Beat::Unknown, &switches).into());
+            }
             Err(fault) => return Err(fault),
         },
     };

@@ -5,10 +5,11 @@ use std::num::IntErrorKind;
 use compact_str::CompactString;
 
 use crate::{
-    auth::Guest,
+    access::Protected,
+    auth::{Authorized, Principal},
     http::{
         Api,
-        caller::Caller,
+        context::Context,
         nacos::{Generation, NacosError, Route, metadata},
         params::Params,
     },
@@ -16,14 +17,13 @@ use crate::{
         ClientId, DEFAULT_CLUSTER, Instance, InstanceId, Metadata, Param, ParamError, ServiceKey, check_param,
         check_port, limits,
     },
-    node::{Input, Reply},
     registry::ServiceView,
 };
 
 /// A request. Each operation reads the parameters that it uses. Other parameters are not checked.
 pub(super) struct Call<'a> {
     pub(super) api: &'a Api,
-    pub(super) caller: &'a Caller,
+    pub(super) context: &'a Context,
     pub(super) params: &'a Params,
     pub(super) generation: Generation,
     /// Whether the operation changes nothing.
@@ -31,14 +31,15 @@ pub(super) struct Call<'a> {
     /// See [`Route::is_checked`].
     pub(super) is_checked: bool,
     /// Who sent the request.
-    pub(super) guest: &'a Guest,
+    pub(super) principal: &'a Principal,
 }
 
 impl<'a> Call<'a> {
     /// The request to `route`.
-    pub(super) fn new(api: &'a Api, caller: &'a Caller, params: &'a Params, route: &Route, guest: &'a Guest) -> Self {
+    pub(super) fn new(context: &'a Context, route: &Route) -> Self {
+        let Context { api, params, principal, .. } = context;
         let (generation, reads) = (route.generation, route.method.reads());
-        Self { api, caller, params, generation, reads, is_checked: route.is_checked(), guest }
+        Self { api, context, params, generation, reads, is_checked: route.is_checked(), principal }
     }
 
     /// Limit for the metadata of one instance, in bytes.
@@ -46,14 +47,15 @@ impl<'a> Call<'a> {
         self.api.connections.settings().metadata
     }
 
-    /// Passes an input to the node.
-    pub(super) fn handle(&self, input: Input) -> Result<Reply, NacosError> {
-        Ok(self.api.connections.runtime().handle(input)?)
+    /// See [`Context::authorize`].
+    pub(super) fn authorize<T: Protected>(&self, value: T) -> Result<Authorized<T>, NacosError> {
+        Ok(self.context.authorize(value)?)
     }
 
     /// The current state of a service. `None` if lists do not show it.
     pub(super) fn listed(&self, service: &ServiceKey) -> Result<Option<ServiceView>, NacosError> {
-        let found = self.api.reader().complete()?.find(service);
+        let service = self.authorize(service)?;
+        let found = self.api.reader(&service).complete()?.find(&service);
         Ok(found.map(|service| service.view()).filter(|view| view.listed))
     }
 

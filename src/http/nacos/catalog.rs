@@ -23,9 +23,10 @@ use crate::{
         page::{Page, Paged},
         search::Search,
     },
+    http::reads::AllServices,
     model::{ClusterMetadata, Instance, ServiceKey},
     registry::{Service, ServiceDetail, ServiceSummary, ServiceView},
-    wire::{self, CheckerJson, MetadataJson, SelectorJson},
+    wire::{self, MetadataJson, SelectorJson},
 };
 
 pub(super) const ROUTES: &[Route] = &[
@@ -121,7 +122,7 @@ fn services(call: &Call<'_>) -> Result<Step, NacosError> {
     let page = if v1 { call.required_page(1)? } else { call.page()? };
     let filled = call.read_flag(if v1 { HIDE_EMPTY.name } else { HIDE_EMPTY_3.name })?;
     let search = Search {
-        namespace: Some(call.group()?.namespace),
+        within: call.authorize(AllServices(Some(call.group()?.namespace)))?,
         wanted: if filled { |view| view.instances > 0 } else { |view| view.listed },
         group: call.params.text(GROUP_PATTERN.name).trim(),
         name: call.params.text(NAME_PATTERN.name).trim(),
@@ -290,7 +291,7 @@ fn service(call: &Call<'_>) -> Result<Step, NacosError> {
         json!({
             "serviceName": service.grouped().to_string(),
             "name": name,
-            "healthChecker": CheckerJson(&settings.checker, settings.pace),
+            "healthChecker": call.checker(settings),
             "defaultPort": 80,
             "defaultCheckPort": settings.check_port,
             "useIPPort4Check": settings.use_instance_port,

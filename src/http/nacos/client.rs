@@ -14,6 +14,7 @@ use crate::{
             param::{EPHEMERAL, GROUP, IP, NAMESPACE, PORT, SERVICE},
         },
     },
+    http::reads::AllServices,
     model::{Attributes, ClientId, Instance, Millis, ServiceKey},
     registry::ClientDetail,
 };
@@ -71,7 +72,7 @@ const RESPONSIBLE: Operation =
     Operation { id: OperationId::GetResponsibleNode, params: &[IP, PORT], faults: &[], run: responsible };
 
 fn clients(call: &Call<'_>) -> Result<Step, NacosError> {
-    let all = call.api.reader().complete()?.clients();
+    let all = call.api.reader(&call.authorize(AllServices(None))?).complete()?.clients();
     let ids: Vec<String> = all.map(|client| client.id.to_string()).collect();
     Ok(Answer::json(&ids))
 }
@@ -81,7 +82,11 @@ fn found(call: &Call<'_>) -> Result<(ClientId, ClientDetail, Millis), NacosError
     let given =
         call.params.get(CLIENT_ID.name).ok_or(NacosError::MissingSingle { name: CLIENT_ID.name, kind: "String" })?;
     let id = ClientId::from(given);
-    match call.api.reader().client(call.api.connections.runtime().clock().now(), &id)? {
+    match call
+        .api
+        .reader(&call.authorize(AllServices(None))?)
+        .client(call.api.connections.runtime().clock().now(), &id)?
+    {
         Some((detail, updated)) => Ok((id, detail, updated)),
         None => Err(NacosError::not_found(format!("clientId [ {id} ] not exist"))),
     }
@@ -186,7 +191,7 @@ fn publishers(call: &Call<'_>) -> Result<Step, NacosError> {
 fn subscribers(call: &Call<'_>) -> Result<Step, NacosError> {
     let service = call.service()?;
     let (wanted_ip, wanted_port) = call.any_address()?;
-    let found = call.api.reader().service(&service)?;
+    let found = call.api.service(&call.authorize(&service)?)?;
     let all = found.as_ref().map(|(_, view)| view.subscriptions()).unwrap_or_default();
     let shown = all.iter().filter_map(|subscription| {
         let client = &subscription.client.id;

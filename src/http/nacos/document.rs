@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use compact_str::CompactString;
 use serde_json::{Value, json};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep_until};
 
 use crate::{
     access::OperationId,
+    auth::{Authorized, Principal, TokenError},
     http::{
-        document_names::{DocumentNames, is_readable},
         nacos::{
             Answer, Call,
             Generation::{self, V1, V2, V3},
@@ -20,15 +20,19 @@ use crate::{
             },
             page::{Page, Paged},
         },
+        reads::DocumentSearch,
     },
-    model::{ChangedBy, Document, DocumentKey, DocumentOperation, Proposal, limits},
+    model::{Document, DocumentKey, DocumentOperation, Proposal, limits},
 };
 
 pub(super) const ROUTES: &[Route] = &[
     Route::new(Get, "/v1/cs/configs", V1, &GET_V1),
     Route::new(Post, "/v1/cs/configs", V1, &PUBLISH_V1),
     Route::new(Delete, "/v1/cs/configs", V1, &REMOVE_V1),
-    Route::new(Post, "/v1/cs/configs/listener", V1, &LISTEN),
+    Route {
+        timeout: LONGEST_POLL.saturating_add(Duration::from_secs(5)),
+        ..Route::new(Post, "/v1/cs/configs/listener", V1, &LISTEN)
+    },
     Route::new(Get, "/v2/cs/config", V2, &GET_V2),
     Route::new(Post, "/v2/cs/config", V2, &PUBLISH_V2),
     Route::new(Delete, "/v2/cs/config", V2, &REMOVE_V2),
@@ -46,8 +50,12 @@ const GROUP_V1: Param = Param { name: "group", ..GROUP };
 const NAMESPACE_V1: Param = Param { name: "tenant", ..param::NAMESPACE };
 const TEXT: Param = Param::new(ParamKind::Text, "content", "port: 80", "Text of the document.").required();
 const FORMAT: Param = Param::new(ParamKind::Text, "type", "yaml", "Format of the text.");
-const EXPECTED: Param =
-    Param::new(ParamKind::Text, "casMd5", "", "Change the document only if it does not exist, or has this MD5.");
+const EXPECTED: Param = Param::new(
+    ParamKind::Text,
+    "casMd5",
+    "",
+    "Change the document only if it does not exist, or has this MD5. Also a header.",
+);
 const PATTERN: Param =
     Param::new(ParamKind::Text, "dataId", "orders*", "Name of the documents. `*` stands for any text. Default: all.");
 const GROUP_PATTERN: Param = Param::new(ParamKind::Text, "groupName", "*", "Group, in the same way. Default: all.");
@@ -104,7 +112,7 @@ const REMOVE: Operation = Operation {
     params: &[ID, GROUP, param::NAMESPACE],
     faults: &[503, 504],
     run: |call| {
-        let operation = DocumentOperation::Remove { key: key(call)?, by: changed_by(call) };
+        let operation = DocumentOperation::Remove { key: key(call)?, by: call.principal.author() };
         Ok(Step::propose_for(Proposal::Document(operation), Answer::of(&true)))
     },
 };
@@ -136,39 +144,69 @@ const LISTEN: Operation = Operation {
     run: listen,
 };
 
-/// The names in the request. Documents with other names cannot exist.
+/// Parameters and headers with which Nacos reads or changes something else than the document itself.
+const UNSUPPORTED: [&str; 11] = [
+    "tag",
+    "beta",
+    "betaIps",
+    "grayName",
+    "grayRuleExp",
+    "encryptedDataKey",
+    "import",
+    "clone",
+    "delType",
+    "export",
+    "exportV2",
+];
+
+/// A value that clients send in one of two places. If both have one, they must agree.
+fn either<'a>(what: &str, values: [&'a str; 2]) -> Result<&'a str, NacosError> {
+    match values {
+        ["", value] | [value, ""] => Ok(value),
+        [first, second] if first == second => Ok(first),
+        _ => Err(NacosError::validation(format!("the request has two different values for {what}"))),
+    }
+}
+
+/// Namespace, group and name. Each version of the API has other names for the parameters.
+fn names<'a>(call: &Call<'a>) -> Result<[&'a str; 3], NacosError> {
+    let is_set = |name: &&str| {
+        let headers = call.context.head.headers.get_all(*name).iter().map(|value| value.as_bytes());
+        let mut values = call.params.all(name).map(str::as_bytes).chain(headers).map(<[u8]>::trim_ascii);
+        values.any(|value| !value.is_empty() && (value != b"false" || *name == "tag"))
+    };
+    if let Some(name) = UNSUPPORTED.into_iter().find(is_set) {
+        return Err(NacosError::disabled(&format!("`{name}` is not supported; nothing was changed")));
+    }
+    let text = |name| call.params.text(name);
+    let namespace = either("the namespace", [text("namespaceId"), text("tenant")])?;
+    Ok([namespace, either("the group", [text("groupName"), text("group")])?, text(ID.name)])
+}
+
+/// The document that the request is for. Documents with illegal names cannot exist.
 fn key(call: &Call<'_>) -> Result<DocumentKey, NacosError> {
-    let names = DocumentNames::of(call.params);
-    if names.id.trim().is_empty() {
+    let [namespace, group, id] = names(call)?;
+    if id.trim().is_empty() {
         return Err(NacosError::Missing { name: ID.name, kind: "String" });
     }
-    Ok(names.key()?)
+    Ok(DocumentKey::new(namespace, group, id)?)
 }
 
 fn find(call: &Call<'_>) -> Result<Document, NacosError> {
-    let key = key(call)?;
-    let found = call.api.reader().agreed_documents()?.get(&key);
-    found.ok_or_else(|| NacosError::not_found("config data not exist"))
-}
-
-/// The request's sender, as the history of the document shows it.
-fn changed_by(call: &Call<'_>) -> ChangedBy {
-    let at = call.api.connections.runtime().clock().now().wall;
-    ChangedBy::new(at, call.guest.user.clone(), call.caller.address())
+    call.api.document(&call.authorize(key(call)?)?)?.ok_or_else(|| NacosError::not_found("config data not exist"))
 }
 
 fn publish(call: &Call<'_>) -> Result<Step, NacosError> {
     let key = key(call)?;
-    // These would be lost in silence.
-    if ["tag", "betaIps", "encryptedDataKey"].iter().any(|name| call.given(name).is_some()) {
-        return Err(NacosError::disabled("documents for some clients only, and encrypted ones, are not supported"));
-    }
     let text = call.params.text(TEXT.name);
     if text.is_empty() {
         return Err(NacosError::Missing { name: TEXT.name, kind: "String" });
     }
-    let document = Box::new(Document::new(key, call.params.text(FORMAT.name), text.into(), changed_by(call)));
-    let expected = call.given(EXPECTED.name).map(CompactString::from);
+    let document = Box::new(Document::new(key, call.params.text(FORMAT.name), text.into(), call.principal.author()));
+    let header = call.context.head.headers.get(EXPECTED.name).map_or(&[][..], |value| value.as_bytes());
+    let header = String::from_utf8_lossy(header);
+    let expected = either(EXPECTED.name, [header.trim(), call.params.text(EXPECTED.name).trim()])?;
+    let expected = (!expected.is_empty()).then(|| expected.into());
     let operation = DocumentOperation::Publish { document, expected };
     Ok(Step::propose_for(Proposal::Document(operation), Answer::of(&true)))
 }
@@ -206,11 +244,11 @@ fn detail(document: &Document, generation: Generation) -> Value {
 }
 
 fn list(call: &Call<'_>, page: Page) -> Result<Step, NacosError> {
-    let documents = call.api.reader().agreed_documents()?;
-    let names = DocumentNames::of(call.params);
-    let all: Vec<&DocumentKey> = documents.keys(Some(&names.namespace()?)).filter(|key| names.admits(key)).collect();
-    let (count, mut bytes, mut items) = (all.len(), 0, Vec::new());
-    for document in page.of(all).into_iter().filter_map(|key| documents.get(key)) {
+    let [namespace, group, id] = names(call)?;
+    let (count, found) =
+        call.api.documents(&call.authorize(DocumentSearch::new(namespace, group, id)?)?, page.range())?;
+    let (mut bytes, mut items) = (0, Vec::new());
+    for document in found {
         let mut item = detail(&document, call.generation);
         if call.generation == V1 {
             bytes += document.text.len();
@@ -227,17 +265,19 @@ fn list(call: &Call<'_>, page: Page) -> Result<Step, NacosError> {
 
 /// A document that the sender listens to.
 struct Listening {
-    key: DocumentKey,
+    key: Authorized<DocumentKey>,
     md5: CompactString,
     /// The answer repeats the namespace only if the request has it.
     namespace: Option<CompactString>,
 }
 
-fn read_listening(text: &str) -> impl Iterator<Item = Listening> {
+/// Clients ask again at once after an error. So documents that the user may not read are just left out.
+fn read_listening(text: &str, principal: &Principal) -> impl Iterator<Item = Listening> {
     text.split('\u{1}').filter_map(|entry| {
         let mut words = entry.split('\u{2}');
         let (id, group, md5, namespace) = (words.next()?, words.next()?, words.next()?, words.next());
         let key = DocumentKey::new(namespace.unwrap_or_default(), group, id).ok()?;
+        let key = principal.filter(OperationId::GetDocument, key)?;
         Some(Listening { key, md5: md5.into(), namespace: namespace.map(CompactString::from) })
     })
 }
@@ -251,23 +291,25 @@ fn listen(call: &Call<'_>) -> Result<Step, NacosError> {
     if !given.contains('\u{2}') {
         return Err(NacosError::validation("Listening-Configs has no document"));
     }
-    let (door, user) = (&call.api.door, call.guest.user.as_deref());
-    // Clients ask again at once after an error. So changes of documents that the user may not read are just not named.
-    let listening: Vec<Listening> = read_listening(given).filter(|one| is_readable(door, user, &one.key)).collect();
-    let until = Instant::now() + call.caller.poll.unwrap_or_default().min(LONGEST_POLL);
-    let connections = call.api.connections.clone();
+    let until = Instant::now() + call.context.caller.poll.unwrap_or_default().min(LONGEST_POLL);
+    let (api, principal, given) = (call.context.api.clone(), call.principal.clone(), given.to_owned());
     Ok(Step::wait(async move {
-        let mut watch = connections.document_watches().begin();
-        listening.iter().for_each(|one| watch.add(one.key.clone()));
-        loop {
-            let known = connections.runtime().reader().agreed_documents()?;
-            let changed: String = listening.iter().filter(|one| known.md5(&one.key) != one.md5).map(shown).collect();
-            if !changed.is_empty() || timeout_at(until, watch.changed()).await.is_err() {
-                return Ok(Answer::Text(
-                    form_urlencoded::byte_serialize(changed.as_bytes()).collect::<String>().into(),
-                ));
+        let (mut watch, mut changed) = (api.connections.document_watches().begin(), String::new());
+        while changed.is_empty() {
+            // The permissions may have changed during the wait.
+            for one in read_listening(&given, &principal) {
+                watch.add(DocumentKey::clone(&one.key));
+                changed.extend((api.md5(&one.key)? != one.md5).then(|| shown(&one)));
+            }
+            if changed.is_empty() {
+                tokio::select! {
+                    _ = watch.changed() => {}
+                    () = sleep_until(until) => break,
+                    () = principal.revoked() => return Err(NacosError::Forbidden(TokenError::Invalid.into())),
+                }
             }
         }
+        Ok(Answer::Text(form_urlencoded::byte_serialize(changed.as_bytes()).collect::<String>().into()))
     }))
 }
 

@@ -9,6 +9,7 @@ use compact_str::CompactString;
 use serde_json::json;
 
 use crate::{
+    auth::AuthError,
     http::{STARTING, nacos::Generation},
     model::{
         ConsistencyError, DEFAULT_NAMESPACE, DocumentError, IdGeneratorError, InstanceError, ParamError, RegistryError,
@@ -43,6 +44,8 @@ pub(super) enum NacosError {
     },
     /// A parameter has a value that no operation accepts.
     Illegal(ParamError),
+    /// The sender may not do this.
+    Forbidden(AuthError),
     /// All other errors: HTTP status, Nacos error code, name of the code, and what is wrong.
     Refused(StatusCode, u32, &'static str, String),
     /// The id or the name of a namespace is invalid. The v1 API only answers `false`.
@@ -83,11 +86,6 @@ impl NacosError {
     /// The node is loading.
     pub(super) fn starting() -> Self {
         Self::unavailable(STARTING.into())
-    }
-
-    /// The sender may not do this.
-    pub(super) fn forbidden(text: String) -> Self {
-        Self::Refused(StatusCode::FORBIDDEN, 10_403, "access denied", text)
     }
 
     /// The operation is not possible at the moment. The caller may try again.
@@ -176,6 +174,9 @@ impl NacosError {
             NacosError::EmptySingle { name, kind } => missing(&format!(
                 "request parameter '{name}' for method parameter type {kind} is present but converted to null"
             )),
+            NacosError::Forbidden(why) => {
+                Self::Refused(StatusCode::FORBIDDEN, 10_403, "access denied", why.to_string()).render(generation)
+            }
             NacosError::Refused(status, _, _, why) if v1 => text(status, why),
             NacosError::Refused(status, code, message, why) => enveloped(status, code, message, Some(&why)),
             NacosError::IllegalNamespace(_) | NacosError::NamespaceExists(_) if v1 => Json(false).into_response(),

@@ -21,7 +21,7 @@ use crate::{
         },
     },
     model::{Address, ClientId, ClusterFilter, DEFAULT_CLUSTER, Instance, PersistentOperation, Proposal, ServiceKey},
-    node::{Input, Poll, Reply, WriteOperation},
+    node::{Input, Poll, WriteOperation},
     registry::{Selection, ServiceView},
     wire::{self, ServiceInfo},
 };
@@ -136,11 +136,7 @@ fn deregister(call: &Call<'_>) -> Result<Step, NacosError> {
     let service = call.service()?;
     let (ip, port) = call.address()?;
     if call.ephemeral()? {
-        return Ok(Step::write(Input::deregister(
-            ClientId::address(ip, port),
-            service,
-            call.caller.requester(call.guest.user.clone()),
-        )));
+        return Ok(Step::write(Input::deregister(ClientId::address(ip, port), service, call.principal.requester())));
     }
     Ok(deregister_persistent(service, ip, port))
 }
@@ -212,7 +208,7 @@ fn shown(generation: Generation, service: &ServiceKey, instance: &Instance) -> V
 
 /// Lists the instances that clients can use.
 fn list(call: &Call<'_>) -> Result<Step, NacosError> {
-    let service = call.service()?;
+    let service = call.authorize(call.service()?)?;
     let clusters = match call.generation {
         V1 => call.legal_clusters(call.params.text("clusters"))?,
         Generation::V2 | V3 => call.params.text("clusterName"),
@@ -222,21 +218,19 @@ fn list(call: &Call<'_>) -> Result<Step, NacosError> {
     // The v3 API accepts this parameter and ignores it.
     let healthy_only = healthy_only && call.generation != V3;
     let now = call.api.connections.runtime().clock().now();
-    if let Some((found, _)) = call.api.reader().service(&service)? {
+    if let Some((found, _)) = call.api.service(&service)? {
         found.note_read(now.tick + call.api.switches().push_cache());
     }
     let list = match call.datagram_address()? {
         Some(from) => {
-            let (attributes, service, clusters) = (call.attributes(), service.clone(), clusters.into());
-            let polled = call.handle(Input::Poll(Poll { from, attributes, service, clusters, healthy_only }))?;
-            let Reply::Snapshot(polled) = polled else { unreachable!("a poll is answered with a list") };
-            call.api.reader().list(now.tick, &polled, usize::MAX)?
+            call.principal.subscribed_over_udp(from, &service, now.tick);
+            let (attributes, service, clusters) = (call.attributes(), ServiceKey::clone(&service), clusters.into());
+            call.api.poll(call.authorize(Poll { from, attributes, service, clusters, healthy_only })?)?
         }
         None => {
             let selection = Selection { filter: ClusterFilter::parse(clusters), healthy_only, ..Selection::default() };
-            let ip = call.caller.ip.map(|ip| ip.to_canonical().to_string()).unwrap_or_default();
-            let consumer = ClientId::address(&ip, 0);
-            call.api.reader().query_for(&consumer, now, &service, selection, usize::MAX)?
+            let consumer = ClientId::address(&call.principal.address().to_string(), 0);
+            call.api.query(&service, Some(&consumer), selection)?
         }
     };
     if call.generation == V3 {
@@ -274,7 +268,7 @@ impl Call<'_> {
     pub(super) fn find(&self, service: &ServiceKey, address: (&str, u16, &str)) -> Result<Publisher, NacosError> {
         let (ip, port, cluster) = address;
         let address = Address { ip: ip.into(), port, cluster: cluster.into() };
-        match self.api.reader().service(service)?.filter(|(_, view)| view.instances > 0) {
+        match self.api.service(&self.authorize(service)?)?.filter(|(_, view)| view.instances > 0) {
             Some((_, view)) => match view.instance(&address) {
                 Some((client, instance)) => Ok(Publisher { client, instance }),
                 None => Err(NacosError::not_found("no matched ip found!")),
@@ -288,7 +282,7 @@ impl Call<'_> {
 
     /// All instances of a service. `None` if the service does not exist.
     pub(super) fn publishers(&self, service: &ServiceKey) -> Result<Option<Vec<Publisher>>, NacosError> {
-        let found = self.api.reader().service(service)?.filter(|(_, view)| view.listed);
+        let found = self.api.service(&self.authorize(service)?)?.filter(|(_, view)| view.listed);
         Ok(found.map(|(_, view)| Publisher::all(&view)))
     }
 }

@@ -6,7 +6,7 @@ use crate::http::nacos::{Call, NacosError};
 
 /// The JSON body. `None` if there is no body or it is not JSON.
 pub(super) fn read(call: &Call<'_>) -> Result<Option<Value>, NacosError> {
-    call.params.json().transpose().map_err(|fault| NacosError::validation(fault.to_string()))
+    Ok(call.params.json().map_err(NacosError::validation)?.cloned())
 }
 
 /// The JSON body, or else the JSON in the parameter `name`.

@@ -13,6 +13,7 @@ use crate::{
         operation::{Method::Get, Operation, Param, ParamKind, param::NAMESPACE},
         search::{Search, matches},
     },
+    http::reads::AllServices,
     model::ServiceKey,
 };
 
@@ -61,7 +62,8 @@ fn names(call: &Call<'_>) -> Result<Step, NacosError> {
     let pattern = call.params.text("expr").trim();
     let mut names = BTreeMap::new();
     names.extend(namespace.clone().map(|namespace| (namespace, Vec::new())));
-    let search = Search { namespace, wanted: |view| view.listed, group: "", name: "" };
+    let search =
+        Search { within: call.authorize(AllServices(namespace))?, wanted: |view| view.listed, group: "", name: "" };
     let mut count = 0;
     for (service, _) in call.api.search(&search)? {
         let grouped = service.key.grouped().to_string();

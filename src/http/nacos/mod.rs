@@ -25,7 +25,7 @@ mod metadata;
 mod namespace;
 mod naming_ops;
 pub(super) mod openapi;
-mod operation;
+pub(super) mod operation;
 mod operator;
 mod other_nodes;
 mod page;
@@ -42,7 +42,7 @@ use std::sync::Arc;
 
 use axum::{
     Json, Router,
-    extract::{FromRequest, Request, State},
+    extract::{Request, State},
     http::{Method, StatusCode, Uri},
     response::{IntoResponse, Response},
     routing::on,
@@ -50,15 +50,8 @@ use axum::{
 use serde_json::json;
 
 use crate::{
-    auth::Guest,
-    http::{
-        Api, ContextPath, HttpSettings,
-        admission::{Names, credentials, refused, refused_page, target},
-        caller::Caller,
-        count,
-        document_names::DocumentNames,
-        params::Params,
-    },
+    access::OperationId,
+    http::{Api, ContextPath, HttpSettings, context::Context, count, in_time, params::BodyFormat},
     model::CONSISTENCY,
 };
 use answer::Answer;
@@ -132,14 +125,15 @@ pub(super) fn router(api: &Api) -> Router<Arc<Api>> {
     let is_served = |route: &&Route| *prometheus_discovery || !route.path.starts_with(prometheus::ROOT);
     routes().filter(is_served).fold(Router::new(), |router, route| {
         let counter = api.metrics.http(route.operation.id.name(), route.generation.name(), route.path);
-        let handler = move |State(api): State<Arc<Api>>, caller: Caller, request: Request| {
+        let timeout = api.settings.timeout.max(route.timeout);
+        let handler = move |State(api): State<Arc<Api>>, request: Request| {
             let counter = counter.clone();
             async move {
                 match refusal(&api, &request) {
                     Some(refused) => refused,
                     None => {
                         let method = request.method().clone();
-                        count(&counter, &method, answer(&api, &caller, request, route)).await
+                        count(&counter, &method, in_time(timeout, answer(api, request, route))).await
                     }
                 }
             }
@@ -157,69 +151,37 @@ pub(super) fn router(api: &Api) -> Router<Arc<Api>> {
     })
 }
 
-async fn answer(api: &Api, caller: &Caller, request: Request, route: &Route) -> Response {
-    let id = route.operation.id;
-    if let Some(refused) = refused_page(api, id, request.uri(), request.headers()) {
-        return refused;
-    }
-    let uri = (!api.door.is_open_for(id)).then(|| request.uri().clone());
-    let params = match Params::from_request(request, &()).await {
-        Ok(params) => params,
-        Err(refused) => return refused,
+async fn answer(api: Arc<Api>, request: Request, route: &Route) -> Response {
+    let format = BodyFormat::of(request.headers());
+    let context = match Context::open(api, route.operation.id, request, format).await {
+        Ok(context) => context,
+        Err(refusal) => return refusal,
     };
-    let target = || {
-        let text = |name| params.text(name);
-        let names = Names {
-            namespace: text("namespaceId"),
-            group: text("groupName"),
-            service: text("serviceName"),
-            account: text("username"),
-            document: DocumentNames::of(&params),
-            is_search: !text("search").is_empty(),
-        };
-        target(id.need(), &names)
-    };
-    let mut guest = Guest { user: None, is_admin: true };
-    if let Some(uri) = uri {
-        let login = credentials(caller, &params, id.need());
-        match api.door.admit(login, id, &target(), caller.address()).await {
-            Ok(admitted) => guest = admitted,
-            Err(why) => return refused(&why, &uri),
-        }
-    }
-    let change = AuditedChange::begin(api, caller, id, &params);
-    let response = match perform(api, caller, &params, route, &guest).await {
+    let response = match perform(&context, route).await {
         Ok(answer) => answer.render(route.generation),
+        Err(NacosError::Forbidden(why)) if context.operation != OperationId::Login => context.refusal(&why),
         Err(fault) => fault.render(route.generation),
     };
-    if let Some(change) = change {
-        Box::pin(change.end(api, caller, guest.user, &target(), response.status())).await;
-    }
-    response
+    context.close(response).await
 }
 
-async fn perform(
-    api: &Api,
-    caller: &Caller,
-    params: &Params,
-    route: &Route,
-    guest: &Guest,
-) -> Result<Answer, NacosError> {
-    let call = Call::new(api, caller, params, route, guest);
+async fn perform(context: &Context, route: &Route) -> Result<Answer, NacosError> {
+    let Context { api, params, principal, .. } = context;
+    let call = Call::new(context, route);
     if route.operation.params.iter().any(|param| param.name == CONSISTENCY) {
         api.catch_up(params.text(CONSISTENCY).parse()?).await?;
     }
     // A page can have thousands of entries. If many callers ask for such pages at once, other requests get their turn in between.
     let turn = match route.operation.is_paged() {
-        true => api.pages.acquire().await.ok(),
+        true => Some(Box::pin(api.pages.turn(principal.party())).await),
         false => None,
     };
     let step = (route.operation.run)(&call)?;
     drop(turn);
     match step {
         Step::Answer(answer) => Ok(answer),
-        Step::Write(input, then) => then(Box::pin(api.write(*input)).await?),
-        Step::Propose(proposal, then) => then(Box::pin(api.propose(*proposal)).await?),
+        Step::Write(input, then) => then(Box::pin(context.write(*input)).await?),
+        Step::Propose(proposal, then) => then(Box::pin(context.propose(*proposal)).await?),
         Step::Wait(answer) => answer.await,
     }
 }

@@ -123,7 +123,7 @@ const UPDATE_V1: Operation =
 const DELETE: Operation = Operation { id: OperationId::DeleteNamespace, params: &[ID], faults: &[], run: delete };
 
 fn list(call: &Call<'_>) -> Result<Step, NacosError> {
-    let all = call.api.reader().namespaces()?;
+    let all = call.context.reader()?.namespaces()?;
     let default = shown_default(if call.generation == V3 { DEFAULT_NAMESPACE } else { "" });
     let all: Value = [default].into_iter().chain(all.values().map(|namespace| shown(call, namespace))).collect();
     Ok(if call.generation == V1 { Answer::rest(&all) } else { Answer::json(&all) })
@@ -176,7 +176,7 @@ fn propose(operation: NamespaceOperation) -> Step {
 
 impl Call<'_> {
     fn namespace(&self, id: &str) -> Result<Option<Namespace>, NacosError> {
-        Ok(self.api.reader().namespaces()?.get(id).cloned())
+        Ok(self.context.reader()?.namespaces()?.get(id).cloned())
     }
 
     /// Checks the id or name of a namespace with the rules of Nacos' parameter filter, on routes where Nacos uses that filter.

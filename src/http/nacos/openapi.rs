@@ -4,21 +4,22 @@
 //! the requests to a node and compares the responses. The schema of a response is derived from its example, unless a parameter
 //! changes the schema.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, LazyLock},
-};
+use std::{collections::BTreeMap, sync::LazyLock};
 
-use axum::{extract::State, http::header::CONTENT_TYPE, response::IntoResponse};
+use axum::{http::header::CONTENT_TYPE, response::IntoResponse};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use crate::http::{
-    Api,
-    nacos::{
-        Generation, Route,
-        operation::{Method, Param, ParamKind},
-        routes,
+use crate::{
+    access::OperationId,
+    http::{
+        context::Context,
+        nacos::{
+            Generation, Route,
+            operation::{Method, Param, ParamKind},
+            routes,
+        },
+        native,
     },
 };
 
@@ -35,7 +36,8 @@ static EXAMPLES: LazyLock<BTreeMap<String, Example>> = LazyLock::new(|| {
 });
 
 /// `GET /roster/v1/openapi.json`.
-pub(in crate::http) async fn serve(State(api): State<Arc<Api>>) -> impl IntoResponse {
+pub(in crate::http) async fn serve(context: &Context) -> impl IntoResponse + use<> {
+    let Context { api, .. } = context;
     let description = api.description.get_or_init(|| description(api.settings.context.prefix()).to_string().into());
     ([(CONTENT_TYPE, "application/json")], description.clone())
 }
@@ -46,12 +48,15 @@ fn description(prefix: &str) -> Value {
         let path = paths.entry(format!("{prefix}{}", route.path)).or_insert_with(|| json!({}));
         path[method(route.method)] = operation(route);
     }
+    for route in native::ROUTES {
+        paths.entry(route.path).or_insert_with(|| json!({}))[method(route.method)] = native_operation(route);
+    }
     json!({
         "openapi": "3.1.0",
         "info": {
-            "title": "Roster: the Nacos naming API over HTTP",
+            "title": "Roster over HTTP",
             "version": env!("CARGO_PKG_VERSION"),
-                        "description": "Parameters may be in the query or in a form. Console paths are also served at the root.",
+            "description": "In the Nacos API, parameters may be in the query or in a form. Console paths are also served at the root.",
         },
         "paths": paths,
         "components": {"schemas": {"Fault": fault()}},
@@ -81,16 +86,45 @@ fn method(method: Method) -> &'static str {
     }
 }
 
-fn operation(route: &Route) -> Value {
-    let params: Vec<Value> = params(route).map(|param| parameter(route, param)).collect();
+/// What all operations have.
+fn common(id: OperationId, path: &str, tag: &str, params: &[Value], responses: &Value) -> Value {
     json!({
-        "operationId": format!("{}{}", route.operation.id.name(), route.path.replace(['/', '{', '}', '-'], "_")),
-        "summary": route.operation.id.summary(),
-        "tags": [tag(route)],
-        "x-needs": route.operation.id.need().text(),
+        "operationId": format!("{}{}", id.name(), path.replace(['/', '{', '}', '-', '.'], "_")),
+        "summary": id.summary(),
+        "tags": [tag],
+        "x-needs": id.need().text(),
         "parameters": params,
-        "responses": responses(route),
+        "responses": responses,
     })
+}
+
+fn operation(route: &Route) -> Value {
+    let params: Vec<Value> = params(route).map(|param| parameter(route.path, param)).collect();
+    common(route.operation.id, route.path, &tag(route), &params, &responses(route))
+}
+
+fn native_operation(route: &native::Route) -> Value {
+    let error = json!({"type": "object", "required": ["message"], "properties": {"message": {"type": "string"}}});
+    let responses = json!({
+        "200": {"description": "Done.", "content": {route.content_type: {}}},
+        "default": {"description": "Refused, with the reason.", "content": {"application/json": {"schema": error}}},
+    });
+    if route.method != Method::Post {
+        let params: Vec<Value> = route.params.iter().map(|param| parameter(route.path, param)).collect();
+        return common(route.operation, route.path, "roster", &params, &responses);
+    }
+    let (mut properties, mut examples) = (json!({}), json!({}));
+    for param in route.params {
+        let (kind, example) =
+            if param.kind == ParamKind::Json { ("object", read(param.example)) } else { typed(param) };
+        (properties[param.name], examples[param.name]) = (json!({"type": kind, "description": param.about}), example);
+    }
+    let required: Vec<&str> = route.params.iter().filter(|param| param.required).map(|param| param.name).collect();
+    let schema =
+        json!({"type": "object", "properties": properties, "required": required, "additionalProperties": false});
+    let mut operation = common(route.operation, route.path, "roster", &[], &responses);
+    operation["requestBody"] = json!({"content": {"application/json": {"schema": schema, "example": examples}}});
+    operation
 }
 
 /// The parameters of the operation in the API version of this route.
@@ -105,14 +139,18 @@ fn tag(route: &Route) -> String {
     route.path.trim_start_matches('/').split('/').take(parts).collect::<Vec<_>>().join("/")
 }
 
-fn parameter(route: &Route, param: &Param) -> Value {
-    let in_path = route.path.contains(&format!("{{{}}}", param.name));
-    let (kind, example) = match param.kind {
+/// The JSON type of a parameter in a query, and its example.
+fn typed(param: &Param) -> (&'static str, Value) {
+    match param.kind {
         ParamKind::Text | ParamKind::Json => ("string", json!(param.example)),
         ParamKind::Integer => ("integer", read(param.example)),
         ParamKind::Number => ("number", read(param.example)),
         ParamKind::Boolean => ("boolean", read(param.example)),
-    };
+    }
+}
+
+fn parameter(path: &str, param: &Param) -> Value {
+    let (in_path, (kind, example)) = (path.contains(&format!("{{{}}}", param.name)), typed(param));
     json!({
         "name": param.name,
         "in": if in_path { "path" } else { "query" },

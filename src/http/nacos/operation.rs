@@ -1,7 +1,7 @@
 //! The description of an operation: its name, its parameters and its function. Routes, handlers and the OpenAPI description are
 //! all derived from it.
 
-use std::pin::Pin;
+use std::{pin::Pin, time::Duration};
 
 use axum::routing::MethodFilter;
 
@@ -80,6 +80,8 @@ pub(super) struct Route {
     pub(super) path: &'static str,
     pub(super) generation: Generation,
     pub(super) operation: &'static Operation,
+    /// How long it may take, if that is longer than the usual timeout.
+    pub(super) timeout: Duration,
 }
 
 impl Route {
@@ -89,7 +91,7 @@ impl Route {
         generation: Generation,
         operation: &'static Operation,
     ) -> Self {
-        Self { method, path, generation, operation }
+        Self { method, path, generation, operation, timeout: Duration::ZERO }
     }
 
     /// Whether this path belongs to the console. Such paths are also served at the root.
@@ -109,7 +111,7 @@ impl Route {
 
 /// The HTTP methods of the API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Method {
+pub(in crate::http) enum Method {
     Get,
     Post,
     Put,
@@ -121,12 +123,12 @@ pub(super) enum Method {
 
 impl Method {
     /// Whether an operation with this method changes nothing.
-    pub(super) fn reads(self) -> bool {
+    pub(in crate::http) fn reads(self) -> bool {
         matches!(self, Method::Get | Method::Any)
     }
 
     /// The filter for the router.
-    pub(super) fn filter(self) -> MethodFilter {
+    pub(in crate::http) fn filter(self) -> MethodFilter {
         match self {
             Method::Get => MethodFilter::GET,
             Method::Post => MethodFilter::POST,
@@ -144,98 +146,101 @@ impl Method {
 
 /// The type of a parameter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ParamKind {
+pub(in crate::http) enum ParamKind {
     Text,
     Integer,
     Number,
     Boolean,
-    /// JSON in a string.
+    /// JSON: a string in a query or a form, and an object in a JSON body.
     Json,
 }
 
 /// A parameter in the query or in a form.
 #[derive(Clone, Copy)]
-pub(super) struct Param {
-    pub(super) name: &'static str,
-    pub(super) kind: ParamKind,
-    pub(super) required: bool,
+pub(in crate::http) struct Param {
+    pub(in crate::http) name: &'static str,
+    pub(in crate::http) kind: ParamKind,
+    pub(in crate::http) required: bool,
     /// Description for the OpenAPI description.
-    pub(super) about: &'static str,
+    pub(in crate::http) about: &'static str,
     /// A valid value, which the OpenAPI description and its test use.
-    pub(super) example: &'static str,
+    pub(in crate::http) example: &'static str,
     /// The API versions that have this parameter. Empty for all.
-    pub(super) only: &'static [Generation],
+    pub(in crate::http) only: &'static [Generation],
     /// Whether another value than the example changes the schema of the response.
-    pub(super) reshapes: bool,
+    pub(in crate::http) reshapes: bool,
 }
 
 impl Param {
-    pub(super) const fn new(kind: ParamKind, name: &'static str, example: &'static str, about: &'static str) -> Self {
+    pub(in crate::http) const fn new(
+        kind: ParamKind,
+        name: &'static str,
+        example: &'static str,
+        about: &'static str,
+    ) -> Self {
         Self { name, kind, required: false, about, example, only: &[], reshapes: false }
     }
 
     /// Makes the parameter required.
-    pub(super) const fn required(self) -> Self {
+    pub(in crate::http) const fn required(self) -> Self {
         Self { required: true, ..self }
     }
 
     /// Another value than the example changes the schema of the response.
-    pub(super) const fn reshaping(self) -> Self {
+    pub(in crate::http) const fn reshaping(self) -> Self {
         Self { reshapes: true, ..self }
     }
 
     /// Limits the parameter to these API versions.
-    pub(super) const fn only(self, only: &'static [Generation]) -> Self {
+    pub(in crate::http) const fn only(self, only: &'static [Generation]) -> Self {
         Self { only, ..self }
     }
 }
 
 /// Parameters that several operations share.
-pub(super) mod param {
+pub(in crate::http) mod param {
     use super::{Param, ParamKind};
     use crate::model::CONSISTENCY;
 
-    pub(in crate::http::nacos) const NAMESPACE: Param =
+    pub(in crate::http) const NAMESPACE: Param =
         Param::new(ParamKind::Text, "namespaceId", "public", "Namespace. Default: `public`.");
-    pub(in crate::http::nacos) const GROUP: Param =
+    pub(in crate::http) const GROUP: Param =
         Param::new(ParamKind::Text, "groupName", "DEFAULT_GROUP", "Group. Default: `DEFAULT_GROUP`.");
-    pub(in crate::http::nacos) const SERVICE: Param =
+    pub(in crate::http) const SERVICE: Param =
         Param::new(ParamKind::Text, "serviceName", "orders", "Name of the service, or `group@@name`.").required();
-    pub(in crate::http::nacos) const IP: Param =
+    pub(in crate::http) const IP: Param =
         Param::new(ParamKind::Text, "ip", "10.0.0.1", "IP address or host name of the instance.").required();
-    pub(in crate::http::nacos) const PORT: Param =
+    pub(in crate::http) const PORT: Param =
         Param::new(ParamKind::Integer, "port", "8080", "Port of the instance, 0 to 65535.").required();
-    pub(in crate::http::nacos) const CLUSTER: Param =
+    pub(in crate::http) const CLUSTER: Param =
         Param::new(ParamKind::Text, "clusterName", "DEFAULT", "Cluster of the instance.");
-    pub(in crate::http::nacos) const WEIGHT: Param =
+    pub(in crate::http) const WEIGHT: Param =
         Param::new(ParamKind::Number, "weight", "1.0", "Weight for load balancing, 0 to 10000.");
-    pub(in crate::http::nacos) const HEALTHY: Param =
+    pub(in crate::http) const HEALTHY: Param =
         Param::new(ParamKind::Boolean, "healthy", "true", "Whether the instance is healthy.");
-    pub(in crate::http::nacos) const ENABLED: Param =
+    pub(in crate::http) const ENABLED: Param =
         Param::new(ParamKind::Boolean, "enabled", "true", "Whether clients see the instance.");
-    pub(in crate::http::nacos) const EPHEMERAL: Param = Param::new(
+    pub(in crate::http) const EPHEMERAL: Param = Param::new(
         ParamKind::Boolean,
         "ephemeral",
         "true",
         "`true` for an ephemeral, `false` for a persistent instance.",
     );
-    pub(in crate::http::nacos) const METADATA: Param = Param::new(
+    pub(in crate::http) const METADATA: Param = Param::new(
         ParamKind::Text,
         "metadata",
         "{\"zone\":\"a\"}",
         "Metadata: a flat JSON object, or pairs `k=v,k2=v2`.",
     );
-    pub(in crate::http::nacos) const PAGE: Param =
-        Param::new(ParamKind::Integer, "pageNo", "1", "Page number, from 1.");
-    pub(in crate::http::nacos) const PAGE_SIZE: Param =
-        Param::new(ParamKind::Integer, "pageSize", "10", "Entries per page.");
-    pub(in crate::http::nacos) const STRONG: Param = Param::new(
+    pub(in crate::http) const PAGE: Param = Param::new(ParamKind::Integer, "pageNo", "1", "Page number, from 1.");
+    pub(in crate::http) const PAGE_SIZE: Param = Param::new(ParamKind::Integer, "pageSize", "10", "Entries per page.");
+    pub(in crate::http) const STRONG: Param = Param::new(
         ParamKind::Text,
         CONSISTENCY,
         "strong",
         "With `strong`, the response contains all changes of persistent instances that any node acknowledged before the \
          request. It fails if there is no majority of nodes.",
     );
-    pub(in crate::http::nacos) const HEALTHY_ONLY: Param =
+    pub(in crate::http) const HEALTHY_ONLY: Param =
         Param::new(ParamKind::Boolean, "healthyOnly", "false", "Leave out unhealthy instances.");
 }

@@ -6,7 +6,9 @@ use bytes::Bytes;
 use tonic::{Request, Response, Status};
 
 use crate::{
+    access::{OperationId, Visibility},
     audit::AuditFilter,
+    auth::Authorized,
     flight_recorder::EventFilter,
     http::{
         Api,
@@ -17,7 +19,7 @@ use crate::{
         nacos::other_nodes::{NodeConnections, Subscriber, SubscriberQuery},
         service_readers::ServiceReader,
     },
-    model::{Address, HybridTime, Language},
+    model::{Address, HybridTime, Language, ServiceKey},
     peer::MESSAGE_BYTES,
     proto::operator::{
         self as proto,
@@ -52,6 +54,15 @@ pub fn service(api: Arc<Api>) -> OperatorServer<OperatorService> {
     OperatorServer::new(OperatorService(api))
 }
 
+impl OperatorService {
+    /// The service that another node asks about.
+    fn service(&self, named: Option<&crate::proto::peer::Service>) -> Result<Authorized<ServiceKey>, Status> {
+        let service = decode_service(named).map_err(|illegal| Status::invalid_argument(illegal.to_string()))?;
+        let service = self.0.authorizer.node().authorize(OperationId::GetService, service);
+        service.map_err(|why| Status::permission_denied(why.to_string()))
+    }
+}
+
 #[tonic::async_trait]
 impl Operator for OperatorService {
     async fn subscribers(
@@ -61,7 +72,7 @@ impl Operator for OperatorService {
         let proto::SubscribersRequest { service, patterns } = request.into_inner();
         let service =
             decode_service(service.as_ref()).map_err(|illegal| Status::invalid_argument(illegal.to_string()))?;
-        let found = self.0.subscribers(&SubscriberQuery { service, patterns });
+        let found = self.0.subscribers(&self.0.authorizer.node(), &SubscriberQuery { service, patterns });
         let found = found.map_err(|rejection| Status::unavailable(rejection.to_string()))?;
         let total = found.len();
         let subscribers = fitting(found.into_iter().map(Subscriber::encode), prost::Message::encoded_len);
@@ -72,7 +83,7 @@ impl Operator for OperatorService {
     async fn drain(&self, request: Request<proto::DrainRequest>) -> Result<Response<proto::DrainAnswer>, Status> {
         let proto::DrainRequest { service, ip, port, cluster, at } = request.into_inner();
         let illegal = |error: MessageError| Status::invalid_argument(error.to_string());
-        let service = decode_service(service.as_ref()).map_err(illegal)?;
+        let service = self.service(service.as_ref())?;
         let port = u16::try_from(port).map_err(|_| illegal(MessageError::Range("a port")))?;
         let address = Address { ip: ip.into(), port, cluster: cluster.into() };
         let left = self.0.left(&Drain { service, address, at: HybridTime(at) }).await;
@@ -104,8 +115,7 @@ impl Operator for OperatorService {
     }
 
     async fn readers(&self, request: Request<proto::ReadersRequest>) -> Result<Response<proto::ReadersAnswer>, Status> {
-        let service = decode_service(request.into_inner().service.as_ref());
-        let service = service.map_err(|illegal| Status::invalid_argument(illegal.to_string()))?;
+        let service = self.service(request.into_inner().service.as_ref())?;
         let found = self.0.readers_of(&service).map_err(|rejection| Status::unavailable(rejection.to_string()))?;
         let readers = found.named.into_iter().map(|ServiceReader { client, agent, app, clusters, late }| {
             proto::ServiceReader { client, agent, app, clusters, late }
@@ -127,7 +137,8 @@ impl Operator for OperatorService {
 
     async fn clients(&self, request: Request<proto::ClientsRequest>) -> Result<Response<proto::ClientsAnswer>, Status> {
         let proto::ClientsRequest { text, ip, user } = request.into_inner();
-        let found = self.0.find_clients(ClientQuery { text, ip, user: user.map(Into::into) }).await;
+        let visibility = user.map_or(Visibility::Everything, |user| Visibility::User(user.into()));
+        let found = self.0.find_clients(ClientQuery { text, ip, visibility }).await;
         let clients = found.map_err(|error| Status::unavailable(error.1))?.into_iter().map(
             |FoundClient { client, agent, app, services, count }| {
                 let services = services.iter().map(encode_service).collect();
@@ -159,7 +170,7 @@ impl Operator for OperatorService {
     }
 
     async fn state(&self, _: Request<proto::StateRequest>) -> Result<Response<proto::StateAnswer>, Status> {
-        let StateHash(hash) = self.0.reader().views().state();
+        let StateHash(hash) = self.0.state_hash();
         Ok(Response::new(proto::StateAnswer { hash }))
     }
 }

@@ -4,7 +4,7 @@
 //! [`FORWARD_DEADLINE`] to respond. If a node does not respond in time, its data is missing in the result, and the log says so.
 //! A node that is asked does not ask further nodes.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
 use compact_str::CompactString;
 use serde::Serialize;
@@ -12,7 +12,9 @@ use tokio::{task::JoinSet, time::timeout};
 use tonic::{Response, Status, transport::Channel};
 
 use crate::{
+    access::{OperationId, Visibility},
     audit::{AuditEntry, AuditFilter},
+    auth::{AuthError, Principal},
     flight_recorder::{EventFilter, FoundEvents},
     http::{
         Api,
@@ -21,12 +23,12 @@ use crate::{
         drain::{Drain, Left, Waiting},
         explain::Recorded,
         nacos::search::Search,
+        reads::AllServices,
         service_readers::{ServiceReader, ServiceReaders},
     },
     member::{Cluster, Peer},
     metrics::Usage,
     model::{Language, ServiceKey},
-    node::NodeError,
     peer::{Calls, FORWARD_DEADLINE, MESSAGE_BYTES, Peers},
     proto::operator::{self as proto, operator_client::OperatorClient},
     registry::{ServiceView, StateHash, Subscription},
@@ -45,8 +47,7 @@ pub(super) struct SubscriberQuery {
     pub(super) patterns: bool,
 }
 
-/// A subscriber, as operators see it. Clients over gRPC have no port here. So clients with the same IP address, application and
-/// version appear as one subscriber.
+/// A subscriber, as operators see it. Clients over gRPC have no port here, so several of them may look alike.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Subscriber {
     pub(super) service: ServiceKey,
@@ -109,8 +110,12 @@ impl Subscriber {
 
 impl Api {
     /// The subscribers that are connected to this node.
-    pub(super) fn subscribers(&self, wanted: &SubscriberQuery) -> Result<BTreeSet<Subscriber>, NodeError> {
-        let mut all = BTreeSet::new();
+    pub(super) fn subscribers(
+        &self,
+        principal: &Principal,
+        wanted: &SubscriberQuery,
+    ) -> Result<Vec<Subscriber>, AuthError> {
+        let mut all = Vec::new();
         let mut add = |service: &ServiceKey, view: &ServiceView| {
             let subscriptions = view.subscriptions().into_iter();
             all.extend(subscriptions.map(|subscription| Subscriber::new(service.clone(), subscription)));
@@ -118,9 +123,12 @@ impl Api {
         let ServiceKey { namespace, group, name } = &wanted.service;
         if wanted.patterns {
             let wanted = |view: &ServiceView| !view.subscribers.is_empty();
-            let search = Search { namespace: Some(namespace.clone()), wanted, group, name };
+            let within = principal.authorize(OperationId::ListSubscribers, AllServices(Some(namespace.clone())))?;
+            let search = Search { within, wanted, group, name };
             self.search(&search)?.for_each(|(service, view)| add(&service.key, &view));
-        } else if let Some((service, view)) = self.reader().service(&wanted.service)? {
+        } else if let Some((service, view)) =
+            self.service(&principal.authorize(OperationId::ListSubscribers, &wanted.service)?)?
+        {
             add(&service.key, &view);
         }
         Ok(all)
@@ -277,8 +285,13 @@ impl OtherNodes {
 
     /// The clients that each node finds that responds.
     pub(in crate::http) async fn clients(&self, query: &ClientQuery) -> Vec<(CompactString, Vec<FoundClient>)> {
-        let ClientQuery { text, ip, user } = query.clone();
-        let request = proto::ClientsRequest { text, ip, user: user.map(Into::into) };
+        let ClientQuery { text, ip, visibility } = query.clone();
+        let user = match visibility {
+            Visibility::Nothing => return Vec::new(),
+            Visibility::User(user) => Some(user.into()),
+            Visibility::Everything => None,
+        };
+        let request = proto::ClientsRequest { text, ip, user };
         let answers = self.ask(request, |mut client, request| async move { client.clients(request).await });
         let found = |proto::FoundClient { client, agent, app, services, count }| {
             let services = services.iter().filter_map(|service| decode_service(Some(service)).ok()).collect();

@@ -18,6 +18,7 @@ use crate::{
         },
         search::Search,
     },
+    http::reads::AllServices,
     model::{Instance, ServiceKey},
 };
 
@@ -125,7 +126,12 @@ fn namespace(call: &Call<'_>) -> Result<CompactString, NacosError> {
 /// The instances of the chosen services as targets, including unhealthy and disabled ones.
 fn targets(call: &Call<'_>, namespace: Option<CompactString>, name: Option<&str>) -> Result<Step, NacosError> {
     let mut targets = Vec::new();
-    let search = Search { namespace, wanted: |view| view.instances > 0, group: "", name: "" };
+    let search = Search {
+        within: call.authorize(AllServices(namespace))?,
+        wanted: |view| view.instances > 0,
+        group: "",
+        name: "",
+    };
     for (_, view) in call.api.search(&search)?.filter(|(service, _)| name.is_none_or(|name| service.key.name == name)) {
         targets.extend(view.visible().map(|(_, instance)| Target::new(&instance)));
     }

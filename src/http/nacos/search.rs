@@ -5,10 +5,9 @@
 
 use std::sync::Arc;
 
-use compact_str::CompactString;
-
 use crate::{
-    http::Api,
+    auth::Authorized,
+    http::{Api, reads::AllServices},
     model::ServiceKey,
     node::NodeError,
     registry::{Service, ServiceView},
@@ -16,8 +15,7 @@ use crate::{
 
 /// Which services are searched for.
 pub(super) struct Search<'a> {
-    /// The namespace. `None` for all namespaces.
-    pub(super) namespace: Option<CompactString>,
+    pub(super) within: Authorized<AllServices>,
     pub(super) wanted: fn(&ServiceView) -> bool,
     /// Pattern for the group.
     pub(super) group: &'a str,
@@ -45,11 +43,11 @@ impl Search<'_> {
 
 impl Api {
     /// All services that match, sorted by namespace, group and name.
-    pub(super) fn search(
-        &self,
-        search: &Search<'_>,
+    pub(super) fn search<'a>(
+        &'a self,
+        search: &'a Search<'_>,
     ) -> Result<impl Iterator<Item = (Arc<Service>, ServiceView)>, NodeError> {
-        let named = self.reader().complete()?.services(search.namespace.as_deref());
+        let named = self.services(&search.within)?;
         let seen = named.filter(|service| search.admits(&service.key)).map(|service| {
             let view = service.view();
             (service, view)

@@ -74,7 +74,7 @@ impl Generation {
 fn state(call: &Call<'_>) -> Value {
     let cluster = call.api.cluster();
     let mode = if cluster.peers.is_empty() { "standalone" } else { "cluster" };
-    let needs_login = (call.api.door.mode() == AuthMode::On).to_string();
+    let needs_login = (call.api.authorizer.mode() == AuthMode::On).to_string();
     json!({
         "version": call.generation.release(),
         "standalone_mode": mode,

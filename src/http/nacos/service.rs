@@ -113,8 +113,8 @@ fn names(call: &Call<'_>) -> Result<Step, NacosError> {
     };
     let page = usize::try_from(page).unwrap_or(1).max(1);
     let size = usize::try_from(size).map_err(|_| NacosError::validation(format!("fromIndex(0) > toIndex({size})")))?;
-    let group = call.group()?;
-    let (count, page) = call.api.reader().complete()?.names(&group, page, size);
+    let group = call.authorize(call.group()?)?;
+    let (count, page) = call.api.reader(&group).complete()?.names(&group, page, size);
     Ok(Answer::json(&json!({"count": count, names: page})))
 }
 
@@ -184,6 +184,11 @@ impl Call<'_> {
         Ok(self.listed(service)?.map(|view| view.detail()))
     }
 
+    /// The health check of a cluster, as the sender may see it.
+    pub(super) fn checker<'a>(&self, cluster: &'a ClusterMetadata) -> CheckerJson<'a> {
+        CheckerJson::new(&cluster.checker, cluster.pace).with_secrets(self.principal.is_admin())
+    }
+
     /// The protection threshold, 0 if it is missing. As in Nacos, it may be out of range. If not `strict`, invalid numbers
     /// become 0, as in the v1 API.
     fn threshold(&self, strict: bool) -> Result<f64, NacosError> {
@@ -231,7 +236,7 @@ fn shown(call: &Call<'_>, service: &ServiceKey, detail: &ServiceDetail) -> Step 
         let clusters: Vec<Value> = clusters
             .iter()
             .map(|(name, set)| {
-                json!({"name": name, "healthChecker": CheckerJson(&set.checker, set.pace), "metadata": MetadataJson(&set.metadata)})
+                json!({"name": name, "healthChecker": call.checker(set), "metadata": MetadataJson(&set.metadata)})
             })
             .collect();
         return Answer::json(&json!({
@@ -262,7 +267,7 @@ fn shown(call: &Call<'_>, service: &ServiceKey, detail: &ServiceDetail) -> Step 
 fn cluster(call: &Call<'_>, name: &str, set: &ClusterMetadata) -> Value {
     let mut cluster = json!({
         "clusterName": name,
-        "healthChecker": CheckerJson(&set.checker, set.pace),
+        "healthChecker": call.checker(set),
         "metadata": MetadataJson(&set.metadata),
         "hosts": null,
     });

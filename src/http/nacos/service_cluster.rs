@@ -124,7 +124,7 @@ fn checkers(call: &Call<'_>) -> Result<Step, NacosError> {
     let all = [HealthChecker::Tcp, http, mysql, HealthChecker::None];
     let by_type: Map<String, Value> = all
         .iter()
-        .filter_map(|checker| match json!(CheckerJson(checker, CheckPace::default())) {
+        .filter_map(|checker| match json!(CheckerJson::new(checker, CheckPace::default())) {
             Value::Object(mut settings) => {
                 let name = settings.remove("type")?.as_str()?.to_owned();
                 Some((name, Value::Object(settings)))

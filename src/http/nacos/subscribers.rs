@@ -1,7 +1,5 @@
 //! Lists the subscribers of services.
 
-use std::collections::BTreeSet;
-
 use serde::Serialize;
 
 use crate::{
@@ -18,6 +16,7 @@ use crate::{
         other_nodes::{Subscriber, SubscriberQuery},
         page::{Page, Paged},
     },
+    http::reads::AllServices,
 };
 
 pub(super) const ROUTES: &[Route] = &[
@@ -46,6 +45,7 @@ const SIZE_V1: i32 = 1_000;
 fn subscribers(call: &Call<'_>) -> Result<Step, NacosError> {
     let generation = call.generation;
     let wanted = SubscriberQuery { service: call.service()?, patterns: generation == V1 };
+    call.authorize(AllServices(Some(wanted.service.namespace.clone())))?;
     let page = if generation == V1 {
         let number = |name, default| -> Result<usize, NacosError> {
             Ok(usize::try_from(call.number(name, Some(default))?).unwrap_or(0))
@@ -55,7 +55,7 @@ fn subscribers(call: &Call<'_>) -> Result<Step, NacosError> {
         call.page()?
     };
     let of_all_nodes = call.given(AGGREGATION.name).is_none() || call.read_flag(AGGREGATION.name)?;
-    let mut all = call.api.subscribers(&wanted)?;
+    let mut all = call.api.subscribers(call.principal, &wanted)?;
     let others = call.api.other_nodes();
     if !of_all_nodes || others.len() == 0 {
         return Ok(shown(generation, page, all).into());
@@ -66,16 +66,18 @@ fn subscribers(call: &Call<'_>) -> Result<Step, NacosError> {
     }))
 }
 
-fn shown(generation: Generation, page: Page, all: BTreeSet<Subscriber>) -> Answer {
+fn shown(generation: Generation, page: Page, mut all: Vec<Subscriber>) -> Answer {
+    if generation != V1 {
+        // The cluster filter is not part of this response.
+        all.iter_mut().for_each(|one| one.clusters.clear());
+    }
+    all.sort_unstable();
+    // A client that polls may be known to several nodes. Each connection is a subscriber of its own.
+    all.dedup_by(|a, b| a.port != 0 && a == b);
+    let (count, chosen) = (all.len(), page.of(all));
     if generation == V1 {
-        let count = all.len();
-        let chosen = page.of(all.into_iter().collect());
         return Answer::of(&SubscriberListV1 { subscribers: chosen.iter().map(SubscriberV1::new).collect(), count });
     }
-    // The cluster filter is not part of this response. Subscribers that differ only in it are shown once.
-    let all: BTreeSet<_> = all.into_iter().map(|one| Subscriber { clusters: "".into(), ..one }).collect();
-    let count = all.len();
-    let chosen = page.of(all.into_iter().collect());
     Answer::of(&Paged::new(page, count, chosen.iter().map(SubscriberV3::new).collect()))
 }
 

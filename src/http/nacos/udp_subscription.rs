@@ -22,7 +22,7 @@ const PUSHABLE: [(&str, &str); 6] = [
 impl Call<'_> {
     /// The address for pushes to the caller of a list. `None` if it gets no pushes.
     pub(super) fn datagram_address(&self) -> Result<Option<SocketAddr>, NacosError> {
-        if !takes_pushes(&self.caller.agent, &self.api.switches()) {
+        if !takes_pushes(&self.context.caller.agent, &self.api.switches()) {
             return Ok(None);
         }
         let (ip, port) = match self.generation {
@@ -38,19 +38,19 @@ impl Call<'_> {
         let port = u16::try_from(port).ok().filter(|port| *port > 0);
         let ip = match self.params.text(ip).trim() {
             // Nacos does not subscribe the client in this case.
-            "" => self.caller.ip,
+            "" => Some(self.principal.address()),
             // Host names are not resolved. Otherwise any caller could make the node resolve names at each request.
             given => given.parse().ok(),
         };
         // Without this, a user could have pushes sent to machines that did not ask for them.
-        let is_own = |ip: &IpAddr| self.guest.is_admin || Some(*ip) == self.caller.peer;
+        let is_own = |ip: &IpAddr| self.principal.is_admin() || *ip == self.principal.address();
         Ok(ip.map(|ip| ip.to_canonical()).filter(is_one_machine).filter(is_own).zip(port).map(SocketAddr::from))
     }
 
     /// Agent and application of the caller.
     pub(super) fn attributes(&self) -> Attributes {
         let app = self.params.get("app").filter(|app| !app.is_empty());
-        Attributes::new(&self.caller.agent, app.unwrap_or(&self.caller.app))
+        Attributes::new(&self.context.caller.agent, app.unwrap_or(&self.context.caller.app))
     }
 }
 

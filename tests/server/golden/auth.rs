@@ -37,11 +37,6 @@ const DEVIATIONS: &[Deviation] = &[
         ours: r#"answer: InstanceResponse 500/403; answer keys: without [".type"]"#,
         why: "Tokens are read from the metadata, where all SDKs put them.",
     },
-    Deviation {
-        id: "auth / gRPC: register without token, illegal service name: which filter wins",
-        ours: "answer: InstanceResponse 500/400",
-        why: "A request is decoded before its permission is checked, and names are checked there.",
-    },
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -69,7 +69,11 @@ fn writes_that_need_the_raft_group_fail_with_the_reason() {
 }
 
 /// Parts of paths that are always served. They are about the node itself or about ephemeral instances.
-const INDEPENDENT: [&str; 14] = [
+const INDEPENDENT: [&str; 18] = [
+    "/roster/v1/cluster",
+    "/roster/v1/access/",
+    "/openapi.json",
+    "/explain",
     "/health/",
     "/server/",
     "/core/cluster/",
@@ -97,11 +101,9 @@ fn a_node_that_is_catching_up_never_says_that_something_does_not_exist() {
         let (target, node) = (target, made.get().expect("made"));
         let description = ask(&target, "GET", "/roster/v1/openapi.json").await.1;
         let description = serde_json::from_str(&description).expect("JSON");
-        let mut all: Vec<(String, String)> =
-            readers(&description).into_iter().map(|one| (one.key, one.target)).collect();
-        for path in ["/roster/v1/services", "/roster/v1/instances?service=orders"] {
-            all.push((format!("GET {path}"), path.to_owned()));
-        }
+        // A watch waits until the node has caught up.
+        let all = readers(&description).into_iter().filter(|one| !one.is_stream);
+        let all: Vec<(String, String)> = all.map(|one| (one.key, one.target)).collect();
         node.handle(Input::Recovering(true)).expect("never refused");
         let mut answered = Vec::new();
         for (key, path) in &all {

@@ -1,0 +1,157 @@
+//! What an operation is for. It is derived from the decoded value that is executed, and never from the text of a request.
+
+use std::fmt;
+
+use compact_str::CompactString;
+
+use crate::{
+    model::{
+        AccessOperation, DocumentKey, DocumentOperation, MetadataOperation, PersistentOperation, Proposal,
+        ResourceKind, ServiceKey,
+    },
+    wire::{DocumentRequest, Request},
+};
+
+/// A value that only those with a permission may read or execute.
+pub trait Protected {
+    /// All that it reads or changes.
+    fn target(&self) -> Target;
+}
+
+/// The services or documents that an operation is for. `*` stands for all groups, or for everything in the group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Place {
+    /// Id of the namespace. `*` for all.
+    pub namespace: CompactString,
+    /// Name of the group.
+    pub group: CompactString,
+    /// Name of the service or document, without its group.
+    pub name: CompactString,
+}
+
+impl Place {
+    /// All namespaces.
+    pub fn everything() -> Self {
+        Self { namespace: "*".into(), group: "*".into(), name: "*".into() }
+    }
+
+    /// A whole namespace.
+    pub fn namespace(id: &str) -> Self {
+        Self { namespace: id.into(), ..Self::everything() }
+    }
+}
+
+/// What an operation is for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Target {
+    /// Services.
+    Services(Place),
+    /// Documents.
+    Documents(Place),
+    /// The user with this name.
+    Account(CompactString),
+    /// The server.
+    Server,
+}
+
+impl fmt::Display for Target {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Target::Services(place) => place.write(ResourceKind::Services, out),
+            Target::Documents(place) => place.write(ResourceKind::Documents, out),
+            Target::Account(name) => write!(out, "user {name}"),
+            Target::Server => out.write_str("the server"),
+        }
+    }
+}
+
+impl From<&ServiceKey> for Place {
+    /// A key without a name stands for its group.
+    fn from(service: &ServiceKey) -> Self {
+        let name = if service.name.trim().is_empty() { "*".into() } else { service.name.clone() };
+        Self { namespace: service.namespace.clone(), group: service.group.clone(), name }
+    }
+}
+
+impl From<&DocumentKey> for Place {
+    fn from(DocumentKey { namespace, group, id }: &DocumentKey) -> Self {
+        Self { namespace: namespace.clone(), group: group.clone(), name: id.clone() }
+    }
+}
+
+impl Place {
+    fn write(&self, kind: ResourceKind, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{}:{}:{}{}", self.namespace, self.group, kind.prefix(), self.name)
+    }
+}
+
+impl<T: Protected> Protected for &T {
+    fn target(&self) -> Target {
+        T::target(self)
+    }
+}
+
+impl Protected for Target {
+    fn target(&self) -> Target {
+        self.clone()
+    }
+}
+
+impl Protected for ServiceKey {
+    fn target(&self) -> Target {
+        Target::Services(self.into())
+    }
+}
+
+impl Protected for DocumentKey {
+    fn target(&self) -> Target {
+        Target::Documents(self.into())
+    }
+}
+
+impl Protected for Proposal {
+    fn target(&self) -> Target {
+        use MetadataOperation::{Check, Create, Drain, Override, Protect, Remove, Update, UpdateCluster};
+        use PersistentOperation::{Deregister, Health, Register};
+        match self {
+            Self::Instance(Register { service, .. } | Deregister { service, .. } | Health { service, .. })
+            | Self::Metadata(
+                Create { service, .. }
+                | Update { service, .. }
+                | Protect { service, .. }
+                | Remove { service }
+                | UpdateCluster { service, .. }
+                | Check { service, .. }
+                | Override { service, .. }
+                | Drain { service, .. },
+            ) => service.target(),
+            Self::Document(DocumentOperation::Publish { document, .. }) => document.key.target(),
+            Self::Document(DocumentOperation::Remove { key, .. }) => key.target(),
+            Self::Access(AccessOperation::SetPassword(user)) => Target::Account(user.name.clone()),
+            Self::Access(AccessOperation::LogOut(user, _)) => Target::Account(user.clone()),
+            Self::Access(_) | Self::Namespace(_) | Self::Switch(_) | Self::Forget(_) => Target::Server,
+        }
+    }
+}
+
+impl Protected for Request {
+    fn target(&self) -> Target {
+        match self {
+            Self::Instance(service, _)
+            | Self::PersistentInstance(service, _)
+            | Self::Batch(service, _)
+            | Self::Subscribe { service, subscribe: true, .. }
+            | Self::Query { service, .. }
+            | Self::List { group: service, .. } => service.target(),
+            Self::Document(
+                DocumentRequest::Query(key) | DocumentRequest::Publish { key, .. } | DocumentRequest::Remove(key),
+            ) => key.target(),
+            // Their answers leave out what the user may not read.
+            Self::Subscribe { subscribe: false, .. }
+            | Self::Document(DocumentRequest::Listen(_) | DocumentRequest::Ignore(_))
+            | Self::Names(_)
+            | Self::HealthCheck
+            | Self::NotImplemented(_) => Target::Server,
+        }
+    }
+}
