@@ -195,6 +195,11 @@ impl Members {
         others.any(|member| member.may_have_news(now, self.settings.suspect.saturating_add(lease)))
     }
 
+    /// The lives of members that this node does not hear. Others may still hear them.
+    pub fn missed(&self) -> impl Iterator<Item = Incarnation> {
+        self.all.iter().filter(|member| member.missed_since.is_some()).filter_map(|member| member.peer.incarnation)
+    }
+
     /// The lives of members that tell a starting node of their clients themselves. If this node was away, a missing stream
     /// says nothing of a member, and the copies here may be outdated.
     pub fn reachable(&self) -> Vec<Incarnation> {
@@ -397,7 +402,6 @@ impl Members {
 
     /// What this node tells a member of itself and of others.
     pub(super) fn heartbeat(&self, to: &Member, now: Now, (time, verdicts): (Millis, u64)) -> Heartbeat {
-        let missed = self.all.iter().filter(|member| member.missed_since.is_some());
         let regard = match to.peer.state {
             Regard::Down => Regard::Down,
             _ if to.is_heard() => Regard::Up,
@@ -413,7 +417,7 @@ impl Members {
             steady: self.clock.at(now.tick),
             wall: now.wall,
             phase: self.phase,
-            missed: missed.filter_map(|member| member.peer.id()).collect(),
+            missed: self.missed().map(|life| life.node).collect(),
             regard,
             lacks: self.lacks(),
             known: Some(to.progress.lacks.iter().map(known).collect()),

@@ -42,7 +42,7 @@ impl Versions {
             let owner = connection.and_then(|connection| {
                 let process = world.hosts[connection.host].process.as_ref()?;
                 let same = process.node.cluster().this == connection.owner;
-                states[connection.host].as_ref().filter(|_| same).map(|state| state.version)
+                states[connection.host].as_ref().filter(|_| same)
             });
             for (host, state) in states.iter().enumerate() {
                 let key = (host, world.hosts[host].life, id.clone());
@@ -54,7 +54,11 @@ impl Versions {
                     }
                     continue;
                 };
-                if owner.is_some_and(|owner| state.version > owner) {
+                // An owner that has forgotten a removal makes up a version for it. Then both say that the publication is gone.
+                let agrees = |owner: &PublicationState| {
+                    owner.ended == Some(roster::model::Cause::Unknown) && state.publication.is_none()
+                };
+                if owner.is_some_and(|owner| state.version > owner.version && !agrees(owner)) {
                     world.fail("versions", format!("host {host} has {state:?}, its owner {owner:?}"));
                 }
                 let (last, since) = self.0.entry(key).or_insert((state.version, world.now));
