@@ -22,7 +22,7 @@ use crate::model::Millis;
 
 /// A full file has this many bytes. There are two files.
 const FILE_BYTES: u64 = 16 * 1024 * 1024;
-/// The longest entry, in bytes. Longer ones are stored without their values.
+/// The longest entry, in bytes. Longer ones are stored without their longest values.
 const ENTRY_BYTES: usize = 64 * 1024;
 const NEWER: &str = "audit";
 const MERGED: &str = "audit.new";
@@ -118,7 +118,7 @@ impl AuditTrail {
             serde_json::to_writer(&mut lines, &entry)?;
             if lines.len() - begin > ENTRY_BYTES {
                 lines.truncate(begin);
-                (entry.request, entry.before, entry.after) = ("too long".into(), Value::Null, Value::Null);
+                [&mut entry.request, &mut entry.before, &mut entry.after].into_iter().for_each(shorten);
                 serde_json::to_writer(&mut lines, &entry)?;
             }
             lines.push(b'\n');
@@ -185,6 +185,26 @@ impl AuditTrail {
             }
         }
         Ok(found.into())
+    }
+}
+
+/// Leaves out the longest members until the rest fits. So padding hides nothing else.
+fn shorten(value: &mut Value) {
+    let mut room = ENTRY_BYTES / 4;
+    match value.take() {
+        Value::Object(members) => {
+            let mut members: Vec<_> =
+                members.into_iter().map(|member| (member.0.len() + member.1.to_string().len() + 4, member)).collect();
+            members.sort_by_key(|(bytes, _)| *bytes);
+            for (bytes, (name, member)) in members {
+                let Some(left) = room.checked_sub(bytes) else {
+                    value["..."] = "too long".into();
+                    break;
+                };
+                (room, value[name]) = (left, member);
+            }
+        }
+        other => *value = if other.to_string().len() > room { "too long".into() } else { other },
     }
 }
 
@@ -284,8 +304,11 @@ mod tests {
         let kept = trail.read(4, AuditFilter { target: "rare".into(), ..AuditFilter::default() }).await;
         assert_eq!(kept.expect("reads").len(), rare.len(), "other users and operations are not pushed out");
         assert_eq!(trail.read(4, AuditFilter::default()).await.expect("reads")[0].at, 3);
-        trail.write(vec![AuditEntry { request: "x".repeat(ENTRY_BYTES).into(), ..long }]).await;
-        assert_eq!(trail.read(4, AuditFilter::default()).await.expect("reads")[0].request, "too long");
+        trail.write(vec![AuditEntry { request: json!({"ip": "a", "pad": "x".repeat(ENTRY_BYTES)}), ..long }]).await;
+        assert_eq!(
+            trail.read(4, AuditFilter::default()).await.expect("reads")[0].request,
+            json!({"ip": "a", "...": "too long"})
+        );
     }
 
     #[test]

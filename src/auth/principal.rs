@@ -6,6 +6,7 @@ use compact_str::CompactString;
 
 use crate::{
     access::{Need, OperationId, Protected, Session, Target, Visibility},
+    audit::AuditEntry,
     auth::{AuthError, AuthMode, Authorizer, TokenError},
     connection::{Party, Share},
     model::{ChangedBy, Requester, ServiceKey},
@@ -175,6 +176,14 @@ impl Principal {
     /// Takes one of the places for proposals in progress.
     pub fn begin_proposal(&self) -> Result<Share, GroupError> {
         self.authorizer.proposals.take(self.party(), 1).ok_or(GroupError::Busy)
+    }
+
+    /// An entry of the audit trail for what the sender does now, without details.
+    pub fn audit_entry(&self, operation: OperationId, target: &Target) -> AuditEntry {
+        let (at, user, from) = (self.authorizer.runtime.clock().now().wall, self.user(), self.address);
+        let (operation, target) = (operation.name().into(), target.to_string().into());
+        let (agent, request, before, after, status) = Default::default();
+        AuditEntry { at, user, from, agent, operation, target, request, before, after, status, count: 1 }
     }
 
     /// The sender as the cause of a deregistration.

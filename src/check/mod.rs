@@ -98,6 +98,11 @@ async fn attempt(probe: &Probe, targets: CheckTargets, lookups: Arc<Semaphore>) 
     let found = connect::addresses(&probe.ip, probe.port, lookups, deadline).await?;
     let mut addresses = found.ok_or_else(|| late("lookup"))?;
     addresses.retain(|address| targets.allows(address.ip()));
+    if addresses.is_empty() && targets == CheckTargets::Remote {
+        static WARNING: std::sync::Once = std::sync::Once::new();
+        let what = "instances at local addresses are not checked, and keep their health; see the setting check_targets";
+        WARNING.call_once(|| tracing::warn!(instance = %probe.ip, "{what}"));
+    }
     if addresses.is_empty() {
         return Err(refused());
     }

@@ -210,6 +210,16 @@ async fn change(
     params: &[(&str, &str)],
     what: &str,
 ) -> anyhow::Result<()> {
+    // The API of Nacos answers "ok" if there is nothing to delete. After a typing error, the access would stay unnoticed.
+    if method == Method::DELETE {
+        let all = entries(target, &format!("{path}/list")).await?;
+        let exists = all.iter().any(|entry| params.iter().all(|(name, value)| entry[name] == *value));
+        let kind = path.trim_start_matches('/');
+        anyhow::ensure!(
+            exists,
+            "nothing was changed: there is no such {kind}; see `roster user list` and `roster role list`"
+        );
+    }
     let answer = call_account(&target.server, method, path, params).await?;
     match target.json {
         true => print(format_args!("{answer}"))?,

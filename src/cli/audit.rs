@@ -63,7 +63,9 @@ pub(super) async fn run(args: AuditArgs) -> anyhow::Result<ExitCode> {
         let (status, change) = (entry["status"].to_string(), printable(&change(entry)));
         // Several instances of a service may have changed.
         let request = &entry["request"];
-        let instance = request["ip"].as_str().map(|ip| format!(" {}", address(ip, &request["port"])));
+        let port =
+            request["port"].as_str().and_then(|port| port.parse().ok()).unwrap_or_else(|| request["port"].clone());
+        let instance = request["ip"].as_str().map(|ip| format!(" {}", address(ip, &port)));
         let target = text("target") + &instance.unwrap_or_default();
         table.add_row([at, text("user"), text("from"), text("operation"), target, status, change]);
     }

@@ -1,8 +1,7 @@
 //! Limits the memory for requests and responses, per connection and for all connections together.
 //!
 //! A request reserves its memory as its bytes arrive, and releases it when it is answered. A response releases its memory when
-//! the transport has taken all of it. Short messages reserve nothing: their number is limited by the number of concurrent
-//! requests per connection.
+//! the transport has taken all of it. Short messages reserve nothing, unless many on one connection are unfinished.
 
 use std::{
     pin::Pin,
@@ -27,6 +26,8 @@ use crate::{
 
 /// Messages up to this length reserve nothing.
 const SHORT: usize = 16 * 1024;
+/// So many messages and streams of a connection may be unfinished without a reservation.
+const UNFINISHED: usize = 16;
 /// All callers without a login together get this fraction of the limit of the node, in addition to it.
 const ANONYMOUS_FRACTION: usize = 16;
 /// A response is given to the transport in pieces of this size, and releases its memory after the last one.
@@ -112,6 +113,22 @@ impl Budget {
         }
         reservation.0 = Some(reserved);
         Ok(())
+    }
+}
+
+/// Counts the messages and streams that are being read from a connection. Each has a clone.
+#[derive(Clone, Debug, Default)]
+pub struct Reading(Arc<()>);
+
+impl Reading {
+    /// Whether the connection has more than a client needs.
+    pub fn is_excessive(&self) -> bool {
+        Arc::strong_count(&self.0) > UNFINISHED
+    }
+
+    /// The bytes to reserve before any have arrived.
+    pub fn deposit(&self) -> usize {
+        if self.is_excessive() { SHORT + 1 } else { 0 }
     }
 }
 

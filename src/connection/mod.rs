@@ -30,7 +30,7 @@ use compact_str::CompactString;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
-pub use budget::{BudgetError, Reservation};
+pub use budget::{BudgetError, Reading, Reservation};
 pub use detector::Liveness;
 pub use discovery_readers::{DiscoveryReader, DiscoveryReaders};
 pub use fair::{FairQueue, KeyedLock, Party, Quota, Share, Turn};
@@ -65,6 +65,7 @@ pub struct Connection {
     login: Mutex<ConnectionLogin>,
     /// Bytes of requests and responses in progress.
     reserved: Arc<AtomicUsize>,
+    reading: Reading,
 }
 
 #[derive(Debug)]
@@ -137,6 +138,11 @@ impl Connection {
             Phase::Registered { client, .. } => client.agent.clone(),
             Phase::New | Phase::Closed(_) => CompactString::default(),
         }
+    }
+
+    /// Counts a message or a stream as unfinished, until the result is dropped.
+    pub fn begin_reading(&self) -> Reading {
+        self.reading.clone()
     }
 
     /// Who uses the connection.

@@ -187,6 +187,7 @@ impl Connections {
             changed: Notify::new(),
             login: Mutex::default(),
             reserved: Arc::default(),
+            reading: Default::default(),
         };
         Transport { connections: self.clone(), connection: Arc::new(connection) }
     }

@@ -2,6 +2,7 @@
 
 use std::{collections::HashMap, sync::Arc};
 
+use axum::http::{Extensions, HeaderMap};
 use tonic::Status;
 
 use crate::{
@@ -64,9 +65,13 @@ fn operation(kind: RequestType) -> OperationId {
 }
 
 /// The sender of a request to watch services. Its login is in the metadata.
-pub(super) fn watcher<T>(authorizer: &Arc<Authorizer>, request: &tonic::Request<T>) -> Result<Principal, Status> {
-    let connection = request.extensions().get::<Arc<Connection>>().ok_or_else(|| Status::internal("no connection"))?;
-    let text = |name| request.metadata().get(name).and_then(|value| value.to_str().ok());
+pub(super) fn watcher(
+    authorizer: &Arc<Authorizer>,
+    metadata: &HeaderMap,
+    extensions: &Extensions,
+) -> Result<Principal, Status> {
+    let connection = extensions.get::<Arc<Connection>>().ok_or_else(|| Status::internal("no connection"))?;
+    let text = |name| metadata.get(name).and_then(|value| value.to_str().ok());
     let token = text("accesstoken").or_else(|| text("authorization").and_then(|text| text.strip_prefix("Bearer ")));
     let principal =
         authorizer.authenticate_token(token.map_or(Credentials::None, Credentials::Token), connection.peer().ip());

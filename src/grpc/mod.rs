@@ -57,8 +57,8 @@ impl Grpc {
         authorizer: Arc<Authorizer>,
         watches: Watches,
     ) -> Self {
-        let watch = ServiceWatchServer::new(ServiceWatch { watches, authorizer: authorizer.clone() })
-            .max_decoding_message_size(limits::STREAM_MESSAGE_BYTES);
+        let watch =
+            ServiceWatchServer::new(ServiceWatch { watches }).max_decoding_message_size(limits::STREAM_MESSAGE_BYTES);
         let discovery = Xds::service(connections.clone(), group.clone(), authorizer.clone());
         let unary = request::Unary::new(connections.clone(), metrics.clone(), group, authorizer.clone());
         let streams = stream::Streams::new(connections.clone(), metrics);
@@ -89,6 +89,11 @@ impl Grpc {
             return infallible(self.discovery.clone().call(request).await).map(Body::new);
         }
         if request.uri().path().starts_with("/roster.watch.v1.ServiceWatch/") {
+            // Before the message is read.
+            match admission::watcher(&self.authorizer, request.headers(), request.extensions()) {
+                Ok(principal) => request.extensions_mut().insert(principal),
+                Err(refusal) => return refusal.into_http(),
+            };
             return infallible(self.watch.clone().call(request).await).map(Body::new);
         }
         let response = match request.uri().path() {

@@ -2,17 +2,20 @@
 
 use std::{sync::Arc, time::Duration};
 
+use serde_json::json;
 use tokio::time::{Instant, timeout};
 use tonic::{Request, Response, Status, async_trait};
 
 use crate::{
+    access::{OperationId, Protected},
+    audit::AuditEntry,
     auth::{Authorized, Authorizer, Principal},
     connection::{BudgetError, Connection, Connections, Reservation, payload},
     grpc::{admission, status},
     metrics::{Metrics, RequestResult},
     model::{
-        CONSISTENCY, ClusterFilter, Consistency, ConsistencyError, PersistentOperation, Proposal, Published,
-        RegistryError, ServiceKey,
+        CONSISTENCY, ClusterFilter, Consistency, ConsistencyError, DocumentOperation, PersistentOperation, Proposal,
+        Published, RegistryError, ServiceKey,
     },
     node::{Input, NodeError, Reply, Snapshot, WriteOperation},
     proto::{Payload, request_server},
@@ -143,9 +146,34 @@ impl Unary {
         }
     }
 
+    /// Proposes a change. It gets into the audit trail even if the client does not wait for the result.
     pub(super) async fn propose(&self, principal: &Principal, proposal: Proposal) -> Result<Reply, GroupError> {
-        let _place = principal.begin_proposal()?;
-        self.group.propose(proposal).await
+        let place = principal.begin_proposal()?;
+        let (operation, request) = match &proposal {
+            Proposal::Document(DocumentOperation::Publish { document, .. }) => {
+                (OperationId::PublishDocument, json!({"md5": document.md5}))
+            }
+            Proposal::Document(DocumentOperation::Remove { .. }) => (OperationId::RemoveDocument, json!({})),
+            Proposal::Instance(PersistentOperation::Deregister { ip, port, .. }) => {
+                (OperationId::DeregisterInstance, json!({"ip": ip, "port": port}))
+            }
+            _ => return self.group.propose(proposal).await,
+        };
+        let entry =
+            AuditEntry { request, agent: "gRPC".into(), ..principal.audit_entry(operation, &proposal.target()) };
+        let (group, trail) = (self.group.clone(), self.authorizer.audit.clone());
+        let audited = tokio::spawn(async move {
+            let (_place, result) = (place, group.propose(proposal).await);
+            let status = match &result {
+                Ok(_) => 200,
+                Err(GroupError::Rejected(_)) => 409,
+                Err(GroupError::Unavailable(_) | GroupError::Busy) => 503,
+                Err(GroupError::Unknown(_)) => 504,
+            };
+            trail.write(vec![AuditEntry { status, ..entry }]).await;
+            result
+        });
+        audited.await.unwrap_or_else(|error| Err(GroupError::Unknown(error.to_string())))
     }
 
     /// Proposes a change of a persistent instance to the Raft group.

@@ -18,6 +18,8 @@ use crate::{
 
 /// Length of the gRPC prefix: a byte that says whether the message is compressed, and the length of the message.
 const PREFIX: usize = 5;
+/// A compressed message unfolds to at most so many times its length (the limit of DEFLATE).
+const INFLATION: usize = 1_032;
 
 impl Grpc {
     /// The message with its prefix, and its reservation or why there is none. Of a message that is too long only the beginning.
@@ -30,7 +32,11 @@ impl Grpc {
         let mut reserve = |message: &[u8], bytes| {
             self.connections.reserve(&mut reservation, connection, || self.party(message, connection), bytes)
         };
-        let mut reserved = Ok(());
+        let reading = connection.begin_reading();
+        let mut reserved = reserve(&[], reading.deposit());
+        if let Err(error) = reserved {
+            return Ok((nothing_but(String::new()), Err(error)));
+        }
         while !is_too_long(&message)
             && let Some(frame) = body.frame().await
         {
@@ -42,9 +48,8 @@ impl Grpc {
                 }
             }
         }
-        // A compressed message may unfold to any length.
         if message.first() == Some(&1)
-            && let Err(error) = reserve(&message, limits::MESSAGE_BYTES)
+            && let Err(error) = reserve(&message, limits::MESSAGE_BYTES.min(message.len() * INFLATION))
         {
             return Ok((nothing_but(String::new()), Err(error)));
         }

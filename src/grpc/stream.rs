@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tonic::{Code, Request, Response, Status, Streaming, async_trait};
 
 use crate::{
-    connection::{Connection, Connections, Outbound, OutboundStream},
+    connection::{Connection, Connections, Outbound, OutboundStream, Reading},
     grpc::status,
     metrics::Metrics,
     model::CloseReason,
@@ -30,6 +30,10 @@ impl bi_request_stream_server::BiRequestStream for Streams {
     ) -> Result<Response<Self::requestBiStreamStream>, Status> {
         let connection = request.extensions().get::<Arc<Connection>>().cloned().ok_or_else(status::unreadable)?;
         status::refused_in(self.connections.runtime().cluster().phase)?;
+        let reading = connection.begin_reading();
+        if reading.is_excessive() {
+            return Err(Status::resource_exhausted("this connection has too many streams"));
+        }
         let outbound = self.connections.outbound(&connection);
         let reader = Reader {
             connections: self.connections.clone(),
@@ -37,6 +41,7 @@ impl bi_request_stream_server::BiRequestStream for Streams {
             connection,
             outbound: outbound.clone(),
             main: false,
+            _reading: reading,
         };
         // The response must start before the client sends a message: some SDKs wait for its headers.
         tokio::spawn(reader.run(request.into_inner()));
@@ -58,6 +63,7 @@ struct Reader {
     outbound: Arc<Outbound>,
     /// Whether pushes are sent on this stream.
     main: bool,
+    _reading: Reading,
 }
 
 impl Reader {

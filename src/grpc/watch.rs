@@ -8,9 +8,8 @@ use futures_util::stream;
 use tonic::{Request, Response, Status, async_trait};
 
 use crate::{
-    auth::Authorizer,
+    auth::Principal,
     connection::Connection,
-    grpc::admission,
     model::{Address, Metadata, ServiceKey, ServiceMetadata},
     proto::watch::{self as proto, WatchEvent, WatchRequest, service_watch_server, watch_event::Event},
     registry::{RevisionError, Scope},
@@ -20,7 +19,6 @@ use crate::{
 /// Serves watches on the gRPC port.
 pub(super) struct ServiceWatch {
     pub(super) watches: Watches,
-    pub(super) authorizer: Arc<Authorizer>,
 }
 
 type Events = Pin<Box<dyn Stream<Item = Result<WatchEvent, Status>> + Send>>;
@@ -30,7 +28,8 @@ impl service_watch_server::ServiceWatch for ServiceWatch {
     type WatchStream = Events;
 
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<Events>, Status> {
-        let principal = admission::watcher(&self.authorizer, &request)?;
+        let principal =
+            request.extensions().get::<Principal>().cloned().ok_or_else(|| Status::internal("no principal"))?;
         // The client needs no other stream on this connection.
         request.extensions().get::<Arc<Connection>>().inspect(|connection| connection.set_discovery());
         let WatchRequest { namespace, group, service, revision } = request.into_inner();

@@ -62,8 +62,9 @@ pub(super) async fn find(context: &Context) -> Result<Json<Value>, ApiError> {
         return Err(bad_request("name an IP address, or a part of the name of an application"));
     }
     let query = ClientQuery { text, ip, visibility: context.principal.visibility() };
+    let own = api.in_turn(&context.principal, api.find_clients(query.clone()));
     let others = api.other_nodes();
-    let (own, answers) = tokio::join!(api.find_clients(query.clone()), others.clients(&query));
+    let (own, answers) = tokio::join!(own, others.clients(&query));
     let silent = others.silent(|peer| answers.iter().any(|(node, _)| node == peer));
     let mut clients = api.merge(own?, answers);
     clients.sort_by(|a, b| (&a.entry.app, &a.entry.client).cmp(&(&b.entry.app, &b.entry.client)));

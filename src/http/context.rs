@@ -1,7 +1,7 @@
 //! A request to an operation, from its login to its entry in the audit trail. Handlers of all APIs authorize and write through it.
 
 use std::sync::{
-    Arc, OnceLock,
+    Arc,
     atomic::{AtomicBool, Ordering::Relaxed},
 };
 
@@ -13,6 +13,7 @@ use axum::{
 };
 use bytes::BytesMut;
 use http_body_util::BodyExt;
+use parking_lot::Mutex;
 
 use crate::{
     access::{Need, OperationId, Protected, Target},
@@ -39,7 +40,7 @@ pub(super) struct Context {
     pub(super) operation: OperationId,
     /// Whether the handler has asked for a permission.
     is_authorized: AtomicBool,
-    change: OnceLock<Box<AuditedChange>>,
+    change: Mutex<Option<Box<AuditedChange>>>,
     /// The memory of the body.
     reservation: Reservation,
 }
@@ -103,18 +104,17 @@ impl Context {
     /// Reserves memory for the bytes as they arrive.
     async fn read_body(&mut self, mut body: Body, format: BodyFormat) -> Result<(), ParamsError> {
         let mut bytes = BytesMut::new();
-        while let Some(frame) = body.frame().await {
+        let connection = self.head.extensions.get::<Arc<Connection>>();
+        let reading = connection.map(|connection| (connection, connection.begin_reading()));
+        loop {
+            if let Some((connection, reading)) = &reading {
+                let needed = bytes.len().max(reading.deposit());
+                self.api.connections.reserve(&mut self.reservation, connection, || self.principal.party(), needed)?;
+            }
+            let Some(frame) = body.frame().await else { break };
             bytes.extend_from_slice(&frame?.into_data().unwrap_or_default());
             if bytes.len() > BODY_BYTES {
                 return Err(ParamsError::TooLong);
-            }
-            if let Some(connection) = self.head.extensions.get::<Arc<Connection>>() {
-                self.api.connections.reserve(
-                    &mut self.reservation,
-                    connection,
-                    || self.principal.party(),
-                    bytes.len(),
-                )?;
             }
         }
         self.params.read_body(Bytes::from(bytes), format, &self.head.headers).await
@@ -136,7 +136,7 @@ impl Context {
     }
 
     fn audit(&self, value: &impl Protected) {
-        self.change.get_or_init(|| Box::new(AuditedChange::begin(self, &value.target())));
+        self.change.lock().get_or_insert_with(|| Box::new(AuditedChange::begin(self, &value.target())));
     }
 
     /// For operations that are not about certain services or documents.
@@ -156,6 +156,9 @@ impl Context {
         if self.operation == OperationId::DeregisterInstance {
             self.audit(&*proposal);
         }
+        if let Some(change) = &mut *self.change.lock() {
+            change.narrow(self, &proposal);
+        }
         let _place = self.principal.begin_proposal()?;
         Ok(self.api.group.propose(proposal.into_inner()).await?)
     }
@@ -173,7 +176,7 @@ impl Context {
         {
             return self.refusal(&why);
         }
-        if let Some(change) = self.change.take() {
+        if let Some(change) = self.change.get_mut().take() {
             Box::pin(change.end(&self, response.status())).await;
         }
         response.extensions_mut().insert(self.principal.party());
@@ -184,7 +187,7 @@ impl Context {
 impl Drop for Context {
     /// The sender has hung up, or the time is over. The change may still happen.
     fn drop(&mut self) {
-        if let Some(change) = self.change.take()
+        if let Some(change) = self.change.get_mut().take()
             && let Ok(executor) = tokio::runtime::Handle::try_current()
         {
             executor.spawn(change.end(self, StatusCode::GATEWAY_TIMEOUT));

@@ -125,8 +125,9 @@ pub(super) async fn explain(context: &Context) -> Result<Json<Value>, ApiError> 
     let ahead = time.saturating_sub(now_wall);
     let since = time.saturating_sub(within);
     let filter = EventFilter { service, ip, port, since, most: most.min(MOST_EVENTS) };
+    let own = api.in_turn(&context.principal, api.recorded(filter.clone()));
     let others = api.other_nodes();
-    let (own, mut all) = tokio::join!(api.recorded(filter.clone()), others.explain(&filter));
+    let (own, mut all) = tokio::join!(own, others.explain(&filter));
     all.push(own?);
     let silent = others.silent(|peer| all.iter().any(|recorded| recorded.address == *peer));
     let down = others.down();
@@ -141,6 +142,8 @@ pub(super) async fn explain(context: &Context) -> Result<Json<Value>, ApiError> 
     let mut story = Story::new(witnesses.collect(), names);
     story.language = context.language();
     story.retain(|service| context.principal.may_read(service));
+    // Otherwise it would tell whether foreign services have events at an address.
+    let is_cut = is_cut && (filter.ip.is_none() || story.moments.iter().any(|moment| moment.service.is_some()));
     if !is_about_all {
         story.begin_with_services();
     }

@@ -54,7 +54,7 @@ pub use process::Process;
 
 use crate::{
     access::{Need, OperationId},
-    auth::{AuthError, Authorized, Authorizer, PasswordError},
+    auth::{AuthError, Authorized, Authorizer, PasswordError, Principal},
     connection::{BudgetError, Connections, FairQueue},
     http::search::SearchIndex,
     member::Cluster,
@@ -104,6 +104,8 @@ pub struct Api {
     search: SearchIndex,
     /// For one page of a list at a time.
     pages: FairQueue,
+    /// For one scan of all events or all clients at a time.
+    scans: FairQueue,
     /// The OpenAPI description, created by the first request for it.
     description: OnceLock<Bytes>,
 }
@@ -130,6 +132,7 @@ impl Api {
             settings,
             authorizer,
             pages: FairQueue::default(),
+            scans: FairQueue::default(),
             description: OnceLock::new(),
         })
     }
@@ -193,6 +196,12 @@ impl Api {
         }
         let expires = runtime.steady_time(began + limits::CLIENT_TIMEOUT_MILLIS);
         runtime.handle(Input::Forwarded { expires, write })
+    }
+
+    /// Runs a scan when it is the turn of the sender.
+    async fn in_turn<T>(&self, principal: &Principal, scan: impl Future<Output = T>) -> T {
+        let _turn = self.scans.turn(principal.party()).await;
+        scan.await
     }
 
     /// Waits until this node may answer a read with the requested consistency.

@@ -50,7 +50,8 @@ impl BodyFormat {
             ("multipart/form-data", Self::Multipart),
             ("application/json", Self::Json),
         ];
-        all.into_iter().find_map(|(name, format)| given.starts_with(name.as_bytes()).then_some(format))
+        all.into_iter()
+            .find_map(|(name, format)| given.get(..name.len())?.eq_ignore_ascii_case(name.as_bytes()).then_some(format))
     }
 }
 

@@ -90,3 +90,11 @@ fn an_old_process_does_not_end_the_override_of_its_successor() {
     deregister(&mut nodes, 0, "old");
     assert_eq!(shown(&mut nodes), [0; 3]);
 }
+
+#[test]
+fn the_old_connection_of_a_client_stays_disabled() {
+    let (mut nodes, _) = disabled();
+    nodes.publish(1, "new", "s", 1);
+    deregister(&mut nodes, 1, "new");
+    assert_eq!(shown(&mut nodes), [0; 3]);
+}

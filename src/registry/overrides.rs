@@ -32,7 +32,7 @@ impl Registry {
         let Some(record) = &view.record else { return };
         for address in before.instances().iter().map(address) {
             let Some(value) = record.overrides.get(&address).and_then(|set| set.value.as_ref()) else { continue };
-            let was_set_on = |other: &Publisher| other.order() > before.order() && other.publication.rank <= value.at;
+            let was_set_on = |other: &Publisher| other.publication.rank <= value.at;
             let is_used =
                 view.at(address.parts()).any(|(other, _)| other.client.id == before.client.id || was_set_on(other));
             if !is_used && at.is_none_or(|at| value.at <= at) {

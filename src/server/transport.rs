@@ -42,6 +42,8 @@ const HEADER_BYTES: u32 = 8 * 1024;
 /// Limit for the request line and the headers of an HTTP/1.1 request, in bytes. Some clients write a whole list of instances
 /// into the query.
 const HEAD_BYTES: usize = 64 * 1024;
+/// Open files that clients must leave to the node at least.
+const OWN_FILES: usize = 256;
 
 /// What all connections share.
 pub(super) struct App {
@@ -77,7 +79,9 @@ impl App {
     pub(super) fn new(connections: Arc<Connections>, grpc: Grpc, http: Router, settings: &ServerSettings) -> Self {
         let (cors, trusted_proxies) = (http::cors(&settings.http.browsers.origins), settings.trusted_proxies.clone());
         let timeouts = HttpTimeouts { request: settings.http.timeout, idle: settings.http_idle };
-        let sockets = Quota::new(getrlimit(Resource::Nofile).current.map_or(usize::MAX, |files| files as usize));
+        let files = getrlimit(Resource::Nofile).current.map_or(usize::MAX, |files| files as usize);
+        // The store, other nodes and health checks need the rest.
+        let sockets = Quota::new(files - (files / 8).max(OWN_FILES).min(files / 2));
         let mut builder = auto::Builder::new(TokioExecutor::new());
         // hyper's own timer would also run between requests, and would be created again for each request.
         builder.http1().header_read_timeout(None).max_buf_size(HEAD_BYTES);

@@ -38,16 +38,15 @@ async fn every_node_lists_the_subscribers_and_connections_of_all_nodes() {
         let v1 = ask(node, "GET", "/nacos/v1/ns/service/subscribers?serviceName=orders").await;
         assert_eq!(
             (&v1["count"], apps(&v1["subscribers"], "agent")),
-            (&json!(3), vec!["v1".into(), "v2".into(), "v3".into()])
+            (&json!(6), ["v1", "v1", "v2", "v2", "v3", "v3"].map(String::from).to_vec())
         );
         for path in ["/nacos/v3/admin/ns", "/v3/console/ns"] {
             let list = format!("{path}/service/subscribers?serviceName=orders");
             let all = &ask(node, "GET", &list).await["data"];
-            assert_eq!((&all["totalCount"], apps(&all["pageItems"], "agent").len()), (&json!(3), 3), "{all}");
+            assert_eq!((&all["totalCount"], apps(&all["pageItems"], "agent").len()), (&json!(6), 6), "{all}");
             let own = &ask(node, "GET", &format!("{list}&aggregation=false")).await["data"];
-            assert_eq!(own["totalCount"], 1, "{own}");
+            assert_eq!(own["totalCount"], 2, "{own}");
         }
-        // Here each client counts.
         let readers = ask(node, "GET", "/roster/v1/services/subscribers?service=orders").await;
         assert_eq!((&readers["count"], &readers["silentNodes"]), (&json!(6), &json!([])));
         assert_eq!(apps(&readers["subscribers"], "agent"), ["v1", "v1", "v2", "v2", "v3", "v3"]);
@@ -57,7 +56,7 @@ async fn every_node_lists_the_subscribers_and_connections_of_all_nodes() {
     }
     cluster.nodes[2].signal("-STOP");
     let left = ask(&cluster.nodes[0], "GET", "/nacos/v1/ns/service/subscribers?serviceName=orders").await;
-    assert_eq!(left["count"], 2, "a node that does not answer is left out: {left}");
+    assert_eq!(left["count"], 4, "a node that does not answer is left out: {left}");
     assert!(cluster.nodes[0].log().contains("does not respond"), "the log says so");
     let readers = ask(&cluster.nodes[0], "GET", "/roster/v1/services/subscribers?service=orders").await;
     assert_eq!((&readers["count"], &readers["silentNodes"]), (&json!(4), &json!([cluster.nodes[2].address])));

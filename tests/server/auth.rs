@@ -139,7 +139,9 @@ async fn each_http_operation_needs_its_permission_and_a_refused_one_changes_noth
     for Described { method, target, body, needs, is_stream, .. } in openapi::all(&node).await {
         // A login is answered by the password, and a logout would end the tokens of this test.
         if !is_stream && !target.contains("/login") && !target.contains("/logout") {
-            users.check(&node, (method, &target), body.as_ref(), &needs).await;
+            // The example names a service, so there is nothing to leave out.
+            let needs = if target.contains("/explain") { "read service" } else { &needs };
+            users.check(&node, (method, &target), body.as_ref(), needs).await;
         }
     }
     assert_eq!(state(&node, &admin).await, before);

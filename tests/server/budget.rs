@@ -56,6 +56,20 @@ async fn block(holder: &RawClient, other: &RawClient, long: &str) -> (Vec<impl S
 }
 
 #[tokio::test]
+async fn many_unfinished_short_requests_count_for_the_memory_limit() {
+    let node = start(MIB, MIB).await;
+    let (session, other) = (Session::connect(&node).await, Session::connect(&node).await);
+    let short = payload("InstanceRequest", registration("stuck", 2_000));
+    let _stuck: Vec<_> = (0..200).map(|_| session.client.start_call(&short, 1_000)).collect();
+    let is_refused = async || {
+        session.client.call("HealthCheckRequest", "{}").await.map_or(true, |answer| answer.body["errorCode"] == 503)
+    };
+    timeout(DEADLINE, async { while !is_refused().await {} }).await.expect("refused");
+    answered_with(&other.client, "HealthCheckRequest", "{}", 200).await;
+    node.stop().await;
+}
+
+#[tokio::test]
 async fn bytes_that_are_only_announced_cost_nothing() {
     let node = start(MIB, MIB).await;
     let session = Session::connect(&node).await;

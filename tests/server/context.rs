@@ -38,7 +38,8 @@ async fn the_api_is_only_served_below_the_context_path() {
         let (_, description) = node.http("GET", "/roster/v1/openapi.json").await;
         let description: Value = serde_json::from_str(&description).expect("JSON");
         let paths = description["paths"].as_object().expect("paths");
-        assert!(paths.keys().all(|path| path.starts_with(&format!("{prefix}/")) && !path.starts_with("/nacos")));
+        let mut of_nacos = paths.keys().filter(|path| !path.starts_with("/roster/"));
+        assert!(of_nacos.all(|path| path.starts_with(&format!("{prefix}/")) && !path.starts_with("/nacos")));
         let list = &paths[&format!("{prefix}/v1/ns/instance/list")]["get"]["responses"]["200"]["content"];
         assert!(list.is_object(), "the examples contain the context path");
         node.stop().await;

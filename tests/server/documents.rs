@@ -151,5 +151,6 @@ async fn what_changes_the_meaning_of_a_write_is_honored_or_refused() {
         assert_eq!(query(&session, "a", "").await, before);
         assert_eq!(send("POST", "tag=&beta=false", Some(("casMd5", "149603e6c03516362a8da23f624db945"))).await, 200);
     }
+    assert_eq!(node.http("GET", "/roster/v1/access/audit").await.1.matches("gRPC").count(), 3);
     node.stop().await;
 }

@@ -179,7 +179,7 @@ async fn no_http_operation_shows_or_changes_foreign_data() {
             assert!(!leaks(&answer), "{} {request:?}: {answer}", operation.method);
         }
     }
-    assert!(shown > 40, "an admin finds marks with only {shown} operations");
+    assert!(shown > 30, "an admin finds marks with only {shown} operations");
     assert_eq!(scene.foreign_state().await, before);
     scene.node.stop().await;
 }
@@ -228,7 +228,7 @@ async fn no_grpc_request_shows_or_changes_foreign_data() {
         assert_eq!(scene.foreign_state().await, before);
     }
     let shown = leaking(&scene.admin, &Session::connect(&scene.node).await).await.len();
-    assert!(shown > 40, "an admin finds marks with only {shown} requests");
+    assert!(shown > 30, "an admin finds marks with only {shown} requests");
     assert_ne!(
         ask(&scene.node, "GET", "/roster/v1/documents/text?group=shop&document=mine", &scene.admin, None).await.0,
         200

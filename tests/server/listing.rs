@@ -78,6 +78,7 @@ async fn a_connected_client_is_shown_with_its_publications_and_subscriptions() {
 async fn v1_lists_subscribers_in_pages_and_by_part_of_the_service_name() {
     let node = Node::start_with(|_| {}).await;
     let mut sessions = Vec::new();
+    // Equal clients of one host count separately, as in Nacos 2.5.1.
     for app in ["shop", "shop", "stock", "till"] {
         let session = Session::connect_as(&node, &SETUP.replace("shop", app)).await;
         subscribe(&session, "orders", "c1").await;
@@ -86,16 +87,16 @@ async fn v1_lists_subscribers_in_pages_and_by_part_of_the_service_name() {
     subscribe(&sessions[0], "my-orders", "").await;
     let path = "/nacos/v1/ns/service/subscribers?serviceName=order&pageSize=3";
     let (first, second) = (get(&node, path).await, get(&node, &format!("{path}&pageNo=2")).await);
-    assert_eq!((&first["count"], &second["count"]), (&json!(4), &json!(4)));
+    assert_eq!((&first["count"], &second["count"]), (&json!(5), &json!(5)));
     assert_eq!(first["subscribers"].as_array().map(Vec::len), Some(3));
-    let shown = &second["subscribers"][0];
+    let shown = &second["subscribers"][1];
     assert_eq!(shown["serviceName"], "DEFAULT_GROUP@@orders");
     assert_eq!((&shown["agent"], &shown["app"]), (&json!("Nacos-Java-Client:v2.5.1"), &json!("till")));
     assert_eq!((&shown["cluster"], &shown["namespaceId"]), (&json!("c1"), &json!("public")));
     assert_eq!((&shown["addrStr"], &shown["port"]), (&json!("127.0.0.1"), &json!(0)));
     for path in ["/nacos/v3/admin/ns", "/nacos/v3/console/ns", "/v3/console/ns"] {
-        let page = data(&node, &format!("{path}/service/subscribers?serviceName=orders&pageSize=2&pageNo=2")).await;
-        assert_eq!((&page["totalCount"], &page["pagesAvailable"]), (&json!(3), &json!(2)), "{path}");
+        let page = data(&node, &format!("{path}/service/subscribers?serviceName=orders&pageSize=3&pageNo=2")).await;
+        assert_eq!((&page["totalCount"], &page["pagesAvailable"]), (&json!(4), &json!(2)), "{path}");
         assert_eq!(page["pageItems"].as_array().map(Vec::len), Some(1), "{path}");
         let page = data(&node, &format!("{path}/service/subscribers?serviceName=order")).await;
         assert_eq!(page["totalCount"], 0, "{path} needs the exact name");
@@ -203,23 +204,5 @@ async fn a_single_node_is_responsible_for_all_clients() {
     assert_eq!(data(&node, &format!("/nacos/v2/ns/{of}")).await, own);
     assert_eq!(data(&node, &format!("/nacos/v3/admin/ns/{of}")).await, own);
     assert_eq!(get(&node, "/nacos/v1/ns/operator/distro/client?ip=10.0.0.1&port=80").await, own);
-    node.stop().await;
-}
-
-/// Nacos 2.5.1 lists three.
-#[tokio::test]
-async fn each_connection_of_a_host_is_a_subscriber() {
-    let (node, mut sessions) = (Node::start_with(|_| {}).await, Vec::new());
-    for _ in 0..3 {
-        let session = Session::connect(&node).await;
-        session
-            .client
-            .call("SubscribeServiceRequest", r#"{"serviceName":"s","subscribe":true}"#)
-            .await
-            .expect("answered");
-        sessions.push(session);
-    }
-    let (_, listed) = node.http("GET", "/nacos/v1/ns/service/subscribers?serviceName=s").await;
-    assert!(listed.contains(r#""count":3"#), "{listed}");
     node.stop().await;
 }

@@ -155,7 +155,7 @@ impl Xds {
         let served = cluster.wait_for(|cluster| cluster.phase != Phase::Loading).await;
         served.map_err(|_| Status::unavailable("this node stops"))?;
         self.group.recovered().await;
-        let principal = admission::watcher(&self.source.authorizer, request)?;
+        let principal = admission::watcher(&self.source.authorizer, request.metadata().as_ref(), request.extensions())?;
         let permit = self.streams.take(principal.party(), 1);
         let permit = permit.ok_or_else(|| Status::resource_exhausted("this caller has too many streams for xDS"))?;
         let open = Open::new(permit, runtime.reader().watch_services());

@@ -12,22 +12,12 @@ use crate::{
         nacos::{Answer, Call, Generation, Step, routes},
         params::Params,
     },
+    model::{Address, MetadataOperation, NamespaceOperation, PersistentOperation, Proposal, limits},
 };
-
-/// Parameters that say which part of the target changes, and their names in the operation that shows it.
-const PARTS: [(&str, &str); 7] = [
-    ("ip", "ip"),
-    ("port", "port"),
-    ("clusterName", "clusterName"),
-    ("cluster", "clusterName"),
-    ("customNamespaceId", "namespaceId"),
-    ("namespaceId", "namespaceId"),
-    ("namespace", "namespaceId"),
-];
 
 /// A change that the node is about to make.
 pub(in crate::http) struct AuditedChange {
-    target: String,
+    target: Target,
     request: Value,
     /// For the operation that shows what changes.
     params: Params,
@@ -47,31 +37,43 @@ impl AuditedChange {
                 params.add(param.into(), value.clone());
             }
         }
-        for (given, name) in PARTS {
-            match &request[given] {
-                Value::String(text) => params.add(name.into(), text.into()),
-                Value::Number(number) => params.add(name.into(), number.to_string().into()),
-                _ => {}
+        Self { target: target.clone(), request, before: shown(context, params.clone()), params }
+    }
+
+    /// Notes the instance or the namespace that a proposal changes. Of several, only the first is shown.
+    pub(in crate::http) fn narrow(&mut self, context: &Context, proposal: &Proposal) {
+        let of = |Address { ip, port, cluster }: &Address| {
+            vec![("ip", ip.clone()), ("port", port.to_string().into()), ("clusterName", cluster.clone())]
+        };
+        let part = match proposal {
+            _ if !self.before.is_null() => return,
+            Proposal::Metadata(MetadataOperation::Override { amendments, .. }) => {
+                amendments.first().map(|(address, _)| of(address)).unwrap_or_default()
             }
-        }
-        Self { target: target.to_string(), request, before: shown(context, params.clone()), params }
+            Proposal::Metadata(MetadataOperation::Drain { address, .. }) => of(address),
+            Proposal::Instance(PersistentOperation::Health { ip, port, .. }) => {
+                of(&Address { ip: ip.clone(), port: *port, cluster: context.params.text("clusterName").into() })
+            }
+            Proposal::Namespace(NamespaceOperation::Create(namespace) | NamespaceOperation::Update(namespace)) => {
+                vec![("namespaceId", namespace.id.clone())]
+            }
+            Proposal::Namespace(NamespaceOperation::Delete(id)) => vec![("namespaceId", id.clone())],
+            _ => return,
+        };
+        part.into_iter().for_each(|(name, value)| self.params.add(name.into(), value));
+        self.before = shown(context, self.params.clone());
     }
 
     /// Writes the change to the audit trail.
     pub(in crate::http) fn end(self, context: &Context, status: StatusCode) -> impl Future<Output = ()> + use<> {
         let (before, after) = differences(self.before, shown(context, self.params));
         let entry = AuditEntry {
-            at: context.api.connections.runtime().clock().now().wall,
-            user: context.principal.user(),
-            from: context.principal.address(),
-            agent: context.caller.agent.clone(),
-            operation: context.operation.name().into(),
-            target: self.target.into(),
+            agent: context.caller.agent.chars().take(limits::CLIENT_WORDS).collect(),
             request: self.request,
             before,
             after,
             status: status.as_u16(),
-            count: 1,
+            ..context.principal.audit_entry(context.operation, &self.target)
         };
         let trail = context.api.authorizer.audit.clone();
         async move { trail.write(vec![entry]).await }

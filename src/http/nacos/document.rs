@@ -205,7 +205,10 @@ fn publish(call: &Call<'_>) -> Result<Step, NacosError> {
     let document = Box::new(Document::new(key, call.params.text(FORMAT.name), text.into(), call.principal.author()));
     let header = call.context.head.headers.get(EXPECTED.name).map_or(&[][..], |value| value.as_bytes());
     let header = String::from_utf8_lossy(header);
-    let expected = either(EXPECTED.name, [header.trim(), call.params.text(EXPECTED.name).trim()])?;
+    let expected = call
+        .params
+        .all(EXPECTED.name)
+        .try_fold(header.trim(), |known, more| either(EXPECTED.name, [known, more.trim()]))?;
     let expected = (!expected.is_empty()).then(|| expected.into());
     let operation = DocumentOperation::Publish { document, expected };
     Ok(Step::propose_for(Proposal::Document(operation), Answer::of(&true)))

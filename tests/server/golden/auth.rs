@@ -37,6 +37,11 @@ const DEVIATIONS: &[Deviation] = &[
         ours: r#"answer: InstanceResponse 500/403; answer keys: without [".type"]"#,
         why: "Tokens are read from the metadata, where all SDKs put them.",
     },
+    Deviation {
+        id: "auth / gRPC: malformed without token",
+        ours: "answer: InstanceResponse 500/403",
+        why: "The token is checked before the JSON is parsed.",
+    },
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

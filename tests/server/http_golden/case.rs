@@ -121,6 +121,11 @@ impl Case {
         self.slow && !self.needs_permissions()
     }
 
+    /// Whether it runs in simulated time: it is slow, or its requests must follow each other within 200 ms.
+    pub fn is_simulated(&self) -> bool {
+        self.is_slow() || self.id.contains("beat-after-deregistration")
+    }
+
     /// Whether only the status is compared.
     pub fn is_status_only(&self) -> bool {
         self.quirk && self.quirk_reason.contains("only the status matters")

@@ -101,8 +101,8 @@ fn a_node_that_is_catching_up_never_says_that_something_does_not_exist() {
         let (target, node) = (target, made.get().expect("made"));
         let description = ask(&target, "GET", "/roster/v1/openapi.json").await.1;
         let description = serde_json::from_str(&description).expect("JSON");
-        // A watch waits until the node has caught up.
-        let all = readers(&description).into_iter().filter(|one| !one.is_stream);
+        // A watch waits until the node has caught up. The Raft group of this test has no backups.
+        let all = readers(&description).into_iter().filter(|one| !one.is_stream && !one.key.ends_with("/backup"));
         let all: Vec<(String, String)> = all.map(|one| (one.key, one.target)).collect();
         node.handle(Input::Recovering(true)).expect("never refused");
         let mut answered = Vec::new();

@@ -52,7 +52,7 @@ pub fn recorded(version: &str) -> Recorded {
 
 /// Runs cases against two nodes, of which one needs permissions. Slow cases are skipped, because they run in simulated time.
 pub async fn run(cases: &[Arc<Case>]) -> Vec<Ran> {
-    let numbered = cases.iter().cloned().enumerate().filter(|(_, case)| !case.is_slow());
+    let numbered = cases.iter().cloned().enumerate().filter(|(_, case)| !case.is_simulated());
     let (guarded, open): (Vec<_>, Vec<_>) = numbered.partition(|(_, case)| case.needs_permissions());
     // The servers had this limit when the cases were recorded.
     let node = Node::start_with(|settings| settings.metadata_bytes = Some(1_024)).await;

@@ -23,7 +23,7 @@ use super::{
 
 /// Runs all slow cases at the same time against one node. Minutes of simulated time pass in a moment. Blocks the thread.
 pub fn run(cases: &[Arc<Case>]) -> Vec<Ran> {
-    let slow: Vec<_> = cases.iter().cloned().enumerate().filter(|(_, case)| case.is_slow()).collect();
+    let slow: Vec<_> = cases.iter().cloned().enumerate().filter(|(_, case)| case.is_simulated()).collect();
     on_node(|target| async move {
         let mut running = JoinSet::new();
         for (number, case) in slow {
