@@ -46,7 +46,11 @@ impl Authorizer {
             let (rules, now) = (self.rules(), self.runtime.clock().tick());
             let is_changed = !Arc::ptr_eq(&known, &rules);
             if is_changed {
-                connections.all().iter().for_each(|connection| self.review(&connections, connection, &known));
+                for connection in connections.all() {
+                    let before =
+                        connection.login().rules.as_mut().map(|before| std::mem::replace(before, rules.clone()));
+                    before.inspect(|before| self.review(&connections, &connection, before));
+                }
                 // Streams for xDS look again what their users may read.
                 connections.service_watches().all_changed();
                 self.changes.send_replace(());

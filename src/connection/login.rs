@@ -1,6 +1,8 @@
 //! Who uses a connection. Only requests contain a login, so the node has to remember it to act on a change of permissions.
 
-use crate::access::{OperationId, Session, Target};
+use std::sync::Arc;
+
+use crate::access::{AccessRules, OperationId, Session, Target};
 
 /// The most refusals that are remembered of a connection. The client has to repeat all of them anyway.
 const REFUSED: usize = 16;
@@ -14,6 +16,8 @@ pub struct ConnectionLogin {
     pub refused: Vec<(OperationId, Target)>,
     /// Whether the client listens to documents.
     pub listens: bool,
+    /// The rules at the first login, or at the last review. Earlier changes do not affect the connection.
+    pub rules: Option<Arc<AccessRules>>,
 }
 
 impl ConnectionLogin {

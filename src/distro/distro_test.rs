@@ -432,6 +432,7 @@ fn a_new_life_is_told_of_what_is_ours_or_nobodys() {
     side.publish("own", instances([1]));
     side.learn(&told("thirds", 5, THIRD, 2));
     side.learn(&told("nobodys", 5, life(9), 3));
+    side.member(1).heard = Some(side.now);
     side.link(1);
     side.link(0);
     assert_eq!(side.sent(0), [(1, vec![shown("own", &[1]), shown("nobodys", &[3])])]);

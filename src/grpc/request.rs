@@ -53,6 +53,9 @@ impl request_server::Request for Unary {
         let credentials = admission::credentials(payload.metadata.as_ref().map(|metadata| &metadata.headers));
         let principal = self.authorizer.authenticate(credentials, connection.peer().ip()).await;
         let rules = principal.session().map(|_| self.authorizer.rules());
+        if let Some(rules) = &rules {
+            connection.login().rules.get_or_insert_with(|| rules.clone());
+        }
         let mut answer = match (over_budget, kind) {
             (Some(error), _) => Err(overloaded(kind, error)),
             (_, Some(kind)) => self.answer(kind, &principal, &connection, &payload).await,

@@ -123,7 +123,7 @@ async fn read_settled(
     recorded: &Answer,
     values: &mut Placeholders,
 ) -> Answer {
-    if let Target::Handlers(_) = to {
+    if case.is_slow() {
         // Waiting costs nothing in simulated time, and some results need it.
         tokio::time::sleep(Duration::from_millis(after_ms)).await;
         return send(to, request, values).await;
