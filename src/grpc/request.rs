@@ -69,6 +69,7 @@ impl request_server::Request for Unary {
         }
         let mut response = Response::new(self.render(kind, answer, since));
         response.extensions_mut().insert(Arc::new(reserved));
+        response.extensions_mut().insert(principal.party());
         Ok(response)
     }
 }

@@ -78,7 +78,13 @@ pub(super) async fn change_key(context: &Context) -> Result<Json<Value>, ApiErro
     if key.len() < KEY_BYTES {
         return Err(bad_request(format!("the key must have {KEY_BYTES} bytes or more")));
     }
-    if asked.revoke && api.authorizer.rules().keys().is_some_and(|keys| *keys.current == *key) {
+    if asked.revoke
+        && api
+            .authorizer
+            .rules()
+            .keys()
+            .is_some_and(|keys| *keys.current == *key || keys.previous.iter().any(|(old, _)| **old == *key))
+    {
         return Err(bad_request("this key is in use; to revoke its tokens, set another one"));
     }
     context.propose(Proposal::Access(api.authorizer.new_key(key, asked.revoke))).await?;

@@ -44,6 +44,8 @@ const HEADER_BYTES: u32 = 8 * 1024;
 const HEAD_BYTES: usize = 64 * 1024;
 /// Open files that clients must leave to the node at least.
 const OWN_FILES: usize = 256;
+/// So many responses to callers without a login may wait on one connection. Short ones are in no budget.
+const UNSENT: usize = 64;
 
 /// What all connections share.
 pub(super) struct App {
@@ -73,6 +75,8 @@ struct Shared {
     connection: Arc<Connection>,
     /// The tick at which a connection for plain HTTP is closed. Each request moves it.
     until: AtomicU64,
+    /// Each response to a caller without a login has a clone, until it is sent.
+    unsent: Arc<()>,
 }
 
 impl App {
@@ -97,11 +101,12 @@ impl App {
     pub(super) async fn serve(self: Arc<Self>, stream: ClientStream, peer: SocketAddr, local: SocketAddr) {
         let transport = self.connections.accept(peer, local);
         let connection = transport.connection();
-        let shared = Arc::new(Shared { connection: connection.clone(), until: AtomicU64::new(0) });
+        let shared =
+            Arc::new(Shared { connection: connection.clone(), until: AtomicU64::new(0), unsent: Arc::default() });
         let (app, of) = (self.clone(), shared.clone());
         let service = service_fn(move |request: Request<Incoming>| {
             let (app, shared) = (app.clone(), of.clone());
-            async move { Ok::<_, Infallible>(app.answer(request, &shared).await) }
+            async move { Ok::<_, Infallible>(app.count_unsent(app.answer(request, &shared).await, &shared)) }
         });
         let mut serving = pin!(self.builder.serve_connection(TokioIo::new(stream), service));
         let clock = self.connections.runtime().clock();
@@ -191,6 +196,23 @@ impl App {
             Ok(()) => room.hold(response),
             Err(full) => http::overloaded(full),
         }
+    }
+
+    /// Closes an HTTP/2 connection on which a caller without a login does not read its responses.
+    fn count_unsent(&self, response: Response<Body>, Shared { connection, unsent, .. }: &Shared) -> Response<Body> {
+        let is_trusted = matches!(response.extensions().get(), Some(Party::User(_) | Party::Address(_)));
+        if is_trusted || connection.is_plain_http() || connection.is_discovery() {
+            return response;
+        }
+        if Arc::strong_count(unsent) > UNSENT {
+            self.connections.close(connection, CloseReason::TooSlow);
+        }
+        let unsent = unsent.clone();
+        let hold = move |error| {
+            let _counted = &unsent;
+            error
+        };
+        response.map(|body| Body::new(body.map_err(hold)))
     }
 
     /// Keeps a connection for plain HTTP open for at least this time.

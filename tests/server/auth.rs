@@ -274,7 +274,8 @@ async fn changes_by_people_are_in_the_audit_trail_without_secrets() {
     let instance = "serviceName=orders&ip=10.0.0.1&port=80&ephemeral=false";
     done(&node, "POST", &format!("/nacos/v1/ns/instance?{instance}"), &admin).await;
     done(&node, "PUT", &format!("/nacos/v1/ns/instance?{instance}&weight=5"), &admin).await;
-    done(&node, "POST", "/nacos/v3/auth/user?username=ann&password=hidden-password", &admin).await;
+    let padding: String = (0..900).map(|number| format!("&{number}=")).collect();
+    done(&node, "POST", &format!("/nacos/v3/auth/user?username=ann&password=hidden-password{padding}"), &admin).await;
     let protection = json!({"service": "orders", "threshold": 0.5});
     assert_eq!(ask(&node, "POST", "/roster/v1/services/protection", &admin, Some(&protection)).await.0, 200);
     let key = json!({"key": "aGlkZGVuIGtleSBoaWRkZW4ga2V5IGhpZGRlbiBrZXkgaGlkZGVu"});
@@ -306,7 +307,7 @@ async fn changes_by_people_are_in_the_audit_trail_without_secrets() {
     assert_eq!(shown(updated), json!(["nacos", "127.0.0.1", "public:DEFAULT_GROUP:naming/orders", 200]));
     assert_eq!((&updated["before"]["weight"], &updated["after"]["weight"]), (&json!(1.0), &json!(5.0)), "{updated}");
     assert_eq!(protected["after"]["protectThreshold"], json!(0.5), "{protected}");
-    assert_eq!((&created["request"]["username"], &refused["status"]), (&json!("ann"), &json!(400)));
+    assert_eq!((&created["request"], &refused["status"]), (&json!({"username": "ann"}), &json!(400)));
     let found = ask(&node, "GET", "/roster/v1/access/audit?target=naming/orders&limit=2", &admin, None).await.1;
     assert_eq!(changes(&found).len(), 2);
     node.stop().await;
@@ -358,6 +359,10 @@ async fn another_key_for_tokens_keeps_the_old_tokens_valid() {
     for token in [old, new] {
         assert_eq!(ask(&node, "GET", list, &token, None).await.0, 200);
     }
+    let admin = log_in(&node, "nacos", ADMIN).await;
+    done(&node, "POST", "/roster/v1/access/key", &admin).await;
+    let back = json!({"key": RECORDED_KEY, "revoke": true});
+    assert_eq!(ask(&node, "POST", "/roster/v1/access/key", &admin, Some(&back)).await.0, 400, "its tokens would stay");
     let (status, body) = ask(&node, "GET", list, EXPIRED_TOKEN, None).await;
     assert!(status == 403 && body.contains("token expired!"), "{status} {body}");
     node.stop().await;

@@ -1,5 +1,6 @@
 //! Memory limits for requests and responses in progress. Requests beyond them fail with an error that SDKs pass to the program.
 
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
@@ -53,6 +54,23 @@ async fn block(holder: &RawClient, other: &RawClient, long: &str) -> (Vec<impl S
         }
     }
     panic!("never refused")
+}
+
+#[tokio::test]
+async fn a_caller_without_a_login_that_reads_no_responses_is_disconnected() {
+    let node = Node::start_with(|raw| raw.auth = "on".parse().ok()).await;
+    let socket = tokio::net::TcpStream::connect(("127.0.0.1", node.http_port())).await.expect("accepted");
+    let mut client = hyper::client::conn::http2::Builder::new(TokioExecutor::new());
+    let (mut send, connection) =
+        client.initial_stream_window_size(0).handshake(TokioIo::new(socket)).await.expect("HTTP/2");
+    tokio::spawn(connection);
+    let request = || hyper::Request::get("http://127.0.0.1/roster/v1/cluster").body(String::new()).expect("a request");
+    let mut unread = Vec::new();
+    while let Ok(response) = timeout(DEADLINE, send.send_request(request())).await.expect("in time") {
+        unread.push(response);
+        assert!(unread.len() < 1_000, "still connected");
+    }
+    node.stop().await;
 }
 
 #[tokio::test]

@@ -15,6 +15,9 @@ use crate::{
     model::{Address, MetadataOperation, NamespaceOperation, PersistentOperation, Proposal, limits},
 };
 
+/// Of a request with more parameters, only those of its operation are recorded. The others could push them out of the entry.
+const PARAMETERS: usize = 20;
+
 /// A change that the node is about to make.
 pub(in crate::http) struct AuditedChange {
     target: Target,
@@ -29,6 +32,14 @@ impl AuditedChange {
     pub(in crate::http) fn begin(context: &Context, target: &Target) -> Self {
         let (mut request, mut params) = (context.params.without_secrets(), Params::default());
         hide_passwords(&mut request);
+        if let Some(given) = request.as_object_mut().filter(|given| given.len() > PARAMETERS) {
+            let known = || {
+                routes()
+                    .filter(|route| route.operation.id == context.operation)
+                    .flat_map(|route| route.operation.params)
+            };
+            given.retain(|name, _| known().any(|param| param.name == name));
+        }
         if let Target::Services(place) | Target::Documents(place) = target {
             let Place { namespace, group, name } = place;
             for (param, value) in
