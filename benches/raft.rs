@@ -26,8 +26,8 @@ use comfy_table::{CellAlignment, Table, presets};
 use hdrhistogram::Histogram;
 use roster::{
     bench::{DiskSpeed, PersistLoad},
+    cluster::raft::{Agreement, Group, RaftSettings},
     model::{Instance, PersistentOperation, Proposal, ServiceKey},
-    raft::{Agreement, Group, RaftSettings},
 };
 use tokio::task::JoinSet;
 

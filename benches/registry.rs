@@ -9,11 +9,13 @@ use std::hint::black_box;
 use cluster::{INSTANCES, SERVICES, instance, service};
 use criterion::{BenchmarkId, Criterion, Throughput};
 use roster::{
+    engine::{
+        node::{Input, Membership, Node, NodeSettings, Output, Reply, WriteOperation},
+        push, registry,
+        registry::Selection,
+    },
     model::{Attributes, ClientId, CloseReason, NodeId, Now, Published, Tick},
-    node::{Input, Membership, Node, NodeSettings, Output, Reply, WriteOperation},
-    push, registry,
-    registry::Selection,
-    search::{Query, Search},
+    ops::search::{Query, Search},
     wire::List,
 };
 

@@ -7,12 +7,13 @@
 #[cfg(test)]
 extern crate self as roster;
 
-pub mod access;
-pub mod agreed;
-pub mod audit;
+pub mod api;
 pub mod auth;
 #[cfg(load)]
 pub mod bench;
+pub mod cluster;
+pub mod engine;
+pub mod ops;
 
 pub mod proto {
     //! Generated from `proto/`: the messages of the Nacos gRPC protocol and the messages between nodes.
@@ -24,37 +25,8 @@ pub mod proto {
 
 #[cfg(load)]
 pub mod chaos;
-pub mod check;
 pub mod cli;
-pub mod config;
-pub mod connection;
-pub mod console;
-pub mod datagram;
-pub mod distro;
-pub mod dns;
-pub mod documents;
-pub mod explain;
-pub mod flight_recorder;
-pub mod grpc;
-pub mod health;
-#[cfg(load)]
-pub(crate) mod history;
-pub mod http;
-pub mod member;
-pub mod metrics;
 pub mod model;
-pub mod node;
-pub mod peer;
-pub mod push;
-pub mod raft;
-pub mod registry;
 pub mod runtime;
-#[cfg(feature = "sabotage")]
-pub mod sabotage;
-pub mod search;
 pub mod server;
-pub mod task;
-pub mod terminal;
-pub mod tls;
-pub mod watch;
 pub mod wire;

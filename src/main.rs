@@ -10,6 +10,6 @@ fn main() -> ExitCode {
 
 /// Prints the error with its causes in one line.
 fn fail(error: &anyhow::Error) -> ExitCode {
-    roster::terminal::say(format_args!("roster: {error:#}"));
+    roster::runtime::terminal::say(format_args!("roster: {error:#}"));
     ExitCode::FAILURE
 }

@@ -15,8 +15,8 @@ use std::{
 };
 
 use roster::{
-    config::{GRPC_OFFSET, PEER_OFFSET, RawSettings},
-    metrics::names,
+    runtime::metrics::names,
+    server::settings::{GRPC_OFFSET, PEER_OFFSET, RawSettings},
 };
 use roster_command::roster;
 use running_node::RunningNode;

@@ -3,7 +3,6 @@
 //! `rules_notice_what_they_forbid` shows that the rules can fail.
 
 use std::{
-    collections::BTreeMap,
     fs,
     path::{Path, PathBuf},
 };
@@ -14,53 +13,14 @@ use syn::{spanned::Spanned, visit::Visit};
 #[expect(dead_code, reason = "its main is for cargo")]
 mod build;
 
-/// The layer of each module. A module may only use modules on lower layers.
-const LAYERS: [(&str, u8); 41] = [
-    ("proto", 0),
-    ("model", 0),
-    ("history", 0),
-    ("sabotage", 1),
-    ("wire", 1),
-    ("explain", 1),
-    ("task", 1),
-    ("access", 2),
-    ("documents", 2),
-    ("registry", 2),
-    ("member", 2),
-    ("agreed", 3),
-    ("distro", 3),
-    ("push", 3),
-    ("health", 3),
-    ("search", 3),
-    ("node", 4),
-    ("runtime", 5),
-    ("metrics", 5),
-    ("tls", 5),
-    ("audit", 5),
-    ("connection", 6),
-    ("datagram", 6),
-    ("check", 6),
-    ("flight_recorder", 6),
-    ("peer", 6),
-    ("raft", 7),
-    ("auth", 8),
-    ("watch", 9),
-    ("dns", 10),
-    ("grpc", 10),
-    ("http", 10),
-    ("console", 11),
-    ("config", 11),
-    ("terminal", 11),
-    ("server", 12),
-    ("bench", 12),
-    ("chaos", 13),
-    ("cli", 14),
-    ("lib", 15),
-    ("main", 15),
+/// The modules of `src/`, from the bottom. Each may only use those before it.
+const LAYERS: [&str; 15] = [
+    "proto", "model", "wire", "engine", "runtime", "cluster", "auth", "ops", "api", "server", "chaos", "bench", "cli",
+    "lib", "main",
 ];
 
-/// Layers up to this one are pure: they have no sockets, files, clocks or tasks.
-const PURE: u8 = 4;
+/// These modules have no sockets, files, clocks or tasks.
+const PURE: [&str; 3] = ["model", "wire", "engine"];
 /// Names that must not appear on the pure layers.
 const IMPURE: [&str; 10] = [
     "tokio",
@@ -142,16 +102,12 @@ fn used_modules(text: &str) -> Vec<String> {
 }
 
 fn layer_errors(module: &str, text: &str) -> Vec<String> {
-    let layers: BTreeMap<&str, u8> = LAYERS.into_iter().collect();
-    let Some(own) = layers.get(module) else { return vec![format!("{module} has no layer")] };
-    let mut faults = Vec::new();
-    for used in used_modules(text) {
-        let Some(layer) = layers.get(used.as_str()) else { continue };
-        if used != module && layer >= own {
-            faults.push(format!("{module} (layer {own}) uses {used} (layer {layer})"));
-        }
-    }
-    if *own <= PURE && module != "proto" {
+    let Some(own) = LAYERS.iter().position(|layer| *layer == module) else {
+        return vec![format!("{module} has no layer")];
+    };
+    let above = used_modules(text).into_iter().filter(|used| LAYERS[own + 1..].contains(&used.as_str()));
+    let mut faults: Vec<String> = above.map(|used| format!("{module} uses {used}, which is above it")).collect();
+    if PURE.contains(&module) {
         let code = text.lines().filter(|line| !line.trim_start().starts_with("//"));
         for line in code {
             let banned = IMPURE.iter().find(|banned| line.contains(**banned));
@@ -220,7 +176,8 @@ fn functions_are_short() {
 
 #[test]
 fn http_handlers_cannot_read_without_a_proof() {
-    for (path, text) in sources("src/http").into_iter().filter(|(path, _)| !path.ends_with("reads.rs")) {
+    let handlers = ["src/api/http", "src/api/nacos/http", "src/api/native"].into_iter().flat_map(sources);
+    for (path, text) in handlers.filter(|(path, _)| !path.ends_with("reads.rs")) {
         assert!(!text.replace("context.reader()", "").contains(".reader()"), "{} must use reads.rs", path.display());
     }
 }
@@ -284,12 +241,11 @@ fn paths_in_the_documentation_exist() {
 
 #[test]
 fn rules_notice_what_they_forbid() {
-    assert_eq!(used_modules("use crate::{\n model::{A, B},\n wire::C,\n}; crate::push::D"), ["model", "wire", "push"]);
-    assert_eq!(layer_errors("registry", "use crate::push::Push;").len(), 1);
-    assert_eq!(layer_errors("registry", "use crate::{model::A, node::{B, C}};").len(), 1);
-    assert_eq!(layer_errors("push", "use crate::registry::Registry;"), [""; 0]);
-    assert_eq!(layer_errors("registry", "use tokio::sync::Notify;").len(), 1);
-    assert_eq!(layer_errors("registry", "// tokio is not used here"), [""; 0]);
+    assert_eq!(used_modules("use crate::{\n model::{A, B},\n wire::C,\n}; crate::api::D"), ["model", "wire", "api"]);
+    assert_eq!(layer_errors("engine", "use crate::{model::A, runtime::{B, C}};").len(), 1);
+    assert_eq!(layer_errors("api", "use crate::ops::drain;"), [""; 0]);
+    assert_eq!(layer_errors("engine", "use tokio::sync::Notify;").len(), 1);
+    assert_eq!(layer_errors("engine", "// tokio is not used here"), [""; 0]);
     assert_eq!(layer_errors("nowhere", "").len(), 1);
     let long = format!("fn f() {{\n{}}}", "let _ = 1;\n".repeat(FUNCTION_LINES));
     assert_eq!(long_functions(&long).len(), 1);

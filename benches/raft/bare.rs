@@ -27,11 +27,11 @@ use openraft_rt::deterministic_rng::DeterministicRng;
 use openraft_rt_tokio::TokioRuntime;
 use parking_lot::Mutex;
 use roster::{
-    model::{Proposal, ProposalId},
-    raft::{
+    cluster::raft::{
         store::Store,
         types::{Command, LogId, Member, SnapshotMeta, StoredMembership, TypeConfig, Vote},
     },
+    model::{Proposal, ProposalId},
     wire::raft::encode_command,
 };
 use tokio::sync::{mpsc, oneshot};

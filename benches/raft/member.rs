@@ -10,9 +10,15 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use compact_str::CompactString;
 use roster::{
-    node::{self, Membership, Output},
-    peer::{self, Peers},
-    raft::{Bootstrap, Group, RaftSettings},
+    cluster::{
+        peer,
+        peer::Peers,
+        raft::{Bootstrap, Group, RaftSettings},
+    },
+    engine::{
+        node,
+        node::{Membership, Output},
+    },
     runtime::{DataDir, Runtime},
 };
 use tokio::{net::TcpListener, task::JoinSet, time::sleep};

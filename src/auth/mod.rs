@@ -1,13 +1,14 @@
 //! Decides who sends a request, and whether they may do what they ask for.
 //!
 //! [`Authorizer::authenticate`] turns credentials into a [`Principal`]. That turns a decoded value into an [`Authorized`] one, by
-//! the table in `access/operation.rs`. Handlers read and write only with such a proof.
+//! the table in `engine/acl/operation.rs`. Handlers read and write only with such a proof.
 
-mod changes;
+pub mod audit;
 mod first_admin;
 mod password;
-mod principal;
+mod permission_check;
 mod refusals;
+mod revocation;
 mod token;
 
 use std::{
@@ -21,7 +22,7 @@ use std::{
 use compact_str::CompactString;
 pub use first_admin::{FirstAdmin, PASSWORD_FILE};
 pub use password::{PASSWORD_BYTES, PasswordError, check_new_password};
-pub use principal::{Authorized, Principal};
+pub use permission_check::{Authorized, Principal};
 pub use refusals::Refusal;
 use refusals::Refusals;
 use thiserror::Error;
@@ -30,14 +31,19 @@ pub use token::{ANNOUNCED_LIFETIME, KEY_BYTES, LIFETIME, TokenError, verify};
 use tokio::sync::watch;
 
 use crate::{
-    access::{AccessRules, OperationId, Session, Target},
-    audit::{AuditEntry, AuditTrail},
-    auth::{changes::UdpSubscriptions, password::Passwords, principal::Identity},
-    connection::Quota,
+    auth::{
+        audit::{AuditEntry, AuditTrail},
+        password::Passwords,
+        permission_check::Identity,
+        revocation::UdpSubscriptions,
+    },
+    cluster::raft::{Agreement, GroupError, PROPOSALS},
+    engine::{
+        acl::{AccessRules, OperationId, Session, Target},
+        node::NodeError,
+    },
     model::{AccessOperation, Proposal, User, limits},
-    node::NodeError,
-    raft::{Agreement, GroupError, PROPOSALS},
-    runtime::Runtime,
+    runtime::{Runtime, connection::Quota},
 };
 
 /// Whether permissions are needed.

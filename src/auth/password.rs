@@ -13,8 +13,8 @@ use thiserror::Error;
 use tokio::time::{Instant, timeout_at};
 
 use crate::{
-    connection::{FairQueue, KeyedLock, Party, Turn},
     model::{Millis, Tick, limits},
+    runtime::connection::{FairQueue, KeyedLock, Party, Turn},
 };
 
 /// Longest password, in bytes. Nacos has the same limit, because bcrypt ignores all further bytes.

@@ -7,9 +7,8 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::{
-    access::{OperationId, Target},
-    audit::AuditEntry,
-    auth::AuthError,
+    auth::{AuthError, audit::AuditEntry},
+    engine::acl::{OperationId, Target},
     model::{Millis, Now, Tick},
 };
 

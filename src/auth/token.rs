@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::{
-    access::Session,
+    engine::acl::Session,
     model::{Millis, TokenId, TokenKeys},
 };
 

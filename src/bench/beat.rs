@@ -9,16 +9,19 @@ use anyhow::{Context, Result, ensure};
 use tokio::{task::JoinSet, time};
 
 use super::{
-    closed_loop::{self, Worker},
+    closed_loop,
+    closed_loop::Worker,
     http::{
         Caller, HttpLoad, each,
         message::{HttpRequest, Publication, check_beat},
         write_all,
     },
     http_query::read,
-    message::Instance,
     report::{Latencies, Run, latencies, per, record},
     session::Session,
+};
+use crate::chaos::client::{
+    message::Instance,
     tally::{CallError, Tally},
 };
 

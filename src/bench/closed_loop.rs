@@ -18,8 +18,8 @@ use tokio::{task::JoinSet, time};
 use super::{
     report::{Latencies, Run, latencies, per, record},
     session::Session,
-    tally::{CallError, Tally},
 };
+use crate::chaos::client::tally::{CallError, Tally};
 
 /// Pause after a failed call. Without it, the loop would flood a broken server.
 const PAUSE_AFTER_FAULT: Duration = Duration::from_millis(10);

@@ -8,15 +8,14 @@ use anyhow::{Context, Result, ensure};
 use tokio::{task::JoinSet, time};
 
 use super::{
-    client::Client,
     http::{Caller, message},
-    message::Instance,
-    process::{Meter, ProcessStats, Usage},
     report::{Latencies, Run, latencies, per, record},
     session::Session,
     spread::Spread,
-    stream::ignore_pushes,
-    tally::CallError,
+};
+use crate::chaos::{
+    client::{Client, message::Instance, stream::ignore_pushes, tally::CallError},
+    process_stats::{Meter, ProcessStats, Usage},
 };
 
 const REGISTERING_CLIENTS: usize = 32;

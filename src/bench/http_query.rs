@@ -7,15 +7,14 @@ use anyhow::{Result, ensure};
 use tokio::time;
 
 use super::{
-    closed_loop::{self, Worker},
-    http::{
-        Caller, HttpLoad,
-        message::{self, Publication},
-        write_all,
-    },
-    message::{Instance, View},
+    closed_loop,
+    closed_loop::Worker,
+    http::{Caller, HttpLoad, message, message::Publication, write_all},
     report::Run,
     session::Session,
+};
+use crate::chaos::client::{
+    message::{Instance, View},
     tally::CallError,
 };
 

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use anyhow::{Result, ensure};
 
 use super::{
-    closed_loop::{self, Length, Worker},
+    closed_loop,
+    closed_loop::{Length, Worker},
     http::{
         Caller, HttpLoad,
         instance_cycle::{InstanceCycle, publication},
@@ -16,8 +17,8 @@ use super::{
     },
     report::Run,
     session::Session,
-    tally::CallError,
 };
+use crate::chaos::client::tally::CallError;
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct Args {

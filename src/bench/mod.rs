@@ -1,28 +1,22 @@
 //! `roster bench`: puts load on any server that speaks the Nacos naming protocol over gRPC or HTTP, and measures it.
 //!
 //! Failed calls, wrong answers and lost pushes are counted, and make the command fail. Of the server's code, the load generator
-//! uses only the generated protobuf messages, so that it does not repeat the server's mistakes. Read `client.rs` or
-//! `http/mod.rs` for the protocol, then any workload.
+//! uses only the generated protobuf messages, so that it does not repeat the server's mistakes. Read `chaos/client/mod.rs` or
+//! `api/http/mod.rs` for the protocol, then any workload.
 
 #![expect(clippy::disallowed_methods, reason = "a load generator measures real time")]
 
 mod beat;
-pub(crate) mod chance;
-mod check;
 mod churn;
-pub(crate) mod client;
 mod closed_loop;
+mod config;
 mod convergence;
-mod document;
-pub(crate) mod envelope;
 mod hold;
 mod http;
 mod http_query;
 mod http_register;
-pub(crate) mod message;
 mod persist;
-mod ports;
-pub(crate) mod process;
+mod probe;
 mod push;
 mod query;
 mod recorder;
@@ -32,20 +26,18 @@ mod scale;
 mod session;
 mod spread;
 mod storm;
-pub(crate) mod stream;
-pub(crate) mod tally;
 mod xds;
 
 use std::{process::ExitCode, time::Duration};
 
 use anyhow::{Result, ensure};
 
+pub use crate::chaos::ports::free_ports;
 pub use persist::{DiskSpeed, PersistLoad, WriteTarget};
-pub use ports::free_ports;
 use report::{Report, Run};
 use session::{Session, Target};
 
-use crate::http::ContextPath;
+use crate::api::http::ContextPath;
 
 /// Put load on a Nacos server and measure it
 #[derive(Clone, Debug, clap::Args)]
@@ -95,11 +87,11 @@ enum Workload {
     /// Change an instance on the first node of --servers and measure when subscribers on the other nodes get the push
     Convergence(convergence::Args),
     /// Change a document and an instance, and compare when clients are told of each
-    Document(document::Args),
+    Document(config::Args),
     /// Compare xDS streams with Nacos subscribers on temporary nodes: when they are told of a new instance, and their memory
     Xds(xds::Args),
     /// Compare the CPU time of a health check by a temporary node with that of a bare loop that only connects
-    Check(check::Args),
+    Check(probe::Args),
     /// Compare the CPU time of registrations on temporary nodes with and without the flight recorder
     Recorder(recorder::Args),
     /// Write persistent instances through all nodes of --servers, or of a temporary cluster, and compare with the speed of
@@ -140,9 +132,9 @@ impl Workload {
     /// Runs the workload. Some workloads have several runs, each of another size.
     async fn run(&self, session: &Session) -> Result<Vec<Run>> {
         let run = match self {
-            Self::Document(args) => return document::run(session, args).await,
+            Self::Document(args) => return config::run(session, args).await,
             Self::Xds(args) => return xds::run(session, args).await,
-            Self::Check(args) => return check::run(session, args).await,
+            Self::Check(args) => return probe::run(session, args).await,
             Self::Recorder(args) => return recorder::run(session, args).await,
             Self::Persist(args) => return persist::run(session, args).await,
             Self::Scale(args) => return scale::run(session, args).await,

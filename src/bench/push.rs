@@ -17,10 +17,12 @@ use parking_lot::Mutex;
 use tokio::{sync::Notify, task::JoinSet, time};
 
 use super::{
-    client::Client,
-    message::{Host, Instance},
     report::{Latencies, Run, latencies, per, record},
     session::Session,
+};
+use crate::chaos::client::{
+    Client,
+    message::{Host, Instance},
     stream::{OnPush, Push, ignore_pushes},
 };
 
@@ -112,7 +114,7 @@ struct Participants {
 
 /// Pushes that have arrived and are not parsed yet, each with its subscriber.
 #[derive(Default)]
-pub(super) struct Inbox {
+pub(crate) struct Inbox {
     arrived: Mutex<Vec<(usize, Push)>>,
     /// The reader is woken when this many pushes have arrived.
     wanted: AtomicUsize,
@@ -120,7 +122,7 @@ pub(super) struct Inbox {
 }
 
 impl Inbox {
-    pub(super) fn push_handler(self: &Arc<Self>, subscriber: usize) -> OnPush {
+    pub(crate) fn push_handler(self: &Arc<Self>, subscriber: usize) -> OnPush {
         let inbox = Arc::clone(self);
         Arc::new(move |push| {
             let mut arrived = inbox.arrived.lock();
@@ -131,12 +133,12 @@ impl Inbox {
         })
     }
 
-    pub(super) fn clear(&self) {
+    pub(crate) fn clear(&self) {
         self.arrived.lock().clear();
     }
 
     /// Takes all pushes, once there are `wanted` or at `until`.
-    pub(super) async fn take(&self, wanted: usize, until: time::Instant) -> Vec<(usize, Push)> {
+    pub(crate) async fn take(&self, wanted: usize, until: time::Instant) -> Vec<(usize, Push)> {
         self.wanted.store(wanted, SeqCst);
         while self.arrived.lock().len() < wanted {
             if time::timeout_at(until, self.enough.notified()).await.is_err() {
@@ -236,7 +238,7 @@ fn shows(session: &Session, push: &Push, change: &Host, instances: usize) -> boo
 }
 
 /// Waits until no push arrives for a while.
-pub(super) async fn quiet(session: &Session) -> Result<()> {
+pub(crate) async fn quiet(session: &Session) -> Result<()> {
     let deadline = Instant::now() + WAIT_FOR_QUIET;
     loop {
         let before = session.tally.counts().pushes;

@@ -6,14 +6,12 @@ use std::sync::Arc;
 use anyhow::{Result, ensure};
 
 use super::{
-    client::Client,
-    closed_loop::{self, GrpcLoad, Worker},
-    message::Instance,
+    closed_loop,
+    closed_loop::{GrpcLoad, Worker},
     report::Run,
     session::Session,
-    stream::ignore_pushes,
-    tally::CallError,
 };
+use crate::chaos::client::{Client, message::Instance, stream::ignore_pushes, tally::CallError};
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct Args {

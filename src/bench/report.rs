@@ -8,8 +8,10 @@ use hdrhistogram::Histogram;
 use serde::{Serialize, Serializer};
 use serde_json::{Map, Value};
 
-use super::{process::Usage, tally::Tally};
-use crate::terminal::print;
+use crate::{
+    chaos::{client::tally::Tally, process_stats::Usage},
+    runtime::terminal::print,
+};
 
 /// Latencies in microseconds with three digits. The longest is one hour.
 pub type Latencies = Histogram<u64>;

@@ -10,18 +10,17 @@ use anyhow::{Context, Result, ensure};
 use tokio::time::{self, Instant};
 
 use super::{
-    client::Client,
     closed_loop::{GrpcLoad, Length},
     hold,
-    message::Instance,
     persist::TemporaryCluster,
-    process::{ProcessStats, written_bytes},
     query,
     report::{Run, per},
     session::{Session, Target},
     spread::Spread,
-    stream::ignore_pushes,
-    tally::CallError,
+};
+use crate::chaos::{
+    client::{Client, message::Instance, stream::ignore_pushes, tally::CallError},
+    process_stats::{ProcessStats, written_bytes},
 };
 
 /// The highest good value of each figure, for the default sizes on two cores.
@@ -131,7 +130,7 @@ async fn one(session: &Session, args: &Args) -> Result<Run> {
 }
 
 /// Connects to a node that may still be starting.
-pub(super) async fn first_client(session: &Session) -> Result<Client> {
+pub(crate) async fn first_client(session: &Session) -> Result<Client> {
     session.phase("starting", 0);
     let until = Instant::now() + START;
     loop {
@@ -144,7 +143,7 @@ pub(super) async fn first_client(session: &Session) -> Result<Client> {
 }
 
 /// The memory of the node, after a pause.
-pub(super) async fn resident(session: &Session, settle: Duration) -> Result<u64> {
+pub(crate) async fn resident(session: &Session, settle: Duration) -> Result<u64> {
     session.phase("settling", 0);
     time::sleep(settle).await;
     Ok(ProcessStats::of(&session.target.pids)?.context("the process id of the node is missing")?.resident_bytes)

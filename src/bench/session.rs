@@ -12,14 +12,21 @@ use indicatif::{ProgressBar, ProgressStyle};
 use tokio::{task::JoinSet, time};
 
 use super::{
-    client::{Address, Client},
     http::{Caller, message},
-    process::Meter,
     report::Run,
-    stream::OnPush,
-    tally::{CallError, Tally},
 };
-use crate::{config::login_of_commands, http::ContextPath};
+use crate::{
+    api::http::ContextPath,
+    chaos::{
+        client::{
+            Address, Client,
+            stream::OnPush,
+            tally::{CallError, Tally},
+        },
+        process_stats::Meter,
+    },
+    server::settings::login_of_commands,
+};
 
 const DEFAULT_PORT: u16 = 8848;
 /// The gRPC port is this much higher than the main port, as in the SDKs.

@@ -15,10 +15,12 @@ use parking_lot::Mutex;
 use tokio::{sync::Barrier, task::JoinSet, time};
 
 use super::{
-    client::Client,
-    message::{Host, Instance, View},
     report::{Latencies, Run, latencies, per, record},
     session::Session,
+};
+use crate::chaos::client::{
+    Client,
+    message::{Host, Instance, View},
     stream::OnPush,
     tally::{CallError, Tally},
 };

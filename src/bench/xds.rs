@@ -17,20 +17,26 @@ use tokio::{sync::mpsc, task::JoinSet, time};
 use tonic::{Streaming, transport::Endpoint};
 
 use super::{
-    client::{Address, Client},
-    message::Instance,
     persist::TemporaryCluster,
-    process::Usage,
     push::{Inbox, quiet},
     report::{Latencies, Run, latencies, record},
     scale::{first_client, resident},
     session::{Session, Target},
-    stream::{OnPush, Push},
-    tally::Tally,
 };
-use crate::proto::xds::{
-    ClusterLoadAssignment, DiscoveryRequest, DiscoveryResponse, address,
-    aggregated_discovery_service_client::AggregatedDiscoveryServiceClient, lb_endpoint, socket_address,
+use crate::{
+    chaos::{
+        client::{
+            Address, Client,
+            message::Instance,
+            stream::{OnPush, Push},
+            tally::Tally,
+        },
+        process_stats::Usage,
+    },
+    proto::xds::{
+        ClusterLoadAssignment, DiscoveryRequest, DiscoveryResponse, address,
+        aggregated_discovery_service_client::AggregatedDiscoveryServiceClient, lb_endpoint, socket_address,
+    },
 };
 
 const LISTENER: &str = "type.googleapis.com/envoy.config.listener.v3.Listener";

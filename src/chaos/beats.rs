@@ -9,8 +9,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     http_client::HttpClient,
-    load::beat_address,
-    watch::{InstanceAddress, SharedChecks},
+    push_checker::{InstanceAddress, SharedChecks},
+    workload::beat_address,
 };
 
 /// The interval of the Java client 1.x.

@@ -123,7 +123,7 @@ impl FaultKind {
         !matches!(self, Self::KillAll | Self::Delay | Self::Loss)
     }
 
-    /// Whether the fault needs the preloaded library of `shim.rs`.
+    /// Whether the fault needs the preloaded library of `shim/mod.rs`.
     pub fn needs_shim(self) -> bool {
         matches!(self, Self::ClockJump | Self::FullDisk | Self::FailingSync)
     }

@@ -9,8 +9,8 @@ use serde::Serialize;
 use super::{
     explanation::Explanation,
     journal::{Injected, Promise},
+    push_checker::InstanceAddress,
     schedule::ScheduledFault,
-    watch::InstanceAddress,
 };
 
 /// A violation after so many seconds without one begins a new incident.

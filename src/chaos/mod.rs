@@ -2,10 +2,12 @@
 //!
 //! The run passes if each promise in `journal::Promise` was kept and each requested fault really happened. The same seed
 //! requests the same faults in the same order. Only the report stays on the disk. It needs no privileges: network faults are
-//! made by a proxy between the nodes. Read `fault.rs` for the faults, `load.rs` for the clients, and `verdict.rs` and
-//! `watch.rs` for the checks.
+//! made by a proxy between the nodes. Read `fault.rs` for the faults, `workload.rs` for the clients, and `checker.rs` and
+//! `push_checker.rs` for the checks.
 
 mod beats;
+mod checker;
+pub(crate) mod client;
 mod connection_owner;
 mod explanation;
 mod fault;
@@ -13,18 +15,22 @@ mod http_client;
 mod incident;
 mod inject;
 mod journal;
-pub mod links;
-mod load;
+#[cfg(load)]
+pub(crate) mod linearizability;
 mod nodes;
 mod persistent;
+pub(crate) mod ports;
+pub(crate) mod process_stats;
+pub mod proxy;
+mod push_checker;
+pub(crate) mod random;
 mod report;
 mod sample;
 mod schedule;
 mod sdk;
 pub mod shim;
 mod timeline;
-mod verdict;
-mod watch;
+mod workload;
 
 use std::{
     fs, iter,
@@ -46,13 +52,13 @@ use self::{
     fault::{FaultGroup, FaultKind},
     inject::Injector,
     journal::{Journal, Promise},
-    load::Clients,
     nodes::Nodes,
     report::{FAILED, Operations, PASSED, Report},
     sample::Sampler,
     schedule::ScheduledFault,
+    workload::Clients,
 };
-use crate::{bench::chance::Chance, terminal::say};
+use crate::{chaos::random::Chance, runtime::terminal::say};
 
 /// How long the cluster runs before the first fault. Nodes need this time to save what clients published.
 const PEACE: Duration = Duration::from_secs(7);
@@ -164,8 +170,8 @@ async fn break_cluster(args: &ChaosArgs, data: &Path) -> Result<Report> {
             nodes.ready(number).await?;
         }
         let (truth, held) = load.quiet().await?;
-        let converged = verdict::converge(&nodes, &load.watches, &truth, &journal).await;
-        anyhow::Ok((held, converged, verdict::histories(load.callers.clone(), &nodes, &journal).await?))
+        let converged = checker::converge(&nodes, &load.watches, &truth, &journal).await;
+        anyhow::Ok((held, converged, checker::histories(load.callers.clone(), &nodes, &journal).await?))
     };
     let (held, converged, checked) = outcome.await.unwrap_or_else(|error| {
         journal.violated(Promise::Recovers, format!("the run ended early, without the final checks: {error:#}"));
@@ -174,10 +180,10 @@ async fn break_cluster(args: &ChaosArgs, data: &Path) -> Result<Report> {
     end.cancel();
     sampling.await.context("the sampler task panicked")?;
     explaining.await.context("the task that explains incidents panicked")?;
-    verdict::logs(&nodes, &journal);
-    verdict::coverage(&asked, &journal);
+    checker::logs(&nodes, &journal);
+    checker::coverage(&asked, &journal);
     let journal::Records { injected, incidents, samples } = journal.read();
-    let checks = verdict::checks(&incidents);
+    let checks = checker::checks(&incidents);
     let most = |value: fn(&journal::Sample) -> u64| samples.iter().map(value).max().unwrap_or(0);
     let mut faults = std::collections::BTreeMap::new();
     for one in injected.iter().filter(|one| one.evidence.is_some()) {

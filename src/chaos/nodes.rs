@@ -1,4 +1,4 @@
-//! The nodes: processes of this program on this machine, connected by the proxy of `links.rs`.
+//! The nodes: processes of this program on this machine, connected by the proxy of `proxy.rs`.
 //!
 //! They stop when this process ends.
 
@@ -17,8 +17,8 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
-use super::{http_client::HttpClient, links::Links, shim::Shim};
-use crate::{bench::free_ports, config::PEER_OFFSET};
+use super::{http_client::HttpClient, proxy::Links, shim::Shim};
+use crate::{bench::free_ports, server::settings::PEER_OFFSET};
 
 /// Longest wait for a node to be ready. Nodes may wait 30 s for the data of other nodes.
 pub const READY: Duration = Duration::from_secs(60);

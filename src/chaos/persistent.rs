@@ -16,9 +16,12 @@ use tokio_util::sync::CancellationToken;
 
 use super::{http_client::HttpClient, journal::Journal};
 use crate::{
-    bench::{chance::Chance, message::View},
-    history::{Histories, Operation},
-    peer::is_refused,
+    chaos::{
+        client::message::View,
+        linearizability::{Histories, Operation},
+        random::Chance,
+    },
+    cluster::peer::is_refused,
 };
 
 /// Number of instances in one service. With many instances, each has few calls with an unknown outcome. Each such call doubles

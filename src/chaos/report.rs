@@ -7,13 +7,14 @@ use comfy_table::{Table, presets};
 use serde::Serialize;
 
 use super::{
+    checker::Check,
     fault::name,
-    incident::{self, Incident},
+    incident,
+    incident::Incident,
     journal::{Injected, Sample},
     timeline,
-    verdict::Check,
 };
-use crate::terminal::print;
+use crate::runtime::terminal::print;
 
 #[derive(Debug, Serialize)]
 pub struct Report {

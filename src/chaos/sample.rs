@@ -13,9 +13,9 @@ use super::{
     journal::{Journal, Promise, Sample},
     nodes::Nodes,
     persistent::Callers,
-    watch::{SharedChecks, Watch},
+    push_checker::{SharedChecks, Watch},
 };
-use crate::bench::process::ProcessStats;
+use crate::chaos::process_stats::ProcessStats;
 
 const EVERY: Duration = Duration::from_millis(500);
 /// The limit of a node's resident memory in bytes. Normally a node needs a tenth of it.

@@ -8,13 +8,15 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::watch::{ConnectionWatch, Watch};
-use crate::bench::{
-    chance::Chance,
-    client::{Address, Client},
-    message::Instance,
-    stream::ignore_pushes,
-    tally::{CallError, Tally},
+use super::push_checker::{ConnectionWatch, Watch};
+use crate::chaos::{
+    client::{
+        Address, Client,
+        message::Instance,
+        stream::ignore_pushes,
+        tally::{CallError, Tally},
+    },
+    random::Chance,
 };
 
 /// Pauses between attempts to connect. They double from the first to the longest.

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::{
     cli::{Target, address, client::call, moment, printable, say_missing, table},
-    terminal::print,
+    runtime::terminal::print,
 };
 
 /// Show who changed what. Asks all nodes, because each one has the changes that were requested from it.

@@ -20,9 +20,7 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime, pem:
 
 use crate::{
     cli::new_file::{NewFile, Readers},
-    runtime::durable,
-    terminal::print,
-    tls::NODE_NAME,
+    runtime::{durable, terminal::print, tls::NODE_NAME},
 };
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);

@@ -13,12 +13,12 @@ use hyper::{
 use serde_json::Value;
 
 use crate::{
+    api::http,
     cli::{
         new_file::{NewFile, Readers},
         node_address::NodeAddress,
     },
-    config::login_of_commands,
-    http,
+    server::settings::login_of_commands,
 };
 
 /// Timeout for reads.

@@ -15,9 +15,9 @@ use crate::{
         client::{OPERATION, call, call_for, download},
         table,
     },
+    cluster::raft,
     model::HostPort,
-    raft,
-    terminal::print,
+    runtime::terminal::print,
 };
 
 #[derive(Subcommand)]

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::{
     cli::{Target, client::call_for, printable, texts},
-    terminal::print,
+    runtime::terminal::print,
 };
 
 /// Timeout. It is longer than nodes with different lists get to agree.

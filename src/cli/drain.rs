@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::{
     cli::{ServiceGroup, Target, client::call_for, printable, table, texts},
     model::HostPort,
-    terminal::print,
+    runtime::terminal::print,
 };
 
 /// How much longer than its timeout and its grace period a drain may take: the change itself needs a majority of the nodes.

@@ -10,7 +10,7 @@ use serde_json::Value;
 use crate::{
     cli::{ServiceGroup, Target, address, client::call, printable, say_missing},
     model::HostPort,
-    terminal::print,
+    runtime::terminal::print,
 };
 
 /// Tell why an instance is missing or unhealthy, since when, and what happened to it before. Asks all nodes.

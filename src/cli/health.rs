@@ -10,7 +10,7 @@ use clap::Args;
 
 use crate::{
     cli::{client, node_address::NodeAddress},
-    terminal::print,
+    runtime::terminal::print,
 };
 
 /// Pause between two requests.

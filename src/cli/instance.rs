@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 use crate::{
     cli::{ServiceGroup, Target, client::call, drain, moment, printable, table},
     model::HostPort,
-    terminal::print,
+    runtime::terminal::print,
 };
 
 #[derive(Subcommand)]

@@ -1,14 +1,12 @@
 //! The command line.
 
-mod access;
 mod audit;
 mod cert;
-mod check;
 mod client;
 mod cluster;
+mod config;
 mod dev;
 mod doctor;
-mod document;
 mod drain;
 mod explain;
 mod health;
@@ -17,8 +15,10 @@ mod new_file;
 mod node_address;
 #[cfg(not(load))]
 mod not_built;
+mod probe;
 mod server;
 mod service;
+mod users;
 mod xds;
 
 use std::{
@@ -30,7 +30,7 @@ use clap::{Args, Parser, Subcommand};
 use node_address::NodeAddress;
 use serde_json::Value;
 
-use crate::{model::HostPort, terminal::say};
+use crate::{model::HostPort, runtime::terminal::say};
 
 #[cfg(load)]
 use crate::{
@@ -68,16 +68,16 @@ enum Command {
     Explain(explain::ExplainArgs),
     /// Read, change, list and restore documents, such as the configuration of applications.
     #[command(subcommand)]
-    Document(document::DocumentCommand),
+    Document(config::DocumentCommand),
     /// Help gRPC clients without a Nacos client to find services.
     #[command(subcommand)]
     Xds(xds::XdsCommand),
     /// Manage users. Set ROSTER_LOGIN to `user:password` for this and all other commands.
     #[command(subcommand)]
-    User(access::UserCommand),
+    User(users::UserCommand),
     /// Manage roles and their permissions.
     #[command(subcommand)]
-    Role(access::RoleCommand),
+    Role(users::RoleCommand),
     Audit(audit::AuditArgs),
     Cert(cert::CertArgs),
     /// Load-test a Nacos-compatible server and print the results.
@@ -124,10 +124,10 @@ async fn execute(cli: Cli) -> anyhow::Result<ExitCode> {
         Command::Service(command) => service::run(command).await,
         Command::Instance(command) => instance::run(command).await,
         Command::Explain(args) => explain::run(args).await,
-        Command::Document(command) => document::run(command).await,
+        Command::Document(command) => config::run(command).await,
         Command::Xds(command) => xds::run(&command),
-        Command::User(command) => access::run_user(command).await,
-        Command::Role(command) => access::run_role(command).await,
+        Command::User(command) => users::run_user(command).await,
+        Command::Role(command) => users::run_role(command).await,
         Command::Audit(args) => audit::run(args).await,
         Command::Cert(args) => cert::run(args).await,
         Command::Bench(args) => bench::run(*args).await,

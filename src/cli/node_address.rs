@@ -15,7 +15,7 @@ use hyper_util::{
     rt::TokioExecutor,
 };
 
-use crate::tls::{self, TlsFiles};
+use crate::runtime::{tls, tls::TlsFiles};
 
 /// The node that a command talks to.
 #[derive(Args, Clone, Debug)]

@@ -11,10 +11,11 @@ use tokio::{
 
 use crate::{
     auth::AuthMode,
-    config::{LogFormat, RawSettings, ServerSettings},
-    runtime::Log,
-    server::Server,
-    terminal::say,
+    runtime::{Log, terminal::say},
+    server::{
+        Server,
+        settings::{LogFormat, RawSettings, ServerSettings},
+    },
 };
 
 /// Run a node. Any setting can also be given as an environment variable ROSTER_NAME, or as `name = value` in the file.

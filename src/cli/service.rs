@@ -7,14 +7,9 @@ use hyper::Method;
 use serde_json::{Value, json};
 
 use crate::{
-    cli::{
-        ServiceGroup, Target,
-        check::{self, CheckArgs},
-        client::call,
-        printable, table,
-    },
+    cli::{ServiceGroup, Target, client::call, printable, probe, probe::CheckArgs, table},
     model::limits,
-    terminal::print,
+    runtime::terminal::print,
 };
 
 #[derive(Subcommand)]
@@ -60,7 +55,7 @@ pub(super) enum ServiceCommand {
 
 pub(super) async fn run(command: ServiceCommand) -> anyhow::Result<ExitCode> {
     match command {
-        ServiceCommand::Check(args) => check::run(*args).await,
+        ServiceCommand::Check(args) => probe::run(*args).await,
         ServiceCommand::List { namespace, target } => list(&namespace, &target).await,
         ServiceCommand::Search { words, namespace, failing, most, target } => {
             search(&words.join(" "), &namespace, failing, most, &target).await

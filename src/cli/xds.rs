@@ -8,9 +8,9 @@ use serde_json::{Value, json};
 
 use crate::{
     cli::{ServiceGroup, node_address::NodeAddress},
-    config::GRPC_OFFSET,
     model::HostPort,
-    terminal::print,
+    runtime::terminal::print,
+    server::settings::GRPC_OFFSET,
 };
 
 #[derive(Subcommand)]

@@ -1,4 +1,4 @@
-//! Fixed limits, each with its reason. Limits that operators may change are settings (`config/`).
+//! Fixed limits, each with its reason. Limits that operators may change are settings (`server/settings/`).
 
 /// Longest namespace id in UTF-16 units, as Java counts (Nacos `ParamCheckRule`).
 pub const NAMESPACE: usize = 64;

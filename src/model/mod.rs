@@ -2,15 +2,14 @@
 //!
 //! Values of these types are always valid: constructors refuse everything else, with the messages that Nacos clients know.
 
-mod access;
-mod agreed;
+mod acl;
 mod attributes;
 mod cause;
-mod check;
 mod client_id;
 mod cluster_filter;
+mod committed;
+mod config;
 mod consistency;
-mod document;
 mod error;
 mod event;
 mod fingerprint;
@@ -23,6 +22,7 @@ mod name;
 mod name_pattern;
 mod namespace;
 mod node_id;
+mod probe;
 mod proposal;
 mod publication;
 mod service_metadata;
@@ -30,18 +30,17 @@ mod steady;
 mod switches;
 mod time;
 
-pub use access::{
+pub use acl::{
     ADMIN_ROLE, AccessError, AccessOperation, Action, ActionError, Permission, Resource, ResourceError, ResourceKind,
     RoleMember, TokenId, TokenKeys, User, matches_pattern,
 };
-pub use agreed::{Agreed, AgreedChange, AgreedKey};
 pub use attributes::Attributes;
 pub use cause::{Cause, CloseReason, Requester};
-pub use check::{CheckPace, CheckPaceError, CheckResult, HttpCheckError, InstanceVerdict, Probe, Verdict};
 pub use client_id::ClientId;
 pub use cluster_filter::ClusterFilter;
+pub use committed::{Agreed, AgreedChange, AgreedKey};
+pub use config::{ChangedBy, Document, DocumentError, DocumentKey, DocumentOperation, FormerDocument};
 pub use consistency::{CONSISTENCY, Consistency, ConsistencyError};
-pub use document::{ChangedBy, Document, DocumentError, DocumentKey, DocumentOperation, FormerDocument};
 pub use error::RegistryError;
 pub use event::{Changes, Event, EventKind, MemberChange};
 pub use fingerprint::Fingerprint;
@@ -56,6 +55,7 @@ pub use name::{
 pub use name_pattern::NamePattern;
 pub use namespace::{Namespace, NamespaceOperation};
 pub use node_id::{Incarnation, NodeId, NodeIdError};
+pub use probe::{CheckPace, CheckPaceError, CheckResult, HttpCheckError, InstanceVerdict, Probe, Verdict};
 pub use proposal::{Forgotten, MetadataOperation, Outcome, PersistentOperation, Proposal, ProposalId};
 pub use publication::{Publication, PublicationId, PublicationState, Version};
 pub use service_metadata::{

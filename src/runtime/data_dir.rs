@@ -12,11 +12,7 @@ use thiserror::Error;
 
 use crate::{
     model::NodeId,
-    runtime::{
-        clock_ceiling::CeilingFile,
-        node_id::{self, NodeIdError},
-        publications_file::PublicationsFile,
-    },
+    runtime::{clock_ceiling::CeilingFile, journal::PublicationsFile, node_id, node_id::NodeIdError},
 };
 
 /// The permissions of the group and of others.

@@ -3,16 +3,21 @@
 //! The node takes one input at a time. Work under the lock is bounded and never waits. A panic under the lock ends the process,
 //! because a node in a broken state would give wrong answers. This module does not interpret inputs and outputs.
 
-mod agreed;
 mod clock;
 mod clock_ceiling;
+mod committed;
+pub mod connection;
 mod data_dir;
 pub mod durable;
+mod journal;
 mod log;
+pub mod metrics;
 mod node_id;
 mod node_lock;
-mod publications_file;
+pub mod probe;
 mod sources;
+pub mod terminal;
+pub mod tls;
 
 use std::{
     future::Future,
@@ -29,16 +34,18 @@ use tokio::sync::{Notify, watch};
 pub use clock::Clock;
 pub use clock_ceiling::CeilingError;
 pub use data_dir::{DataDir, DataDirError};
+pub use journal::PublicationsFileError;
 pub use log::{Log, LogError};
 pub use node_id::{NodeIdError, draw_bits};
-pub use publications_file::PublicationsFileError;
 pub use sources::{FairLimit, LogLimit, Source};
 
 use crate::{
-    member::Cluster,
+    engine::{
+        membership::Cluster,
+        node::{Input, MemberDetail, Membership, Node, NodeError, NodeSettings, Output, Reader, Reply, Stats},
+        registry::TraceEntry,
+    },
     model::{Millis, SteadyTime, Tick},
-    node::{Input, MemberDetail, Membership, Node, NodeError, NodeSettings, Output, Reader, Reply, Stats},
-    registry::TraceEntry,
     runtime::node_lock::NodeLock,
 };
 

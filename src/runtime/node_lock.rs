@@ -8,7 +8,7 @@ use std::{
 
 use parking_lot::{Mutex, MutexGuard};
 
-use crate::{model::Tick, node::Node, runtime::Clock};
+use crate::{engine::node::Node, model::Tick, runtime::Clock};
 
 pub(super) struct NodeLock {
     locked: Mutex<Locked>,

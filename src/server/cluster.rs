@@ -8,19 +8,22 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
 use crate::{
-    check::{CheckTargets, Checker},
-    config::{ClusterSettings, PEER_OFFSET, RoutedMember, ServerSettings},
-    connection::Connections,
-    datagram::Datagrams,
+    api::nacos::udp::Datagrams,
+    cluster::{peer, peer::Peers, raft::Bootstrap},
+    engine::{
+        node::{Input, Output},
+        push::StreamPush,
+    },
     model::{Address, HostPort, InstanceVerdict, limits},
-    node::{Input, Output},
-    peer::{self, Peers},
-    push::StreamPush,
-    raft::Bootstrap,
-    runtime::{DataDir, Runtime},
+    runtime::{
+        DataDir, Runtime,
+        connection::Connections,
+        probe::{CheckTargets, Checker},
+    },
     server::{
         StartError,
         own_entry::OwnEntry,
+        settings::{ClusterSettings, PEER_OFFSET, RoutedMember, ServerSettings},
         tls::{CertificateWatch, load_for_nodes},
     },
     wire::peer::Phase,

@@ -8,9 +8,9 @@ use compact_str::CompactString;
 use tokio::time::{MissedTickBehavior, interval};
 
 use crate::{
-    flight_recorder::FlightRecorder,
-    member::{Cluster, Peer},
+    engine::membership::{Cluster, Peer},
     model::{EventKind, MemberChange, limits},
+    ops::recorder::FlightRecorder,
     runtime::Runtime,
     wire::peer::Regard,
 };

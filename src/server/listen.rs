@@ -9,7 +9,7 @@ use std::{
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::{
-    connection,
+    runtime::connection,
     server::{
         StartError,
         tls::{ClientStream, ClientTls},

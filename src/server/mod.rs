@@ -4,6 +4,7 @@ mod cluster;
 mod cluster_log;
 mod listen;
 mod own_entry;
+pub mod settings;
 mod tls;
 mod transport;
 mod unread_body;
@@ -25,27 +26,31 @@ use tokio::{net::TcpListener, sync::watch, task::JoinSet, time::timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
+    api::{
+        console,
+        dns::Dns,
+        http,
+        http::{Api, Process},
+        nacos::{grpc::Grpc, udp::Datagrams},
+    },
     auth::{Authorizer, FirstAdmin},
-    config::{GRPC_OFFSET, PEER_OFFSET, ServerSettings},
-    connection::Connections,
-    console,
-    datagram::Datagrams,
-    dns::Dns,
-    flight_recorder::FlightRecorder,
-    grpc::Grpc,
-    http::{self, Api, Process},
-    metrics::Metrics,
+    cluster::{
+        peer::AddressError,
+        raft::{Group, MemberIdentityError},
+    },
+    engine::node::{Input, Membership},
     model::EventKind,
-    node::{Input, Membership},
-    peer::AddressError,
-    raft::{Group, MemberIdentityError},
-    runtime::{CeilingError, DataDir, DataDirError, Log, NodeIdError, Runtime},
+    ops::recorder::FlightRecorder,
+    runtime::{
+        CeilingError, DataDir, DataDirError, Log, NodeIdError, Runtime, connection::Connections, metrics::Metrics,
+        tls::TlsError,
+    },
     server::{
         cluster::{OutputDelivery, raft_bootstrap, restore},
+        settings::{GRPC_OFFSET, PEER_OFFSET, ServerSettings},
         tls::ClientTls,
         transport::App,
     },
-    tls::TlsError,
 };
 
 /// Why a node could not start.

@@ -13,7 +13,7 @@ use compact_str::{CompactString, ToCompactString};
 use thiserror::Error;
 use tokio::task::JoinSet;
 
-use crate::{config::ClusterSettings, model::HostPort};
+use crate::{model::HostPort, server::settings::ClusterSettings};
 
 /// Time limit for resolving the host names of all peers.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -154,7 +154,7 @@ async fn resolve(entries: &[HostPort]) -> HashMap<CompactString, Vec<IpAddr>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::RawSettings;
+    use crate::server::settings::RawSettings;
 
     /// The result for a machine with the address 10.0.0.2 and the name n2. The name n9 cannot be resolved.
     fn own(peers: &str, advertise: Option<&str>, listening: &str) -> String {

@@ -27,12 +27,14 @@ use tower::{Layer, ServiceExt, service_fn as tower_fn};
 use tower_http::cors::CorsLayer;
 
 use crate::{
-    config::ServerSettings,
-    connection::{Connection, Connections, Party, Quota, Reservation},
-    grpc::Grpc,
-    http::{self, ClientAddress, in_time},
+    api::{
+        http,
+        http::{ClientAddress, in_time},
+        nacos::grpc::Grpc,
+    },
     model::{CloseReason, Tick, limits},
-    server::{tls::ClientStream, unread_body::ReadToEnd},
+    runtime::connection::{Connection, Connections, Party, Quota, Reservation},
+    server::{settings::ServerSettings, tls::ClientStream, unread_body::ReadToEnd},
 };
 
 /// How long a connection stays open after its streams were ended, so that the client receives the end.

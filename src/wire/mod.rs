@@ -5,12 +5,11 @@
 
 mod ability;
 mod beat;
-mod datagram;
-mod document;
+mod config;
 mod error;
+mod fuzzy_watch;
 mod instance;
 mod json;
-mod names;
 pub mod peer;
 mod push;
 pub mod raft;
@@ -20,12 +19,12 @@ mod response;
 mod service_info;
 mod service_metadata;
 mod setup;
+mod udp;
 
 pub use beat::{FullBeat, decode_beat};
-pub use datagram::{DatagramTooLargeError, decode_datagram_ack, push_datagram};
-pub use document::{DocumentRequest, Listening, changed_documents, document, notify_listener};
+pub use config::{DocumentRequest, Listening, changed_documents, document, notify_listener};
 pub use error::{RequestError, Shape};
-pub use names::{NamesRequest, NamesWatch, notify_name_changed, notify_names};
+pub use fuzzy_watch::{NamesRequest, NamesWatch, notify_name_changed, notify_names};
 pub use push::{ack, client_detection, connect_reset, notify_subscriber, setup_ack};
 pub use request::{InstanceOperation, PersistentInstanceOperation, Request, decode};
 pub use request_type::RequestType;
@@ -36,3 +35,4 @@ pub use service_metadata::{
     decode_checker, decode_selector,
 };
 pub use setup::{Setup, decode_setup};
+pub use udp::{DatagramTooLargeError, decode_datagram_ack, push_datagram};

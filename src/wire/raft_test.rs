@@ -182,7 +182,7 @@ fn things() -> Vec<Agreed> {
     things
 }
 
-/// Whoever changes these bytes makes another format of the store: `raft/store/record.rs`.
+/// Whoever changes these bytes makes another format of the store: `cluster/raft/store/record.rs`.
 #[test]
 fn what_nodes_agree_on_has_the_bytes_of_format_2() {
     let id = ProposalId { origin: 1 << 64 | 2, number: 9, oldest: 7 };

@@ -6,10 +6,8 @@ use serde::Deserialize;
 use crate::{
     model::{ClusterFilter, Instance, Param, Published, ServiceKey, check_param},
     wire::{
-        DocumentRequest, NamesRequest, RequestError, RequestType, document,
-        instance::InstanceForm,
-        json::{self, Object},
-        names,
+        DocumentRequest, NamesRequest, RequestError, RequestType, config, fuzzy_watch, instance::InstanceForm, json,
+        json::Object,
     },
 };
 
@@ -142,10 +140,10 @@ struct Form {
 /// the operation uses is checked: a client whose instance became illegal can still take it back.
 pub fn decode(request: RequestType, body: &[u8]) -> Result<Request, RequestError> {
     if request.is_about_documents() {
-        return document::decode(request, body).map(Request::Document);
+        return config::decode(request, body).map(Request::Document);
     }
     if request == RequestType::NamingFuzzyWatch {
-        return names::decode(body).map(Request::Names);
+        return fuzzy_watch::decode(body).map(Request::Names);
     }
     let form: Form =
         json::read(body).map_err(|_| RequestError::malformed())?.ok_or(RequestError::state(502, "Invalid request"))?;

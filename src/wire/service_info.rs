@@ -230,7 +230,7 @@ mod tests {
     use prost::Message;
 
     use super::*;
-    use crate::{connection::payload, wire};
+    use crate::{runtime::connection::payload, wire};
 
     #[test]
     fn a_list_that_has_room_makes_no_larger_message() {

@@ -5,9 +5,12 @@ use std::{fs, net::SocketAddr, path::Path, sync::Arc};
 use prost::Message;
 use roster::{
     bench::free_ports,
-    config::PEER_OFFSET,
     proto::peer::{Handshake, handshake::Step},
-    tls::{self, NODE_NAME, TlsFiles},
+    runtime::{
+        tls,
+        tls::{NODE_NAME, TlsFiles},
+    },
+    server::settings::PEER_OFFSET,
 };
 use tokio::{io::AsyncWriteExt, net::TcpStream};
 use tokio_rustls::{TlsConnector, rustls::pki_types::ServerName};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use nacos_sdk::api::naming::NamingService;
-use roster::chaos::links::LinkCondition;
+use roster::chaos::proxy::LinkCondition;
 use tokio::time::timeout;
 
 use crate::support::{

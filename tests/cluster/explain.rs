@@ -2,7 +2,7 @@
 
 use std::process::{Child, Stdio};
 
-use roster::chaos::links::LinkCondition;
+use roster::chaos::proxy::LinkCondition;
 use serde_json::Value;
 
 use crate::support::{Cluster, DEADLINE, Node, PATIENCE, Ports, RawClient, all_show, call, roster, until};

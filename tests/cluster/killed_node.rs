@@ -9,7 +9,7 @@ use crate::support::{
     until,
 };
 
-/// SDKs as they name themselves, with their leases in seconds (`distro/ownership.rs`).
+/// SDKs as they name themselves, with their leases in seconds (`engine/distro/ownership.rs`).
 const LOST_CLIENTS: [(&str, u64); 2] = [("Nacos-Java-Client:v2.5.1", 15), ("Nacos-Rust-Client:0.8.3", 20)];
 /// How long a client of the Rust SDK may need to reconnect and register again.
 const RECONNECT: Duration = Duration::from_secs(20);

@@ -8,9 +8,9 @@ use domain::{
     rdata::{A, Aaaa, Soa, Srv},
 };
 use roster::{
-    dns::{Answers, DnsSettings, Moment, Transport, ZoneName},
+    api::dns::{Answers, DnsSettings, Moment, Transport, ZoneName},
+    engine::node::{Input, Membership, NodeSettings, WriteOperation},
     model::{Attributes, Instance, NodeId, Published, ServiceKey},
-    node::{Input, Membership, NodeSettings, WriteOperation},
     runtime::{DataDir, Runtime},
     wire::peer::Phase,
 };

@@ -14,7 +14,7 @@ use check::Outcome;
 use proptest::{prelude::*, sample::Index};
 use prost::Message;
 use roster::{
-    grpc::xds::Kind,
+    api::xds::Kind,
     proto::{Metadata, Payload, google::protobuf::Any, xds::DiscoveryRequest},
 };
 use samples::SAMPLES;

@@ -5,13 +5,15 @@ use std::sync::Arc;
 
 use prost::Message as _;
 use roster::{
+    engine::{
+        node::{Input, Membership, Node, NodeSettings, Output, WriteOperation},
+        registry::Selection,
+    },
     model::{
         Address, Attributes, ClientId, HybridTime, Incarnation, Instance, InstanceVerdict, NodeId, Now, Publication,
         PublicationId, PublicationState, Published, ServiceKey, SteadyTime, Tick, Verdict, Version,
     },
-    node::{Input, Membership, Node, NodeSettings, Output, WriteOperation},
-    proto::peer::{self as proto, Frame},
-    registry::Selection,
+    proto::{peer as proto, peer::Frame},
     wire::peer::{
         Bucket, BucketContents, DIGEST_BUCKETS, Digest, Heartbeat, Known, Message, Phase, Regard, decode, encode,
     },

@@ -2,7 +2,7 @@
 
 use prost::Message;
 use roster::{
-    grpc::xds::{Asked, Kind, assignment, cluster, listener},
+    api::xds::{Asked, Kind, assignment, cluster, listener},
     proto::xds::{Cluster, ClusterLoadAssignment, DiscoveryRequest, Listener},
 };
 

@@ -3,12 +3,12 @@
 use std::{sync::Arc, time::Duration};
 
 use roster::{
+    cluster::peer::{FORWARD_DEADLINE, ForwardError},
+    engine::node::{Beat, Input, NodeError, Reply, Write, WriteOperation},
     model::{
         Agreed, AgreedChange, Attributes, ClientId, HybridTime, Instance, NodeId, PublicationId, PublicationState,
         RegistryError, ServiceKey, ServiceMetadata, SteadyTime, Version,
     },
-    node::{Beat, Input, NodeError, Reply, Write, WriteOperation},
-    peer::{FORWARD_DEADLINE, ForwardError},
 };
 
 use crate::{

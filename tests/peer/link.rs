@@ -9,7 +9,10 @@ use roster::{
     proto::peer as proto,
     wire::peer::{Message, encode},
 };
-use tokio::{io::AsyncWriteExt, net::TcpListener, net::TcpStream};
+use tokio::{
+    io::AsyncWriteExt,
+    net::{TcpListener, TcpStream},
+};
 use tonic::{Code, client::Grpc, codegen::http::uri::PathAndQuery};
 use tonic_prost::ProstCodec;
 

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use roster::{
+    cluster::peer::AddressError,
+    engine::node::Input,
     model::NodeId,
-    node::Input,
-    peer::AddressError,
     wire::peer::{Message, encode},
 };
 use tokio::time::timeout;

@@ -3,14 +3,21 @@
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 
 use roster::{
-    member::Cluster,
+    cluster::{
+        peer,
+        peer::{Calls, Core, PeerSettings, Peers},
+    },
+    engine::{
+        membership::Cluster,
+        node::{Input, NodeError, Reply},
+    },
     model::{Incarnation, NodeId, SteadyTime},
-    node::{Input, NodeError, Reply},
-    peer::{self, Calls, Core, PeerSettings, Peers},
-    proto::peer::{
-        self as proto,
-        peer_client::PeerClient,
-        peer_server::{Peer, PeerServer},
+    proto::{
+        peer as proto,
+        peer::{
+            peer_client::PeerClient,
+            peer_server::{Peer, PeerServer},
+        },
     },
     wire::peer::Phase,
 };

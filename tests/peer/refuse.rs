@@ -1,7 +1,7 @@
 //! Which nodes are refused, and with which error.
 
 use roster::{
-    peer::Calls,
+    cluster::peer::Calls,
     proto::peer::{AdmitRequest, peer_client::PeerClient},
 };
 use tokio::net::TcpListener;

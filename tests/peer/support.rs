@@ -8,10 +8,16 @@ use std::{
 };
 
 use roster::{
-    member::Cluster,
+    cluster::{
+        peer,
+        peer::{Core, PeerSettings, PeerTls, Peers},
+    },
+    engine::{
+        membership::Cluster,
+        node,
+        node::{Input, Membership, NodeError, Reply},
+    },
     model::{Incarnation, NodeId, PublicationState, SteadyTime},
-    node::{self, Input, Membership, NodeError, Reply},
-    peer::{self, Core, PeerSettings, PeerTls, Peers},
     runtime::{DataDir, Runtime},
     wire::peer::Message,
 };

@@ -7,8 +7,8 @@ use openraft::{
     storage::{RaftLogStorage, RaftStateMachine},
 };
 use roster::{
-    agreed::State,
-    raft::{store::Store, types::Entry},
+    cluster::raft::{store::Store, types::Entry},
+    engine::state_machine::State,
     wire::raft::decode_command,
 };
 

@@ -20,13 +20,13 @@ use openraft::{
 };
 use parking_lot::Mutex;
 use roster::{
-    agreed::State,
-    model::{
-        AgreedChange, Instance, Namespace, NamespaceOperation, PersistentOperation, Proposal, ProposalId, ServiceKey,
-    },
-    raft::{
+    cluster::raft::{
         store::{ChangeListener, LogStore, StateMachine, Store},
         types::{Command, Entry, LeaderId, LogId, SnapshotMeta, TypeConfig, Vote},
+    },
+    engine::state_machine::State,
+    model::{
+        AgreedChange, Instance, Namespace, NamespaceOperation, PersistentOperation, Proposal, ProposalId, ServiceKey,
     },
     wire::raft::{decode_command, encode_command},
 };

@@ -2,7 +2,7 @@
 
 use std::os::unix::fs::PermissionsExt;
 
-use roster::{auth::PASSWORD_FILE, config::RawSettings};
+use roster::{auth::PASSWORD_FILE, server::settings::RawSettings};
 use serde_json::{Value, json};
 
 use crate::{

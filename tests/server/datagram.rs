@@ -1,5 +1,5 @@
 //! Pushes over UDP with real sockets: subscriptions, lists and acks. Repeated pushes and the end of subscriptions take seconds,
-//! so they are tested in simulated time: `src/push/datagram_test.rs`, `src/node/polling_test.rs`.
+//! so they are tested in simulated time: `src/engine/push/udp_test.rs`, `src/engine/node/polling_test.rs`.
 
 mod recorded;
 

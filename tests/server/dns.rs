@@ -7,8 +7,8 @@ use domain::{
     rdata::A,
 };
 use roster::{
+    engine::node::{Input, WriteOperation},
     model::{Attributes, Instance, Published, ServiceKey},
-    node::{Input, WriteOperation},
 };
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},

@@ -1,8 +1,8 @@
 //! Lists that are larger than the message limit of some clients.
 
 use roster::{
+    engine::node::{Input, WriteOperation},
     model::{ClientId, Published, ServiceKey},
-    node::{Input, WriteOperation},
 };
 use serde_json::{Value, json};
 

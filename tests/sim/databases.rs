@@ -2,9 +2,11 @@
 //! stay as they are.
 
 use roster::{
-    health::Check,
+    engine::{
+        health::Check,
+        node::{Input, Output},
+    },
     model::{Agreed, AgreedChange, CheckResult, Instance, ServiceKey, limits},
-    node::{Input, Output},
 };
 
 use crate::{

@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use roster::{
+    engine::node::Input,
     model::{HybridTime, PublicationId, PublicationState, SteadyTime},
-    node::Input,
     wire::peer::{Heartbeat, Message},
 };
 

@@ -2,9 +2,8 @@
 
 use bytes::Bytes;
 use roster::{
-    health::CheckId,
+    engine::{health::CheckId, push::PushNo},
     model::{CheckResult, Incarnation, Millis, PublicationState, SteadyTime, Tick},
-    push::PushNo,
     wire::peer::Message,
 };
 use std::sync::Arc;

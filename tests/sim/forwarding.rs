@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use roster::{
+    engine::node::{Beat, Input, NodeError, Reply, Write, WriteOperation},
     model::{ClientId, PublicationState, Published, SteadyTime, limits},
-    node::{Beat, Input, NodeError, Reply, Write, WriteOperation},
 };
 
 use crate::{

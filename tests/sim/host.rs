@@ -9,11 +9,11 @@ use std::{
 use bytes::Bytes;
 use compact_str::CompactString;
 use roster::{
-    explain::Witness,
+    engine::node::{Input, Membership, Node, NodeError, NodeSettings, Output, Reader, Reply},
     model::{
         ClientId, Event, EventKind, HybridTime, Instance, Millis, NodeId, Now, PublicationState, ServiceKey, Tick,
     },
-    node::{Input, Membership, Node, NodeError, NodeSettings, Output, Reader, Reply},
+    ops::explain::Witness,
     wire::peer::Phase,
 };
 

@@ -3,10 +3,12 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use roster::{
-    access::Visibility,
+    engine::{
+        acl::Visibility,
+        node::Input,
+        push::{NameNews, NamePush},
+    },
     model::{ClientId, NamePattern, ServiceKey},
-    node::Input,
-    push::{NameNews, NamePush},
 };
 
 use crate::{event::AtHost, host::Host, world::World};

@@ -6,9 +6,11 @@ use std::{
 };
 
 use roster::{
+    engine::{
+        node::{Input, NodeError, Reply, WriteOperation},
+        push::PushNo,
+    },
     model::{Attributes, ClientId, CloseReason, Instance, Published},
-    node::{Input, NodeError, Reply, WriteOperation},
-    push::PushNo,
 };
 
 use crate::{

@@ -1,8 +1,8 @@
 //! Streams between hosts: they are opened, carry messages, end, and are opened again.
 
 use roster::{
+    engine::node::{Input, WriteOperation},
     model::{ClientId, NodeId, ServiceKey},
-    node::{Input, WriteOperation},
     wire::peer::Message,
 };
 

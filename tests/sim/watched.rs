@@ -5,8 +5,8 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use roster::{
+    engine::registry::{Scope, ServiceView, StateHash, Views, WatchEvent, Watcher},
     model::{Address, Instance, ServiceKey, ServiceMetadata},
-    registry::{Scope, ServiceView, StateHash, Views, WatchEvent, Watcher},
 };
 
 /// A service as a watcher knows it.

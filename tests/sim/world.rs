@@ -3,7 +3,7 @@
 
 use std::{cmp::Reverse, collections::BinaryHeap, fmt::Display};
 
-use roster::node::{Input, NodeError, Output, Reply};
+use roster::engine::node::{Input, NodeError, Output, Reply};
 
 use crate::{
     client::Client,

@@ -5,17 +5,22 @@ use std::{sync::Arc, time::Duration};
 use axum::Router;
 use parking_lot::Mutex;
 use roster::{
-    agreed::State,
+    api::{
+        http,
+        http::{Api, Process},
+    },
     auth::Authorizer,
-    config::RawSettings,
-    connection::Connections,
-    http::{self, Api, Process},
-    metrics::Metrics,
+    cluster::{
+        peer::{PeerSettings, Peers},
+        raft::{Agreement, GroupError},
+    },
+    engine::{
+        node::{Input, Membership, Reply},
+        state_machine::State,
+    },
     model::{Forgotten, NodeId, Proposal, ProposalId},
-    node::{Input, Membership, Reply},
-    peer::{PeerSettings, Peers},
-    raft::{Agreement, GroupError},
-    runtime::{DataDir, Runtime},
+    runtime::{DataDir, Runtime, connection::Connections, metrics::Metrics},
+    server::settings::RawSettings,
 };
 use tempfile::TempDir;
 use tokio::sync::watch;

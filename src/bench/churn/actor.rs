@@ -13,13 +13,17 @@ use std::{
 use parking_lot::Mutex;
 use tokio::time;
 
-use crate::bench::{
-    chance::Chance,
-    client::{Address, Client},
-    message::{Host, Instance, View},
-    report::{Latencies, latencies, record},
-    stream::OnPush,
-    tally::{CallError, Tally},
+use crate::{
+    bench::report::{Latencies, latencies, record},
+    chaos::{
+        client::{
+            Address, Client,
+            message::{Host, Instance, View},
+            stream::OnPush,
+            tally::{CallError, Tally},
+        },
+        random::Chance,
+    },
 };
 
 const LARGEST_BATCH: usize = 5;

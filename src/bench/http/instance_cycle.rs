@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use crate::bench::{http::message::Publication, message::Instance};
+use crate::{bench::http::message::Publication, chaos::client::message::Instance};
 
 const PORT: u16 = 8080;
 

@@ -6,11 +6,11 @@ use hyper::Method;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    bench::{
+    api::http::ContextPath,
+    chaos::client::{
         message::{GROUP, Instance, InstanceMetadata, NAMESPACE},
         tally::CallError,
     },
-    http::ContextPath,
 };
 
 /// The interval that each beat announces, in milliseconds.

@@ -19,13 +19,14 @@ use hyper::{
 use hyper_util::rt::TokioIo;
 use tokio::{net::TcpStream, task::JoinSet, time};
 
-use super::{
-    client::chain,
-    closed_loop::Length,
-    session::Session,
-    tally::{CallError, Tally},
+use super::{closed_loop::Length, session::Session};
+use crate::{
+    api::http::ContextPath,
+    chaos::client::{
+        chain,
+        tally::{CallError, Tally},
+    },
 };
-use crate::http::ContextPath;
 use message::{HttpRequest, Publication};
 
 /// The number of callers, and when the measurement ends.

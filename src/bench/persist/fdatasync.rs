@@ -55,7 +55,7 @@ impl DiskSpeed {
         self.each.value_at_quantile(0.99)
     }
 
-    pub(in crate::bench) fn report(&self, run: &mut Run) {
+    pub(crate) fn report(&self, run: &mut Run) {
         run.figure("fdatasync_per_second", per(self.each.len() as f64, self.seconds));
         run.percentiles("fdatasync", &self.each);
     }

@@ -13,14 +13,16 @@ use std::{sync::Arc, time::Duration};
 use anyhow::{Context, Result, ensure};
 
 use super::{
-    closed_loop::{self, Length, Worker},
+    closed_loop,
+    closed_loop::{Length, Worker},
     http::{Caller, instance_cycle::InstanceCycle, message::check_done},
-    process::ProcessStats,
     report::{Run, per},
     session::Session,
-    tally::CallError,
 };
-use crate::http::ContextPath;
+use crate::{
+    api::http::ContextPath,
+    chaos::{client::tally::CallError, process_stats::ProcessStats},
+};
 pub use fdatasync::DiskSpeed;
 pub use load::{PersistLoad, WriteTarget};
 use raft_status::{RaftStatus, SnapshotCounter};

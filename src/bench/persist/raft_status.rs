@@ -10,10 +10,12 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use crate::bench::{
-    http::{Caller, message},
-    session::Session,
-    tally::CallError,
+use crate::{
+    bench::{
+        http::{Caller, message},
+        session::Session,
+    },
+    chaos::client::tally::CallError,
 };
 
 /// Longest wait for a cluster to have a leader that all nodes know.

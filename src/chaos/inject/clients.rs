@@ -23,14 +23,9 @@ use tonic::transport::{Channel, Endpoint};
 
 use super::{Injection, Injector, name};
 use crate::{
-    bench::{
-        client::{Address, Client},
-        envelope::payload,
-        message::Instance,
-        stream::ignore_pushes,
-    },
-    config::{GRPC_OFFSET, PEER_OFFSET},
+    chaos::client::{Address, Client, envelope::payload, message::Instance, stream::ignore_pushes},
     proto::request_client::RequestClient,
+    server::settings::{GRPC_OFFSET, PEER_OFFSET},
 };
 
 const STORM: usize = 300;

@@ -6,7 +6,7 @@ use anyhow::Result;
 use tokio::time::sleep;
 
 use super::{Injection, Injector, name};
-use crate::chaos::links::LinkCondition;
+use crate::chaos::proxy::LinkCondition;
 
 /// How long a cut lasts: longer than an election, and shorter than a lease.
 const LENGTH: Duration = Duration::from_secs(8);

@@ -16,7 +16,7 @@ use tokio::{
 
 use crate::{
     cli::{client, dev::PORT_STEP, node_address::NodeAddress},
-    terminal::say,
+    runtime::terminal::say,
 };
 
 /// How long to wait for a node to become ready. It is longer than `loading_limit`.

@@ -17,13 +17,17 @@ use tokio_rustls::{TlsAcceptor, server::TlsStream};
 use tokio_util::either::Either;
 
 use crate::{
-    config::{ServerSettings, TlsSettings},
-    runtime::{FairLimit, Runtime},
-    server::tls::{
-        failures::{Failures, Problem},
-        renewal::Port,
+    runtime::{
+        FairLimit, Runtime,
+        tls::{Credentials, TlsError},
     },
-    tls::{Credentials, TlsError},
+    server::{
+        settings::{ServerSettings, TlsSettings},
+        tls::{
+            failures::{Failures, Problem},
+            renewal::Port,
+        },
+    },
 };
 
 pub(super) use renewal::{CertificateWatch, load_for_nodes};

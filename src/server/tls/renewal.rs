@@ -6,12 +6,14 @@ use compact_str::CompactString;
 use metrics::gauge;
 
 use crate::{
-    metrics::names,
+    cluster::peer::PeerTls,
     model::HostPort,
-    peer::PeerTls,
-    runtime::Runtime,
+    runtime::{
+        Runtime,
+        metrics::names,
+        tls::{Credentials, Renewal, TlsError, TlsFiles},
+    },
     server::tls::ClientTls,
-    tls::{Credentials, Renewal, TlsError, TlsFiles},
 };
 
 /// Interval between checks for renewed files.
@@ -54,7 +56,7 @@ impl Port {
 }
 
 /// Loads the certificate for connections between nodes.
-pub(in crate::server) fn load_for_nodes(
+pub(crate) fn load_for_nodes(
     files: &TlsFiles,
     runtime: &Arc<Runtime>,
 ) -> Result<(Arc<PeerTls>, CertificateWatch), TlsError> {
@@ -69,7 +71,7 @@ pub(in crate::server) fn load_for_nodes(
 }
 
 /// Watches the files of a certificate.
-pub(in crate::server) struct CertificateWatch {
+pub(crate) struct CertificateWatch {
     port: Port,
     renewal: Renewal,
     runtime: Arc<Runtime>,
@@ -87,7 +89,7 @@ impl CertificateWatch {
     }
 
     /// Loads the certificate again whenever its files change. Never completes.
-    pub(in crate::server) async fn keep(mut self) {
+    pub(crate) async fn keep(mut self) {
         loop {
             self.warn_of_expiry();
             tokio::time::sleep(CHECK).await;

@@ -11,10 +11,10 @@ use crate::{
         Bucket, BucketContents, DIGEST_BUCKETS, Digest, Heartbeat, Known, Message, MessageError, Phase, Regard,
         decode_life, encode_life,
         error::{at_most, text},
+        health_status::{decode_verdict, encode_verdict},
         state::{
             decode_id, decode_node, decode_state, decode_version, encode_id, encode_node, encode_state, encode_version,
         },
-        verdict::{decode_verdict, encode_verdict},
     },
 };
 

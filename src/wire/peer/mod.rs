@@ -8,10 +8,10 @@
 mod codec_test;
 mod error;
 mod frame;
+mod health_status;
 mod message;
 mod state;
 mod states;
-mod verdict;
 
 pub use error::{MessageError, decode_client};
 pub use frame::{decode, encode};

@@ -8,11 +8,13 @@ use crate::{
         PublicationId, PublicationState, Published, ServiceKey, SteadyTime, Version,
     },
     proto::peer as proto,
-    wire::peer::{
-        MessageError,
-        error::{decode_client, text},
+    wire::{
+        peer::{
+            MessageError,
+            error::{decode_client, text},
+        },
+        raft::{decode, encode},
     },
-    wire::raft::{decode, encode},
 };
 
 const LOW: u32 = 64;

@@ -11,10 +11,10 @@ use std::{
 use roster::{
     bench::free_ports,
     chaos::{
-        links::Links,
+        proxy::Links,
         shim::{Shim, ShimFault},
     },
-    config::PEER_OFFSET,
+    server::settings::PEER_OFFSET,
 };
 use serde_json::Value;
 use tempfile::TempDir;

@@ -5,7 +5,7 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
-use roster::{config::RawSettings, proto::Payload};
+use roster::{proto::Payload, server::settings::RawSettings};
 use serde_json::{Value, json};
 
 use super::{

@@ -3,9 +3,9 @@
 use std::sync::{Arc, OnceLock};
 
 use roster::{
+    cluster::raft::{Agreement, GroupError},
+    engine::node::{Input, Reply},
     model::Proposal,
-    node::{Input, Reply},
-    raft::{Agreement, GroupError},
     runtime::Runtime,
 };
 

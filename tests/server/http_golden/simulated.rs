@@ -3,10 +3,12 @@
 use std::sync::Arc;
 
 use roster::{
-    check::{CheckTargets, Checker},
-    node::Output,
-    raft::Agreement,
-    runtime::Runtime,
+    cluster::raft::Agreement,
+    engine::node::Output,
+    runtime::{
+        Runtime,
+        probe::{CheckTargets, Checker},
+    },
 };
 use tokio::{runtime::Builder, task::JoinSet};
 

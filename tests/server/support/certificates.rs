@@ -6,8 +6,8 @@ use std::{
 };
 
 use roster::{
-    config::RawSettings,
-    tls::{self, TlsFiles},
+    runtime::{tls, tls::TlsFiles},
+    server::settings::RawSettings,
 };
 use tempfile::TempDir;
 use tokio_rustls::{TlsConnector, rustls::ClientConfig};

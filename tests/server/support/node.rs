@@ -1,10 +1,12 @@
 //! A node in the process of the test, with free ports and its own data directory.
 
 use roster::{
-    config::{RawSettings, ServerSettings},
-    dns::DnsSettings,
+    api::dns::DnsSettings,
     model::ClientId,
-    server::Server,
+    server::{
+        Server,
+        settings::{RawSettings, ServerSettings},
+    },
 };
 use tempfile::TempDir;
 

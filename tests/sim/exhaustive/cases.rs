@@ -1,8 +1,8 @@
 //! The cases. Each begins with revision 1 of one instance, which a client has registered at node 0.
 
 use roster::{
+    engine::node::{Input, WriteOperation},
     model::{Attributes, ClientId, CloseReason, Millis},
-    node::{Input, WriteOperation},
 };
 
 use super::{

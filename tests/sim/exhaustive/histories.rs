@@ -6,9 +6,11 @@ use std::collections::{HashMap, VecDeque};
 
 use compact_str::{CompactString, format_compact};
 use roster::{
-    member::MemberSettings,
+    engine::{
+        membership::MemberSettings,
+        node::{Input, Membership, Node, NodeSettings, Output},
+    },
     model::{Incarnation, Millis, NodeId, Now, Tick},
-    node::{Input, Membership, Node, NodeSettings, Output},
     wire::peer::Message,
 };
 

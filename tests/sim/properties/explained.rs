@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use roster::{
-    explain::{End, EndReason, Story, Witness},
     model::{Cause, Event, EventKind, HybridTime, ServiceKey},
+    ops::explain::{End, EndReason, Story, Witness},
 };
 
 use crate::{properties::Views, world::World};

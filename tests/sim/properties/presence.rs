@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use roster::{model::ClientId, node::Input};
+use roster::{engine::node::Input, model::ClientId};
 
 use crate::{
     client::{Client, Content, Held, Link, entries},

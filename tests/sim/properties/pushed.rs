@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use roster::{model::Millis, registry::Selection};
+use roster::{engine::registry::Selection, model::Millis};
 
 use crate::{
     client::Link,

@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use roster::{
+    engine::node::{Input, Reply},
     model::{ClientId, PublicationId, PublicationState, Version, limits},
-    node::{Input, Reply},
 };
 
 use crate::{

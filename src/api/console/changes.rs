@@ -1,0 +1,87 @@
+//! What a change of some instances would mean, before somebody makes it.
+
+use std::sync::Arc;
+
+use askama::Template;
+
+use crate::api::console::{
+    frame::{Frame, Section, url},
+    service::{Instance, Instances, ServiceNames, Subscribers},
+    visit::{Page, Visit},
+};
+
+/// The most instances that are changed at once.
+const MOST: usize = 100;
+/// The most instances that the API returns. More than those may have a part of their address in common.
+const FOUND: usize = 1_000;
+
+/// A change of an instance.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Change {
+    Enable,
+    Disable,
+    Drain,
+    Weight,
+    /// Only for persistent instances. The client of another one would register it again.
+    Remove,
+}
+
+impl Change {
+    fn parse(name: &str) -> Self {
+        match name {
+            "enable" => Self::Enable,
+            "drain" => Self::Drain,
+            "weight" => Self::Weight,
+            "remove" => Self::Remove,
+            _ => Self::Disable,
+        }
+    }
+}
+
+#[derive(Template)]
+#[template(path = "changes.html")]
+struct ChangesPage<'a> {
+    frame: Frame<'a>,
+    names: ServiceNames<'a>,
+    change: Change,
+    back: String,
+    chosen: Vec<Instance>,
+    readers: Subscribers,
+    ready: usize,
+    ready_after: usize,
+}
+
+/// `GET /console/service/change?namespace=&group=&service=&action=&instance=&instance=…`
+pub(super) async fn show(visit: Arc<Visit>) -> Page {
+    let (names, change) = (ServiceNames::of(&visit), Change::parse(visit.param("action")));
+    let keys: Vec<&str> = visit.all("instance").take(MOST).collect();
+    let addresses: Vec<&str> =
+        keys.iter().map(|key| key.rsplit_once('/').map_or(*key, |(address, _)| address)).collect();
+    let (addresses, most) = (addresses.join(","), FOUND.to_string());
+    let query = names.query().into_iter().chain([("address", addresses.as_str()), ("pageSize", &most)]);
+    let (found, readers) =
+        tokio::join!(visit.ask::<Instances>("/roster/v1/services/instances", query), names.subscribers(&visit));
+    let (Instances { totals, instances, .. }, readers) = (found?, readers?);
+    let chosen: Vec<Instance> = instances.into_iter().filter(|it| keys.contains(&it.key().as_str())).collect();
+    let ready = totals.callable;
+    let callable = chosen.iter().filter(|instance| instance.is_callable()).count();
+    let text = visit.text;
+    let (title, ready_after) = match change {
+        Change::Enable => (text.enable, ready + chosen.iter().filter(|it| !it.is_callable() && it.healthy).count()),
+        Change::Disable => (text.disable, ready.saturating_sub(callable)),
+        Change::Drain => (text.drain, ready.saturating_sub(callable)),
+        Change::Remove => (text.remove, ready.saturating_sub(callable)),
+        Change::Weight => (text.change_weight, ready),
+    };
+    let page = ChangesPage {
+        frame: visit.frame(Section::Services, format!("{title}: {}", names.service)),
+        back: url("/console/service", names.query()),
+        names,
+        change,
+        chosen,
+        readers,
+        ready,
+        ready_after,
+    };
+    Ok(page.render()?)
+}

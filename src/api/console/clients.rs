@@ -1,0 +1,58 @@
+//! Clients that subscribe to services, found by their address or application.
+
+use serde::Deserialize;
+
+use crate::api::console::{
+    frame::service_url,
+    service::address_of_client,
+    visit::{PageError, Visit},
+};
+
+/// The clients that were found, as the API answers it.
+#[derive(Deserialize)]
+pub(super) struct Clients {
+    pub(super) clients: Vec<Client>,
+    pub(super) cut: bool,
+}
+
+#[derive(Deserialize)]
+pub(super) struct Client {
+    pub(super) client: String,
+    pub(super) agent: String,
+    pub(super) app: String,
+    pub(super) node: String,
+    services: Vec<Name>,
+    count: usize,
+}
+
+#[derive(Deserialize)]
+struct Name {
+    namespace: String,
+    group: String,
+    name: String,
+}
+
+impl Clients {
+    pub(super) async fn find<'a>(
+        visit: &Visit,
+        query: impl IntoIterator<Item = (&'a str, &'a str)>,
+    ) -> Result<Self, PageError> {
+        visit.ask("/roster/v1/clients", query).await
+    }
+}
+
+impl Client {
+    pub(super) fn address(&self) -> String {
+        address_of_client(&self.client)
+    }
+
+    /// The names of the services, and their pages.
+    pub(super) fn services(&self) -> impl Iterator<Item = (&str, String)> {
+        self.services.iter().map(|Name { namespace, group, name }| (name.as_str(), service_url(namespace, group, name)))
+    }
+
+    /// The number of services that are not named.
+    pub(super) fn more(&self) -> usize {
+        self.count.saturating_sub(self.services.len())
+    }
+}

@@ -1,0 +1,126 @@
+//! The nodes of the cluster.
+
+use std::sync::Arc;
+
+use askama::Template;
+use serde::Deserialize;
+
+use crate::{
+    api::console::{
+        frame::{Frame, Section, duration, grouped},
+        texts::Texts,
+        visit::{Page, PageError, Visit},
+    },
+    model::Millis,
+};
+
+/// The cluster, as the API answers it.
+#[derive(Deserialize)]
+struct Answer {
+    node: ThisNode,
+    members: Vec<Member>,
+    raft: Raft,
+}
+
+#[derive(Deserialize)]
+struct ThisNode {
+    address: String,
+    phase: String,
+}
+
+#[derive(Deserialize)]
+struct Member {
+    address: String,
+    state: String,
+    phase: String,
+    skewed: bool,
+    heard: Option<Millis>,
+    behind: usize,
+}
+
+/// The Raft group. Some members are missing while this node is not part of it.
+#[derive(Deserialize)]
+struct Raft {
+    leader: Option<String>,
+    applied: Option<usize>,
+}
+
+/// A node in the list.
+pub(super) struct Row {
+    pub(super) address: String,
+    pub(super) is_this: bool,
+    pub(super) is_leader: bool,
+    /// The state in a word, and the class of its color.
+    pub(super) state: (&'static str, &'static str),
+    /// What else is to be said of its state.
+    pub(super) remark: &'static str,
+    pub(super) heard: String,
+    pub(super) behind: usize,
+}
+
+/// The nodes, and what they agreed on.
+pub(super) struct Cluster {
+    pub(super) nodes: Vec<Row>,
+    pub(super) leader: Option<String>,
+    pub(super) applied: String,
+}
+
+fn remark(text: &Texts, phase: &str, skewed: bool) -> &'static str {
+    match phase {
+        _ if skewed => text.wrong_clock,
+        "loading" => text.loading,
+        "leaving" => text.leaving,
+        _ => "",
+    }
+}
+
+fn row(text: &Texts, member: Member, leader: Option<&str>) -> Row {
+    let state = match member.state.as_str() {
+        "up" => (text.up, "good"),
+        "suspect" => (text.suspect, "weak"),
+        _ => (text.down, "bad"),
+    };
+    let heard = member.heard.map(|millis| format!("{} {}", duration(text, millis), text.ago));
+    Row {
+        is_this: false,
+        is_leader: leader == Some(&member.address),
+        state,
+        remark: remark(text, &member.phase, member.skewed),
+        heard: heard.unwrap_or_else(|| text.never.to_owned()),
+        behind: member.behind,
+        address: member.address,
+    }
+}
+
+impl Cluster {
+    /// The cluster as this node sees it.
+    pub(super) async fn read(visit: &Visit) -> Result<Self, PageError> {
+        let Answer { node, members, raft } = visit.ask("/roster/v1/cluster", []).await?;
+        let (text, leader) = (visit.text, raft.leader.as_deref());
+        let own = Row {
+            is_this: true,
+            is_leader: leader == Some(&node.address),
+            state: (text.up, "good"),
+            remark: remark(text, &node.phase, false),
+            heard: String::new(),
+            behind: 0,
+            address: node.address,
+        };
+        let mut nodes: Vec<Row> = members.into_iter().map(|member| row(text, member, leader)).chain([own]).collect();
+        nodes.sort_by(|a, b| a.address.cmp(&b.address));
+        Ok(Self { nodes, applied: grouped(raft.applied.unwrap_or_default()), leader: raft.leader })
+    }
+}
+
+#[derive(Template)]
+#[template(path = "cluster.html")]
+struct ClusterPage<'a> {
+    frame: Frame<'a>,
+    cluster: Cluster,
+}
+
+/// `GET /console/cluster`
+pub(super) async fn show(visit: Arc<Visit>) -> Page {
+    let cluster = Cluster::read(&visit).await?;
+    Ok(ClusterPage { frame: visit.frame(Section::Cluster, visit.text.cluster), cluster }.render()?)
+}

@@ -1,0 +1,189 @@
+//! Documents with their versions.
+
+use std::sync::Arc;
+
+use askama::Template;
+use axum::http::StatusCode;
+use serde::Deserialize;
+use similar::{ChangeTag, TextDiff};
+
+use crate::{
+    api::console::{
+        frame::{Frame, PAGE_SIZE, Pager, Section, grouped, moment, url},
+        namespaces::{Namespace, all_namespaces},
+        visit::{Page, PageError, Visit},
+    },
+    model::{DEFAULT_GROUP, Millis},
+};
+
+/// Unchanged lines around each change.
+const CONTEXT_LINES: usize = 3;
+
+/// A version of a document, as the API answers it.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Version {
+    group: String,
+    document: String,
+    format: String,
+    md5: String,
+    revision: u64,
+    bytes: usize,
+    changed_at: Millis,
+    user: String,
+    address: String,
+    /// Only [`text`] answers it.
+    #[serde(default)]
+    text: String,
+    /// The change that removed the document.
+    removed: Option<serde::de::IgnoredAny>,
+}
+
+impl Version {
+    fn moment(&self) -> String {
+        moment(self.changed_at)
+    }
+
+    /// The user, or the address if nobody had to log in.
+    fn by(&self) -> &str {
+        if self.user.is_empty() { &self.address } else { &self.user }
+    }
+
+    fn href(&self, namespace: &str) -> String {
+        url("/console/document", [("namespace", namespace), ("group", &self.group), ("document", &self.document)])
+    }
+}
+
+#[derive(Template)]
+#[template(path = "documents.html")]
+struct DocumentsPage<'a> {
+    frame: Frame<'a>,
+    namespaces: Vec<Namespace>,
+    namespace: &'a str,
+    name: &'a str,
+    group: &'a str,
+    total: String,
+    rows: Vec<Version>,
+    pager: Pager,
+}
+
+/// `GET /console/documents?namespace=&name=&group=&page=`
+pub(super) async fn list(visit: Arc<Visit>) -> Page {
+    let (namespace, name, group) = (visit.namespace(), visit.param("name"), visit.param("group"));
+    let pattern = |part: &str| if part.is_empty() { String::new() } else { format!("*{part}*") };
+    let (names, groups) = (pattern(name), pattern(group));
+    let query = [("namespace", namespace), ("document", names.as_str()), ("group", &groups)];
+    let (all, namespaces) =
+        tokio::join!(visit.ask::<Vec<Version>>("/roster/v1/documents", query), all_namespaces(&visit));
+    let (all, number) = (all?, visit.page_number());
+    let shared = [("namespace", visit.param("namespace")), ("name", name), ("group", group)];
+    let page = DocumentsPage {
+        frame: visit.frame(Section::Documents, visit.text.documents),
+        namespaces: namespaces?,
+        namespace,
+        name,
+        group,
+        total: grouped(all.len()),
+        pager: Pager::new("/console/documents", &shared, number, all.len()),
+        rows: all.into_iter().skip((number - 1).saturating_mul(PAGE_SIZE)).take(PAGE_SIZE).collect(),
+    };
+    Ok(page.render()?)
+}
+
+/// A line of a comparison.
+struct Line {
+    /// The class of its color. Empty for an unchanged line.
+    class: &'static str,
+    /// What happened to it, for people who do not see the color.
+    sign: &'static str,
+    text: String,
+}
+
+/// The changed lines with some lines around them.
+fn compare(before: &str, after: &str) -> Vec<Line> {
+    let diff = TextDiff::from_lines(before, after);
+    let groups = diff.grouped_ops(CONTEXT_LINES);
+    let changes = groups.iter().flatten().flat_map(|part| diff.iter_changes(part));
+    let line = |change: similar::Change<&str>| {
+        let (class, sign) = match change.tag() {
+            ChangeTag::Delete => ("removed", "-"),
+            ChangeTag::Insert => ("added", "+"),
+            ChangeTag::Equal => ("", " "),
+        };
+        Line { class, sign, text: change.value().trim_end_matches(['\r', '\n']).to_owned() }
+    };
+    changes.map(line).collect()
+}
+
+#[derive(Template)]
+#[template(path = "document.html")]
+struct DocumentPage<'a> {
+    frame: Frame<'a>,
+    namespace: &'a str,
+    group: &'a str,
+    document: &'a str,
+    /// The version that is shown. None for a new document, and for one that was removed.
+    shown: Option<Version>,
+    is_current: bool,
+    /// The changes from the shown version to the current one.
+    compared: Option<Vec<Line>>,
+    versions: Vec<Version>,
+}
+
+impl DocumentPage<'_> {
+    fn is_format(&self, format: &str) -> bool {
+        self.shown.as_ref().is_some_and(|shown| shown.format == format)
+    }
+
+    fn version(&self, revision: &u64, compare: &str) -> String {
+        let revision = revision.to_string();
+        let names = [("namespace", self.namespace), ("group", self.group), ("document", self.document)];
+        url("/console/document", names.into_iter().chain([("revision", revision.as_str()), ("compare", compare)]))
+    }
+}
+
+/// A version with its text. None if there is no such document.
+async fn text(visit: &Visit, names: [(&str, &str); 3], revision: &str) -> Result<Option<Version>, PageError> {
+    match visit.ask("/roster/v1/documents/text", names.into_iter().chain([("revision", revision)])).await {
+        Ok(version) => Ok(Some(version)),
+        Err(PageError::Api { status: StatusCode::NOT_FOUND, .. }) if revision.is_empty() => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// `GET /console/document?namespace=&group=&document=&revision=&compare=`. Without a document it is a form for a new one.
+pub(super) async fn show(visit: Arc<Visit>) -> Page {
+    let group = Some(visit.param("group")).filter(|group| !group.is_empty()).unwrap_or(DEFAULT_GROUP);
+    let (namespace, document, revision) = (visit.namespace(), visit.param("document"), visit.param("revision"));
+    let names = [("namespace", namespace), ("group", group), ("document", document)];
+    let (mut versions, mut shown, mut is_current, mut compared) = (Vec::new(), None, true, None);
+    if !document.is_empty() {
+        versions = visit.ask("/roster/v1/documents/versions", names).await?;
+        shown = text(&visit, names, revision).await?;
+        let current = if revision.is_empty() { None } else { text(&visit, names, "").await? };
+        if let (Some(shown), Some(current)) = (&shown, &current) {
+            is_current = shown.revision == current.revision;
+            compared = (!visit.param("compare").is_empty()).then(|| compare(&shown.text, &current.text));
+        } else {
+            is_current = revision.is_empty();
+        }
+    }
+    let title = if document.is_empty() { visit.text.new_document } else { document };
+    let frame = visit.frame(Section::Documents, title);
+    let page = DocumentPage { frame, namespace, group, document, shown, is_current, compared, versions };
+    Ok(page.render()?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_comparison_has_the_changed_lines_and_some_around_them() {
+        let many: String = (0..20).map(|line| format!("{line}\n")).collect();
+        let signs = |before: &str, after: &str| compare(before, after).iter().map(|line| line.sign).collect::<String>();
+        assert_eq!(signs("a\nb\n", "a\nb\n"), "");
+        assert_eq!(signs("a\nb\r\nc", "a\nx\nc"), " -+ ");
+        assert_eq!(signs(&many, &many.replace("10\n", "x\n")), "   -+   ");
+    }
+}

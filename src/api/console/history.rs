@@ -1,0 +1,182 @@
+//! What happened to instances, and why. The texts are those of `roster explain`.
+
+use std::sync::Arc;
+
+use askama::Template;
+use serde::Deserialize;
+
+use crate::{
+    api::console::{
+        clients::Clients,
+        frame::{Frame, Section, moment, service_url, url},
+        service::{ServiceNames, instance_address, state_of_instance},
+        texts::Texts,
+        visit::{Page, PageError, Visit},
+    },
+    model::Millis,
+};
+
+/// Events on pages about something else.
+const LATEST: usize = 12;
+/// Events of each node for a page. Nodes also note what subscribers acknowledge, so fewer are shown.
+const ASKED: &str = "200";
+/// Subscribers may still acknowledge a change that is younger, in milliseconds.
+const YOUNG: Millis = 3_000;
+
+/// What happened, as the API answers it.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct History {
+    answer: Vec<String>,
+    instances: Vec<Registered>,
+    pub(super) events: Vec<Told>,
+    begins: Millis,
+    now: Millis,
+    cut: bool,
+    silent_nodes: Vec<String>,
+    down_nodes: Vec<String>,
+}
+
+/// An instance that is registered now.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Registered {
+    namespace: String,
+    group: String,
+    service: String,
+    ip: String,
+    port: u16,
+    healthy: bool,
+    enabled: bool,
+    weight: f64,
+}
+
+/// Something that happened.
+#[derive(Deserialize)]
+pub(super) struct Told {
+    at: Millis,
+    namespace: Option<String>,
+    group: Option<String>,
+    service: Option<String>,
+    ip: Option<String>,
+    port: Option<u16>,
+    pub(super) text: String,
+}
+
+impl History {
+    /// The newest events of these services. None if the nodes record nothing.
+    pub(super) async fn latest<'a>(
+        visit: &Visit,
+        query: impl IntoIterator<Item = (&'a str, &'a str)>,
+    ) -> Result<Option<Self>, PageError> {
+        match visit.ask::<Self>("/roster/v1/explain", query.into_iter().chain([("limit", ASKED)])).await {
+            Ok(mut history) => {
+                history.events = history.events.split_off(history.events.len().saturating_sub(LATEST));
+                Ok(Some(history))
+            }
+            Err(error) if error.is_not_found() => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Whether more about the newest event may be known soon.
+    pub(super) fn is_young(&self) -> bool {
+        self.events.last().is_some_and(|event| self.now.saturating_sub(event.at) < YOUNG)
+    }
+
+    /// Nodes that may know more.
+    fn missing(&self) -> Vec<&String> {
+        self.silent_nodes.iter().chain(&self.down_nodes).collect()
+    }
+
+    fn begins(&self) -> String {
+        moment(self.begins)
+    }
+}
+
+impl Registered {
+    fn href(&self) -> String {
+        service_url(&self.namespace, &self.group, &self.service)
+    }
+
+    fn address(&self) -> String {
+        instance_address(&self.ip, self.port)
+    }
+
+    fn state(&self, text: &Texts) -> (&'static str, &'static str) {
+        state_of_instance(text, self.enabled, self.healthy)
+    }
+}
+
+impl Told {
+    pub(super) fn moment(&self) -> String {
+        moment(self.at)
+    }
+
+    /// The service, and its page.
+    pub(super) fn service(&self) -> Option<(&str, String)> {
+        let (namespace, group, service) = (self.namespace.as_ref()?, self.group.as_ref()?, self.service.as_ref()?);
+        Some((service, service_url(namespace, group, service)))
+    }
+
+    /// The address of the instance, and its own history.
+    pub(super) fn instance(&self) -> Option<(String, String)> {
+        let (ip, port) = (self.ip.as_ref()?, self.port?);
+        let names = ServiceNames {
+            namespace: self.namespace.as_ref()?,
+            group: self.group.as_ref()?,
+            service: self.service.as_ref()?,
+        };
+        Some((instance_address(ip, port), names.history_of(ip, port)))
+    }
+}
+
+#[derive(Template)]
+#[template(path = "history.html")]
+struct HistoryPage<'a> {
+    frame: Frame<'a>,
+    names: ServiceNames<'a>,
+    ip: &'a str,
+    /// Whether events are about several instances.
+    is_named: bool,
+    /// Everything at the same IP address.
+    neighbours: String,
+    history: History,
+    clients: Option<Clients>,
+}
+
+/// The page of everything at an IP address.
+pub(super) fn address_url(ip: &str) -> String {
+    url("/console/history", [("ip", ip)])
+}
+
+/// `GET /console/history?namespace=&group=&service=&ip=&port=`: the history of a service, of an instance, or of an address with all
+/// services on it. Without parameters it is the history of everything.
+pub(super) async fn show(visit: Arc<Visit>) -> Page {
+    let (names, ip, port) = (ServiceNames::of(&visit), visit.param("ip"), visit.param("port"));
+    let query = names.query().into_iter().chain([("ip", ip), ("port", port), ("limit", ASKED)]);
+    let is_address = names.service.is_empty() && !ip.is_empty();
+    let clients = async {
+        match is_address {
+            true => Clients::find(&visit, [("ip", ip)]).await.map(Some),
+            false => Ok(None),
+        }
+    };
+    let (history, clients) = tokio::join!(visit.ask::<History>("/roster/v1/explain", query), clients);
+    let title = match port.parse() {
+        Ok(port) => instance_address(ip, port),
+        Err(_) if !ip.is_empty() => ip.to_owned(),
+        Err(_) if !names.service.is_empty() => names.service.to_owned(),
+        Err(_) => visit.text.history.to_owned(),
+    };
+    let page = HistoryPage {
+        frame: visit.frame(Section::Services, title),
+        is_named: names.service.is_empty() || ip.is_empty(),
+        names,
+        ip,
+        neighbours: address_url(ip),
+        history: history?,
+        clients: clients?,
+    };
+    Ok(page.render()?)
+}

@@ -1,0 +1,70 @@
+//! The parts of a sentence that pages show in another way: times and commands.
+
+use std::time::UNIX_EPOCH;
+
+use crate::{api::console::frame::moment, model::Millis};
+
+/// A part of a sentence.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Part<'a> {
+    Text(&'a str),
+    /// A command or a setting, which is between backticks in the sentence.
+    Code(&'a str),
+    /// A time such as `2026-12-23 12:03:10 UTC`, also as browsers read it. They show it in their time zone.
+    Moment(&'a str, String),
+}
+
+/// Splits a sentence of the API.
+pub(super) fn parts(sentence: &str) -> Vec<Part<'_>> {
+    let mut all = Vec::new();
+    for (number, part) in sentence.split('`').enumerate() {
+        if number % 2 == 1 { all.push(Part::Code(part)) } else { split_moments(part, &mut all) }
+    }
+    all.retain(|part| *part != Part::Text(""));
+    all
+}
+
+fn split_moments<'a>(mut text: &'a str, all: &mut Vec<Part<'a>>) {
+    const LENGTH: usize = "2026-12-23 12:03:10".len();
+    while let Some(end) = text.find(" UTC") {
+        let time = end.checked_sub(LENGTH).and_then(|begin| Some((begin, text.get(begin..end)?)));
+        let at = time.and_then(|(begin, time)| Some((begin, humantime::parse_rfc3339_weak(time).ok()?)));
+        let (before, rest) = text.split_at(end + " UTC".len());
+        match at.and_then(|(begin, at)| Some((begin, at.duration_since(UNIX_EPOCH).ok()?))) {
+            Some((begin, at)) => {
+                all.push(Part::Text(&before[..begin]));
+                all.push(Part::Moment(&before[begin..], moment(at.as_millis() as Millis)));
+            }
+            None => all.push(Part::Text(before)),
+        }
+        text = rest;
+    }
+    all.push(Part::Text(text));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_and_commands_are_found() {
+        let at = Part::Moment("2026-12-23 12:03:10 UTC", "2026-12-23T12:03:10Z".to_owned());
+        assert_eq!(
+            parts("a is missing since 2026-12-23 12:03:10 UTC. `roster audit` shows who."),
+            [
+                Part::Text("a is missing since "),
+                at,
+                Part::Text(". "),
+                Part::Code("roster audit"),
+                Part::Text(" shows who.")
+            ]
+        );
+        for sentence in ["不健康 UTC", "service of 4026-99-23 12:03:10 UTC", "", "a UTC UTC"] {
+            let text = parts(sentence).into_iter().map(|part| match part {
+                Part::Text(text) => text,
+                other => panic!("{other:?}"),
+            });
+            assert_eq!(text.collect::<String>(), sentence);
+        }
+    }
+}

@@ -1,0 +1,247 @@
+//! Encoded answers. The records of a service are encoded once. For each question they are copied behind its header and its
+//! name, which has the same length in any case.
+
+use std::net::IpAddr;
+
+use domain::{
+    base::{
+        Name, Rtype, Serial, Ttl,
+        iana::{Class, Rcode},
+        rdata::ComposeRecordData,
+    },
+    rdata::{A, Aaaa, Soa, Srv},
+};
+use fastrand::Rng;
+
+use crate::api::dns::{
+    endpoint::{Endpoint, Host},
+    name::{INSTANCE, instance_label},
+    query::{Edns, HEADER, OPT, Question, TCP_BYTES, UDP_BYTES},
+};
+
+/// A pointer to the name of the question.
+const ASKED: [u8; 2] = pointer(HEADER);
+/// Pointers reach this far into a message.
+const POINTED: usize = 0x4000;
+/// Bytes of an SRV record before the name of its target: pointer, type, class, TTL, length, priority, weight and port.
+const BEFORE_TARGET: usize = 18;
+/// Length of an A record, and of an AAAA record.
+const A_BYTES: usize = 16;
+const AAAA_BYTES: usize = 28;
+/// Times for secondary servers. There are none, but an SOA record needs such times.
+const HOUR: u32 = 3_600;
+
+/// The zone, as all its answers need it.
+#[derive(Clone, Debug)]
+pub(super) struct Zone {
+    /// Its name, in lower case.
+    pub(super) name: Name<Vec<u8>>,
+    /// The TTL of all records and of negative answers.
+    pub(super) ttl: u32,
+}
+
+/// The records of an answer, encoded for all questions with names of one length.
+#[derive(Clone, Debug)]
+pub(super) struct Answer {
+    rcode: Rcode,
+    /// The records of the answer section, and then the others.
+    records: Vec<u8>,
+    /// Where each record of the answer section ends.
+    ends: Vec<u16>,
+    /// Records in the authority section.
+    authority: u16,
+    /// Records in the additional section. They can be left out.
+    additional: u16,
+    /// Whether there is no room for all records, even over TCP.
+    pub(super) is_cut: bool,
+}
+
+impl Answer {
+    /// An error, without records.
+    pub(super) fn error(rcode: Rcode) -> Self {
+        Self { rcode, records: Vec::new(), ends: Vec::new(), authority: 0, additional: 0, is_cut: false }
+    }
+
+    /// An answer without records of the wanted type. Its SOA record tells caches how long they may keep it.
+    pub(super) fn negative(question: &Question<'_>, zone: &Zone, rcode: Rcode) -> Self {
+        let mut answer = Self { authority: 1, ..Self::error(rcode) };
+        answer.push_soa(question, zone);
+        answer
+    }
+
+    /// The SOA record of the zone.
+    pub(super) fn soa(question: &Question<'_>, zone: &Zone) -> Self {
+        let mut answer = Self::error(Rcode::NOERROR);
+        answer.push_soa(question, zone);
+        answer.ends.push(answer.records.len() as u16);
+        answer
+    }
+
+    /// The records of the wanted type for these instances, which are sorted by address. Without any, the answer is negative.
+    pub(super) fn of(question: &Question<'_>, zone: &Zone, endpoints: &[Endpoint]) -> Self {
+        let is_wanted = |ip: &IpAddr| match question.rtype {
+            Rtype::A => ip.is_ipv4(),
+            Rtype::AAAA => ip.is_ipv6(),
+            _ => false,
+        };
+        let mut answer = Self::error(Rcode::NOERROR);
+        if question.rtype == Rtype::SRV {
+            answer.push_srv(question, zone, endpoints);
+        } else {
+            let mut ips: Vec<IpAddr> = endpoints.iter().filter_map(|one| one.host.ip()).filter(is_wanted).collect();
+            ips.dedup();
+            answer.push_all(question, &ips, |records, ip| push_address(records, &ASKED, zone.ttl, *ip));
+        }
+        if answer.ends.is_empty() { Self::negative(question, zone, Rcode::NOERROR) } else { answer }
+    }
+
+    fn push_soa(&mut self, question: &Question<'_>, zone: &Zone) {
+        let apex = HEADER + question.name().len() - zone.name.len();
+        let administrator = [b"\x0ahostmaster", zone.name.as_slice()].concat();
+        let administrator = Name::from_octets(administrator).expect("a zone is short");
+        let [hour, ttl] = [HOUR, zone.ttl].map(Ttl::from_secs);
+        let data = Soa::new(&zone.name, &administrator, Serial(1), hour, hour, hour, ttl);
+        push(&mut self.records, &pointer(apex), zone.ttl, &data);
+    }
+
+    /// Adds a record for each item to the answer section, until the longest message is full.
+    fn push_all<T>(&mut self, question: &Question<'_>, items: &[T], write: impl Fn(&mut Vec<u8>, &T)) {
+        for item in items {
+            write(&mut self.records, item);
+            if question.start() + self.records.len() + OPT > TCP_BYTES {
+                self.records.truncate(self.ends.last().copied().unwrap_or_default().into());
+                self.is_cut = true;
+                return;
+            }
+            self.ends.push(self.records.len() as u16);
+        }
+    }
+
+    /// Adds SRV records, and the addresses of their targets if there is room for all of them.
+    fn push_srv(&mut self, question: &Question<'_>, zone: &Zone, endpoints: &[Endpoint]) {
+        self.push_all(question, endpoints, |records, one| {
+            let data = Srv::new(0, one.weight, one.port, target(one, zone));
+            push(records, &ASKED, zone.ttl, &data);
+        });
+        let begin = self.records.len();
+        let mut start = 0;
+        for (one, end) in endpoints.iter().zip(&self.ends) {
+            let at = question.start() + start + BEFORE_TARGET;
+            start = usize::from(*end);
+            let Some(ip) = one.host.ip() else { continue };
+            let owner = if at < POINTED { pointer(at).to_vec() } else { self.far_owner(question, one, ip) };
+            push_address(&mut self.records, &owner, zone.ttl, ip);
+            self.additional += 1;
+            if question.start() + self.records.len() + OPT > TCP_BYTES {
+                self.records.truncate(begin);
+                self.additional = 0;
+                return;
+            }
+        }
+    }
+
+    /// The name of a target that is too far behind for a pointer: its own label, and a pointer to the rest of the first target.
+    /// The first target is no host name, because those are last.
+    fn far_owner(&self, question: &Question<'_>, one: &Endpoint, ip: IpAddr) -> Vec<u8> {
+        let label = instance_label(ip, one.port);
+        let first = usize::from(self.records[BEFORE_TARGET]);
+        let parent = pointer(question.start() + BEFORE_TARGET + 1 + first);
+        [&[label.len() as u8], label.as_bytes(), &parent].concat()
+    }
+
+    /// Writes the answer to a question. Returns whether records of the answer section are missing.
+    pub(super) fn write(&self, question: &Question<'_>, dice: &mut Rng, out: &mut Vec<u8>) -> bool {
+        let room = question.most.saturating_sub(question.start());
+        let all = self.ends.last().copied().unwrap_or_default();
+        let (mut answers, mut end, mut additional) = (self.ends.len(), self.records.len(), self.additional);
+        if end > room && additional > 0 {
+            (end, additional) = (all.into(), 0);
+        }
+        if end > room {
+            answers = self.ends.partition_point(|end| usize::from(*end) <= room);
+            end = answers.checked_sub(1).map_or(0, |last| self.ends[last].into());
+        }
+        let is_cut = answers < self.ends.len();
+        let mut header = question.reply();
+        header.set_aa(self.rcode == Rcode::NOERROR || self.rcode == Rcode::NXDOMAIN);
+        header.set_tc(is_cut);
+        header.set_rcode(self.rcode);
+        let with_opt = additional + u16::from(question.edns != Edns::None);
+        let counts = [u16::from(!question.bytes.is_empty()), answers as u16, self.authority, with_opt];
+        out.clear();
+        out.extend_from_slice(header.as_slice());
+        counts.iter().for_each(|count| out.extend_from_slice(&count.to_be_bytes()));
+        out.extend_from_slice(question.bytes);
+        out.extend_from_slice(&self.records[..end]);
+        // Only the order changes. If the answer is cut, the same addresses remain each time.
+        let answered = &mut out[question.start()..];
+        match question.rtype {
+            Rtype::A => shuffle::<A_BYTES>(answered, answers, dice),
+            Rtype::AAAA => shuffle::<AAAA_BYTES>(answered, answers, dice),
+            _ => {}
+        }
+        push_opt(question, out);
+        is_cut
+    }
+
+    /// Whether there are records of the wanted type.
+    pub(super) fn has_records(&self) -> bool {
+        !self.ends.is_empty()
+    }
+}
+
+const fn pointer(to: usize) -> [u8; 2] {
+    (0xC000 | to as u16).to_be_bytes()
+}
+
+fn push<D: ComposeRecordData>(records: &mut Vec<u8>, owner: &[u8], ttl: u32, data: &D) {
+    records.extend_from_slice(owner);
+    let Ok(()) = data.rtype().compose(records);
+    let Ok(()) = Class::IN.compose(records);
+    let Ok(()) = Ttl::from_secs(ttl).compose(records);
+    let Ok(()) = data.compose_len_rdata(records);
+}
+
+fn push_address(records: &mut Vec<u8>, owner: &[u8], ttl: u32, ip: IpAddr) {
+    match ip {
+        IpAddr::V4(ip) => push(records, owner, ttl, &A::new(ip)),
+        IpAddr::V6(ip) => push(records, owner, ttl, &Aaaa::new(ip)),
+    }
+}
+
+/// Answers a question with EDNS: the size that this node takes, and version 0.
+fn push_opt(question: &Question<'_>, out: &mut Vec<u8>) {
+    if question.edns == Edns::None {
+        return;
+    }
+    let [high, low] = (UDP_BYTES as u16).to_be_bytes();
+    // Together with the code in the header, 1 is BADVERS.
+    let extended = u8::from(question.edns == Edns::Newer);
+    out.extend_from_slice(&[0, 0, 41, high, low, extended, 0, 0, 0, 0, 0]);
+}
+
+/// The name of an instance.
+fn target(one: &Endpoint, zone: &Zone) -> Name<Vec<u8>> {
+    let mut name = Vec::with_capacity(64);
+    let mut push = |label: &str| {
+        name.push(label.len() as u8);
+        name.extend_from_slice(label.as_bytes());
+    };
+    match (&one.host, one.host.ip()) {
+        (Host::Name(host), _) => host.split('.').for_each(&mut push),
+        (_, ip) => {
+            push(&instance_label(ip.expect("all others have an address"), one.port));
+            push(INSTANCE);
+            name.extend_from_slice(&zone.name.as_slice()[..zone.name.len() - 1]);
+        }
+    }
+    name.push(0);
+    Name::from_octets(name).expect("the labels are short")
+}
+
+/// Puts the first `count` records in a random order. Each takes `BYTES`.
+fn shuffle<const BYTES: usize>(records: &mut [u8], count: usize, dice: &mut Rng) {
+    if let Some(some) = records.as_chunks_mut::<BYTES>().0.get_mut(..count) {
+        dice.shuffle(some);
+    }
+}

@@ -1,0 +1,83 @@
+//! The instances of a service as DNS shows them.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+
+use crate::engine::registry::ServiceView;
+
+/// The weight of an instance is multiplied by this. HAProxy divides it by the same number, so with less it would not see any
+/// difference between small weights.
+const SCALE: f64 = 256.0;
+/// Above this weight the scaled one would be too large. Then all weights of the service become smaller.
+const LARGEST: f64 = 255.0;
+
+/// Where an instance is. The order is that of SRV records.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Host {
+    V4(Ipv4Addr),
+    V6(Ipv6Addr),
+    /// An instance that was registered with a host name.
+    Name(String),
+}
+
+/// An instance that can take requests.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Endpoint {
+    pub(super) host: Host,
+    pub(super) port: u16,
+    /// At least 1.
+    pub(super) weight: u16,
+}
+
+impl Host {
+    fn of(address: &str) -> Option<Self> {
+        match address.parse() {
+            Ok(IpAddr::V4(ip)) => Some(Self::V4(ip)),
+            Ok(IpAddr::V6(ip)) => Some(Self::V6(ip)),
+            Err(_) => is_host_name(address).then(|| Self::Name(address.to_ascii_lowercase())),
+        }
+    }
+
+    pub(super) fn ip(&self) -> Option<IpAddr> {
+        match self {
+            Self::V4(ip) => Some((*ip).into()),
+            Self::V6(ip) => Some((*ip).into()),
+            Self::Name(_) => None,
+        }
+    }
+}
+
+impl Endpoint {
+    /// An instance whose weight does not matter.
+    pub(super) fn at(address: SocketAddr) -> Self {
+        let host = match address.ip() {
+            IpAddr::V4(ip) => Host::V4(ip),
+            IpAddr::V6(ip) => Host::V6(ip),
+        };
+        Self { host, port: address.port(), weight: 1 }
+    }
+}
+
+/// Whether DNS can show this name. Labels have at most 63 bytes, and a name 255 with its lengths.
+fn is_host_name(name: &str) -> bool {
+    let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
+    let is_label = |label: &str| (1..=63).contains(&label.len()) && label.bytes().all(is_legal);
+    name.len() <= 253 && name.split('.').all(is_label)
+}
+
+/// The instances of a service that can take requests, by address and port. Two instances with the same address and port are one
+/// here, because many consumers would send it twice the requests.
+pub(super) fn endpoints(view: &ServiceView, cluster: Option<&str>) -> Vec<Endpoint> {
+    let callable = view.callable();
+    let wanted = callable.iter().filter(|one| cluster.is_none_or(|cluster| cluster.eq_ignore_ascii_case(&one.cluster)));
+    let mut all: Vec<(Host, u16, f64)> =
+        wanted.filter_map(|one| Some((Host::of(&one.ip)?, one.port, one.weight))).collect();
+    all.sort_by(|a, b| (&a.0, a.1).cmp(&(&b.0, b.1)).then(b.2.total_cmp(&a.2)));
+    all.dedup_by(|a, b| (&a.0, a.1) == (&b.0, b.1));
+    let largest = all.iter().map(|(_, _, weight)| *weight).fold(0.0, f64::max);
+    let scale = if largest > LARGEST { f64::from(u16::MAX) / largest } else { SCALE };
+    let shown = |(host, port, weight): (Host, u16, f64)| {
+        let weight = (weight * scale).round().clamp(1.0, u16::MAX.into()) as u16;
+        Endpoint { host, port, weight }
+    };
+    all.into_iter().map(shown).collect()
+}

@@ -1,0 +1,224 @@
+//! Answers DNS questions about services, over UDP and TCP on a port of its own.
+//!
+//! `name.rs` says which names there are. `resolver.rs` finds the service of a question and keeps the encoded answers, without
+//! sockets. `docs/discovery.md` describes all this for users, and what their programs do with it.
+
+mod answer;
+mod cache;
+mod endpoint;
+mod name;
+mod query;
+mod rate_limit;
+mod resolver;
+#[cfg(test)]
+mod resolver_test;
+mod tcp;
+mod udp;
+
+use std::{
+    fmt, io,
+    net::{IpAddr, SocketAddr},
+    str::FromStr,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
+
+use compact_str::CompactString;
+use domain::base::Name;
+use fastrand::Rng;
+use metrics::{Counter, counter};
+use serde::{Deserialize, Deserializer, de};
+use thiserror::Error;
+use tokio::{net::TcpListener, task::JoinSet};
+use tokio_util::sync::CancellationToken;
+
+pub use query::Transport;
+pub use resolver::{Answers, Moment, Outcome};
+
+use crate::{
+    api::dns::{rate_limit::SourceLimit, udp::UdpSocket},
+    runtime::{Runtime, metrics::names},
+    wire::peer::Phase,
+};
+
+/// Settings of the DNS server.
+#[derive(Clone, Debug)]
+pub struct DnsSettings {
+    /// The port for UDP and TCP. 0 chooses a free one.
+    pub port: u16,
+    /// The namespaces that may be asked for. The first is the default one.
+    pub namespaces: Vec<CompactString>,
+    /// The name that all answered names end with.
+    pub zone: ZoneName,
+    /// The TTL of all answers, in seconds.
+    pub ttl: u32,
+    /// Questions over UDP that one IP address may ask in a second. `None` for no limit.
+    pub questions_per_ip: Option<u32>,
+}
+
+/// The name of a zone, in lower case.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ZoneName(Name<Vec<u8>>);
+
+/// A name that cannot be that of a zone.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[error("`{0}` is not a zone such as nacos or services.example.com, with at most 64 letters")]
+pub struct ZoneNameError(String);
+
+impl Default for ZoneName {
+    fn default() -> Self {
+        Self(Name::vec_from_str("nacos").expect("a name"))
+    }
+}
+
+impl FromStr for ZoneName {
+    type Err = ZoneNameError;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        // Names of instances and services need the rest of the 255 bytes.
+        const LONGEST: usize = 64;
+        let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_' || byte == b'.';
+        let name = Name::vec_from_str(&text.to_ascii_lowercase()).ok();
+        let name = name.filter(|name| !name.is_root() && text.len() <= LONGEST && text.bytes().all(is_legal));
+        name.map(Self).ok_or_else(|| ZoneNameError(text.to_owned()))
+    }
+}
+
+impl fmt::Display for ZoneName {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(out)
+    }
+}
+
+impl<'de> Deserialize<'de> for ZoneName {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        String::deserialize(from)?.parse().map_err(de::Error::custom)
+    }
+}
+
+/// The DNS server of a node.
+pub struct Dns {
+    address: SocketAddr,
+    responder: Arc<Responder>,
+}
+
+impl Dns {
+    /// Opens the sockets. The second value answers questions until `stop` completes, first with SERVFAIL.
+    pub fn open<S: Future<Output = ()>>(
+        host: IpAddr,
+        settings: &DnsSettings,
+        runtime: Arc<Runtime>,
+        stop: S,
+    ) -> io::Result<(Self, impl Future<Output = ()> + use<S>)> {
+        let (tcp, udp) = listen(SocketAddr::new(host, settings.port))?;
+        let (address, responder) = (tcp.local_addr()?, Arc::new(Responder::new(settings, runtime)));
+        let serving = serve(tcp, udp, responder.clone(), stop);
+        Ok((Self { address, responder }, serving))
+    }
+
+    /// The node knows its services, so questions get real answers from now on. Returns the address of both sockets.
+    pub fn begin(&self) -> SocketAddr {
+        self.responder.has_begun.store(true, Ordering::Release);
+        tracing::info!(address = %self.address, "answers DNS questions");
+        self.address
+    }
+}
+
+async fn serve(tcp: TcpListener, udp: Vec<UdpSocket>, responder: Arc<Responder>, stop: impl Future<Output = ()>) {
+    let (ended, mut sockets, mut listener) = (CancellationToken::new(), JoinSet::new(), JoinSet::new());
+    for socket in udp {
+        sockets.spawn(socket.serve(responder.clone(), ended.clone()));
+    }
+    listener.spawn(tcp::accept(tcp, responder));
+    stop.await;
+    ended.cancel();
+    while sockets.join_next().await.is_some() {}
+}
+
+/// Opens the sockets on one port. A free port for TCP may be in use for UDP, so with port 0 it tries several.
+fn listen(address: SocketAddr) -> io::Result<(TcpListener, Vec<UdpSocket>)> {
+    const ATTEMPTS: usize = 20;
+    let open = || {
+        // TCP first: only one process can listen on a TCP port, while the UDP sockets share theirs.
+        let tcp = tcp::listen(address)?;
+        let udp = udp::open(tcp.local_addr()?)?;
+        Ok((tcp, udp))
+    };
+    let mut opened = open();
+    for _ in 1..ATTEMPTS {
+        if opened.is_ok() || address.port() != 0 {
+            break;
+        }
+        opened = open();
+    }
+    opened
+}
+
+/// Answers messages for all sockets, and counts them.
+struct Responder {
+    runtime: Arc<Runtime>,
+    /// Whether the node has loaded its persistent instances.
+    has_begun: AtomicBool,
+    answers: Answers,
+    limit: SourceLimit,
+    /// By [`Outcome`].
+    outcomes: [Counter; 6],
+    limited: Counter,
+    /// Answers with missing records, over UDP and TCP.
+    cut: [Counter; 2],
+}
+
+impl Responder {
+    fn new(settings: &DnsSettings, runtime: Arc<Runtime>) -> Self {
+        let count = |result: &'static str| counter!(names::DNS_QUESTIONS, "result" => result);
+        Self {
+            runtime,
+            has_begun: AtomicBool::new(false),
+            answers: Answers::new(settings),
+            limit: SourceLimit::new(settings.questions_per_ip),
+            outcomes: ["answered", "empty", "unknown_name", "unavailable", "refused", "invalid"].map(count),
+            limited: count("limited"),
+            cut: ["udp", "tcp"].map(|transport| counter!(names::DNS_CUT, "transport" => transport)),
+        }
+    }
+
+    fn moment(&self) -> Moment<'_> {
+        let has_begun = self.has_begun.load(Ordering::Acquire);
+        let phase = if has_begun { self.runtime.cluster().phase } else { Phase::Loading };
+        Moment { reader: self.runtime.reader(), phase, now: self.runtime.clock().tick() }
+    }
+
+    /// Writes the answer to a message into `out`. Returns false if it needs none.
+    fn answer(
+        &self,
+        moment: Moment<'_>,
+        message: &[u8],
+        transport: Transport,
+        dice: &mut Rng,
+        out: &mut Vec<u8>,
+    ) -> bool {
+        let Some((outcome, is_cut)) = self.answers.answer(moment, message, transport, dice, out) else { return false };
+        self.outcomes[outcome as usize].increment(1);
+        if is_cut {
+            self.cut[transport as usize].increment(1);
+        }
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_zone_is_a_short_host_name() {
+        for (text, name) in [("nacos", "nacos"), ("Services.Example.com.", "services.example.com")] {
+            assert_eq!(text.parse::<ZoneName>().map(|zone| zone.to_string()), Ok(name.to_owned()));
+        }
+        for text in ["", ".", "a b", "a..b", "ä", "a\\046b", &"a".repeat(65), &"a.".repeat(33)] {
+            assert_eq!(text.parse::<ZoneName>(), Err(ZoneNameError(text.to_owned())), "{text}");
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! DNS over TCP. A client may ask many questions on one connection.
+
+use std::{io, net::SocketAddr, sync::Arc, time::Duration};
+
+use fastrand::Rng;
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader},
+    net::{TcpListener, TcpStream},
+    task::JoinSet,
+    time::{sleep, timeout},
+};
+
+use crate::{
+    api::dns::{Responder, Transport},
+    runtime::{FairLimit, connection, draw_bits},
+};
+
+/// Connections at the same time. Each needs up to 128 KiB.
+const CONNECTIONS: usize = 1_000;
+/// A connection without questions is closed after this time. HAProxy asks each second, and keeps its connection.
+const IDLE: Duration = Duration::from_secs(30);
+/// How long a client may take to read an answer.
+const WRITE: Duration = Duration::from_secs(5);
+/// The longest question. A name has 255 bytes, and options of EDNS are short.
+const QUESTION_BYTES: usize = 4_096;
+/// Connections that may wait until they are accepted.
+const BACKLOG: i32 = 1_024;
+/// Pause after a failed accept. The usual reason is that there are no free file descriptors.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+pub(super) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
+    connection::listen(address, BACKLOG)
+}
+
+/// Accepts connections and answers their questions. Never completes.
+pub(super) async fn accept(listener: TcpListener, responder: Arc<Responder>) {
+    let mut connections = JoinSet::new();
+    let limit = Arc::new(FairLimit::new(CONNECTIONS));
+    loop {
+        let accepted = listener.accept().await;
+        while connections.try_join_next().is_some() {}
+        match accepted {
+            Ok((stream, from)) => {
+                connections.spawn(serve(stream, from, limit.clone(), responder.clone()));
+            }
+            Err(error) => {
+                tracing::warn!(%error, "cannot accept DNS connections");
+                sleep(ACCEPT_PAUSE).await;
+            }
+        }
+    }
+}
+
+async fn serve(stream: TcpStream, from: SocketAddr, limit: Arc<FairLimit>, responder: Arc<Responder>) {
+    match limit.run(from.ip().into(), answer_all(stream, &responder)).await {
+        None => responder.limited.increment(1),
+        Some(Err(error)) => tracing::debug!(%error, "a DNS connection ended"),
+        Some(Ok(())) => {}
+    }
+}
+
+/// Answers questions in their order, until the client closes the connection or is idle.
+async fn answer_all(stream: TcpStream, responder: &Responder) -> io::Result<()> {
+    stream.set_nodelay(true)?;
+    let mut stream = BufReader::with_capacity(512, stream);
+    let mut dice = Rng::with_seed(draw_bits()? as u64);
+    let (mut question, mut answer, mut message) = (Vec::new(), Vec::new(), Vec::new());
+    loop {
+        timeout(IDLE, read(&mut stream, &mut question)).await??;
+        if responder.answer(responder.moment(), &question, Transport::Tcp, &mut dice, &mut answer) {
+            // The length and the answer in one write, because some clients expect them in one packet.
+            message.clear();
+            message.extend_from_slice(&(answer.len() as u16).to_be_bytes());
+            message.extend_from_slice(&answer);
+            timeout(WRITE, stream.write_all(&message)).await??;
+        }
+    }
+}
+
+async fn read(stream: &mut BufReader<TcpStream>, question: &mut Vec<u8>) -> io::Result<()> {
+    let length = usize::from(stream.read_u16().await?);
+    if length > QUESTION_BYTES {
+        return Err(io::Error::new(io::ErrorKind::InvalidData, format!("a question of {length} bytes")));
+    }
+    question.resize(length, 0);
+    stream.read_exact(question).await.map(drop)
+}

@@ -1,0 +1,175 @@
+//! DNS over UDP. Each task has a socket of its own, and the kernel spreads the clients over them.
+
+use std::{
+    array,
+    io::{self, IoSliceMut},
+    net::{Ipv4Addr, Ipv6Addr, SocketAddr},
+    sync::Arc,
+    thread::available_parallelism,
+    time::Duration,
+};
+
+use fastrand::Rng;
+use quinn_udp::{RecvMeta, Transmit, UdpSocketState};
+use rustix::net::sockopt::set_socket_recv_buffer_size_force;
+use socket2::{Domain, Protocol, Socket, Type};
+use tokio::{
+    io::Interest,
+    task::yield_now,
+    time::{sleep, timeout},
+};
+use tokio_util::sync::CancellationToken;
+
+use crate::{
+    api::dns::{Moment, Responder, Transport},
+    runtime::draw_bits,
+};
+
+/// The most sockets. More do not make the node faster, because each answer takes microseconds.
+const SOCKETS: usize = 4;
+/// Size of the receive buffer of each socket. nginx asks for all instances of a service at once, two questions for each.
+const RECEIVE_BYTES: usize = 8 * 1024 * 1024;
+/// Receive buffers below this may lose questions in a burst, and the log says so.
+const ENOUGH_BYTES: usize = 4 * 1024 * 1024;
+/// Datagrams that are read at once.
+const BATCH: usize = 16;
+/// Space for one of them. The kernel may join several of one sender.
+const DATAGRAM_BYTES: usize = 64 * 1024;
+/// How long to wait until the send buffer has space. Then the answer is dropped, and the client asks again.
+const ROOM: Duration = Duration::from_millis(100);
+/// Pause after a failed read.
+const READ_PAUSE: Duration = Duration::from_millis(100);
+
+/// One of the sockets.
+pub(super) struct UdpSocket {
+    socket: tokio::net::UdpSocket,
+    /// Reads several datagrams at once, with the address that each was sent to. The answer must come from there.
+    state: UdpSocketState,
+    dice: Rng,
+}
+
+/// Opens all sockets.
+pub(super) fn open(address: SocketAddr) -> io::Result<Vec<UdpSocket>> {
+    let count = available_parallelism().map_or(1, usize::from).min(SOCKETS);
+    let sockets = (0..count).map(|_| open_one(address)).collect::<io::Result<Vec<_>>>()?;
+    let given = sockets.first().map_or(Ok(0), |first| socket2::SockRef::from(&first.socket).recv_buffer_size())?;
+    if given < ENOUGH_BYTES {
+        tracing::info!(
+            bytes = given,
+            "the DNS receive buffer is small; set net.core.rmem_max to {RECEIVE_BYTES} or more"
+        );
+    }
+    Ok(sockets)
+}
+
+fn open_one(address: SocketAddr) -> io::Result<UdpSocket> {
+    let socket = Socket::new(Domain::for_address(address), Type::DGRAM, Some(Protocol::UDP))?;
+    socket.set_reuse_port(true)?;
+    // Only an administrator may exceed the limit of the kernel.
+    if set_socket_recv_buffer_size_force(&socket, RECEIVE_BYTES).is_err() {
+        socket.set_recv_buffer_size(RECEIVE_BYTES)?;
+    }
+    socket.set_nonblocking(true)?;
+    socket.bind(&address.into())?;
+    let state = UdpSocketState::new((&socket).into())?;
+    let dice = Rng::with_seed(draw_bits()? as u64);
+    Ok(UdpSocket { socket: tokio::net::UdpSocket::from_std(socket.into())?, state, dice })
+}
+
+impl UdpSocket {
+    /// Answers questions until the server has `ended`. Then it still answers all that have arrived, because their senders would
+    /// wait for seconds.
+    pub(super) async fn serve(mut self, responder: Arc<Responder>, ended: CancellationToken) {
+        let (mut space, mut answer) = (vec![0; BATCH * DATAGRAM_BYTES], Vec::new());
+        let mut read = [RecvMeta::default(); BATCH];
+        loop {
+            match self.read(&mut space, &mut read, &ended).await {
+                Ok(count) => {
+                    let moment = responder.moment();
+                    for (datagrams, meta) in space.chunks(DATAGRAM_BYTES).zip(&read[..count]) {
+                        for question in datagrams[..meta.len].chunks(meta.stride.max(1)) {
+                            self.answer(&responder, moment, question, meta, &mut answer).await;
+                        }
+                    }
+                    // Other tasks get their turn between two batches.
+                    yield_now().await;
+                }
+                Err(_) if ended.is_cancelled() => return,
+                Err(error) => {
+                    tracing::debug!(%error, "cannot read DNS questions");
+                    sleep(READ_PAUSE).await;
+                }
+            }
+        }
+    }
+
+    /// Waits for datagrams. Returns how many entries of `read` describe some. After the end it waits no more.
+    async fn read(
+        &self,
+        space: &mut [u8],
+        read: &mut [RecvMeta; BATCH],
+        ended: &CancellationToken,
+    ) -> io::Result<usize> {
+        loop {
+            let mut receive = || {
+                let mut spaces = space.chunks_mut(DATAGRAM_BYTES);
+                let mut spaces: [_; BATCH] = array::from_fn(|_| IoSliceMut::new(spaces.next().unwrap_or_default()));
+                self.state.recv((&self.socket).into(), &mut spaces, read)
+            };
+            let Some(ready) = ended.run_until_cancelled(self.socket.readable()).await else {
+                self.close().await?;
+                return receive();
+            };
+            ready?;
+            match self.socket.try_io(Interest::READABLE, receive) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                other => return other,
+            }
+        }
+    }
+
+    /// Refuses datagrams from now on. Those that have arrived can still be read.
+    async fn close(&self) -> io::Result<()> {
+        let mut own = self.socket.local_addr()?;
+        if own.ip().is_unspecified() {
+            own.set_ip(if own.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() });
+        }
+        // A connected socket takes datagrams from one address only. Here this is its own.
+        self.socket.connect(own).await
+    }
+
+    async fn answer(
+        &mut self,
+        responder: &Responder,
+        moment: Moment<'_>,
+        question: &[u8],
+        meta: &RecvMeta,
+        answer: &mut Vec<u8>,
+    ) {
+        if !responder.limit.admits(meta.addr.ip(), moment.now) {
+            responder.limited.increment(1);
+            return;
+        }
+        if !responder.answer(moment, question, Transport::Udp, &mut self.dice, answer) {
+            return;
+        }
+        let sent = match self.send(meta, answer) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                match timeout(ROOM, self.socket.writable()).await {
+                    Ok(Ok(())) => self.send(meta, answer),
+                    _ => Err(error),
+                }
+            }
+            sent => sent,
+        };
+        if let Err(error) = sent {
+            tracing::debug!(to = %meta.addr, %error, "cannot send a DNS answer");
+        }
+    }
+
+    fn send(&self, meta: &RecvMeta, contents: &[u8]) -> io::Result<()> {
+        let transmit =
+            Transmit { destination: meta.addr, ecn: None, contents, segment_size: None, src_ip: meta.dst_ip };
+        self.socket.try_io(Interest::WRITABLE, || self.state.try_send((&self.socket).into(), &transmit))
+    }
+}

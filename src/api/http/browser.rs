@@ -1,0 +1,161 @@
+//! Keeps pages of other sites away from a node that needs no login.
+//!
+//! A browser sends requests of any page to any address that the user can reach, also to 127.0.0.1. Such a page cannot read the
+//! response, but the request is performed. So the node refuses changes that a page of another site asks for. A page could also
+//! let the name of its own site point to 127.0.0.1, and then read everything. So a node for this machine only accepts no names
+//! that may belong to such a site.
+
+use std::net::IpAddr;
+
+use axum::http::{HeaderMap, HeaderName, Uri, header, uri::Authority};
+use thiserror::Error;
+
+use crate::{api::http::Origin, engine::acl::Need};
+
+/// Says whether a page of the same site sent the request. Not all browsers send it.
+const SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
+/// Domains that nobody can register in the public DNS.
+const PRIVATE_DOMAINS: [&str; 4] = [".localhost", ".local", ".internal", ".test"];
+
+/// Why a request is refused that a web page may have sent.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub(crate) enum PageError {
+    /// The page belongs to another site.
+    #[error(
+        "a page of another site sent this request. Only pages of the sites in the setting cors_origins may do this."
+    )]
+    OtherSite,
+    /// The name may belong to another site.
+    #[error(
+        "this node is only for this machine, and '{0}' is no name of this machine. Use 127.0.0.1, or set cors_origins or auth = on."
+    )]
+    OtherHost(String),
+}
+
+/// Decides whether a request may come from a page of another site.
+#[derive(Clone, Debug)]
+pub struct BrowserRules {
+    /// Sites whose pages may do everything.
+    pub origins: Vec<Origin>,
+    /// Whether the node accepts connections from this machine only.
+    pub is_loopback: bool,
+}
+
+impl BrowserRules {
+    /// Checks a request for an operation with this need. Programs that are no browsers send no `Origin`, so they pass.
+    pub(crate) fn check(&self, need: Need, uri: &Uri, headers: &HeaderMap) -> Result<(), PageError> {
+        if need == Need::Nothing || self.origins.iter().any(Origin::is_any) {
+            return Ok(());
+        }
+        let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
+        let host = host(uri, headers);
+        if self.is_loopback && !is_private(host) && !self.origins.iter().any(|origin| origin.host() == host) {
+            return Err(PageError::OtherHost(host.to_owned()));
+        }
+        if !matches!(need, Need::Write(_) | Need::OwnAccount | Need::Admin) {
+            return Ok(());
+        }
+        let is_foreign = match (text(header::ORIGIN), text(SITE)) {
+            (_, Some("same-origin" | "none")) | (None, None) => false,
+            (Some(origin), _) => {
+                let is_own = origin.split_once("://").is_some_and(|(_, of)| of == host);
+                !is_own && !self.origins.iter().any(|allowed| allowed.as_str() == origin)
+            }
+            (None, Some(_)) => true,
+        };
+        if is_foreign { Err(PageError::OtherSite) } else { Ok(()) }
+    }
+}
+
+/// The host that a request is for, with the port unless it is the usual one. HTTP/2 has it in the URI.
+fn host<'a>(uri: &'a Uri, headers: &'a HeaderMap) -> &'a str {
+    let named = || headers.get(header::HOST).and_then(|value| value.to_str().ok());
+    uri.authority().map(Authority::as_str).or_else(named).unwrap_or_default()
+}
+
+/// Whether a page of this node sent the request. Browsers say this in one of three headers, and pages cannot change them. The
+/// first one is missing without TLS.
+pub fn is_from_own_page(uri: &Uri, headers: &HeaderMap) -> bool {
+    let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
+    let host = host(uri, headers);
+    let is_own = |page: &str| page.split_once("://").is_some_and(|(_, rest)| rest.split('/').next() == Some(host));
+    match (text(SITE), text(header::ORIGIN).or_else(|| text(header::REFERER))) {
+        (Some(site), _) => site == "same-origin",
+        (None, Some(page)) => is_own(page),
+        (None, None) => false,
+    }
+}
+
+/// Whether `host`, with or without a port, is an IP address or a name that no public site can have.
+fn is_private(host: &str) -> bool {
+    let Ok(authority) = host.parse::<Authority>() else { return host.is_empty() };
+    let name = authority.host().trim_matches(['[', ']']).trim_end_matches('.').to_lowercase();
+    name.parse::<IpAddr>().is_ok() || !name.contains('.') || PRIVATE_DOMAINS.iter().any(|domain| name.ends_with(domain))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::acl::Scope;
+
+    const WRITE: Need = Need::Write(Scope::Service);
+    const READ: Need = Need::Read(Scope::Service);
+
+    fn check(need: Need, headers: &[(&'static str, &str)]) -> Result<(), PageError> {
+        let rules =
+            BrowserRules { origins: vec!["https://ops.example.com".parse().expect("legal")], is_loopback: true };
+        let headers = headers.iter().map(|(name, value)| (HeaderName::from_static(name), value.parse().expect("text")));
+        rules.check(need, &Uri::from_static("/"), &headers.collect())
+    }
+
+    #[test]
+    fn a_page_of_another_site_can_change_nothing() {
+        let own = ("host", "localhost:8848");
+        for (headers, expected) in [
+            (vec![own], Ok(())),
+            (vec![own, ("origin", "http://localhost:8848")], Ok(())),
+            (vec![own, ("origin", "https://ops.example.com"), ("sec-fetch-site", "cross-site")], Ok(())),
+            (vec![own, ("sec-fetch-site", "none")], Ok(())),
+            (vec![own, ("origin", "https://evil.example.com")], Err(PageError::OtherSite)),
+            (vec![own, ("origin", "http://localhost:3000")], Err(PageError::OtherSite)),
+            (vec![own, ("origin", "null")], Err(PageError::OtherSite)),
+            (vec![own, ("sec-fetch-site", "cross-site")], Err(PageError::OtherSite)),
+            (vec![own, ("sec-fetch-site", "same-site")], Err(PageError::OtherSite)),
+        ] {
+            assert_eq!(check(WRITE, &headers), expected, "{headers:?}");
+            assert_eq!(check(READ, &headers), Ok(()), "{headers:?}");
+        }
+    }
+
+    #[test]
+    fn own_pages_are_recognized_with_and_without_tls() {
+        let own = ("host", "10.0.0.1:8848");
+        for (headers, expected) in [
+            (vec![own], false),
+            (vec![own, ("sec-fetch-site", "same-origin")], true),
+            (vec![own, ("sec-fetch-site", "same-site"), ("origin", "http://10.0.0.1:8848")], false),
+            (vec![own, ("sec-fetch-site", "none")], false),
+            (vec![own, ("origin", "http://10.0.0.1:8848")], true),
+            (vec![own, ("origin", "http://10.0.0.1:3000"), ("referer", "http://10.0.0.1:8848/")], false),
+            (vec![own, ("referer", "http://10.0.0.1:8848/console/")], true),
+            (vec![own, ("referer", "http://10.0.0.1:3000/10.0.0.1:8848")], false),
+            (vec![own, ("referer", "http://10.0.0.1:88480/")], false),
+            (vec![own, ("origin", "null")], false),
+        ] {
+            let map = headers.iter().map(|(name, value)| (HeaderName::from_static(name), value.parse().expect("text")));
+            assert_eq!(is_from_own_page(&Uri::from_static("/"), &map.collect()), expected, "{headers:?}");
+        }
+    }
+
+    #[test]
+    fn a_node_for_this_machine_accepts_no_names_of_public_sites() {
+        for host in ["", "127.0.0.1:8848", "[::1]:8848", "localhost", "nacos:8848", "host.docker.internal:8848"] {
+            assert_eq!(check(READ, &[("host", host)]), Ok(()), "{host}");
+        }
+        assert_eq!(check(READ, &[("host", "ops.example.com")]), Ok(()), "a proxy passes the name on");
+        for host in ["evil.example.com:8848", "127.0.0.1.example.com", "localhost.example.com"] {
+            assert_eq!(check(READ, &[("host", host)]), Err(PageError::OtherHost(host.into())));
+            assert_eq!(check(Need::Nothing, &[("host", host)]), Ok(()));
+        }
+    }
+}

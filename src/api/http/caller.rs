@@ -1,0 +1,201 @@
+//! The sender of a request, as its headers describe it.
+
+use std::{
+    net::{IpAddr, Ipv4Addr},
+    time::Duration,
+};
+
+use axum::http::{Extensions, HeaderMap, Uri, header::COOKIE};
+use base64::{Engine, prelude::BASE64_STANDARD};
+use compact_str::CompactString;
+use ipnet::IpNet;
+
+use crate::{api::http::is_from_own_page, auth::Credentials};
+
+/// Address of the client. The server adds it to the extensions of each request.
+#[derive(Clone, Copy, Debug)]
+pub struct ClientAddress(pub IpAddr);
+
+impl ClientAddress {
+    /// Follows `X-Forwarded-For`, or else `X-Real-IP`, back from the other end of the connection while it is a trusted proxy. Each
+    /// proxy appends the address that it sees. Clients can write anything before that.
+    pub fn resolve(peer: IpAddr, headers: &HeaderMap, proxies: &[IpNet]) -> Self {
+        let is_proxy = |ip: IpAddr| proxies.iter().any(|proxy| proxy.contains(&ip));
+        let mut client = peer.to_canonical();
+        if is_proxy(client) {
+            let name = if headers.contains_key("x-forwarded-for") { "x-forwarded-for" } else { "x-real-ip" };
+            let hops = headers.get_all(name).iter().flat_map(|line| line.as_bytes().split(|byte| *byte == b','));
+            let mut hops = hops.rev().map_while(|hop| str::from_utf8(hop).ok()?.trim().parse::<IpAddr>().ok());
+            while is_proxy(client)
+                && let Some(hop) = hops.next()
+            {
+                client = hop.to_canonical();
+            }
+        }
+        Self(client)
+    }
+
+    /// The address in the extensions of a request. Unspecified for a request that came over no socket.
+    pub fn of(extensions: &Extensions) -> IpAddr {
+        extensions.get::<Self>().map_or(Ipv4Addr::UNSPECIFIED.into(), |address| address.0)
+    }
+}
+
+/// Name and version of the client software, from `User-Agent` or, for the C++ SDK, from `Client-Version`.
+pub(crate) fn agent(headers: &HeaderMap) -> &str {
+    first_of(headers, ["User-Agent", "Client-Version"])
+}
+
+pub(crate) fn text<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
+    headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default().trim()
+}
+
+fn first_of<'a>(headers: &'a HeaderMap, names: [&str; 2]) -> &'a str {
+    names.map(|name| text(headers, name)).into_iter().find(|text| !text.is_empty()).unwrap_or_default()
+}
+
+/// The cookie with the token of somebody who logged in to the console.
+pub const SESSION_COOKIE: &str = "roster-session";
+
+/// The token in the cookie of the console. Only requests for pages and requests of these pages may use it.
+pub fn session_token(headers: &HeaderMap) -> Option<&str> {
+    let all = headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok()).flat_map(|all| all.split(';'));
+    let mut pairs = all.filter_map(|pair| pair.trim().split_once('='));
+    pairs.find(|(name, token)| *name == SESSION_COOKIE && !token.is_empty()).map(|(_, token)| token)
+}
+
+/// The login in the headers of a request.
+#[derive(Clone, Default)]
+pub(crate) enum HeaderLogin {
+    #[default]
+    None,
+    Token(String),
+    Password {
+        user: String,
+        password: String,
+    },
+}
+
+impl HeaderLogin {
+    /// Nacos clients send `accessToken` or `Authorization: Bearer`. Prometheus and people also use `Basic`.
+    /// The cookie counts only in requests of the console, so pages of other sites can do nothing with it.
+    fn read(uri: &Uri, headers: &HeaderMap) -> Self {
+        let token = text(headers, "accessToken");
+        if !token.is_empty() {
+            return Self::Token(token.to_owned());
+        }
+        let authorization = text(headers, "Authorization");
+        if let Some(token) = authorization.strip_prefix("Bearer ") {
+            return Self::Token(token.trim().to_owned());
+        }
+        let decoded = authorization.strip_prefix("Basic ").and_then(|basic| BASE64_STANDARD.decode(basic.trim()).ok());
+        let decoded = decoded.and_then(|bytes| String::from_utf8(bytes).ok());
+        match decoded.as_deref().and_then(|pair| pair.split_once(':')) {
+            Some((user, password)) => Self::Password { user: user.to_owned(), password: password.to_owned() },
+            None => match session_token(headers).filter(|_| is_from_own_page(uri, headers)) {
+                Some(token) => Self::Token(token.to_owned()),
+                None => Self::None,
+            },
+        }
+    }
+
+    /// The login, without its storage.
+    pub(crate) fn credentials(&self) -> Credentials<'_> {
+        match self {
+            Self::None => Credentials::None,
+            Self::Token(token) => Credentials::Token(token),
+            Self::Password { user, password } => Credentials::Password { user, password },
+        }
+    }
+}
+
+/// The sender of a request.
+#[derive(Clone, Default)]
+pub(crate) struct Caller {
+    /// See [`agent`].
+    pub(crate) agent: CompactString,
+    /// Name of the application. Empty if the request does not contain it.
+    pub(crate) app: CompactString,
+    /// Who the sender says to be.
+    pub(crate) login: HeaderLogin,
+    /// How long the sender waits for a change of a document.
+    pub(crate) poll: Option<Duration>,
+}
+
+impl Caller {
+    pub(crate) fn read(uri: &Uri, headers: &HeaderMap) -> Self {
+        let text = |name| text(headers, name);
+        Self {
+            agent: agent(headers).into(),
+            app: first_of(headers, ["app", "Client-AppName"]).into(),
+            login: HeaderLogin::read(uri, headers),
+            poll: text("Long-Pulling-Timeout")
+                .parse()
+                .ok()
+                .filter(|_| text("Long-Pulling-Timeout-No-Hangup") != "true")
+                .map(Duration::from_millis),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn header_map(headers: &[(&str, &str)]) -> HeaderMap {
+        headers.iter().map(|(name, value)| (name.parse().expect("a name"), value.parse().expect("text"))).collect()
+    }
+
+    fn caller(headers: &[(&str, &str)]) -> Caller {
+        Caller::read(&Uri::default(), &header_map(headers))
+    }
+
+    #[test]
+    fn the_agent_is_the_first_header_that_is_not_empty() {
+        assert_eq!(caller(&[("user-agent", "Nacos-Java-Client:v1.4.8")]).agent, "Nacos-Java-Client:v1.4.8");
+        let cpp = [("user-agent", ""), ("client-version", "Nacos-C-Client:v1.0.21")];
+        assert_eq!(caller(&cpp).agent, "Nacos-C-Client:v1.0.21");
+        assert_eq!(caller(&[]).agent, "");
+    }
+
+    #[test]
+    fn a_login_is_a_token_or_a_password() {
+        let login = |name, value| caller(&[(name, value)]).login;
+        assert_eq!(login("accesstoken", "t").credentials(), Credentials::Token("t"));
+        assert_eq!(login("authorization", "Bearer t").credentials(), Credentials::Token("t"));
+        let basic = login("authorization", "Basic YW5uOnA6dw==");
+        assert_eq!(basic.credentials(), Credentials::Password { user: "ann", password: "p:w" });
+        for other in ["t", "bearer t", "Basic !", "Basic YW5u"] {
+            assert_eq!(login("authorization", other).credentials(), Credentials::None, "{other}");
+        }
+    }
+
+    #[test]
+    fn the_cookie_of_the_console_counts_only_in_its_own_requests() {
+        let cookie = ("cookie", "a=b; roster-session=t");
+        let login = |site| caller(&[cookie, ("sec-fetch-site", site)]).login;
+        assert_eq!(login("same-origin").credentials(), Credentials::Token("t"));
+        for site in ["same-site", "cross-site", "none"] {
+            assert_eq!(login(site).credentials(), Credentials::None, "{site}");
+        }
+        assert_eq!(caller(&[cookie]).login.credentials(), Credentials::None);
+        let other = caller(&[cookie, ("sec-fetch-site", "same-origin"), ("accesstoken", "other")]).login;
+        assert_eq!(other.credentials(), Credentials::Token("other"));
+    }
+
+    #[test]
+    fn only_trusted_proxies_can_name_the_client() {
+        let proxies = ["10.0.0.0/24".parse().expect("a network")];
+        let (forwarded, real) = ("x-forwarded-for", "x-real-ip");
+        for (peer, headers, client) in [
+            ("10.9.9.9", &[(forwarded, "10.1.1.1"), (real, "10.1.1.1")][..], "10.9.9.9"),
+            ("10.0.0.9", &[(forwarded, "10.1.1.1, 10.2.2.2, 10.0.0.8"), (real, "10.3.3.3")], "10.2.2.2"),
+            ("10.0.0.9", &[(forwarded, "10.1.1.1"), (forwarded, "10.2.2.2")], "10.2.2.2"),
+            ("10.0.0.9", &[(forwarded, "10.1.1.1, unknown")], "10.0.0.9"),
+            ("::ffff:10.0.0.9", &[(real, "10.3.3.3")], "10.3.3.3"),
+        ] {
+            let found = ClientAddress::resolve(peer.parse().expect("an address"), &header_map(headers), &proxies);
+            assert_eq!(found.0.to_string(), client, "{peer} {headers:?}");
+        }
+    }
+}

@@ -1,0 +1,216 @@
+//! A request to an operation, from its login to its entry in the audit trail. Handlers of all APIs authorize and write through it.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering::Relaxed},
+};
+
+use axum::{
+    body::{Body, Bytes, HttpBody},
+    extract::Request,
+    http::{StatusCode, request::Parts},
+    response::{IntoResponse, Response},
+};
+use bytes::BytesMut;
+use http_body_util::BodyExt;
+use parking_lot::Mutex;
+
+use crate::{
+    api::{
+        http::{
+            Api, BODY_BYTES, caller,
+            caller::{Caller, ClientAddress},
+            params::{BodyFormat, Params, ParamsError},
+            status_of,
+        },
+        nacos::{http, http::AuditedChange},
+    },
+    auth::{AuthError, AuthMode, Authorized, Credentials, Principal},
+    engine::{
+        acl::{Need, OperationId, Protected, Target},
+        node::{Input, Reader, Reply},
+    },
+    model::Proposal,
+    runtime::connection::{Connection, Reservation},
+};
+
+/// A request whose sender is known, and whose parameters are read.
+pub(crate) struct Context {
+    pub(crate) api: Arc<Api>,
+    pub(crate) head: Parts,
+    pub(crate) caller: Caller,
+    pub(crate) params: Params,
+    pub(crate) principal: Principal,
+    pub(crate) operation: OperationId,
+    /// Whether the handler has asked for a permission.
+    is_authorized: AtomicBool,
+    change: Mutex<Option<Box<AuditedChange>>>,
+    /// The memory of the body.
+    reservation: Reservation,
+}
+
+impl Context {
+    /// A request without a body. Nothing is authorized yet.
+    pub(crate) fn new(
+        api: Arc<Api>,
+        operation: OperationId,
+        (head, caller): (Parts, Caller),
+        params: Params,
+        principal: Principal,
+    ) -> Self {
+        let (is_authorized, change, reservation) = Default::default();
+        Self { api, head, caller, params, principal, operation, is_authorized, change, reservation }
+    }
+
+    /// Reads a request. Refuses it if it has no login, or if the operation is not for its sender whatever the parameters are.
+    pub(crate) async fn open(
+        api: Arc<Api>,
+        operation: OperationId,
+        request: Request,
+        format: Option<BodyFormat>,
+    ) -> Result<Self, Response> {
+        let (mut head, body) = request.into_parts();
+        // Pages of other sites must be kept away while no login protects the node.
+        if api.authorizer.mode() != AuthMode::On
+            && let Err(why) = api.settings.browsers.check(operation.need(), &head.uri, &head.headers)
+        {
+            return Err(http::error_object(StatusCode::FORBIDDEN, &head.uri, &why.to_string()));
+        }
+        let params = Params::of_head(&mut head).await.map_err(IntoResponse::into_response)?;
+        let (caller, address) = (Caller::read(&head.uri, &head.headers), ClientAddress::of(&head.extensions));
+        let login = credentials(&caller, &params, operation.need());
+        let may_be_in_body = login == Credentials::None && format.is_some_and(|format| format != BodyFormat::Json);
+        let principal = api.authorizer.authenticate(login, address).await;
+        let mut this = Self::new(api, operation, (head, caller), params, principal);
+        if !may_be_in_body {
+            this.principal.require_login(operation).map_err(|why| this.refusal(&why))?;
+        }
+        if body.size_hint().lower() > BODY_BYTES as u64 {
+            return Err(ParamsError::TooLong.into_response());
+        }
+        // No operation for everybody has a JSON body.
+        if let Some(format) = format.filter(|format| *format != BodyFormat::Json || operation.need() != Need::Nothing) {
+            // Boxed, because most requests have no body, and the future for reading one is large.
+            Box::pin(this.read_body(body, format)).await.map_err(IntoResponse::into_response)?;
+        }
+        if may_be_in_body {
+            let login = credentials(&this.caller, &this.params, operation.need());
+            this.principal = this.api.authorizer.authenticate(login, address).await;
+        }
+        let admitted = match operation.need() {
+            Need::Nothing | Need::Login | Need::Admin => this.authorize(Target::Server).map(drop),
+            Need::Read(_) | Need::Write(_) | Need::OwnAccount => this.principal.require_login(operation),
+        };
+        admitted.map_err(|why| this.refusal(&why))?;
+        Ok(this)
+    }
+
+    /// Reserves memory for the bytes as they arrive.
+    async fn read_body(&mut self, mut body: Body, format: BodyFormat) -> Result<(), ParamsError> {
+        let mut bytes = BytesMut::new();
+        let connection = self.head.extensions.get::<Arc<Connection>>();
+        let reading = connection.map(|connection| (connection, connection.begin_reading()));
+        loop {
+            if let Some((connection, reading)) = &reading {
+                let needed = bytes.len().max(reading.deposit());
+                self.api.connections.reserve(&mut self.reservation, connection, || self.principal.party(), needed)?;
+            }
+            let Some(frame) = body.frame().await else { break };
+            bytes.extend_from_slice(&frame?.into_data().unwrap_or_default());
+            if bytes.len() > BODY_BYTES {
+                return Err(ParamsError::TooLong);
+            }
+        }
+        self.params.read_body(Bytes::from(bytes), format, &self.head.headers).await
+    }
+
+    /// The trimmed value of a header. Empty if it is missing.
+    pub(crate) fn header(&self, name: &str) -> &str {
+        caller::text(&self.head.headers, name)
+    }
+
+    /// Decides whether the sender may perform the operation on a value. The audit trail names the first such value.
+    pub(crate) fn authorize<T: Protected>(&self, value: T) -> Result<Authorized<T>, AuthError> {
+        let value = self.principal.authorize(self.operation, value)?;
+        self.is_authorized.store(true, Relaxed);
+        if self.operation.is_audited() {
+            self.audit(&*value);
+        }
+        Ok(value)
+    }
+
+    fn audit(&self, value: &impl Protected) {
+        self.change.lock().get_or_insert_with(|| Box::new(AuditedChange::begin(self, &value.target())));
+    }
+
+    /// For operations that are not about certain services or documents.
+    pub(crate) fn reader(&self) -> Result<&Reader, AuthError> {
+        Ok(self.api.reader(&self.authorize(Target::Server)?))
+    }
+
+    /// Changes what a client publishes, if the sender may.
+    pub(crate) async fn write(&self, input: Input) -> Result<Reply, AuthError> {
+        Ok(self.api.write(self.authorize(input)?).await?)
+    }
+
+    /// Proposes a change to the Raft group if the sender may make it, and waits until it is applied.
+    pub(crate) async fn propose(&self, proposal: Proposal) -> Result<Reply, AuthError> {
+        let proposal = self.authorize(proposal)?;
+        // Clients deregister their own instances all the time, but only people and tools remove persistent ones.
+        if self.operation == OperationId::DeregisterInstance {
+            self.audit(&*proposal);
+        }
+        if let Some(change) = &mut *self.change.lock() {
+            change.narrow(self, &proposal);
+        }
+        let _place = self.principal.begin_proposal()?;
+        Ok(self.api.group.propose(proposal.into_inner()).await?)
+    }
+
+    /// The response to a sender who may not do what it asks for. Nacos has the same one in all versions of its API.
+    pub(crate) fn refusal(&self, why: &AuthError) -> Response {
+        http::error_object(status_of(why), &self.head.uri, &why.to_string())
+    }
+
+    /// Ends the request. If its handler asked for no permission, only admins get the answer.
+    pub(crate) async fn close(mut self, mut response: Response) -> Response {
+        if response.status().is_success()
+            && !self.is_authorized.load(Relaxed)
+            && let Err(why) = self.authorize(Target::Server)
+        {
+            return self.refusal(&why);
+        }
+        if let Some(change) = self.change.get_mut().take() {
+            Box::pin(change.end(&self, response.status())).await;
+        }
+        response.extensions_mut().insert(self.principal.party());
+        response
+    }
+}
+
+impl Drop for Context {
+    /// The sender has hung up, or the time is over. The change may still happen.
+    fn drop(&mut self) {
+        if let Some(change) = self.change.get_mut().take()
+            && let Ok(executor) = tokio::runtime::Handle::try_current()
+        {
+            executor.spawn(change.end(self, StatusCode::GATEWAY_TIMEOUT));
+        }
+    }
+}
+
+/// The login of a request: from its headers, or from its parameters. The Node SDK sends the password with each request.
+fn credentials<'a>(caller: &'a Caller, params: &'a Params, need: Need) -> Credentials<'a> {
+    let (token, user, password) = (params.text("accessToken"), params.text("username"), params.text("password"));
+    match caller.login.credentials() {
+        _ if need == Need::Nothing => Credentials::None,
+        Credentials::None if !token.is_empty() => Credentials::Token(token),
+        // Operations on users have parameters with these names.
+        Credentials::None
+            if !user.is_empty() && !password.is_empty() && !matches!(need, Need::Admin | Need::OwnAccount) =>
+        {
+            Credentials::Password { user, password }
+        }
+        login => login,
+    }
+}

@@ -1,0 +1,133 @@
+//! The setting `cors_origins`: which web pages may call the node from a browser.
+
+use std::{fmt, str::FromStr, time::Duration};
+
+use axum::http::{HeaderValue, Method, Uri};
+use thiserror::Error;
+use tower_http::cors::{AllowHeaders, AllowOrigin, CorsLayer};
+
+/// How long a browser may cache the permission.
+const KEPT: Duration = Duration::from_secs(600);
+
+/// A web origin in the form that browsers send, or `*` for all origins.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Origin(String);
+
+/// The text is not a valid origin.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[error(
+    "`{0}` is not an origin: write it like https://ops.example.com or http://localhost:3000, without a path, or * for all"
+)]
+pub struct OriginError(String);
+
+impl Origin {
+    /// Whether this is `*`.
+    pub fn is_any(&self) -> bool {
+        self.0 == "*"
+    }
+
+    /// The origin as browsers send it.
+    pub(crate) fn as_str(&self) -> &str {
+        &self.0
+    }
+
+    /// The host, with the port unless it is the usual one.
+    pub(crate) fn host(&self) -> &str {
+        self.0.split_once("://").map_or("", |(_, host)| host)
+    }
+}
+
+impl FromStr for Origin {
+    type Err = OriginError;
+
+    /// Converts the text to the form that browsers send: lower case, and without the default port of the scheme.
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        if text == "*" {
+            return Ok(Self(text.to_owned()));
+        }
+        let origin = || {
+            let uri: Uri = text.parse().ok()?;
+            let (scheme, authority) = (uri.scheme_str()?, uri.authority()?);
+            let usual = match scheme {
+                "http" => 80,
+                "https" => 443,
+                _ => return None,
+            };
+            let host = authority.host().to_lowercase();
+            let port = authority.port_u16().filter(|port| *port != usual);
+            let port = port.map(|port| format!(":{port}")).unwrap_or_default();
+            // Refuses everything that is not written exactly like an origin: a wrong port, a password, a wildcard, a path or a
+            // query.
+            let whole = text.to_lowercase();
+            let whole = whole.strip_suffix('/').unwrap_or(&whole);
+            let written = [format!("{scheme}://{host}{port}"), format!("{scheme}://{host}:{usual}")];
+            (!host.contains('*') && written.iter().any(|written| written == whole)).then(|| written[0].clone())
+        };
+        origin().map(Self).ok_or_else(|| OriginError(text.to_owned()))
+    }
+}
+
+impl fmt::Display for Origin {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(&self.0)
+    }
+}
+
+/// Allows pages of these origins to call the node. `None` if there are no origins.
+pub fn cors(origins: &[Origin]) -> Option<CorsLayer> {
+    if origins.is_empty() {
+        return None;
+    }
+    let allowed = CorsLayer::new()
+        .allow_methods([Method::GET, Method::POST, Method::PUT, Method::PATCH, Method::DELETE])
+        .allow_headers(AllowHeaders::mirror_request())
+        .max_age(KEPT);
+    if origins.iter().any(Origin::is_any) {
+        return Some(allowed.allow_origin(AllowOrigin::any()));
+    }
+    let listed = origins.iter().map(|origin| HeaderValue::from_str(&origin.0).expect("an origin is plain ASCII"));
+    // Credentials are allowed for proxies in front of the node. The node itself does not use them.
+    Some(allowed.allow_origin(AllowOrigin::list(listed)).allow_credentials(true))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_origin_is_converted_to_the_form_that_browsers_send() {
+        for (text, origin) in [
+            ("*", "*"),
+            ("https://ops.example.com", "https://ops.example.com"),
+            ("https://Ops.Example.com:443/", "https://ops.example.com"),
+            ("http://localhost:3000", "http://localhost:3000"),
+            ("http://localhost:80", "http://localhost"),
+            ("http://[::1]:3000", "http://[::1]:3000"),
+            ("HTTP://10.0.0.1:443", "http://10.0.0.1:443"),
+        ] {
+            assert_eq!(text.parse::<Origin>().map(|origin| origin.0).as_deref(), Ok(origin), "{text}");
+        }
+    }
+
+    #[test]
+    fn an_invalid_origin_is_refused_with_an_example() {
+        for text in [
+            "",
+            "null",
+            "ops.example.com",
+            "localhost:3000",
+            "https://",
+            "https://ops.example.com/app",
+            "https://ops.example.com/?a",
+            "https://*.example.com",
+            "https://me:secret@ops.example.com",
+            "https://ops.example.com:99999",
+            "https://ops.example.com:",
+            "file:///tmp/page.html",
+            "https://例子.cn",
+        ] {
+            let fault = text.parse::<Origin>().expect_err(text).to_string();
+            assert!(fault.contains(text) && fault.contains("https://ops.example.com"), "{fault}");
+        }
+    }
+}

@@ -1,0 +1,215 @@
+//! Reads the parameters of a request from its path, its query and its body. Nacos clients use all of them.
+
+use axum::{
+    body::{Body, Bytes},
+    extract::{
+        FromRequest, FromRequestParts, Multipart, RawPathParams, Request,
+        multipart::{MultipartError, MultipartRejection},
+    },
+    http::{HeaderMap, StatusCode, header::CONTENT_TYPE, request::Parts},
+    response::{IntoResponse, Response},
+};
+use compact_str::CompactString;
+use serde_json::Value;
+use thiserror::Error;
+
+use crate::{
+    api::http::{ApiError, BODY_BYTES, bad_request, overloaded},
+    runtime::connection::BudgetError,
+};
+
+/// Limit for the number of parameters. No operation has more than twenty.
+const MOST: usize = 1_000;
+/// Parameters that nobody may read. The text of a document may contain passwords.
+const SECRETS: [&str; 7] = ["password", "oldPassword", "newPassword", "accessToken", "key", "content", "text"];
+/// Most requests have at most this many parameters.
+const EXPECTED: usize = 16;
+
+/// The parameters of a request. If a name is given twice, the first value counts, in this order: path, query, body.
+#[derive(Clone, Default)]
+pub(crate) struct Params {
+    pairs: Vec<(CompactString, CompactString)>,
+    /// The body if it is JSON, or why it cannot be parsed.
+    json: Option<Result<Value, String>>,
+}
+
+/// How a body is read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum BodyFormat {
+    Form,
+    Multipart,
+    Json,
+}
+
+impl BodyFormat {
+    /// The format that `Content-Type` names.
+    pub(crate) fn of(headers: &HeaderMap) -> Option<Self> {
+        let given = headers.get(CONTENT_TYPE)?.as_bytes();
+        let all = [
+            ("application/x-www-form-urlencoded", Self::Form),
+            ("multipart/form-data", Self::Multipart),
+            ("application/json", Self::Json),
+        ];
+        all.into_iter()
+            .find_map(|(name, format)| given.get(..name.len())?.eq_ignore_ascii_case(name.as_bytes()).then_some(format))
+    }
+}
+
+/// Why the parameters cannot be read.
+#[derive(Debug, Error)]
+pub(crate) enum ParamsError {
+    #[error("the body is incomplete: {0}")]
+    Body(#[from] axum::Error),
+    #[error(transparent)]
+    Budget(#[from] BudgetError),
+    /// A multipart body has no boundary.
+    #[error(transparent)]
+    Parts(#[from] MultipartRejection),
+    /// A part of a multipart body is too long or broken.
+    #[error(transparent)]
+    Part(#[from] MultipartError),
+    #[error("the body has more than {BODY_BYTES} bytes")]
+    TooLong,
+    #[error("the request has more than {MOST} parameters")]
+    TooMany,
+}
+
+impl IntoResponse for ParamsError {
+    fn into_response(self) -> Response {
+        match self {
+            ParamsError::Budget(full) => overloaded(full),
+            ParamsError::Parts(fault) => fault.into_response(),
+            ParamsError::Part(fault) => fault.into_response(),
+            ParamsError::TooLong => ApiError(StatusCode::PAYLOAD_TOO_LARGE, self.to_string()).into_response(),
+            ParamsError::Body(_) | ParamsError::TooMany => bad_request(self).into_response(),
+        }
+    }
+}
+
+impl Params {
+    /// The value of the parameter `name`.
+    pub(crate) fn get(&self, name: &str) -> Option<&str> {
+        self.pairs.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
+    }
+
+    /// All values of the parameter `name`.
+    pub(crate) fn all(&self, name: &str) -> impl Iterator<Item = &str> {
+        self.pairs.iter().filter(move |(key, _)| key == name).map(|(_, value)| value.as_str())
+    }
+
+    /// The value of the parameter `name`, or an empty string if it is missing.
+    pub(crate) fn text(&self, name: &str) -> &str {
+        self.get(name).unwrap_or_default()
+    }
+
+    /// The parsed JSON body. `None` if there is no body or it is not JSON.
+    pub(crate) fn json(&self) -> Result<Option<&Value>, &String> {
+        self.json.as_ref().map(Result::as_ref).transpose()
+    }
+
+    /// The value of the parameter `name`, or an error if it is missing.
+    pub(crate) fn required(&self, name: &str) -> Result<&str, ApiError> {
+        self.get(name)
+            .ok_or_else(|| ApiError(StatusCode::BAD_REQUEST, format!("Required parameter '{name}' is not present.")))
+    }
+
+    /// Adds a parameter. A value that the request has for this name has priority.
+    pub(crate) fn add(&mut self, name: CompactString, value: CompactString) {
+        self.pairs.push((name, value));
+    }
+
+    /// The names of the parameters, without those in a JSON body.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        self.pairs.iter().map(|(name, _)| name.as_str())
+    }
+
+    /// All parameters as JSON, for people. Passwords and keys are left out.
+    pub(crate) fn without_secrets(&self) -> Value {
+        let mut all = match self.json() {
+            Ok(Some(Value::Object(body))) => body.clone(),
+            _ => serde_json::Map::new(),
+        };
+        all.extend(self.pairs.iter().rev().map(|(name, value)| (name.to_string(), Value::from(value.as_str()))));
+        all.retain(|name, _| !SECRETS.contains(&name.as_str()));
+        all.into()
+    }
+
+    /// The parameters in the path and in the query.
+    pub(crate) async fn of_head(head: &mut Parts) -> Result<Self, ParamsError> {
+        let mut params = Self { pairs: Vec::with_capacity(EXPECTED), json: None };
+        // A path that cannot be decoded has no parameters.
+        if let Ok(path) = RawPathParams::from_request_parts(head, &()).await {
+            path.iter().try_for_each(|(name, value)| params.push(name.into(), value.into()))?;
+        }
+        params.read_pairs(head.uri.query().unwrap_or_default().as_bytes())?;
+        Ok(params)
+    }
+
+    /// Adds the parameters in the body.
+    pub(crate) async fn read_body(
+        &mut self,
+        body: Bytes,
+        format: BodyFormat,
+        headers: &HeaderMap,
+    ) -> Result<(), ParamsError> {
+        match format {
+            BodyFormat::Form => self.read_pairs(&body)?,
+            BodyFormat::Json if body.is_empty() => {}
+            BodyFormat::Json => self.json = Some(serde_json::from_slice(&body).map_err(|error| error.to_string())),
+            BodyFormat::Multipart => {
+                let mut request = Request::new(Body::from(body));
+                request.headers_mut().clone_from(headers);
+                self.read_parts(Multipart::from_request(request, &()).await?).await?;
+            }
+        }
+        Ok(())
+    }
+
+    fn read_pairs(&mut self, encoded: &[u8]) -> Result<(), ParamsError> {
+        form_urlencoded::parse(encoded).try_for_each(|(name, value)| self.push(name.into(), value.into()))
+    }
+
+    async fn read_parts(&mut self, mut parts: Multipart) -> Result<(), ParamsError> {
+        while let Some(part) = parts.next_field().await? {
+            if let Some(name) = part.name().map(CompactString::from) {
+                let value = part.text().await?;
+                self.push(name, value.into())?;
+            }
+        }
+        Ok(())
+    }
+
+    fn push(&mut self, name: CompactString, value: CompactString) -> Result<(), ParamsError> {
+        if self.pairs.len() == MOST {
+            return Err(ParamsError::TooMany);
+        }
+        self.add(name, value);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(all: &[&str]) -> Result<Params, ParamsError> {
+        let mut params = Params::default();
+        all.iter().try_for_each(|encoded| params.read_pairs(encoded.as_bytes()))?;
+        Ok(params)
+    }
+
+    #[test]
+    fn query_and_form_are_merged_and_the_first_value_counts() {
+        let params = read(&["a=1&b=%40%40", "a=2&c=x+y"]).expect("few");
+        assert_eq!((params.get("a"), params.get("b"), params.get("c")), (Some("1"), Some("@@"), Some("x y")));
+        assert_eq!((params.get("d"), params.text("d")), (None, ""));
+        assert!(params.required("d").is_err());
+    }
+
+    #[test]
+    fn parameters_are_counted_over_query_and_form() {
+        let query = "a=1&".repeat(MOST - 1);
+        assert!(read(&[&query, "b=2"]).is_ok());
+        assert!(matches!(read(&[&query, "b=2&c=3"]), Err(ParamsError::TooMany)));
+    }
+}

@@ -1,0 +1,145 @@
+//! What handlers can read of the registry. Each read takes the proof for what it returns.
+
+use std::{borrow::Borrow, ops::Range, sync::Arc};
+
+use compact_str::CompactString;
+
+use crate::{
+    api::http::Api,
+    auth::Authorized,
+    engine::{
+        acl::{Place, Protected, Target},
+        node::{Input, NodeError, Poll, Reader, Reply},
+        registry::{Selection, Service, ServiceView, StateHash, Views},
+    },
+    model::{ClientId, Document, DocumentKey, FormerDocument, ParamError, ServiceKey, Switches, matches_pattern},
+    wire::List,
+};
+
+/// All services of a namespace, or of all namespaces.
+pub(crate) struct AllServices(pub(crate) Option<CompactString>);
+
+/// The documents of a namespace whose names match patterns. `*` stands for any text, and an empty pattern for all.
+pub(crate) struct DocumentSearch<'a> {
+    namespace: CompactString,
+    group: &'a str,
+    id: &'a str,
+}
+
+impl Protected for AllServices {
+    fn target(&self) -> Target {
+        Target::Services(self.0.as_deref().map_or_else(Place::everything, Place::namespace))
+    }
+}
+
+impl Protected for DocumentSearch<'_> {
+    fn target(&self) -> Target {
+        Target::Documents(Place::namespace(&self.namespace))
+    }
+}
+
+impl<'a> DocumentSearch<'a> {
+    pub(crate) fn new(namespace: &str, group: &'a str, id: &'a str) -> Result<Self, ParamError> {
+        Ok(Self { namespace: DocumentKey::new(namespace, "", "any")?.namespace, group: group.trim(), id: id.trim() })
+    }
+
+    fn matches(&self, key: &DocumentKey) -> bool {
+        let matches = |pattern: &str, name| pattern.is_empty() || matches_pattern(pattern, name);
+        matches(self.group, &key.group) && matches(self.id, &key.id)
+    }
+}
+
+impl Api {
+    fn unchecked(&self) -> &Reader {
+        self.connections.runtime().reader()
+    }
+
+    /// For reads that only one operation has. It must keep to what the proof is for.
+    pub(crate) fn reader<T>(&self, _proof: &Authorized<T>) -> &Reader {
+        self.unchecked()
+    }
+
+    /// All services, for searches. They must leave out what their principal may not read.
+    pub(crate) fn unfiltered(&self) -> Result<&Views, NodeError> {
+        self.unchecked().complete()
+    }
+
+    /// The current switches.
+    pub(crate) fn switches(&self) -> Arc<Switches> {
+        self.unchecked().switches()
+    }
+
+    /// The hash of all lists.
+    pub(crate) fn state_hash(&self) -> StateHash {
+        self.unchecked().views().state()
+    }
+
+    /// A service, also if lists do not show it.
+    pub(crate) fn service(
+        &self,
+        key: &Authorized<impl Borrow<ServiceKey>>,
+    ) -> Result<Option<(Arc<Service>, ServiceView)>, NodeError> {
+        self.unchecked().service((**key).borrow())
+    }
+
+    /// The services, sorted by namespace, group and name.
+    pub(crate) fn services<'a>(
+        &'a self,
+        all: &'a Authorized<AllServices>,
+    ) -> Result<impl Iterator<Item = Arc<Service>>, NodeError> {
+        Ok(self.unchecked().complete()?.services(all.0.as_deref()))
+    }
+
+    /// The list of a service. With a consumer, the selector of the service applies.
+    pub(crate) fn query(
+        &self,
+        service: &Authorized<ServiceKey>,
+        consumer: Option<&ClientId>,
+        selection: Selection,
+    ) -> Result<List, NodeError> {
+        let now = self.connections.runtime().clock().now();
+        match consumer {
+            Some(consumer) => self.unchecked().query_for(consumer, now, service, selection, usize::MAX),
+            None => self.unchecked().query(now, service, selection, usize::MAX),
+        }
+    }
+
+    /// The list of a service, and its changes over UDP.
+    pub(crate) fn poll(&self, poll: Authorized<Poll>) -> Result<List, NodeError> {
+        let runtime = self.connections.runtime();
+        let Reply::Snapshot(polled) = runtime.handle(Input::Poll(poll.into_inner()))? else {
+            unreachable!("a poll is answered with a list")
+        };
+        self.unchecked().list(runtime.clock().tick(), &polled, usize::MAX)
+    }
+
+    pub(crate) fn document(&self, key: &Authorized<DocumentKey>) -> Result<Option<Document>, NodeError> {
+        Ok(self.unchecked().agreed_documents()?.get(key))
+    }
+
+    /// The MD5 of a document. Empty if it does not exist.
+    pub(crate) fn md5(&self, key: &Authorized<DocumentKey>) -> Result<CompactString, NodeError> {
+        Ok(self.unchecked().agreed_documents()?.md5(key))
+    }
+
+    /// All versions of a document, the newest first.
+    pub(crate) fn versions(&self, key: &Authorized<DocumentKey>) -> Result<Vec<FormerDocument>, NodeError> {
+        let documents = self.unchecked().agreed_documents()?;
+        let current =
+            documents.get(key).map(|document| FormerDocument { document, ended: Default::default(), removed: false });
+        Ok(current.into_iter().chain(documents.history(key)).collect())
+    }
+
+    /// The number of documents that match, and those at the positions in `page`.
+    pub(crate) fn documents(
+        &self,
+        search: &Authorized<DocumentSearch<'_>>,
+        page: Range<usize>,
+    ) -> Result<(usize, impl Iterator<Item = Document> + use<>), NodeError> {
+        let documents = self.unchecked().agreed_documents()?;
+        let all: Vec<&DocumentKey> =
+            documents.keys(Some(&search.namespace)).filter(|key| search.matches(key)).collect();
+        let (count, keys) = (all.len(), Vec::from_iter(all.into_iter().take(page.end).skip(page.start).cloned()));
+        Ok((count, keys.into_iter().filter_map(move |key| documents.get(&key))))
+    }
+}

@@ -1,0 +1,142 @@
+//! Authenticates and authorizes gRPC requests.
+
+use std::{collections::HashMap, sync::Arc};
+
+use axum::http::{Extensions, HeaderMap};
+use tonic::Status;
+
+use crate::{
+    auth::{AuthError, Authorized, Authorizer, Credentials, Principal},
+    engine::acl::{OperationId, Protected, Target},
+    model::limits,
+    runtime::connection::Connection,
+    wire,
+    wire::{InstanceOperation, PersistentInstanceOperation, Request, RequestError, RequestType},
+};
+
+/// Decodes a request, if its sender may do what it says. Without a login, nothing is decoded that needs one or is long.
+pub(crate) fn authorize(
+    principal: &Principal,
+    connection: &Connection,
+    kind: RequestType,
+    body: &[u8],
+) -> Result<Authorized<Request>, RequestError> {
+    let refused = |why| refused(&why, &connection.agent());
+    principal.require_login(operation(kind)).map_err(refused)?;
+    if operation(kind) == OperationId::IsLive && body.len() > limits::STREAM_MESSAGE_BYTES {
+        principal.require_login(OperationId::GetNodeState).map_err(refused)?;
+    }
+    let request = wire::decode(kind, body)?;
+    let operation = match &request {
+        Request::Instance(_, InstanceOperation::Deregister)
+        | Request::PersistentInstance(_, PersistentInstanceOperation::Deregister { .. }) => {
+            OperationId::DeregisterInstance
+        }
+        Request::Subscribe { subscribe: false, .. } => OperationId::Unsubscribe,
+        _ => operation(kind),
+    };
+    let Some(session) = principal.session() else { return principal.authorize(operation, request).map_err(refused) };
+    connection.login().record(session);
+    let target = request.target();
+    principal
+        .authorize(operation, request)
+        .inspect_err(|_| connection.login().refuse(operation, target))
+        .map_err(refused)
+}
+
+/// The entry in the table of operations, as far as the type of a request tells it.
+fn operation(kind: RequestType) -> OperationId {
+    match kind {
+        RequestType::Instance | RequestType::BatchInstance | RequestType::PersistentInstance => {
+            OperationId::RegisterInstance
+        }
+        RequestType::SubscribeService => OperationId::Subscribe,
+        RequestType::ServiceQuery => OperationId::ListInstances,
+        RequestType::ServiceList => OperationId::ListServiceNames,
+        RequestType::NamingFuzzyWatch => OperationId::WatchServiceNames,
+        RequestType::ConfigQuery => OperationId::GetDocument,
+        RequestType::ConfigPublish => OperationId::PublishDocument,
+        RequestType::ConfigRemove => OperationId::RemoveDocument,
+        RequestType::ConfigBatchListen => OperationId::ListenToDocuments,
+        RequestType::ServerCheck
+        | RequestType::HealthCheck
+        | RequestType::NotImplemented(..)
+        | RequestType::ClusterOnly(_) => OperationId::IsLive,
+    }
+}
+
+/// The sender of a request to watch services. Its login is in the metadata.
+pub(crate) fn watcher(
+    authorizer: &Arc<Authorizer>,
+    metadata: &HeaderMap,
+    extensions: &Extensions,
+) -> Result<Principal, Status> {
+    let connection = extensions.get::<Arc<Connection>>().ok_or_else(|| Status::internal("no connection"))?;
+    let text = |name| metadata.get(name).and_then(|value| value.to_str().ok());
+    let token = text("accesstoken").or_else(|| text("authorization").and_then(|text| text.strip_prefix("Bearer ")));
+    let principal =
+        authorizer.authenticate_token(token.map_or(Credentials::None, Credentials::Token), connection.peer().ip());
+    match principal.authorize(OperationId::WatchServices, Target::Server) {
+        Ok(_) => Ok(principal),
+        Err(why @ (AuthError::Node(_) | AuthError::Group(_))) => Err(Status::unavailable(why.to_string())),
+        Err(why) => Err(Status::unauthenticated(why.to_string())),
+    }
+}
+
+/// The login in the headers of the payload.
+pub(crate) fn credentials(headers: Option<&HashMap<String, String>>) -> Credentials<'_> {
+    let header =
+        |name| headers.and_then(|headers| headers.get(name)).map(String::as_str).filter(|text| !text.is_empty());
+    let bearer = || header("Authorization").and_then(|text| text.strip_prefix("Bearer "));
+    match (header("accessToken").or_else(bearer), header("username")) {
+        (Some(token), _) => Credentials::Token(token),
+        (None, Some(user)) => Credentials::Password { user, password: header("password").unwrap_or_default() },
+        (None, None) => Credentials::None,
+    }
+}
+
+/// The response from which the SDK of the client recovers (security.md 5). Java logs in again only after a response of the type
+/// of the request. Go and Rust never repeat a registration that was refused in this way.
+fn refused(why: &AuthError, agent: &str) -> RequestError {
+    if let AuthError::Node(_) = why {
+        return RequestError::state(300, why.to_string());
+    }
+    let (go, rust) = (agent.starts_with("Nacos-Go-Client"), agent.starts_with("Nacos-Rust-Client"));
+    let is_lasting = matches!(why, AuthError::Denied(_));
+    let refusal = if rust || (go && !is_lasting) { RequestError::state } else { RequestError::typed };
+    refusal(403, why.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{auth::TokenError, wire::Shape};
+
+    #[test]
+    fn each_sdk_is_refused_in_the_form_from_which_it_recovers() {
+        let (login, right) = (AuthError::Token(TokenError::Expired), AuthError::Denied("ann".into()));
+        for (agent, expected) in [
+            ("Nacos-Java-Client:v3.2.1", [Shape::Typed, Shape::Typed]),
+            ("Nacos-Go-Client:v2.3.5", [Shape::Error, Shape::Typed]),
+            ("Nacos-Rust-Client:0.8.3", [Shape::Error, Shape::Error]),
+            ("Nacos-Python-Client:v3.2.0", [Shape::Typed, Shape::Typed]),
+        ] {
+            let shapes = [&login, &right].map(|why| refused(why, agent));
+            assert_eq!(shapes.each_ref().map(|refusal| refusal.shape), expected, "{agent}");
+            assert!(shapes.iter().all(|refusal| (refusal.result, refusal.code) == (500, 403)), "{agent}");
+        }
+    }
+
+    #[test]
+    fn a_token_is_in_one_of_two_headers() {
+        let login = |pairs: &[(&str, &str)]| {
+            let headers: HashMap<String, String> =
+                pairs.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect();
+            format!("{:?}", credentials(Some(&headers)))
+        };
+        assert_eq!(login(&[("accessToken", "t")]), r#"Token("t")"#);
+        assert_eq!(login(&[("accessToken", ""), ("Authorization", "Bearer t")]), r#"Token("t")"#);
+        assert_eq!(login(&[("username", "ann"), ("password", "p")]), r#"Password { user: "ann", password: "p" }"#);
+        assert_eq!(login(&[("ACCESSTOKEN", "t")]), "None");
+    }
+}

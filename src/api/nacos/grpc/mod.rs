@@ -1,0 +1,128 @@
+//! The Nacos gRPC services. They translate requests into inputs of the node, and its replies into responses.
+//!
+//! An error of a request is a normal response with an error code, as Nacos clients expect, and not a gRPC error. `wire` decides
+//! which requests are valid, and the node decides what they do.
+
+pub(crate) mod authorization;
+mod configs;
+mod fuzzy_watch;
+mod request;
+mod request_budget;
+#[cfg(test)]
+mod request_test;
+mod status;
+mod stream;
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use hyper::{Request, Response, Uri};
+use tonic::codec::CompressionEncoding;
+use tower::Service;
+
+use crate::{
+    api::{native::watch_grpc::ServiceWatch, xds::Xds},
+    auth::Authorizer,
+    cluster::raft::Agreement,
+    model::limits,
+    ops::watch::Watches,
+    proto::{
+        bi_request_stream_server::BiRequestStreamServer, request_server::RequestServer,
+        watch::service_watch_server::ServiceWatchServer,
+        xds::aggregated_discovery_service_server::AggregatedDiscoveryServiceServer,
+    },
+    runtime::{
+        connection::{Connection, Connections, Reservation},
+        metrics::Metrics,
+    },
+};
+
+/// All gRPC services. The extensions of each request must contain the `Arc<Connection>` that the request came on.
+#[derive(Clone)]
+pub struct Grpc {
+    connections: Arc<Connections>,
+    authorizer: Arc<Authorizer>,
+    unary: RequestServer<request::Unary>,
+    stream: BiRequestStreamServer<stream::Streams>,
+    discovery: AggregatedDiscoveryServiceServer<Xds>,
+    watch: ServiceWatchServer<ServiceWatch>,
+}
+
+impl Grpc {
+    /// Creates the services.
+    pub fn new(
+        connections: Arc<Connections>,
+        metrics: Arc<Metrics>,
+        group: Arc<dyn Agreement>,
+        authorizer: Arc<Authorizer>,
+        watches: Watches,
+    ) -> Self {
+        let watch =
+            ServiceWatchServer::new(ServiceWatch { watches }).max_decoding_message_size(limits::STREAM_MESSAGE_BYTES);
+        let discovery = Xds::service(connections.clone(), group.clone(), authorizer.clone());
+        let unary = request::Unary::new(connections.clone(), metrics.clone(), group, authorizer.clone());
+        let streams = stream::Streams::new(connections.clone(), metrics);
+        Self {
+            connections,
+            authorizer,
+            unary: RequestServer::new(unary)
+                .accept_compressed(CompressionEncoding::Gzip)
+                .max_decoding_message_size(limits::MESSAGE_BYTES),
+            stream: BiRequestStreamServer::new(streams)
+                .accept_compressed(CompressionEncoding::Gzip)
+                .max_decoding_message_size(limits::STREAM_MESSAGE_BYTES),
+            discovery,
+            watch,
+        }
+    }
+
+    /// Whether this is a gRPC request.
+    pub fn is_grpc<B>(request: &Request<B>) -> bool {
+        let content_type = request.headers().get(hyper::header::CONTENT_TYPE);
+        content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"))
+    }
+
+    /// Answers one gRPC call.
+    pub async fn call(&self, mut request: Request<hyper::body::Incoming>) -> Response<Body> {
+        if let Some(path) = crate::api::xds::served_path(request.uri().path()) {
+            *request.uri_mut() = Uri::from_static(path);
+            return infallible(self.discovery.clone().call(request).await).map(Body::new);
+        }
+        if request.uri().path().starts_with("/roster.watch.v1.ServiceWatch/") {
+            // Before the message is read.
+            match authorization::watcher(&self.authorizer, request.headers(), request.extensions()) {
+                Ok(principal) => request.extensions_mut().insert(principal),
+                Err(refusal) => return refusal.into_http(),
+            };
+            return infallible(self.watch.clone().call(request).await).map(Body::new);
+        }
+        let response = match request.uri().path() {
+            "/Request/request" => return self.call_unary(request).await,
+            "/BiRequestStream/requestBiStream" => infallible(self.stream.clone().call(request).await),
+            other => status::method_not_found(other).into_http(),
+        };
+        status::as_nacos(response).map(Body::new)
+    }
+
+    /// Answers a unary call. The reservation of the response is kept until the response is sent.
+    async fn call_unary(&self, request: Request<hyper::body::Incoming>) -> Response<Body> {
+        let Some(connection) = request.extensions().get::<Arc<Connection>>().cloned() else {
+            return status::unreadable().into_http();
+        };
+        let (mut head, body) = request.into_parts();
+        let Ok((message, reservation)) = self.read_message(body, &connection).await else {
+            return status::unreadable().into_http();
+        };
+        if let Err(error) = &reservation {
+            head.extensions.insert(*error);
+        }
+        let request = Request::from_parts(head, http_body_util::Full::new(message));
+        let mut response = status::as_nacos(infallible(self.unary.clone().call(request).await));
+        let reserved = response.extensions_mut().remove::<Arc<Reservation>>().and_then(Arc::into_inner);
+        reserved.unwrap_or_default().hold(response)
+    }
+}
+
+fn infallible<T>(result: Result<T, std::convert::Infallible>) -> T {
+    result.unwrap_or_else(|never| match never {})
+}

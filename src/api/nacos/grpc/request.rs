@@ -1,0 +1,358 @@
+//! The unary service `Request`: registrations, subscriptions and queries.
+
+use std::{sync::Arc, time::Duration};
+
+use serde_json::json;
+use tokio::time::{Instant, timeout};
+use tonic::{Request, Response, Status, async_trait};
+
+use crate::{
+    api::nacos::grpc::{authorization, status},
+    auth::{Authorized, Authorizer, Principal, audit::AuditEntry},
+    cluster::raft::{Agreement, GroupError},
+    engine::{
+        acl::{OperationId, Protected},
+        node::{Input, NodeError, Reply, Snapshot, WriteOperation},
+        registry::Selection,
+    },
+    model::{
+        CONSISTENCY, ClusterFilter, Consistency, ConsistencyError, DocumentOperation, PersistentOperation, Proposal,
+        Published, RegistryError, ServiceKey,
+    },
+    proto::{Payload, request_server},
+    runtime::{
+        Runtime,
+        connection::{BudgetError, Connection, Connections, Reservation, payload},
+        metrics::{Metrics, RequestResult},
+    },
+    wire,
+    wire::{Body, InstanceOperation, PersistentInstanceOperation, RequestError, RequestType, ServiceInfo, Shape},
+};
+
+/// The header of a payload with the name of the application. Python clients name it only there.
+const APP: &str = "app";
+
+/// How long a read waits for a node that is still catching up with the cluster. SDKs time out after 3 s and then try again.
+const CATCHING_UP: Duration = Duration::from_secs(2);
+
+/// The gRPC service `Request`.
+pub(crate) struct Unary {
+    connections: Arc<Connections>,
+    metrics: Arc<Metrics>,
+    group: Arc<dyn Agreement>,
+    authorizer: Arc<Authorizer>,
+}
+
+#[async_trait]
+impl request_server::Request for Unary {
+    async fn request(&self, request: Request<Payload>) -> Result<Response<Payload>, Status> {
+        let since = Instant::now();
+        let connection = request.extensions().get::<Arc<Connection>>().cloned().ok_or_else(status::unreadable)?;
+        let over_budget = request.extensions().get::<BudgetError>().copied();
+        let payload = request.into_inner();
+        let kind = payload.metadata.as_ref().and_then(|metadata| RequestType::of(&metadata.r#type));
+        if kind == Some(RequestType::ServerCheck) {
+            status::refused_in(self.connections.runtime().cluster().phase)?;
+        }
+        let credentials = authorization::credentials(payload.metadata.as_ref().map(|metadata| &metadata.headers));
+        let principal = self.authorizer.authenticate(credentials, connection.peer().ip()).await;
+        let rules = principal.session().map(|_| self.authorizer.rules());
+        if let Some(rules) = &rules {
+            connection.login().rules.get_or_insert_with(|| rules.clone());
+        }
+        let mut answer = match (over_budget, kind) {
+            (Some(error), _) => Err(overloaded(kind, error)),
+            (_, Some(kind)) => self.answer(kind, &principal, &connection, &payload).await,
+            (_, None) => Err(RequestError::state(302, "RequestHandler Not Found")),
+        };
+        // The permission may have ended while the request was in progress.
+        rules.inspect(|rules| self.authorizer.review(&self.connections, &connection, rules));
+        let (mut reserved, bytes) = (Reservation::default(), answer.as_ref().map_or(0, Body::len));
+        if let Err(error) = self.connections.reserve(&mut reserved, &connection, || principal.party(), bytes) {
+            answer = Err(overloaded(kind, error));
+        }
+        let mut response = Response::new(self.render(kind, answer, since));
+        response.extensions_mut().insert(Arc::new(reserved));
+        response.extensions_mut().insert(principal.party());
+        Ok(response)
+    }
+}
+
+impl Unary {
+    pub(crate) fn new(
+        connections: Arc<Connections>,
+        metrics: Arc<Metrics>,
+        group: Arc<dyn Agreement>,
+        authorizer: Arc<Authorizer>,
+    ) -> Self {
+        Self { connections, metrics, group, authorizer }
+    }
+
+    pub(crate) fn runtime(&self) -> &Runtime {
+        self.connections.runtime()
+    }
+
+    fn render(&self, kind: Option<RequestType>, answer: Result<Body, RequestError>, since: Instant) -> Payload {
+        let code = answer.as_ref().map_or_else(|refusal| refusal.code, |_| 0);
+        let response = kind.map_or("ErrorResponse", RequestType::response);
+        let (outcome, class, body) = match answer {
+            Ok(body) => (RequestResult::Ok, response, body),
+            Err(refusal) => match refusal.shape {
+                Shape::Error => (RequestResult::Error, "ErrorResponse", refusal.body()),
+                Shape::Typed if kind == Some(RequestType::ServiceList) => {
+                    (RequestResult::Refused, response, refusal.list_body())
+                }
+                Shape::Typed if kind == Some(RequestType::ConfigQuery) => {
+                    (RequestResult::Refused, response, refusal.document_body())
+                }
+                Shape::Typed => (RequestResult::Refused, response, refusal.body()),
+            },
+        };
+        self.metrics.request(kind, outcome, code, since);
+        payload(class, String::new(), body)
+    }
+
+    /// Makes the same checks as Nacos, in the same order, and then performs the request.
+    async fn answer(
+        &self,
+        kind: RequestType,
+        principal: &Principal,
+        connection: &Connection,
+        payload: &Payload,
+    ) -> Result<Body, RequestError> {
+        match kind {
+            RequestType::ClusterOnly(name) => {
+                return Err(RequestError::state(502, format!(" invoke {name} from sdk is forbidden")));
+            }
+            RequestType::ServerCheck => return Ok(wire::server_check(connection.id())),
+            _ => {}
+        }
+        let now = self.connections.runtime().clock().tick();
+        if !connection.wait_registered(now, self.connections.settings().setup_hold).await {
+            return Err(RequestError::state(301, "Connection is unregistered."));
+        }
+        let body = payload.body.as_ref().map_or(&[][..], |body| &body.value);
+        let headers = payload.metadata.as_ref().map(|metadata| &metadata.headers);
+        let request = authorization::authorize(principal, connection, kind, body)?;
+        request.check_metadata(self.connections.settings().metadata)?;
+        connection.touch(now);
+        if reads(&request) {
+            let asked = headers.and_then(|headers| headers.get(CONSISTENCY)).map_or("", String::as_str);
+            let consistency =
+                asked.parse().map_err(|unknown: ConsistencyError| RequestError::typed(400, unknown.to_string()))?;
+            self.catch_up(consistency).await?;
+        }
+        let app = headers.and_then(|headers| headers.get(APP)).map_or("", String::as_str);
+        self.perform(request, connection, principal, app).await
+    }
+
+    /// Waits until this node may answer a read with the requested consistency.
+    async fn catch_up(&self, consistency: Consistency) -> Result<(), RequestError> {
+        match consistency {
+            Consistency::Local => Ok(()),
+            Consistency::Strong => self.group.catch_up().await.map_err(failed),
+        }
+    }
+
+    /// Proposes a change. It gets into the audit trail even if the client does not wait for the result.
+    pub(crate) async fn propose(&self, principal: &Principal, proposal: Proposal) -> Result<Reply, GroupError> {
+        let place = principal.begin_proposal()?;
+        let (operation, request) = match &proposal {
+            Proposal::Document(DocumentOperation::Publish { document, .. }) => {
+                (OperationId::PublishDocument, json!({"md5": document.md5}))
+            }
+            Proposal::Document(DocumentOperation::Remove { .. }) => (OperationId::RemoveDocument, json!({})),
+            Proposal::Instance(PersistentOperation::Deregister { ip, port, .. }) => {
+                (OperationId::DeregisterInstance, json!({"ip": ip, "port": port}))
+            }
+            _ => return self.group.propose(proposal).await,
+        };
+        let entry =
+            AuditEntry { request, agent: "gRPC".into(), ..principal.audit_entry(operation, &proposal.target()) };
+        let (group, trail) = (self.group.clone(), self.authorizer.audit.clone());
+        let audited = tokio::spawn(async move {
+            let (_place, result) = (place, group.propose(proposal).await);
+            let status = match &result {
+                Ok(_) => 200,
+                Err(GroupError::Rejected(_)) => 409,
+                Err(GroupError::Unavailable(_) | GroupError::Busy) => 503,
+                Err(GroupError::Unknown(_)) => 504,
+            };
+            trail.write(vec![AuditEntry { status, ..entry }]).await;
+            result
+        });
+        audited.await.unwrap_or_else(|error| Err(GroupError::Unknown(error.to_string())))
+    }
+
+    /// Proposes a change of a persistent instance to the Raft group.
+    async fn persist(
+        &self,
+        principal: &Principal,
+        service: ServiceKey,
+        operation: PersistentInstanceOperation,
+    ) -> Result<Body, RequestError> {
+        let (operation, answer) = match operation {
+            PersistentInstanceOperation::Register(instance) => {
+                (PersistentOperation::Register { service, instance }, wire::registered())
+            }
+            PersistentInstanceOperation::Deregister { ip, port } => {
+                (PersistentOperation::Deregister { service, ip, port }, wire::deregistered())
+            }
+        };
+        self.propose(principal, Proposal::Instance(operation)).await.map_err(failed)?;
+        Ok(answer)
+    }
+
+    /// `app` is the application, if the request names it.
+    async fn perform(
+        &self,
+        request: Authorized<wire::Request>,
+        connection: &Connection,
+        principal: &Principal,
+        app: &str,
+    ) -> Result<Body, RequestError> {
+        let client = connection.id().clone();
+        match request.into_inner() {
+            wire::Request::HealthCheck => Ok(wire::done()),
+            wire::Request::Document(request) => Box::pin(self.document(request, connection, principal)).await,
+            wire::Request::Names(request) => Box::pin(self.watch_names(request, connection, principal)).await,
+            wire::Request::NotImplemented(kind) => {
+                Err(RequestError::typed(501, format!("{} is not supported by this server", kind.name())))
+            }
+            wire::Request::Instance(service, InstanceOperation::Register(instance)) => {
+                let what = WriteOperation::Register(Published::One(*instance));
+                self.write(connection, service, what).await.map(|_| wire::registered())
+            }
+            wire::Request::Instance(service, InstanceOperation::Deregister) => {
+                self.write(connection, service, WriteOperation::Deregister).await.map(|_| wire::deregistered())
+            }
+            wire::Request::PersistentInstance(service, operation) => {
+                Box::pin(self.persist(principal, service, operation)).await
+            }
+            wire::Request::Batch(service, content) => self
+                .write(connection, service, WriteOperation::Register(content))
+                .await
+                .map(|_| wire::batch_registered()),
+            wire::Request::Subscribe { service, clusters, subscribe } => {
+                let (asked, of) = (clusters.clone(), service.clone());
+                let input = match subscribe {
+                    true => Input::Subscribe { client, service: of, clusters: asked, app: app.into() },
+                    false => Input::Unsubscribe { client, service: of, clusters: asked },
+                };
+                let most = wire::room_for_hosts(&service, &clusters, connection.message_limit());
+                let ask = |runtime: &Runtime| {
+                    let Reply::Snapshot(snapshot) = runtime.handle(input.clone())? else {
+                        unreachable!("a subscription is answered with a list")
+                    };
+                    let snapshot =
+                        if subscribe || principal.may_read(&service) { snapshot } else { Snapshot::default() };
+                    match runtime.reader().list(runtime.clock().tick(), &snapshot, most) {
+                        // Clients ignore the list in the response to an unsubscription, so an empty one is sent if it is too
+                        // long.
+                        Err(NodeError::TooLong(_)) if !subscribe => {
+                            runtime.reader().list(runtime.clock().tick(), &Snapshot::default(), most)
+                        }
+                        list => list,
+                    }
+                };
+                let list = self.read(ask).await.map_err(|rejection| unlisted(&rejection, connection, &service))?;
+                let info = ServiceInfo { service: &service, clusters: &clusters, list: &list };
+                Ok(wire::service_view(&info, Some("success")))
+            }
+            wire::Request::Query { service, clusters, healthy_only } => {
+                let selection =
+                    Selection { filter: ClusterFilter::parse(&clusters), healthy_only, ..Selection::default() };
+                let most = wire::room_for_hosts(&service, &clusters, connection.message_limit());
+                let ask = |runtime: &Runtime| {
+                    let now = runtime.clock().now();
+                    runtime.reader().query_for(&client, now, &service, selection.clone(), most)
+                };
+                let list = self.read(ask).await.map_err(|rejection| unlisted(&rejection, connection, &service))?;
+                Ok(wire::service_view(&ServiceInfo { service: &service, clusters: &clusters, list: &list }, None))
+            }
+            wire::Request::List { group, page, size } => {
+                let ask = |runtime: &Runtime| Ok(runtime.reader().complete()?.names(&group, page, size));
+                let (count, names) = self.read(ask).await.map_err(|rejection| refusal(&rejection))?;
+                wire::service_list(count, &names, connection.message_limit())
+                    .map_err(|bytes| too_long(connection, bytes, "Ask for fewer services in a page."))
+            }
+        }
+    }
+
+    /// Reads from the node. If the node is still catching up with the cluster, this waits for up to [`CATCHING_UP`]. It usually
+    /// takes less than a second, and not every program tries again after an error.
+    pub(crate) async fn read<T>(&self, ask: impl Fn(&Runtime) -> Result<T, NodeError>) -> Result<T, NodeError> {
+        let mut answer = ask(self.connections.runtime());
+        if let Err(NodeError::Recovering) = answer {
+            // After a timeout the node refuses again.
+            let _ = timeout(CATCHING_UP, self.group.recovered()).await;
+            answer = ask(self.connections.runtime());
+        }
+        answer
+    }
+
+    async fn write(
+        &self,
+        connection: &Connection,
+        service: ServiceKey,
+        what: WriteOperation,
+    ) -> Result<Reply, RequestError> {
+        let input = Input::write(connection.id().clone(), service, what);
+        self.connections.write(connection, input).await.map_err(|rejection| refusal(&rejection))
+    }
+
+    pub(crate) fn handle(&self, input: Input) -> Result<Reply, RequestError> {
+        self.connections.runtime().handle(input).map_err(|rejection| refusal(&rejection))
+    }
+}
+
+/// The error when a memory limit is reached. It has the response type of the request, because SDKs retry other types at once.
+fn overloaded(kind: Option<RequestType>, error: BudgetError) -> RequestError {
+    let refusal = if kind.is_some() { RequestError::typed } else { RequestError::state };
+    refusal(503, error.to_string())
+}
+
+/// Whether a request returns a list of instances.
+fn reads(request: &wire::Request) -> bool {
+    matches!(request, wire::Request::Query { .. } | wire::Request::Subscribe { subscribe: true, .. })
+}
+
+pub(crate) fn refusal(rejection: &NodeError) -> RequestError {
+    match rejection {
+        // The same error as from a Nacos server that is starting. It must not have the response type of the request, because the
+        // Go SDK would take that for an empty list.
+        NodeError::Recovering | NodeError::Late => RequestError::state(300, rejection.to_string()),
+        // The same request would fail again, and SDKs do not retry an error with the response type of the request.
+        NodeError::Registry(RegistryError::NoRoom(_)) => RequestError::typed(rejection.code(), rejection.to_string()),
+        _ => RequestError::thrown(rejection.code(), rejection.to_string()),
+    }
+}
+
+/// The error when a proposal failed. It has the response type of the request, because SDKs retry other types, and the change may
+/// have been made. The caller has to check that.
+fn failed(failure: GroupError) -> RequestError {
+    match failure {
+        GroupError::Rejected(rejection) => refusal(&rejection),
+        GroupError::Unavailable(_) | GroupError::Unknown(_) | GroupError::Busy => {
+            RequestError::typed(500, failure.to_string())
+        }
+    }
+}
+
+/// The error when a client cannot get the list of a service.
+fn unlisted(rejection: &NodeError, reader: &Connection, service: &ServiceKey) -> RequestError {
+    match rejection {
+        NodeError::TooLong(list) => {
+            let advice = format!("Split the service {}, or ask for some of its clusters.", service.grouped());
+            too_long(reader, list.bytes, &advice)
+        }
+        other => refusal(other),
+    }
+}
+
+/// The error when a response is larger than the client accepts. The client would close its connection if it got the response.
+/// The error has the response type of the request, because SDKs retry other types at once.
+fn too_long(reader: &Connection, bytes: usize, advice: &str) -> RequestError {
+    let limit = reader.message_limit();
+    RequestError::typed(500, format!("The list takes {bytes} bytes, and this client reads {limit} at most. {advice}"))
+}

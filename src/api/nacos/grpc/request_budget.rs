@@ -1,0 +1,114 @@
+//! Reads the message of a unary request, and reserves memory for its bytes as they arrive.
+//!
+//! If there is not enough memory, the rest is read and dropped, and the handler gets an empty message of the same type instead. So
+//! the client gets an error with the response type that it expects.
+
+use axum::body::Bytes;
+use bytes::BytesMut;
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use prost::{Message, encoding};
+
+use crate::{
+    api::nacos::grpc::{Grpc, authorization::credentials},
+    model::limits,
+    proto::{Metadata, Payload},
+    runtime::connection::{BudgetError, Connection, Party, Reservation},
+};
+
+/// Length of the gRPC prefix: a byte that says whether the message is compressed, and the length of the message.
+const PREFIX: usize = 5;
+/// A compressed message unfolds to at most so many times its length (the limit of DEFLATE).
+const INFLATION: usize = 1_032;
+
+impl Grpc {
+    /// The message with its prefix, and its reservation or why there is none. Of a message that is too long only the beginning.
+    pub(crate) async fn read_message(
+        &self,
+        mut body: Incoming,
+        connection: &Connection,
+    ) -> hyper::Result<(Bytes, Result<Reservation, BudgetError>)> {
+        let (mut message, mut reservation) = (BytesMut::new(), Reservation::default());
+        let mut reserve = |message: &[u8], bytes| {
+            self.connections.reserve(&mut reservation, connection, || self.party(message, connection), bytes)
+        };
+        let reading = connection.begin_reading();
+        let mut reserved = reserve(&[], reading.deposit());
+        if let Err(error) = reserved {
+            return Ok((nothing_but(String::new()), Err(error)));
+        }
+        while !is_too_long(&message)
+            && let Some(frame) = body.frame().await
+        {
+            if let (Ok(data), Ok(())) = (frame?.into_data(), reserved) {
+                message.extend_from_slice(&data);
+                reserved = reserve(&message, message.len());
+                if reserved.is_err() {
+                    message = nothing_but(metadata(&message).r#type).into();
+                }
+            }
+        }
+        if message.first() == Some(&1)
+            && let Err(error) = reserve(&message, limits::MESSAGE_BYTES.min(message.len() * INFLATION))
+        {
+            return Ok((nothing_but(String::new()), Err(error)));
+        }
+        Ok((message.freeze(), reserved.map(|()| reservation)))
+    }
+
+    /// Who sends the message that starts with these bytes. If they have no token, the earlier requests of the connection tell.
+    fn party(&self, begin: &[u8], connection: &Connection) -> Party {
+        let headers = metadata(begin).headers;
+        let party = self.authorizer.authenticate_token(credentials(Some(&headers)), connection.peer().ip()).party();
+        match (party, connection.login().sessions.last()) {
+            (Party::Anonymous(_), Some(session)) => Party::User(session.user.clone()),
+            (party, _) => party,
+        }
+    }
+}
+
+/// Whether the message that starts with these bytes is longer than the limit, or says that it is.
+fn is_too_long(begin: &[u8]) -> bool {
+    begin.split_first_chunk::<PREFIX>().is_some_and(|([_, length @ ..], rest)| {
+        rest.len().max(u32::from_be_bytes(*length) as usize) > limits::MESSAGE_BYTES
+    })
+}
+
+/// The metadata of the message that starts with these bytes. Empty if it is not at the start, where all clients write it.
+fn metadata(begin: &[u8]) -> Metadata {
+    let read = || {
+        let mut rest = begin.get(PREFIX..)?;
+        let (field, _) = encoding::decode_key(&mut rest).ok()?;
+        let length = encoding::decode_varint(&mut rest).ok()? as usize;
+        (field == METADATA_FIELD).then(|| Metadata::decode(rest.get(..length)?).ok())?
+    };
+    read().unwrap_or_default()
+}
+
+/// Field number of the metadata in a `Payload`.
+const METADATA_FIELD: u32 = 2;
+
+/// A message with this type and no body.
+fn nothing_but(kind: String) -> Bytes {
+    let payload = Payload { metadata: Some(Metadata { r#type: kind, ..Metadata::default() }), body: None };
+    let length = payload.encoded_len() as u32;
+    [&[0], &length.to_be_bytes()[..], &payload.encode_to_vec()].concat().into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::runtime::connection::payload;
+
+    #[test]
+    fn a_message_is_known_by_its_beginning() {
+        let message = payload("InstanceRequest", "10.0.0.1".into(), vec![b' '; 100_000].into()).encode_to_vec();
+        let whole = [&[0], &(message.len() as u32).to_be_bytes()[..], &message].concat();
+        assert_eq!(metadata(&whole[..1_000]).r#type, "InstanceRequest");
+        for cut in 0..30 {
+            assert_eq!(metadata(&whole[..cut]).r#type, "");
+        }
+        assert!(is_too_long(&[0, 1, 0, 0, 0]) && !is_too_long(&whole));
+        assert_eq!(metadata(&nothing_but("x".into())).r#type, "x");
+    }
+}

@@ -1,0 +1,189 @@
+//! What callers are told when nodes do not agree, and when a read may be too old.
+
+use std::{net::SocketAddr, sync::Arc, time::Duration};
+
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use tonic::Request;
+
+use crate::{
+    api::nacos::grpc::request::Unary,
+    auth::{AuthMode, Authorizer},
+    cluster::raft::{Agreement, GroupError},
+    engine::node::{Input, Membership, NodeSettings, Reply},
+    model::{Agreed, AgreedChange, Instance, NodeId, Proposal, ServiceKey},
+    proto::request_server::Request as _,
+    runtime::{
+        DataDir, Runtime,
+        connection::{ConnectionSettings, Connections, Limits, Liveness, Transport, payload},
+        metrics::Metrics,
+    },
+    wire::Setup,
+};
+
+/// A group that never agrees.
+struct Divided {
+    failure: GroupError,
+    caught_up: Mutex<u32>,
+    /// The node, if it has caught up as soon as anybody waits for it.
+    recovers: Mutex<Option<Arc<Runtime>>>,
+}
+
+#[tonic::async_trait]
+impl Agreement for Divided {
+    async fn propose(&self, _: Proposal) -> Result<Reply, GroupError> {
+        Err(self.failure.clone())
+    }
+
+    async fn recovered(&self) {
+        if let Some(runtime) = self.recovers.lock().take() {
+            runtime.handle(Input::Recovering(false)).expect("never refused");
+        }
+    }
+
+    async fn catch_up(&self) -> Result<(), GroupError> {
+        *self.caught_up.lock() += 1;
+        Err(self.failure.clone())
+    }
+}
+
+/// A client that is set up, of a node in such a group.
+struct Client {
+    unary: Unary,
+    connections: Arc<Connections>,
+    group: Arc<Divided>,
+    transport: Transport,
+    _data: tempfile::TempDir,
+}
+
+impl Client {
+    fn of(failure: GroupError) -> Self {
+        let directory = tempfile::tempdir().expect("a directory");
+        let data = DataDir::open(directory.path()).expect("usable");
+        let membership = Membership::alone(NodeId(1), "n1:8848");
+        let runtime = Runtime::start(NodeSettings::DEFAULT, membership, &data).expect("starts");
+        let settings = ConnectionSettings {
+            liveness: Liveness { scan: 3_000, idle: 20_000, probe_timeout: 5_000 },
+            limits: Limits::default(),
+            setup_hold: Duration::ZERO,
+            setup_deadline: Duration::from_secs(10),
+            push_budget: 1 << 20,
+            connection_budget: 1 << 20,
+            node_budget: 1 << 20,
+            metadata: 1 << 10,
+        };
+        let connections = Connections::new(runtime, settings);
+        let address = SocketAddr::from(([127, 0, 0, 1], 1));
+        let transport = connections.accept(address, address);
+        let connection = transport.connection();
+        let outbound = connections.outbound(connection);
+        let setup = Setup { client_version: "test".into(), labels: Default::default(), negotiates: false };
+        connections.register(connection, setup.attributes(), &outbound).expect("set up");
+        let group = Arc::new(Divided { failure, caught_up: Mutex::default(), recovers: Mutex::default() });
+        let (runtime, own) = (connections.runtime().clone(), group.clone());
+        let authorizer = Authorizer::new(AuthMode::Off, runtime, own, directory.path()).expect("random numbers");
+        let metrics = Metrics::install().expect("metrics");
+        let unary = Unary::new(connections.clone(), metrics, group.clone(), Arc::new(authorizer));
+        Self { unary, connections, group, transport, _data: directory }
+    }
+
+    /// The class of an answer, its error code and its message.
+    async fn ask(&self, kind: &str, body: &Value, consistency: &str) -> (String, i64, String) {
+        let mut asked = payload(kind, String::new(), body.to_string().into());
+        let headers = &mut asked.metadata.as_mut().expect("metadata").headers;
+        headers.insert("consistency".to_owned(), consistency.to_owned());
+        headers.insert("app".to_owned(), "shop".to_owned());
+        let mut request = Request::new(asked);
+        request.extensions_mut().insert(self.transport.connection().clone());
+        let answer = self.unary.request(request).await.expect("an answer").into_inner();
+        let body: Value = serde_json::from_slice(&answer.body.expect("a body").value).expect("JSON");
+        let message = body["message"].as_str().unwrap_or_default().to_owned();
+        (answer.metadata.expect("metadata").r#type, body["errorCode"].as_i64().expect("a code"), message)
+    }
+}
+
+fn named(service: &str) -> Value {
+    json!({"namespace": "public", "groupName": "DEFAULT_GROUP", "serviceName": service})
+}
+
+#[tokio::test]
+async fn what_is_not_agreed_on_is_refused_with_the_reason_in_the_class_of_the_request() {
+    let mut body = named("store");
+    body["type"] = "registerInstance".into();
+    body["instance"] = json!({"ip": "10.0.0.1", "port": 1});
+    for failure in [
+        GroupError::Unavailable("no leader".to_owned()),
+        GroupError::Unknown("time is up".to_owned()),
+        GroupError::Busy,
+    ] {
+        let client = Client::of(failure.clone());
+        let refused = ("InstanceResponse".to_owned(), 500, failure.to_string());
+        assert_eq!(client.ask("PersistentInstanceRequest", &body, "").await, refused);
+        // Ephemeral instances need nobody's agreement.
+        assert_eq!(client.ask("InstanceRequest", &body, "").await.1, 0);
+    }
+}
+
+#[tokio::test]
+async fn a_client_may_name_its_application_when_it_subscribes() {
+    let client = Client::of(GroupError::Busy);
+    let mut body = named("store");
+    body["subscribe"] = true.into();
+    assert_eq!(client.ask("SubscribeServiceRequest", &body, "").await.1, 0);
+    let service = ServiceKey::new("", "", "store").expect("legal");
+    let found = client.connections.runtime().reader().service(&service).expect("serves").expect("exists").1;
+    let [subscription] = &found.subscriptions()[..] else { panic!("one subscriber") };
+    assert_eq!((&*subscription.attributes().app, &*subscription.attributes().agent), ("shop", "test"));
+}
+
+#[tokio::test]
+async fn only_a_reader_that_asks_for_it_waits_for_the_others() {
+    let failure = GroupError::Unavailable("no leader".to_owned());
+    let client = Client::of(failure.clone());
+    let mut body = named("store");
+    body["subscribe"] = true.into();
+    for (kind, response) in
+        [("ServiceQueryRequest", "QueryServiceResponse"), ("SubscribeServiceRequest", "SubscribeServiceResponse")]
+    {
+        assert_eq!(client.ask(kind, &body, "").await.1, 0);
+        assert_eq!(client.ask(kind, &body, "strong").await, (response.to_owned(), 500, failure.to_string()));
+    }
+    body["subscribe"] = false.into();
+    assert_eq!(client.ask("SubscribeServiceRequest", &body, "strong").await.1, 0, "whoever leaves need not wait");
+    assert_eq!(*client.group.caught_up.lock(), 2);
+}
+
+/// All that a client reads: nothing of it is said not to be there while agreed changes may be missing.
+#[tokio::test]
+async fn a_node_that_is_catching_up_refuses_as_one_that_starts() {
+    let client = Client::of(GroupError::Busy);
+    let runtime = client.connections.runtime();
+    let service = ServiceKey::new("", "", "store").expect("legal");
+    let instance = Box::new(Instance { ip: "10.0.0.1".into(), port: 1, ..Instance::default() });
+    runtime
+        .handle(Input::Agreed(vec![AgreedChange::Put(Agreed::Instance { service, instance })]))
+        .expect("never refused");
+    let mut own = named("own");
+    own["type"] = "registerInstance".into();
+    own["instance"] = json!({"ip": "10.0.0.1", "port": 1});
+    assert_eq!(client.ask("InstanceRequest", &own, "").await.1, 0);
+    runtime.handle(Input::Recovering(true)).expect("never refused");
+    let reads = |name: &str| {
+        let mut body = named(name);
+        (body["subscribe"], body["pageNo"], body["pageSize"]) = (true.into(), 1.into(), 10.into());
+        ["ServiceQueryRequest", "SubscribeServiceRequest", "ServiceListRequest"].map(|kind| (kind, body.clone()))
+    };
+    for (kind, body) in ["store", "nobody"].into_iter().flat_map(reads) {
+        let (class, code, message) = client.ask(kind, &body, "").await;
+        assert_eq!((class.as_str(), code), ("ErrorResponse", 300), "{kind}: {message}");
+    }
+    for (kind, body) in reads("own").into_iter().take(2) {
+        assert_eq!(client.ask(kind, &body, "").await.1, 0, "{kind} of what a client publishes");
+    }
+    // Whoever asks while it takes a moment is answered.
+    for (kind, body) in reads("nobody") {
+        runtime.handle(Input::Recovering(true)).expect("never refused");
+        *client.group.recovers.lock() = Some(runtime.clone());
+        assert_eq!(client.ask(kind, &body, "").await.1, 0, "{kind}");
+    }
+}

@@ -1,0 +1,129 @@
+//! The bidirectional stream: the client sends its set-up and acks, and the server sends pushes.
+
+use std::sync::Arc;
+
+use tonic::{Code, Request, Response, Status, Streaming, async_trait};
+
+use crate::{
+    api::nacos::grpc::status,
+    engine::node::Reply,
+    model::CloseReason,
+    proto::{Payload, bi_request_stream_server},
+    runtime::{
+        connection::{Connection, Connections, Outbound, OutboundStream, Reading},
+        metrics::Metrics,
+    },
+    wire,
+};
+
+/// The gRPC service `BiRequestStream`.
+pub(crate) struct Streams {
+    connections: Arc<Connections>,
+    metrics: Arc<Metrics>,
+}
+
+#[async_trait]
+impl bi_request_stream_server::BiRequestStream for Streams {
+    type requestBiStreamStream = OutboundStream;
+
+    async fn request_bi_stream(
+        &self,
+        request: Request<Streaming<Payload>>,
+    ) -> Result<Response<Self::requestBiStreamStream>, Status> {
+        let connection = request.extensions().get::<Arc<Connection>>().cloned().ok_or_else(status::unreadable)?;
+        status::refused_in(self.connections.runtime().cluster().phase)?;
+        let reading = connection.begin_reading();
+        if reading.is_excessive() {
+            return Err(Status::resource_exhausted("this connection has too many streams"));
+        }
+        let outbound = self.connections.outbound(&connection);
+        let reader = Reader {
+            connections: self.connections.clone(),
+            metrics: self.metrics.clone(),
+            connection,
+            outbound: outbound.clone(),
+            main: false,
+            _reading: reading,
+        };
+        // The response must start before the client sends a message: some SDKs wait for its headers.
+        tokio::spawn(reader.run(request.into_inner()));
+        Ok(Response::new(OutboundStream(outbound)))
+    }
+}
+
+impl Streams {
+    pub(crate) fn new(connections: Arc<Connections>, metrics: Arc<Metrics>) -> Self {
+        Self { connections, metrics }
+    }
+}
+
+/// Reads the messages of the client on one stream.
+struct Reader {
+    connections: Arc<Connections>,
+    metrics: Arc<Metrics>,
+    connection: Arc<Connection>,
+    outbound: Arc<Outbound>,
+    /// Whether pushes are sent on this stream.
+    main: bool,
+    _reading: Reading,
+}
+
+impl Reader {
+    async fn run(mut self, mut inbound: Streaming<Payload>) {
+        let (reason, end) = loop {
+            match inbound.message().await {
+                Ok(Some(payload)) => self.take(&payload),
+                Ok(None) => break (CloseReason::StreamEnded, None),
+                // A client that stops cancels its streams. The system only closes the connections of a killed process.
+                Err(error) if error.code() == Code::Cancelled => {
+                    break (CloseReason::StreamEnded, Some(status::unreadable()));
+                }
+                Err(_) => break (CloseReason::TransportBroke, Some(status::unreadable())),
+            }
+        };
+        if self.main {
+            // The client cannot receive pushes any more. Nacos would keep the connection, but here it is closed.
+            self.connections.close(&self.connection, reason);
+        } else {
+            self.outbound.end(end);
+        }
+    }
+
+    fn take(&mut self, payload: &Payload) {
+        let Some(metadata) = &payload.metadata else {
+            return;
+        };
+        let body = payload.body.as_ref().map_or(&[][..], |body| &body.value);
+        if metadata.r#type == "ConnectionSetupRequest" {
+            self.set_up(body, &metadata.client_ip);
+        } else if metadata.r#type.ends_with("Response") {
+            let Some((request_id, success)) = wire::ack(body) else {
+                return;
+            };
+            if let Ok(Reply::Acked(Some(delay))) = self.connections.acked(&self.connection, request_id, success) {
+                self.metrics.push_delay(delay);
+            }
+        } else {
+            // The Node.js SDK sends health checks here and expects no response. Unknown messages are ignored too.
+            tracing::trace!(connection = %self.connection.id(), kind = %metadata.r#type, "ignored on the stream");
+        }
+    }
+
+    fn set_up(&mut self, body: &[u8], client_ip: &str) {
+        let Some(setup) = wire::decode_setup(body) else {
+            return;
+        };
+        let first = !self.connection.is_registered();
+        let client = setup.attributes().on_host(client_ip);
+        if let Err(refused) = self.connections.register(&self.connection, client, &self.outbound) {
+            tracing::info!(connection = %self.connection.id(), %refused, "set-up refused");
+            self.outbound.end(None);
+            self.connections.close(&self.connection, CloseReason::Refused);
+            return;
+        }
+        self.main |= first;
+        if setup.negotiates && self.outbound.send("SetupAckRequest", wire::setup_ack()).is_err() {
+            self.connections.close(&self.connection, CloseReason::TooSlow);
+        }
+    }
+}

@@ -1,0 +1,383 @@
+//! Logins, users, roles and permissions (http.md 10.4 and 12.5).
+
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+
+use crate::{
+    api::nacos::http::{
+        Answer, Call, Generation,
+        Generation::{V1, V3},
+        NacosError, Route, Step,
+        operation::{
+            Method::{Delete, Get, Post, Put},
+            Operation, Param, ParamKind,
+        },
+        page::Paged,
+    },
+    auth::{ANNOUNCED_LIFETIME, AuthError, Authorizer, PasswordError},
+    cluster::raft::GroupError,
+    engine::{
+        acl::{AccessRules, OperationId, Target},
+        node::NodeError,
+    },
+    model::{
+        AccessError, AccessOperation, Action, ActionError, Permission, Proposal, RegistryError, ResourceError,
+        RoleMember, limits,
+    },
+    wire::MASK,
+};
+
+pub(super) const ROUTES: &[Route] = &[
+    Route::new(Post, "/v1/auth/login", V1, &LOGIN),
+    Route::new(Post, "/v1/auth/users/login", V1, &LOGIN),
+    Route::new(Post, "/v3/auth/user/login", V3, &LOGIN),
+    Route::new(Post, "/v1/auth/users", V1, &CREATE_USER),
+    Route::new(Put, "/v1/auth/users", V1, &SET_PASSWORD),
+    Route::new(Delete, "/v1/auth/users", V1, &DELETE_USER),
+    Route::new(Get, "/v1/auth/users", V1, &USERS),
+    Route::new(Get, "/v1/auth/users/search", V1, &USER_NAMES),
+    Route::new(Post, "/v1/auth/users/admin", V1, &FIRST_ADMIN),
+    Route::new(Post, "/v1/auth/roles", V1, &ADD_ROLE),
+    Route::new(Delete, "/v1/auth/roles", V1, &REMOVE_ROLE),
+    Route::new(Get, "/v1/auth/roles", V1, &ROLES),
+    Route::new(Get, "/v1/auth/roles/search", V1, &ROLE_NAMES),
+    Route::new(Post, "/v1/auth/permissions", V1, &ADD_PERMISSION),
+    Route::new(Delete, "/v1/auth/permissions", V1, &REMOVE_PERMISSION),
+    Route::new(Get, "/v1/auth/permissions", V1, &PERMISSIONS),
+    Route::new(Post, "/v3/auth/user", V3, &CREATE_USER),
+    Route::new(Put, "/v3/auth/user", V3, &SET_PASSWORD),
+    Route::new(Delete, "/v3/auth/user", V3, &DELETE_USER),
+    Route::new(Get, "/v3/auth/user/list", V3, &USERS),
+    Route::new(Get, "/v3/auth/user/search", V3, &USER_NAMES),
+    Route::new(Post, "/v3/auth/user/admin", V3, &FIRST_ADMIN),
+    Route::new(Post, "/v3/auth/role", V3, &ADD_ROLE),
+    Route::new(Delete, "/v3/auth/role", V3, &REMOVE_ROLE),
+    Route::new(Get, "/v3/auth/role/list", V3, &ROLES),
+    Route::new(Get, "/v3/auth/role/search", V3, &ROLE_NAMES),
+    Route::new(Post, "/v3/auth/permission", V3, &ADD_PERMISSION),
+    Route::new(Delete, "/v3/auth/permission", V3, &REMOVE_PERMISSION),
+    Route::new(Get, "/v3/auth/permission/list", V3, &PERMISSIONS),
+    Route::new(Get, "/v3/auth/permission", V3, &HAS_PERMISSION),
+];
+
+const USER: Param = Param::new(ParamKind::Text, "username", "ann", "Name of the user.");
+const MEMBER: Param = Param { example: "bob", ..USER };
+const PASSWORD: Param = Param::new(ParamKind::Text, "password", "a password", "Password, 1 to 72 bytes.");
+/// The response has no data if there is an admin already.
+const FIRST_PASSWORD: Param = PASSWORD.reshaping();
+const NEW_PASSWORD: Param = Param::new(ParamKind::Text, "newPassword", "a password", "Password, 1 to 72 bytes.");
+const ROLE: Param = Param::new(ParamKind::Text, "role", "shop", "Name of the role.");
+const NEW_ROLE: Param = Param { example: "testers", ..ROLE };
+const RESOURCE: Param = Param::new(
+    ParamKind::Text,
+    "resource",
+    "public:*:*",
+    "Services: `namespace:group:naming/service`, where `*` stands for any text.",
+);
+const ACTION: Param = Param::new(ParamKind::Text, "action", "rw", "`r` for reading, `w` for changing, `rw` for both.");
+const SEARCH: Param = Param::new(
+    ParamKind::Text,
+    "search",
+    "accurate",
+    "`accurate` for equal names, `blur` for names that contain the text.",
+);
+const PAGE: Param = Param::new(ParamKind::Integer, "pageNo", "1", "Page number, from 1.").required();
+const PAGE_SIZE: Param = Param::new(ParamKind::Integer, "pageSize", "10", "Entries per page.").required();
+/// The errors of a change that all nodes must agree on.
+const CHANGE: &[u16] = &[403, 503, 504];
+
+const LOGIN: Operation = Operation {
+    id: OperationId::Login,
+    params: &[USER.required(), PASSWORD.required()],
+    faults: &[403, 503],
+    run: login,
+};
+const CREATE_USER: Operation = Operation {
+    id: OperationId::CreateUser,
+    params: &[USER.required(), PASSWORD.required()],
+    faults: CHANGE,
+    run: create_user,
+};
+const SET_PASSWORD: Operation = Operation {
+    id: OperationId::SetPassword,
+    params: &[USER.required(), NEW_PASSWORD.required()],
+    faults: CHANGE,
+    run: set_password,
+};
+const DELETE_USER: Operation =
+    Operation { id: OperationId::DeleteUser, params: &[USER.required()], faults: CHANGE, run: delete_user };
+const USERS: Operation = Operation {
+    id: OperationId::ListUsers,
+    params: &[SEARCH, USER, PAGE, PAGE_SIZE],
+    faults: &[403],
+    run: |call| list(call, users(call)?, &["username"]),
+};
+const USER_NAMES: Operation = Operation {
+    id: OperationId::ListUsers,
+    params: &[USER.required()],
+    faults: &[403],
+    run: |call| names(call, &users(call)?, "username"),
+};
+const FIRST_ADMIN: Operation =
+    Operation { id: OperationId::CreateFirstAdmin, params: &[FIRST_PASSWORD], faults: CHANGE, run: create_first_admin };
+const ADD_ROLE: Operation = Operation {
+    id: OperationId::AddRole,
+    params: &[NEW_ROLE.required(), MEMBER.required()],
+    faults: CHANGE,
+    run: add_role,
+};
+const REMOVE_ROLE: Operation =
+    Operation { id: OperationId::RemoveRole, params: &[NEW_ROLE.required(), MEMBER], faults: CHANGE, run: remove_role };
+const ROLES: Operation = Operation {
+    id: OperationId::ListRoles,
+    params: &[SEARCH, ROLE, USER, PAGE, PAGE_SIZE],
+    faults: &[403],
+    run: |call| list(call, roles(call)?, &["role", "username"]),
+};
+const ROLE_NAMES: Operation = Operation {
+    id: OperationId::ListRoles,
+    params: &[ROLE.required()],
+    faults: &[403],
+    run: |call| names(call, &roles(call)?, "role"),
+};
+const ADD_PERMISSION: Operation = Operation {
+    id: OperationId::AddPermission,
+    params: &[ROLE.required(), RESOURCE.required(), ACTION.required()],
+    faults: CHANGE,
+    run: |call| change_permission(call, AccessOperation::AddPermission, "add permission ok!"),
+};
+const REMOVE_PERMISSION: Operation = Operation {
+    id: OperationId::RemovePermission,
+    params: &[ROLE.required(), RESOURCE.required(), ACTION.required()],
+    faults: CHANGE,
+    run: |call| change_permission(call, AccessOperation::RemovePermission, "delete permission ok!"),
+};
+const PERMISSIONS: Operation = Operation {
+    id: OperationId::ListPermissions,
+    params: &[SEARCH.reshaping(), ROLE, PAGE, PAGE_SIZE],
+    faults: &[403],
+    run: |call| match call.generation {
+        V1 if call.given("search").is_none() => has_permission(call),
+        _ => list(call, permissions(call)?, &["role"]),
+    },
+};
+const HAS_PERMISSION: Operation = Operation {
+    id: OperationId::HasPermission,
+    params: &[ROLE.required(), RESOURCE.required(), ACTION.required()],
+    faults: &[403],
+    run: has_permission,
+};
+
+impl Call<'_> {
+    fn rules(&self) -> Result<Arc<AccessRules>, NacosError> {
+        Ok(self.context.reader()?.agreed_access()?)
+    }
+
+    /// The name of a user or a role.
+    fn name(&self, param: &'static str) -> Result<&str, NacosError> {
+        let name = self.single(param, "String")?;
+        let is_legal = !name.trim().is_empty() && name.len() <= limits::ACCOUNT_NAME && !name.contains([':', '\n']);
+        // HTTP Basic separates the name from the password with a colon.
+        let why = || format!("{param} must have 1 to {} bytes and no colon", limits::ACCOUNT_NAME);
+        if is_legal { Ok(name) } else { Err(NacosError::validation(why())) }
+    }
+}
+
+/// The response to a change. The v1 API has its own wrapper.
+fn done(generation: Generation, text: &str) -> Answer {
+    match generation {
+        V1 => Answer::bare(&json!({"code": 200, "message": null, "data": text})),
+        _ => Answer::of(&text),
+    }
+}
+
+fn propose(call: &Call<'_>, operation: AccessOperation, text: &str) -> Step {
+    Step::propose_for(Proposal::Access(operation), done(call.generation, text))
+}
+
+fn login(call: &Call<'_>) -> Result<Step, NacosError> {
+    let (user, password) =
+        (call.single("username", "String")?.to_owned(), call.single("password", "String")?.to_owned());
+    let (authorizer, from) = (call.api.authorizer.clone(), call.principal.address());
+    Ok(Step::wait(async move {
+        let login = authorizer.log_in(&user, &password, from).await?;
+        Ok(Answer::bare(&json!({
+            "accessToken": login.token,
+            "tokenTtl": ANNOUNCED_LIFETIME,
+            "globalAdmin": login.is_admin,
+            "username": user,
+        })))
+    }))
+}
+
+/// Hashes a password and makes a change with it.
+fn with_password(
+    call: &Call<'_>,
+    (user, password): (&str, &str),
+    operation: fn(crate::model::User) -> AccessOperation,
+    text: &'static str,
+) -> Result<Step, NacosError> {
+    // Also before the slow work.
+    call.authorize(Target::Account(user.into()))?;
+    let (user, password, generation) = (user.to_owned(), password.to_owned(), call.generation);
+    let (api, principal, id) = (call.context.api.clone(), call.principal.clone(), call.context.operation);
+    Ok(Step::wait(async move {
+        let user = api.authorizer.user_with(&user, &password, &principal).await?;
+        api.group.propose(principal.authorize(id, Proposal::Access(operation(user)))?.into_inner()).await?;
+        Ok(done(generation, text))
+    }))
+}
+
+fn create_user(call: &Call<'_>) -> Result<Step, NacosError> {
+    let login = (call.name("username")?, call.single("password", "String")?);
+    with_password(call, login, AccessOperation::CreateUser, "create user ok!")
+}
+
+fn set_password(call: &Call<'_>) -> Result<Step, NacosError> {
+    let login = (call.name("username")?, call.single("newPassword", "String")?);
+    with_password(call, login, AccessOperation::SetPassword, "update user ok!")
+}
+
+fn delete_user(call: &Call<'_>) -> Result<Step, NacosError> {
+    let user = call.single("username", "String")?;
+    Ok(propose(call, AccessOperation::DeleteUser(user.into()), "delete user ok!"))
+}
+
+fn create_first_admin(call: &Call<'_>) -> Result<Step, NacosError> {
+    let (authorizer, group, generation) = (call.api.authorizer.clone(), call.api.group.clone(), call.generation);
+    let (password, principal) = (call.given("password").map(str::to_owned), call.principal.clone());
+    Ok(Step::wait(async move {
+        let is_given = password.is_some();
+        let password = match password {
+            Some(password) => password,
+            None => Authorizer::draw_password().map_err(PasswordError::from)?,
+        };
+        let admin = authorizer.user_with(Authorizer::FIRST_ADMIN, &password, &principal).await?;
+        let created = json!({"username": admin.name, "password": if is_given { MASK } else { &password }});
+        let exists = RegistryError::Access(AccessError::AdminExists);
+        match group.propose(Proposal::Access(AccessOperation::CreateFirstAdmin(admin))).await {
+            Ok(_) => Ok(Answer::of(&created)),
+            Err(GroupError::Rejected(NodeError::Registry(why))) if why == exists => {
+                Ok(Answer::bare(&match generation {
+                    V1 => json!({"code": 409, "message": null, "data": why.to_string()}),
+                    _ => json!({"code": 409, "message": format!("{why}."), "data": null}),
+                }))
+            }
+            Err(error) => Err(error.into()),
+        }
+    }))
+}
+
+fn add_role(call: &Call<'_>) -> Result<Step, NacosError> {
+    let member = RoleMember { role: call.name("role")?.into(), user: call.name("username")?.into() };
+    Ok(propose(call, AccessOperation::AddRole(member), "add role ok!"))
+}
+
+fn remove_role(call: &Call<'_>) -> Result<Step, NacosError> {
+    let operation =
+        AccessOperation::RemoveRole(call.single("role", "String")?.into(), call.given("username").map(Into::into));
+    Ok(propose(call, operation, "delete role ok!"))
+}
+
+fn permission(call: &Call<'_>) -> Result<Permission, NacosError> {
+    Ok(Permission {
+        role: call.name("role")?.into(),
+        resource: call.single("resource", "String")?.parse()?,
+        action: call.single("action", "String")?.parse::<Action>()?,
+    })
+}
+
+fn change_permission(
+    call: &Call<'_>,
+    operation: fn(Permission) -> AccessOperation,
+    text: &str,
+) -> Result<Step, NacosError> {
+    Ok(propose(call, operation(permission(call)?), text))
+}
+
+fn has_permission(call: &Call<'_>) -> Result<Step, NacosError> {
+    let asked = permission(call)?;
+    let found = call.rules()?.permissions().any(|permission| *permission == asked);
+    // The v1 API has the wrapper of v3 here.
+    Ok(match call.generation {
+        V1 => Answer::bare(&json!({"code": 0, "message": "success", "data": found})).into(),
+        _ => Answer::json(&found),
+    })
+}
+
+fn users(call: &Call<'_>) -> Result<Vec<Value>, NacosError> {
+    Ok(call.rules()?.users().map(|name| json!({"username": name, "password": "***"})).collect())
+}
+
+fn roles(call: &Call<'_>) -> Result<Vec<Value>, NacosError> {
+    Ok(call.rules()?.members().map(|member| json!({"role": member.role, "username": member.user})).collect())
+}
+
+fn permissions(call: &Call<'_>) -> Result<Vec<Value>, NacosError> {
+    let shown =
+        |one: &Permission| json!({"role": one.role, "resource": one.resource.as_str(), "action": one.action.text()});
+    Ok(call.rules()?.permissions().map(shown).collect())
+}
+
+/// A page of the entries that have the given values in `fields`.
+fn list(call: &Call<'_>, mut all: Vec<Value>, fields: &[&str]) -> Result<Step, NacosError> {
+    let page = call.required_page(1)?;
+    let is_blur = call.params.text("search") == "blur";
+    for field in fields {
+        let Some(given) = call.given(field) else { continue };
+        let given = if is_blur { given.trim_matches('*') } else { given };
+        all.retain(|entry| {
+            let value = entry[field].as_str().unwrap_or_default();
+            if is_blur { value.contains(given) } else { value == given }
+        });
+    }
+    let count = all.len();
+    Ok(Answer::json(&Paged {
+        total_count: count,
+        page_number: page.number,
+        pages_available: count.div_ceil(page.size),
+        page_items: page.of(all),
+    }))
+}
+
+/// The different values of `field` that contain the given text.
+fn names(call: &Call<'_>, all: &[Value], field: &'static str) -> Result<Step, NacosError> {
+    let given = call.single(field, "String")?;
+    let mut names: Vec<&str> = all.iter().filter_map(|entry| entry[field].as_str()).collect();
+    names.retain(|name| name.contains(given));
+    names.dedup();
+    Ok(Answer::json(&names))
+}
+
+impl From<AuthError> for NacosError {
+    fn from(error: AuthError) -> Self {
+        match error {
+            AuthError::Password(error) => error.into(),
+            AuthError::Group(error) => error.into(),
+            AuthError::Node(error) => error.into(),
+            _ => Self::Forbidden(error),
+        }
+    }
+}
+
+impl From<PasswordError> for NacosError {
+    fn from(error: PasswordError) -> Self {
+        match error {
+            PasswordError::Length | PasswordError::Short => Self::validation(error.to_string()),
+            PasswordError::Busy | PasswordError::System(_) => Self::unavailable(error.to_string()),
+        }
+    }
+}
+
+impl From<ResourceError> for NacosError {
+    fn from(error: ResourceError) -> Self {
+        Self::validation(error.to_string())
+    }
+}
+
+impl From<ActionError> for NacosError {
+    fn from(error: ActionError) -> Self {
+        Self::validation(error.to_string())
+    }
+}

@@ -1,0 +1,89 @@
+//! The result of an operation, and its response in each version of the API.
+
+use std::borrow::Cow;
+
+use axum::{
+    body::Bytes,
+    http::header::CONTENT_TYPE,
+    response::{IntoResponse, Response},
+};
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use crate::{
+    api::nacos::http::{Generation, Step},
+    model::Document,
+};
+
+/// The result of a successful operation.
+pub(super) enum Answer {
+    /// The operation changed something. The response is `ok`.
+    Done,
+    /// JSON data. The v2 and v3 APIs wrap it in `{"code": 0, "message": …, "data": …}`.
+    Data(Bytes),
+    /// JSON that no version wraps.
+    Bare(Bytes),
+    /// Text that no version wraps.
+    Text(Cow<'static, str>),
+    /// The text of a document, without a wrapper.
+    Document(Box<Document>),
+}
+
+impl Answer {
+    /// Data that the v2 and v3 APIs wrap.
+    pub(super) fn of(data: &impl Serialize) -> Self {
+        Self::Data(encoded(data))
+    }
+
+    /// JSON that no version wraps.
+    pub(super) fn bare(data: &impl Serialize) -> Self {
+        Self::Bare(encoded(data))
+    }
+
+    /// The step of an operation that only returns data.
+    pub(super) fn json(data: &impl Serialize) -> Step {
+        Self::of(data).into()
+    }
+
+    /// Data in the wrapper that some v1 operations use (Nacos `RestResult`).
+    pub(super) fn rest(data: &Value) -> Step {
+        Self::bare(&rest(data)).into()
+    }
+
+    /// The response in this version of the API.
+    pub(super) fn render(self, generation: Generation) -> Response {
+        match (self, generation) {
+            (Answer::Done, Generation::V1) => text("ok".into()),
+            (Answer::Done, _) => as_json(enveloped(br#""ok""#)),
+            (Answer::Data(body), Generation::V1) | (Answer::Bare(body), _) => as_json(body),
+            (Answer::Data(body), _) => as_json(enveloped(&body)),
+            (Answer::Text(body), _) => text(body),
+            (Answer::Document(document), _) => {
+                let headers = [("Config-Type", document.format.as_str()), ("Content-MD5", &document.md5)];
+                (headers, text(document.text.into())).into_response()
+            }
+        }
+    }
+}
+
+/// The wrapper that some v1 operations use.
+pub(super) fn rest(data: &Value) -> Value {
+    json!({"code": 200, "message": null, "data": data})
+}
+
+fn encoded(data: &impl Serialize) -> Bytes {
+    serde_json::to_vec(data).expect("own types have text keys and finite numbers").into()
+}
+
+/// Wraps JSON for the v2 and v3 APIs.
+fn enveloped(data: &[u8]) -> Bytes {
+    [br#"{"code":0,"message":"success","data":"#, data, b"}"].concat().into()
+}
+
+fn text(body: Cow<'static, str>) -> Response {
+    ([(CONTENT_TYPE, "text/plain;charset=UTF-8")], body).into_response()
+}
+
+fn as_json(body: Bytes) -> Response {
+    ([(CONTENT_TYPE, "application/json")], body).into_response()
+}

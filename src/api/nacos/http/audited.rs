@@ -1,0 +1,129 @@
+//! Writes changes by people and tools to the audit trail.
+
+use axum::http::{Request, StatusCode};
+use serde_json::Value;
+
+use crate::{
+    api::{
+        http::{caller::Caller, context::Context, params::Params},
+        nacos::http::{Answer, Call, Generation, Step, routes},
+    },
+    auth::audit::{AuditEntry, differences},
+    engine::acl::{Place, Target},
+    model::{Address, MetadataOperation, NamespaceOperation, PersistentOperation, Proposal, limits},
+};
+
+/// Of a request with more parameters, only those of its operation are recorded. The others could push them out of the entry.
+const PARAMETERS: usize = 20;
+
+/// A change that the node is about to make.
+pub(crate) struct AuditedChange {
+    target: Target,
+    request: Value,
+    /// For the operation that shows what changes.
+    params: Params,
+    before: Value,
+}
+
+impl AuditedChange {
+    /// Notes what is there before the change.
+    pub(crate) fn begin(context: &Context, target: &Target) -> Self {
+        let (mut request, mut params) = (context.params.without_secrets(), Params::default());
+        hide_passwords(&mut request);
+        if let Some(given) = request.as_object_mut().filter(|given| given.len() > PARAMETERS) {
+            let known = || {
+                routes()
+                    .filter(|route| route.operation.id == context.operation)
+                    .flat_map(|route| route.operation.params)
+            };
+            given.retain(|name, _| known().any(|param| param.name == name));
+        }
+        if let Target::Services(place) | Target::Documents(place) = target {
+            let Place { namespace, group, name } = place;
+            for (param, value) in
+                [("namespaceId", namespace), ("groupName", group), ("serviceName", name), ("dataId", name)]
+            {
+                params.add(param.into(), value.clone());
+            }
+        }
+        Self { target: target.clone(), request, before: shown(context, params.clone()), params }
+    }
+
+    /// Notes the instance or the namespace that a proposal changes. Of several, only the first is shown.
+    pub(crate) fn narrow(&mut self, context: &Context, proposal: &Proposal) {
+        let of = |Address { ip, port, cluster }: &Address| {
+            vec![("ip", ip.clone()), ("port", port.to_string().into()), ("clusterName", cluster.clone())]
+        };
+        let part = match proposal {
+            _ if !self.before.is_null() => return,
+            Proposal::Metadata(MetadataOperation::Override { amendments, .. }) => {
+                amendments.first().map(|(address, _)| of(address)).unwrap_or_default()
+            }
+            Proposal::Metadata(MetadataOperation::Drain { address, .. }) => of(address),
+            Proposal::Instance(PersistentOperation::Health { ip, port, .. }) => {
+                of(&Address { ip: ip.clone(), port: *port, cluster: context.params.text("clusterName").into() })
+            }
+            Proposal::Namespace(NamespaceOperation::Create(namespace) | NamespaceOperation::Update(namespace)) => {
+                vec![("namespaceId", namespace.id.clone())]
+            }
+            Proposal::Namespace(NamespaceOperation::Delete(id)) => vec![("namespaceId", id.clone())],
+            _ => return,
+        };
+        part.into_iter().for_each(|(name, value)| self.params.add(name.into(), value));
+        self.before = shown(context, self.params.clone());
+    }
+
+    /// Writes the change to the audit trail.
+    pub(crate) fn end(self, context: &Context, status: StatusCode) -> impl Future<Output = ()> + use<> {
+        let (before, after) = differences(self.before, shown(context, self.params));
+        let entry = AuditEntry {
+            agent: context.caller.agent.chars().take(limits::CLIENT_WORDS).collect(),
+            request: self.request,
+            before,
+            after,
+            status: status.as_u16(),
+            ..context.principal.audit_entry(context.operation, &self.target)
+        };
+        let trail = context.api.authorizer.audit.clone();
+        async move { trail.write(vec![entry]).await }
+    }
+}
+
+/// What the operation that shows the changed thing answers now. Null if there is no such operation, or nothing to show.
+fn shown(Context { api, operation: id, .. }: &Context, params: Params) -> Value {
+    let shown_by =
+        |generation| routes().find(|route| Some(route.operation.id) == id.shown_by() && route.generation == generation);
+    let Some(route) = [Generation::V3, Generation::V2, Generation::V1].into_iter().find_map(shown_by) else {
+        return Value::Null;
+    };
+    let head = (Request::new(()).into_parts().0, Caller::default());
+    let context = Context::new(api.clone(), route.operation.id, head, params, api.authorizer.node());
+    let mut shown: Value = match (route.operation.run)(&Call::new(&context, route)) {
+        Ok(Step::Answer(Answer::Data(body) | Answer::Bare(body))) => serde_json::from_slice(&body).unwrap_or_default(),
+        _ => return Value::Null,
+    };
+    hide_passwords(&mut shown);
+    // The text of a document may contain passwords. Its history has the text.
+    if let Some(shown) = shown.as_object_mut() {
+        shown.remove("content");
+    }
+    shown
+}
+
+/// Removes the passwords and headers of health checks, at any depth. In requests to the API of Nacos a checker is a text.
+fn hide_passwords(value: &mut Value) {
+    match value {
+        Value::Object(members) => {
+            members.remove("pwd");
+            members.remove("headers");
+            for (name, member) in members {
+                if let (true, Some(text)) = (name == "healthChecker", member.as_str()) {
+                    *member = serde_json::from_str(text).unwrap_or_default();
+                }
+                hide_passwords(member);
+            }
+        }
+        Value::Array(elements) => elements.iter_mut().for_each(hide_passwords),
+        _ => {}
+    }
+}

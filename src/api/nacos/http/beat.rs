@@ -1,0 +1,139 @@
+//! Heartbeats of instances that were registered over HTTP.
+
+use serde::Serialize;
+
+use crate::{
+    api::nacos::http::{
+        Answer, Call,
+        Generation::{V1, V2},
+        NacosError, Route, Step, instance,
+        operation::{
+            Method::Put,
+            Operation, Param, ParamKind,
+            param::{CLUSTER, ENABLED, EPHEMERAL, GROUP, HEALTHY, IP, METADATA, NAMESPACE, PORT, SERVICE, WEIGHT},
+        },
+    },
+    engine::{
+        acl::OperationId,
+        node::{Beat, Input, Reply, WriteOperation},
+    },
+    model::{ClientId, Switches},
+    wire,
+    wire::FullBeat,
+};
+
+pub(super) const ROUTES: &[Route] =
+    &[Route::new(Put, "/v1/ns/instance/beat", V1, &BEAT), Route::new(Put, "/v2/ns/instance/beat", V2, &BEAT)];
+
+const BEAT_BODY: Param = Param::new(
+    ParamKind::Json,
+    "beat",
+    "{\"ip\":\"10.0.0.1\",\"port\":8080,\"cluster\":\"DEFAULT\",\"weight\":1.0,\"metadata\":{\"zone\":\"a\"}}",
+    "The instance. It is registered if it is unknown; otherwise only its address is used. Without `beat`, the request must \
+         have `ip` and `port`.",
+);
+
+const BEAT: Operation = Operation {
+    id: OperationId::BeatInstance,
+    params: &[
+        Param { example: "DEFAULT_GROUP@@orders", ..SERVICE },
+        NAMESPACE,
+        GROUP,
+        BEAT_BODY,
+        Param { required: false, ..IP },
+        Param { required: false, ..PORT },
+    ],
+    faults: &[],
+    run: beat,
+};
+
+const HEART_BEAT: Param = Param::new(
+    ParamKind::Boolean,
+    "heartBeat",
+    "false",
+    "With `true`, the request is a heartbeat: it registers nothing, and uses only service, address and `ephemeral`.",
+);
+
+pub(super) const REGISTER_OR_BEAT: Operation = Operation {
+    id: OperationId::RegisterOrBeatInstance,
+    params: &[SERVICE, IP, PORT, NAMESPACE, GROUP, CLUSTER, WEIGHT, HEALTHY, ENABLED, EPHEMERAL, METADATA, HEART_BEAT],
+    faults: &[503, 504],
+    run: register_or_beat,
+};
+
+/// Result codes of heartbeats (Nacos `NamingResponseCode`).
+const BEAT_OK: u32 = 10_200;
+const BEAT_UNKNOWN: u32 = 20_404;
+
+/// The v3 API has no operation for heartbeats. A registration with `heartBeat=true` is one, and changes nothing else.
+fn register_or_beat(call: &Call<'_>) -> Result<Step, NacosError> {
+    if !call.flag("heartBeat", false)? {
+        return instance::register(call);
+    }
+    let service = call.service()?;
+    let (ip, port) = call.address()?;
+    let input = Input::write(ClientId::address(ip, port), service, WriteOperation::Beat(None));
+    let answer = |reply| match of(&reply) {
+        Beat::Alive { .. } => Ok(Answer::Done),
+        Beat::Unknown => Err(NacosError::BeatOfNobody),
+    };
+    Ok(Step::Write(Box::new(input), Box::new(answer)))
+}
+
+/// Handles a heartbeat. If it contains the instance, an unknown instance is registered.
+fn beat(call: &Call<'_>) -> Result<Step, NacosError> {
+    let service = call.grouped_service()?;
+    let switches = call.api.switches();
+    let full = match call.given("beat") {
+        Some(given) => wire::decode_beat(given.as_bytes(), call.metadata_limit()).map_err(NacosError::validation)?,
+        None => None,
+    };
+    let (client, instance, illegal) = match full {
+        Some(FullBeat { ip, port, instance: Ok(instance) }) => {
+            (ClientId::address(&ip, port), Some(Box::new(instance)), None)
+        }
+        // An invalid instance is an error only if it has to be registered.
+        Some(FullBeat { ip, port, instance: Err(illegal) }) => (ClientId::address(&ip, port), None, Some(illegal)),
+        None => match call.address() {
+            Ok((ip, port)) => (ClientId::address(ip, port), None, None),
+            Err(NacosError::Missing { .. }) => {
+                return call.authorize(service).map(|_| result(Beat::Unknown, &switches).into());
+            }
+            Err(fault) => return Err(fault),
+        },
+    };
+    let answer = move |reply| match (of(&reply), illegal) {
+        (Beat::Unknown, Some(illegal)) => Err(NacosError::validation(illegal)),
+        (beat, _) => Ok(result(beat, &switches)),
+    };
+    Ok(Step::Write(Box::new(Input::write(client, service, WriteOperation::Beat(instance))), Box::new(answer)))
+}
+
+fn of(reply: &Reply) -> Beat {
+    match reply {
+        Reply::Beat(beat) => *beat,
+        // Another node may answer anything. The client then registers again, which is always right.
+        _ => Beat::Unknown,
+    }
+}
+
+fn result(beat: Beat, switches: &Switches) -> Answer {
+    let (code, interval) = match beat {
+        Beat::Alive { interval } => (BEAT_OK, interval),
+        Beat::Unknown => (BEAT_UNKNOWN, switches.client_beat()),
+    };
+    Answer::bare(&BeatResponse {
+        client_beat_interval: interval,
+        code,
+        light_beat_enabled: switches.takes_light_beats(),
+    })
+}
+
+/// Body of the response to a heartbeat.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct BeatResponse {
+    client_beat_interval: u64,
+    code: u32,
+    light_beat_enabled: bool,
+}

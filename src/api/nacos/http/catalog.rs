@@ -1,0 +1,383 @@
+//! Lists of services and their instances for operators.
+//!
+//! The page size is not limited, so that a caller can read everything in one request. Services are read one by one, without the
+//! lock of the node.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use serde::Serialize;
+use serde_json::json;
+
+use crate::{
+    api::{
+        http::reads::AllServices,
+        nacos::http::{
+            Answer, Call,
+            Generation::{V1, V2, V3},
+            NacosError, Route, Step, instance,
+            instance::{ONE_CLUSTER, Publisher},
+            operation::{
+                Method::{Any, Get},
+                Operation, Param, ParamKind,
+                param::{CLUSTER, GROUP, HEALTHY_ONLY, NAMESPACE, PAGE, PAGE_SIZE, SERVICE, STRONG},
+            },
+            page::{Page, Paged},
+            search::Search,
+        },
+    },
+    engine::{
+        acl::OperationId,
+        registry::{Service, ServiceDetail, ServiceSummary, ServiceView},
+    },
+    model::{ClusterMetadata, Instance, ServiceKey},
+    wire,
+    wire::{MetadataJson, SelectorJson},
+};
+
+pub(super) const ROUTES: &[Route] = &[
+    Route::new(Get, "/v1/ns/catalog/services", V1, &SERVICES),
+    Route::new(Get, "/v3/admin/ns/service/list", V3, &SERVICES),
+    Route::new(Get, "/v3/console/ns/service/list", V3, &SERVICES),
+    Route::new(Get, "/v1/ns/catalog/service", V1, &CATALOG_SERVICE),
+    Route::new(Get, "/v1/ns/catalog/instances", V1, &CATALOG_INSTANCES),
+    Route::new(Any, "/v2/ns/catalog/instances", V2, &CATALOG_INSTANCES),
+    Route::new(Any, "/v3/console/ns/instance/list", V3, &CONSOLE_INSTANCES),
+];
+
+const NAME_PATTERN: Param = Param::new(
+    ParamKind::Text,
+    "serviceNameParam",
+    "ord*rs",
+    "Only services whose name contains this; `*` matches anything.",
+);
+const GROUP_PATTERN: Param = Param::new(
+    ParamKind::Text,
+    "groupNameParam",
+    "DEFAULT",
+    "Only services whose group contains this; `*` matches anything.",
+);
+const WITH_INSTANCES: Param = Param::new(
+    ParamKind::Boolean,
+    "withInstances",
+    "false",
+    "Return the instances of each service instead of their number.",
+);
+const HIDE_EMPTY: Param =
+    Param::new(ParamKind::Boolean, "hasIpCount", "false", "Leave out services without instances.");
+const HIDE_EMPTY_3: Param = Param { name: "ignoreEmptyService", ..HIDE_EMPTY };
+
+const SERVICES: Operation = Operation {
+    id: OperationId::ListServices,
+    params: &[
+        NAMESPACE,
+        NAME_PATTERN,
+        GROUP_PATTERN,
+        WITH_INSTANCES.reshaping().only(&[V1]),
+        WITH_INSTANCES.only(&[V3]),
+        HIDE_EMPTY.only(&[V1]),
+        HIDE_EMPTY_3.only(&[V3]),
+        PAGE.required().only(&[V1]),
+        PAGE_SIZE.required().only(&[V1]),
+        PAGE.only(&[V3]),
+        PAGE_SIZE.only(&[V3]),
+    ],
+    faults: &[],
+    run: services,
+};
+
+const CATALOG_SERVICE: Operation = Operation {
+    id: OperationId::GetCatalogService,
+    params: &[SERVICE, NAMESPACE, GROUP],
+    faults: &[404],
+    run: service,
+};
+
+const ENABLED_ONLY: Param =
+    Param::new(ParamKind::Boolean, "enabledOnly", "true", "`true` for enabled instances, `false` for disabled ones.");
+const HEALTHY_IS: Param =
+    Param { example: "true", about: "`true` for healthy instances, `false` for unhealthy ones.", ..HEALTHY_ONLY };
+
+const CATALOG_INSTANCES: Operation = Operation {
+    id: OperationId::ListCatalogInstances,
+    params: &[
+        SERVICE,
+        CLUSTER.required().only(&[V1]),
+        PAGE.required(),
+        PAGE_SIZE.required(),
+        NAMESPACE,
+        GROUP,
+        HEALTHY_IS.only(&[V2]),
+        ENABLED_ONLY.only(&[V2]),
+        STRONG,
+    ],
+    faults: &[404, 503],
+    run: instances,
+};
+
+const CONSOLE_INSTANCES: Operation = Operation {
+    id: OperationId::ListConsoleInstances,
+    params: &[SERVICE, NAMESPACE, GROUP, ONE_CLUSTER, HEALTHY_ONLY, PAGE, PAGE_SIZE, STRONG],
+    faults: &[404, 503],
+    run: console_instances,
+};
+
+fn services(call: &Call<'_>) -> Result<Step, NacosError> {
+    let v1 = call.generation == V1;
+    // In the v1 API numbers below 1 mean 1.
+    let page = if v1 { call.required_page(1)? } else { call.page()? };
+    let filled = call.read_flag(if v1 { HIDE_EMPTY.name } else { HIDE_EMPTY_3.name })?;
+    let search = Search {
+        within: call.authorize(AllServices(Some(call.group()?.namespace)))?,
+        wanted: if filled { |view| view.instances > 0 } else { |view| view.listed },
+        group: call.params.text(GROUP_PATTERN.name).trim(),
+        name: call.params.text(NAME_PATTERN.name).trim(),
+    };
+    let (mut count, mut found) = (0, Vec::new());
+    for service in call.api.search(&search)? {
+        if page.range().contains(&count) {
+            found.push(service);
+        }
+        count += 1;
+    }
+    let found = found.into_iter();
+    Ok(if call.read_flag(WITH_INSTANCES.name)? {
+        let read: Vec<ServiceWithInstances> = found.map(ServiceWithInstances::from).collect();
+        let shown: Vec<_> = read.iter().map(|whole| whole.shown(v1)).collect();
+        if v1 { Answer::json(&shown) } else { Answer::json(&Paged::new(page, count, shown)) }
+    } else {
+        let shown: Vec<Summary> = found.map(|(service, view)| Summary::new(&service.key, view.summary())).collect();
+        if v1 {
+            Answer::json(&SummaryList { count, service_list: shown })
+        } else {
+            Answer::json(&Paged::new(page, count, shown))
+        }
+    })
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct SummaryList {
+    count: usize,
+    service_list: Vec<Summary>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Summary {
+    name: String,
+    group_name: String,
+    cluster_count: usize,
+    ip_count: usize,
+    healthy_instance_count: usize,
+    /// Whether protection is active, as a string. Without a threshold it is computed with threshold 0, as in Nacos.
+    trigger_flag: String,
+}
+
+impl Summary {
+    fn new(service: &ServiceKey, summary: ServiceSummary) -> Self {
+        let ServiceSummary { clusters, instances, healthy, threshold } = summary;
+        let protects = instances > 0 && healthy as f64 / instances as f64 <= threshold.unwrap_or(0.0);
+        Self {
+            name: service.name.to_string(),
+            group_name: service.group.to_string(),
+            cluster_count: clusters,
+            ip_count: instances,
+            healthy_instance_count: healthy,
+            trigger_flag: protects.to_string(),
+        }
+    }
+}
+
+/// A service with its instances.
+struct ServiceWithInstances {
+    service: Arc<ServiceKey>,
+    detail: ServiceDetail,
+    instances: Vec<Publisher>,
+}
+
+/// A service in a list with instances. Nacos leaves some members null there.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct ServiceWithInstancesView<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    namespace: Option<()>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    namespace_id: Option<()>,
+    service_name: &'a str,
+    group_name: &'a str,
+    cluster_map: BTreeMap<&'a str, ClusterView<'a>>,
+    metadata: MetadataJson<'a>,
+    protect_threshold: f64,
+    selector: (),
+    ephemeral: (),
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct ClusterView<'a> {
+    cluster_name: (),
+    health_checker: (),
+    #[serde(skip_serializing_if = "Option::is_none")]
+    healthy_check_port: Option<u16>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    use_instance_port_for_check: Option<bool>,
+    metadata: (),
+    hosts: Vec<HostView<'a>>,
+}
+
+#[derive(Serialize)]
+#[serde(untagged)]
+enum HostView<'a> {
+    Short { ip: &'a str, port: u16, weight: f64, enabled: bool, valid: bool, metadata: MetadataJson<'a> },
+    Full(wire::Host<'a>),
+}
+
+impl From<(Arc<Service>, ServiceView)> for ServiceWithInstances {
+    fn from((service, view): (Arc<Service>, ServiceView)) -> Self {
+        Self { service: service.key.clone(), detail: view.detail(), instances: Publisher::all(&view) }
+    }
+}
+
+impl ServiceWithInstances {
+    fn shown(&self, v1: bool) -> ServiceWithInstancesView<'_> {
+        let empty = |settings: &ClusterMetadata| ClusterView {
+            cluster_name: (),
+            health_checker: (),
+            healthy_check_port: (!v1).then_some(settings.check_port),
+            use_instance_port_for_check: (!v1).then_some(settings.use_instance_port),
+            metadata: (),
+            hosts: Vec::new(),
+        };
+        let settings = |cluster: &str| self.detail.clusters.get(cluster);
+        let mut clusters = BTreeMap::new();
+        for it in &self.instances {
+            let instance = &it.instance;
+            let cluster = clusters.entry(&*instance.cluster).or_insert_with(|| match settings(&instance.cluster) {
+                Some(settings) => empty(settings),
+                None => empty(&ClusterMetadata::default()),
+            });
+            cluster.hosts.push(if v1 { HostView::short(instance) } else { HostView::Full(it.host(&self.service)) });
+        }
+        ServiceWithInstancesView {
+            namespace: v1.then_some(()),
+            namespace_id: (!v1).then_some(()),
+            service_name: &self.service.name,
+            group_name: &self.service.group,
+            cluster_map: clusters,
+            metadata: MetadataJson(&self.detail.metadata.metadata),
+            protect_threshold: self.detail.metadata.protect_threshold.unwrap_or(0.0),
+            selector: (),
+            ephemeral: (),
+        }
+    }
+}
+
+impl<'a> HostView<'a> {
+    fn short(instance: &'a Instance) -> Self {
+        let Instance { ip, port, weight, enabled, healthy, metadata, .. } = instance;
+        Self::Short {
+            ip,
+            port: *port,
+            weight: *weight,
+            enabled: *enabled,
+            valid: *healthy,
+            metadata: MetadataJson(metadata),
+        }
+    }
+}
+
+fn service(call: &Call<'_>) -> Result<Step, NacosError> {
+    if call.given("serviceName").is_none() {
+        return Err(NacosError::absent("service @@ is not found!"));
+    }
+    let service = call.service()?;
+    let detail = call.detail(&service)?.ok_or_else(|| absent(&service))?;
+    let cluster = |(name, settings): (&compact_str::CompactString, &ClusterMetadata)| {
+        json!({
+            "serviceName": service.grouped().to_string(),
+            "name": name,
+            "healthChecker": call.checker(settings),
+            "defaultPort": 80,
+            "defaultCheckPort": settings.check_port,
+            "useIPPort4Check": settings.use_instance_port,
+            "metadata": MetadataJson(&settings.metadata),
+        })
+    };
+    Ok(Answer::json(&json!({
+        "service": {
+            "name": service.name,
+            "groupName": service.group,
+            "protectThreshold": detail.metadata.protect_threshold.unwrap_or(0.0),
+            "selector": SelectorJson(&detail.metadata.selector),
+            "metadata": MetadataJson(&detail.metadata.metadata),
+        },
+        "clusters": detail.clusters.iter().map(cluster).collect::<Vec<_>>(),
+    })))
+}
+
+fn absent(service: &ServiceKey) -> NacosError {
+    NacosError::absent(format!("service {} is not found!", service.grouped()))
+}
+
+fn instances(call: &Call<'_>) -> Result<Step, NacosError> {
+    call.required_single("serviceName", "String")?;
+    if call.generation == V1 {
+        call.required_single("clusterName", "String")?;
+    }
+    let page = call.required_page(0)?;
+    if call.integer(PAGE_SIZE.name)?.is_some_and(|size| size < 0) {
+        return Err(NacosError::validation("pageSize is negative"));
+    }
+    let service = call.service()?;
+    if call.generation == V1 {
+        return instances_of_cluster(call, page);
+    }
+    let is = |wanted: Option<bool>, value: bool| wanted.is_none_or(|wanted| wanted == value);
+    let (healthy, enabled) = (call.optional_flag("healthyOnly")?, call.optional_flag("enabledOnly")?);
+    let mut chosen = call.publishers(&service)?.unwrap_or_default();
+    chosen.retain(|it| is(healthy, it.instance.healthy) && is(enabled, it.instance.enabled));
+    chosen.sort_by(|a, b| a.instance.cluster.cmp(&b.instance.cluster));
+    let count = chosen.len();
+    let chosen = page.of(chosen);
+    if chosen.is_empty() {
+        return Ok(Answer::json(&json!({"count": count})));
+    }
+    Ok(Answer::json(&Instances { instances: hosts(&service, &chosen), count }))
+}
+
+/// The response in the v2 API.
+#[derive(Serialize)]
+struct Instances<'a> {
+    instances: Vec<wire::Host<'a>>,
+    count: usize,
+}
+
+fn hosts<'a>(service: &'a ServiceKey, instances: &'a [Publisher]) -> Vec<wire::Host<'a>> {
+    instances.iter().map(|it| it.host(service)).collect()
+}
+
+fn instances_of_cluster(call: &Call<'_>, page: Page) -> Result<Step, NacosError> {
+    #[derive(Serialize)]
+    struct List<'a> {
+        list: Vec<wire::Host<'a>>,
+        count: usize,
+    }
+    let (service, mut chosen) = instance::listed(call)?;
+    let count = chosen.len();
+    // Unlike in other lists, page 0 is empty here.
+    if page.number == 0 {
+        chosen.clear();
+    }
+    Ok(Answer::json(&List { list: hosts(&service, &page.of(chosen)), count }))
+}
+
+fn console_instances(call: &Call<'_>) -> Result<Step, NacosError> {
+    let page = call.console_page()?;
+    let (service, chosen) = instance::listed(call)?;
+    let count = chosen.len();
+    let chosen = page.of(chosen);
+    let items = hosts(&service, &chosen);
+    // Nacos computes the number of pages correctly only in this list.
+    let pages_available = count.div_ceil(page.size);
+    Ok(Answer::json(&Paged { pages_available, ..Paged::new(page, count, items) }))
+}

@@ -1,0 +1,222 @@
+//! Lists the clients that this node knows, with what they publish and subscribe to.
+
+use serde_json::{Value, json};
+
+use crate::{
+    api::{
+        http::reads::AllServices,
+        nacos::http::{
+            Answer, Call,
+            Generation::{V1, V2, V3},
+            NacosError, Route, Step,
+            operation::{
+                Method::Get,
+                Operation, Param, ParamKind,
+                param::{EPHEMERAL, GROUP, IP, NAMESPACE, PORT, SERVICE},
+            },
+        },
+    },
+    engine::{acl::OperationId, registry::ClientDetail},
+    model::{Attributes, ClientId, Instance, Millis, ServiceKey},
+};
+
+pub(super) const ROUTES: &[Route] = &[
+    Route::new(Get, "/v2/ns/client/list", V2, &CLIENTS),
+    Route::new(Get, "/v3/admin/ns/client/list", V3, &CLIENTS),
+    Route::new(Get, "/v2/ns/client", V2, &CLIENT),
+    Route::new(Get, "/v3/admin/ns/client", V3, &CLIENT),
+    Route::new(Get, "/v2/ns/client/publish/list", V2, &PUBLISHED),
+    Route::new(Get, "/v3/admin/ns/client/publish/list", V3, &PUBLISHED),
+    Route::new(Get, "/v2/ns/client/subscribe/list", V2, &SUBSCRIBED),
+    Route::new(Get, "/v3/admin/ns/client/subscribe/list", V3, &SUBSCRIBED),
+    Route::new(Get, "/v2/ns/client/service/publisher/list", V2, &PUBLISHERS),
+    Route::new(Get, "/v3/admin/ns/client/service/publisher/list", V3, &PUBLISHERS),
+    Route::new(Get, "/v2/ns/client/service/subscriber/list", V2, &SUBSCRIBERS),
+    Route::new(Get, "/v3/admin/ns/client/service/subscriber/list", V3, &SUBSCRIBERS),
+    Route::new(Get, "/v1/ns/operator/distro/client", V1, &RESPONSIBLE),
+    Route::new(Get, "/v1/ns/ops/distro/client", V1, &RESPONSIBLE),
+    Route::new(Get, "/v2/ns/client/distro", V2, &RESPONSIBLE),
+    Route::new(Get, "/v3/admin/ns/client/distro", V3, &RESPONSIBLE),
+];
+
+const CLIENT_ID: Param =
+    Param::new(ParamKind::Text, "clientId", "10.0.0.1:8080#true", "Id of the client, as in the list of clients.")
+        .required();
+const ANY_IP: Param = Param { required: false, about: "Only this IP address.", ..IP };
+const ANY_PORT: Param = Param { required: false, about: "Only this port.", ..PORT };
+
+const CLIENTS: Operation = Operation { id: OperationId::ListClients, params: &[], faults: &[], run: clients };
+
+const CLIENT: Operation = Operation { id: OperationId::GetClient, params: &[CLIENT_ID], faults: &[404], run: client };
+
+const PUBLISHED: Operation =
+    Operation { id: OperationId::ListPublishedByClient, params: &[CLIENT_ID], faults: &[404], run: published };
+
+const SUBSCRIBED: Operation =
+    Operation { id: OperationId::ListSubscribedByClient, params: &[CLIENT_ID], faults: &[404], run: subscribed };
+
+const PUBLISHERS: Operation = Operation {
+    id: OperationId::ListPublishers,
+    params: &[SERVICE, NAMESPACE, GROUP, ANY_IP, ANY_PORT, EPHEMERAL.only(&[V2])],
+    faults: &[],
+    run: publishers,
+};
+
+const SUBSCRIBERS: Operation = Operation {
+    id: OperationId::ListSubscribingClients,
+    params: &[SERVICE, NAMESPACE, GROUP, ANY_IP, ANY_PORT],
+    faults: &[],
+    run: subscribers,
+};
+
+const RESPONSIBLE: Operation =
+    Operation { id: OperationId::GetResponsibleNode, params: &[IP, PORT], faults: &[], run: responsible };
+
+fn clients(call: &Call<'_>) -> Result<Step, NacosError> {
+    let all = call.api.reader(&call.authorize(AllServices(None))?).complete()?.clients();
+    let ids: Vec<String> = all.map(|client| client.id.to_string()).collect();
+    Ok(Answer::json(&ids))
+}
+
+/// The client that the request is for: its id, its details, and when it last changed.
+fn found(call: &Call<'_>) -> Result<(ClientId, ClientDetail, Millis), NacosError> {
+    let given =
+        call.params.get(CLIENT_ID.name).ok_or(NacosError::MissingSingle { name: CLIENT_ID.name, kind: "String" })?;
+    let id = ClientId::from(given);
+    match call
+        .api
+        .reader(&call.authorize(AllServices(None))?)
+        .client(call.api.connections.runtime().clock().now(), &id)?
+    {
+        Some((detail, updated)) => Ok((id, detail, updated)),
+        None => Err(NacosError::not_found(format!("clientId [ {id} ] not exist"))),
+    }
+}
+
+fn client(call: &Call<'_>) -> Result<Step, NacosError> {
+    let (id, detail, updated) = found(call)?;
+    let (ip, port) = id.host_port();
+    let connected = !id.is_address();
+    let mut shown = json!({
+        "clientId": id.as_str(),
+        "ephemeral": !id.is_persistent(),
+        "lastUpdatedTime": updated,
+        "clientType": if connected { "connection" } else { "ipPort" },
+        "clientIp": ip,
+        "clientPort": if call.generation == V2 { port.to_string().into() } else { Value::from(port) },
+    });
+    let of_connection = [
+        ("connectType", "GRPC"),
+        ("appName", detail.attributes.app.as_str()),
+        ("version", detail.attributes.agent.as_str()),
+    ];
+    for (name, value) in of_connection {
+        if connected {
+            shown[name] = value.into();
+        } else if call.generation == V3 {
+            shown[name] = Value::Null;
+        }
+    }
+    Ok(Answer::json(&shown))
+}
+
+/// One service of a client, with what the client publishes or subscribes to there.
+fn service_of(call: &Call<'_>, service: &ServiceKey, publisher: Value, subscriber: Value) -> Value {
+    if call.generation == V3 {
+        return json!({
+            "namespaceId": service.namespace,
+            "groupName": service.group,
+            "serviceName": service.name,
+            "publisherInfo": publisher,
+            "subscriberInfo": subscriber,
+        });
+    }
+    let mut shown = json!({"namespace": service.namespace, "group": service.group, "serviceName": service.name});
+    for (name, value) in [("registeredInstance", publisher), ("subscriberInfo", subscriber)] {
+        if !value.is_null() {
+            shown[name] = value;
+        }
+    }
+    shown
+}
+
+fn published(call: &Call<'_>) -> Result<Step, NacosError> {
+    let (_, detail, _) = found(call)?;
+    let instances = detail.publishes.iter().flat_map(|(service, content)| {
+        content.instances().iter().map(move |instance| service_of(call, service, place(call, instance), Value::Null))
+    });
+    Ok(Answer::json(&instances.collect::<Vec<_>>()))
+}
+
+/// The address of an instance.
+fn place(call: &Call<'_>, instance: &Instance) -> Value {
+    let Instance { ip, port, cluster, .. } = instance;
+    if call.generation == V3 {
+        return json!({"clientId": null, "ip": ip, "port": port, "clusterName": cluster});
+    }
+    json!({"ip": ip, "port": port, "cluster": cluster})
+}
+
+fn subscribed(call: &Call<'_>) -> Result<Step, NacosError> {
+    let (id, ClientDetail { subscribes, .. }, _) = found(call)?;
+    let (ip, port) = id.host_port();
+    let address = format!("{ip}:{port}");
+    let subscriber = |of: &Attributes| match call.generation {
+        V3 => json!({"clientId": null, "appName": of.app, "agent": of.agent, "address": address}),
+        _ => json!({"app": of.app, "agent": of.agent, "addr": address}),
+    };
+    let services =
+        subscribes.iter().map(|(service, attributes)| service_of(call, service, Value::Null, subscriber(attributes)));
+    Ok(Answer::json(&services.collect::<Vec<_>>()))
+}
+
+fn publishers(call: &Call<'_>) -> Result<Step, NacosError> {
+    let service = call.service()?;
+    let (ip, port) = call.any_address()?;
+    // The v3 API returns both kinds of instances.
+    let ephemeral = if call.generation == V2 { Some(call.flag("ephemeral", true)?) } else { None };
+    let mut all = call.publishers(&service)?.unwrap_or_default();
+    all.retain(|it| {
+        ip.is_none_or(|ip| it.instance.ip == ip)
+            && port.is_none_or(|port| it.instance.port == port)
+            && ephemeral.is_none_or(|ephemeral| it.is_ephemeral() == ephemeral)
+    });
+    let shown = all.iter().map(|it| {
+        let mut shown = place(call, &it.instance);
+        shown["clientId"] = it.client.as_str().into();
+        shown
+    });
+    Ok(Answer::json(&shown.collect::<Vec<_>>()))
+}
+
+fn subscribers(call: &Call<'_>) -> Result<Step, NacosError> {
+    let service = call.service()?;
+    let (wanted_ip, wanted_port) = call.any_address()?;
+    let found = call.api.service(&call.authorize(&service)?)?;
+    let all = found.as_ref().map(|(_, view)| view.subscriptions()).unwrap_or_default();
+    let shown = all.iter().filter_map(|subscription| {
+        let client = &subscription.client.id;
+        let (ip, port) = client.host_port();
+        if wanted_ip.is_some_and(|wanted| wanted != ip) || wanted_port.is_some_and(|wanted| wanted != port) {
+            return None;
+        }
+        let (id, attributes) = (client.as_str(), subscription.attributes());
+        Some(if call.generation == V3 {
+            let address = format!("{ip}:{port}");
+            json!({"clientId": id, "appName": attributes.app, "agent": attributes.agent, "address": address})
+        } else {
+            json!({"clientId": id, "ip": ip, "port": port})
+        })
+    });
+    Ok(Answer::json(&shown.collect::<Vec<_>>()))
+}
+
+fn responsible(call: &Call<'_>) -> Result<Step, NacosError> {
+    call.required_single("ip", "String")?;
+    call.required_single("port", "String")?;
+    let (ip, port) = call.address()?;
+    let cluster = call.api.cluster();
+    let peer = cluster.peer(cluster.responsible(&ClientId::address(ip, port)));
+    let address = peer.map_or(&cluster.address, |peer| &peer.address);
+    Ok(Answer::json(&json!({"responsibleServer": address})))
+}

@@ -1,0 +1,325 @@
+//! Reads, changes, lists and listens to documents (Nacos configurations).
+
+use std::time::Duration;
+
+use compact_str::CompactString;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep_until};
+
+use crate::{
+    api::{
+        http::reads::DocumentSearch,
+        nacos::http::{
+            Answer, Call, Generation,
+            Generation::{V1, V2, V3},
+            NacosError, Route, Step,
+            operation::{
+                Method::{Delete, Get, Post},
+                Operation, Param, ParamKind, param,
+            },
+            page::{Page, Paged},
+        },
+    },
+    auth::{Authorized, Principal, TokenError},
+    engine::acl::OperationId,
+    model::{Document, DocumentKey, DocumentOperation, Proposal, limits},
+};
+
+pub(super) const ROUTES: &[Route] = &[
+    Route::new(Get, "/v1/cs/configs", V1, &GET_V1),
+    Route::new(Post, "/v1/cs/configs", V1, &PUBLISH_V1),
+    Route::new(Delete, "/v1/cs/configs", V1, &REMOVE_V1),
+    Route {
+        timeout: LONGEST_POLL.saturating_add(Duration::from_secs(5)),
+        ..Route::new(Post, "/v1/cs/configs/listener", V1, &LISTEN)
+    },
+    Route::new(Get, "/v2/cs/config", V2, &GET_V2),
+    Route::new(Post, "/v2/cs/config", V2, &PUBLISH_V2),
+    Route::new(Delete, "/v2/cs/config", V2, &REMOVE_V2),
+    Route::new(Get, "/v3/client/cs/config", V3, &GET),
+    Route::new(Get, "/v3/admin/cs/config", V3, &GET),
+    Route::new(Post, "/v3/admin/cs/config", V3, &PUBLISH),
+    Route::new(Delete, "/v3/admin/cs/config", V3, &REMOVE),
+    Route::new(Get, "/v3/admin/cs/config/list", V3, &LIST),
+];
+
+const ID: Param = Param::new(ParamKind::Text, "dataId", "orders.yaml", "Name of the document.").required();
+const GROUP: Param = Param { required: true, ..param::GROUP };
+/// Other names of these parameters in older versions of the API.
+const GROUP_V1: Param = Param { name: "group", ..GROUP };
+const NAMESPACE_V1: Param = Param { name: "tenant", ..param::NAMESPACE };
+const TEXT: Param = Param::new(ParamKind::Text, "content", "port: 80", "Text of the document.").required();
+const FORMAT: Param = Param::new(ParamKind::Text, "type", "yaml", "Format of the text.");
+const EXPECTED: Param = Param::new(
+    ParamKind::Text,
+    "casMd5",
+    "",
+    "Change the document only if it does not exist, or has this MD5. Also a header.",
+);
+const PATTERN: Param =
+    Param::new(ParamKind::Text, "dataId", "orders*", "Name of the documents. `*` stands for any text. Default: all.");
+const GROUP_PATTERN: Param = Param::new(ParamKind::Text, "groupName", "*", "Group, in the same way. Default: all.");
+
+const GET: Operation = Operation {
+    id: OperationId::GetDocument,
+    params: &[ID, GROUP, param::NAMESPACE, param::STRONG],
+    faults: &[404],
+    run: |call| Ok(Answer::json(&detail(&find(call)?, call.generation))),
+};
+
+const GET_V2: Operation = Operation {
+    params: &[ID, GROUP_V1, param::NAMESPACE, param::STRONG],
+    run: |call| Ok(Answer::json(&find(call)?.text)),
+    ..GET
+};
+
+const GET_V1: Operation = Operation {
+    params: &[
+        ID,
+        GROUP_V1,
+        NAMESPACE_V1,
+        Param::new(
+            ParamKind::Text,
+            "search",
+            "",
+            "With `accurate` or `blur`, the response is a page of all documents whose names match, as JSON.",
+        )
+        .reshaping(),
+        param::PAGE,
+        param::PAGE_SIZE,
+        param::STRONG,
+    ],
+    run: |call| match call.given("search") {
+        None => Ok(Answer::Document(Box::new(find(call)?)).into()),
+        Some(_) => list(call, call.required_page(1)?),
+    },
+    ..GET
+};
+
+const PUBLISH: Operation = Operation {
+    id: OperationId::PublishDocument,
+    params: &[ID, GROUP, param::NAMESPACE, TEXT, FORMAT, EXPECTED],
+    faults: &[409, 503, 504],
+    run: publish,
+};
+
+const PUBLISH_V2: Operation =
+    Operation { params: &[ID, GROUP_V1, param::NAMESPACE, TEXT, FORMAT, EXPECTED], ..PUBLISH };
+const PUBLISH_V1: Operation = Operation { params: &[ID, GROUP_V1, NAMESPACE_V1, TEXT, FORMAT, EXPECTED], ..PUBLISH };
+
+const REMOVE: Operation = Operation {
+    id: OperationId::RemoveDocument,
+    params: &[ID, GROUP, param::NAMESPACE],
+    faults: &[503, 504],
+    run: |call| {
+        let operation = DocumentOperation::Remove { key: key(call)?, by: call.principal.author() };
+        Ok(Step::propose_for(Proposal::Document(operation), Answer::of(&true)))
+    },
+};
+
+const REMOVE_V2: Operation = Operation { params: &[ID, GROUP_V1, param::NAMESPACE], ..REMOVE };
+const REMOVE_V1: Operation = Operation { params: &[ID, GROUP_V1, NAMESPACE_V1], ..REMOVE };
+
+const LIST: Operation = Operation {
+    id: OperationId::ListDocuments,
+    params: &[PATTERN, GROUP_PATTERN, param::NAMESPACE, param::PAGE, param::PAGE_SIZE],
+    faults: &[],
+    run: |call| list(call, call.page()?),
+};
+
+const LISTEN: Operation = Operation {
+    id: OperationId::ListenToDocuments,
+    params: &[
+        Param::new(
+            ParamKind::Text,
+            "Listening-Configs",
+            "orders.yaml\u{2}DEFAULT_GROUP\u{2}\u{1}",
+            "For each document: name, group, MD5 and optionally namespace, with the character 0x02 between them and 0x01 at \
+             the end. The MD5 is empty if the sender has no text. The header `Long-Pulling-Timeout` says how many \
+             milliseconds to wait for a change.",
+        )
+        .required(),
+    ],
+    faults: &[],
+    run: listen,
+};
+
+/// Parameters and headers with which Nacos reads or changes something else than the document itself.
+const UNSUPPORTED: [&str; 11] = [
+    "tag",
+    "beta",
+    "betaIps",
+    "grayName",
+    "grayRuleExp",
+    "encryptedDataKey",
+    "import",
+    "clone",
+    "delType",
+    "export",
+    "exportV2",
+];
+
+/// A value that clients send in one of two places. If both have one, they must agree.
+fn either<'a>(what: &str, values: [&'a str; 2]) -> Result<&'a str, NacosError> {
+    match values {
+        ["", value] | [value, ""] => Ok(value),
+        [first, second] if first == second => Ok(first),
+        _ => Err(NacosError::validation(format!("the request has two different values for {what}"))),
+    }
+}
+
+/// Namespace, group and name. Each version of the API has other names for the parameters.
+fn names<'a>(call: &Call<'a>) -> Result<[&'a str; 3], NacosError> {
+    let is_set = |name: &&str| {
+        let headers = call.context.head.headers.get_all(*name).iter().map(|value| value.as_bytes());
+        let mut values = call.params.all(name).map(str::as_bytes).chain(headers).map(<[u8]>::trim_ascii);
+        values.any(|value| !value.is_empty() && (value != b"false" || *name == "tag"))
+    };
+    if let Some(name) = UNSUPPORTED.into_iter().find(is_set) {
+        return Err(NacosError::disabled(&format!("`{name}` is not supported; nothing was changed")));
+    }
+    let text = |name| call.params.text(name);
+    let namespace = either("the namespace", [text("namespaceId"), text("tenant")])?;
+    Ok([namespace, either("the group", [text("groupName"), text("group")])?, text(ID.name)])
+}
+
+/// The document that the request is for. Documents with illegal names cannot exist.
+fn key(call: &Call<'_>) -> Result<DocumentKey, NacosError> {
+    let [namespace, group, id] = names(call)?;
+    if id.trim().is_empty() {
+        return Err(NacosError::Missing { name: ID.name, kind: "String" });
+    }
+    Ok(DocumentKey::new(namespace, group, id)?)
+}
+
+fn find(call: &Call<'_>) -> Result<Document, NacosError> {
+    call.api.document(&call.authorize(key(call)?)?)?.ok_or_else(|| NacosError::not_found("config data not exist"))
+}
+
+fn publish(call: &Call<'_>) -> Result<Step, NacosError> {
+    let key = key(call)?;
+    let text = call.params.text(TEXT.name);
+    if text.is_empty() {
+        return Err(NacosError::Missing { name: TEXT.name, kind: "String" });
+    }
+    let document = Box::new(Document::new(key, call.params.text(FORMAT.name), text.into(), call.principal.author()));
+    let header = call.context.head.headers.get(EXPECTED.name).map_or(&[][..], |value| value.as_bytes());
+    let header = String::from_utf8_lossy(header);
+    let expected = call
+        .params
+        .all(EXPECTED.name)
+        .try_fold(header.trim(), |known, more| either(EXPECTED.name, [known, more.trim()]))?;
+    let expected = (!expected.is_empty()).then(|| expected.into());
+    let operation = DocumentOperation::Publish { document, expected };
+    Ok(Step::propose_for(Proposal::Document(operation), Answer::of(&true)))
+}
+
+/// A document in the form of the API. Only v1 lists have texts.
+fn detail(document: &Document, generation: Generation) -> Value {
+    let Document { key, format, md5, revision, changed, text } = document;
+    if generation == V1 {
+        return json!({
+            "id": revision.to_string(),
+            "dataId": key.id,
+            "group": key.group,
+            "tenant": key.namespace,
+            "content": text,
+            "md5": md5,
+            "type": format,
+            "appName": "",
+            "encryptedDataKey": "",
+        });
+    }
+    json!({
+        "id": revision.to_string(),
+        "namespaceId": key.namespace,
+        "groupName": key.group,
+        "dataId": key.id,
+        "content": text,
+        "md5": md5,
+        "type": format,
+        "contentType": format,
+        "lastModified": changed.at,
+        "modifyTime": changed.at,
+        "createUser": changed.user,
+        "createIp": changed.address,
+    })
+}
+
+fn list(call: &Call<'_>, page: Page) -> Result<Step, NacosError> {
+    let [namespace, group, id] = names(call)?;
+    let (count, found) =
+        call.api.documents(&call.authorize(DocumentSearch::new(namespace, group, id)?)?, page.range())?;
+    let (mut bytes, mut items) = (0, Vec::new());
+    for document in found {
+        let mut item = detail(&document, call.generation);
+        if call.generation == V1 {
+            bytes += document.text.len();
+        } else {
+            item.as_object_mut().map(|item| item.remove("content"));
+        }
+        if bytes > limits::MESSAGE_BYTES {
+            return Err(NacosError::validation("The texts of this page are too long. Ask for a smaller page."));
+        }
+        items.push(item);
+    }
+    Ok(Answer::json(&Paged::new(page, count, items)))
+}
+
+/// A document that the sender listens to.
+struct Listening {
+    key: Authorized<DocumentKey>,
+    md5: CompactString,
+    /// The answer repeats the namespace only if the request has it.
+    namespace: Option<CompactString>,
+}
+
+/// Clients ask again at once after an error. So documents that the user may not read are just left out.
+fn read_listening(text: &str, principal: &Principal) -> impl Iterator<Item = Listening> {
+    text.split('\u{1}').filter_map(|entry| {
+        let mut words = entry.split('\u{2}');
+        let (id, group, md5, namespace) = (words.next()?, words.next()?, words.next()?, words.next());
+        let key = DocumentKey::new(namespace.unwrap_or_default(), group, id).ok()?;
+        let key = principal.filter(OperationId::GetDocument, key)?;
+        Some(Listening { key, md5: md5.into(), namespace: namespace.map(CompactString::from) })
+    })
+}
+
+/// Answers which documents differ from what the sender has. If none does, waits for a change.
+fn listen(call: &Call<'_>) -> Result<Step, NacosError> {
+    let given = call
+        .params
+        .get("Listening-Configs")
+        .ok_or(NacosError::Missing { name: "Listening-Configs", kind: "String" })?;
+    if !given.contains('\u{2}') {
+        return Err(NacosError::validation("Listening-Configs has no document"));
+    }
+    let until = Instant::now() + call.context.caller.poll.unwrap_or_default().min(LONGEST_POLL);
+    let (api, principal, given) = (call.context.api.clone(), call.principal.clone(), given.to_owned());
+    Ok(Step::wait(async move {
+        let (mut watch, mut changed) = (api.connections.document_watches().begin(), String::new());
+        while changed.is_empty() {
+            // The permissions may have changed during the wait.
+            for one in read_listening(&given, &principal) {
+                watch.add(DocumentKey::clone(&one.key));
+                changed.extend((api.md5(&one.key)? != one.md5).then(|| shown(&one)));
+            }
+            if changed.is_empty() {
+                tokio::select! {
+                    _ = watch.changed() => {}
+                    () = sleep_until(until) => break,
+                    () = principal.revoked() => return Err(NacosError::Forbidden(TokenError::Invalid.into())),
+                }
+            }
+        }
+        Ok(Answer::Text(form_urlencoded::byte_serialize(changed.as_bytes()).collect::<String>().into()))
+    }))
+}
+
+/// The longest wait for a change. Clients wait for 30 s.
+const LONGEST_POLL: Duration = Duration::from_millis(29_500);
+
+fn shown(one: &Listening) -> String {
+    let namespace = one.namespace.as_ref().map(|namespace| format!("\u{2}{namespace}")).unwrap_or_default();
+    format!("{}\u{2}{}{namespace}\u{1}", one.key.id, one.key.group)
+}

@@ -1,0 +1,172 @@
+//! The operations below `/core/ops`: Raft commands, id generators and the log level.
+
+use serde_json::{Value, json};
+
+use crate::{
+    api::nacos::http::{
+        Answer, Call,
+        Generation::{V1, V2, V3},
+        NacosError, Route, Step,
+        answer::rest,
+        json_body,
+        members::rest_fault,
+        operation::{
+            Method::{Get, Post, Put},
+            Operation, Param, ParamKind,
+        },
+    },
+    cluster::raft::MemberChange,
+    engine::acl::OperationId,
+    model::HostPort,
+};
+
+pub(super) const ROUTES: &[Route] = &[
+    Route::new(Post, "/v1/core/ops/raft", V1, &RAFT),
+    Route::new(Get, "/v1/core/ops/idInfo", V1, &IDS),
+    Route::new(Put, "/v1/core/ops/log", V1, &LOG),
+    Route::new(Post, "/v2/core/ops/raft", V2, &RAFT),
+    Route::new(Get, "/v2/core/ops/ids", V2, &IDS),
+    Route::new(Put, "/v2/core/ops/log", V2, &LOG),
+    Route::new(Post, "/v3/admin/core/ops/raft", V3, &RAFT),
+    Route::new(Get, "/v3/admin/core/ops/ids", V3, &IDS),
+    Route::new(Put, "/v3/admin/core/ops/log", V3, &LOG),
+];
+
+const RAFT: Operation = Operation {
+    id: OperationId::CommandRaft,
+    params: &[
+        Param::new(
+            ParamKind::Text,
+            "groupId",
+            "naming_persistent_service_v2",
+            "Ignored: there is only one Raft group.",
+        ),
+        Param::new(
+            ParamKind::Text,
+            "command",
+            "doSnapshot",
+            "`doSnapshot` writes a snapshot on this node, `transferLeader` makes the node in `value` the leader, and \
+                         `removePeer` removes the node in `value`.",
+        ),
+        Param::new(
+            ParamKind::Text,
+            "value",
+            "127.0.0.1:8848",
+            "Main address of a node, as in the list of nodes. Optional for `doSnapshot`.",
+        ),
+    ],
+    faults: &[503, 504],
+    run: raft,
+};
+
+const IDS: Operation = Operation { id: OperationId::ListIdGenerators, params: &[], faults: &[], run: ids };
+
+const LOG: Operation = Operation {
+    id: OperationId::SetCoreLogLevel,
+    params: &[
+        Param::new(ParamKind::Text, "logName", "core", "`core`, or `roster` for all loggers.").required(),
+        Param::new(ParamKind::Text, "logLevel", "INFO", "`ERROR`, `WARN`, `INFO`, `DEBUG`, `TRACE` or `OFF`.")
+            .required(),
+    ],
+    faults: &[],
+    run: log,
+};
+
+/// The names of the Raft groups of Nacos. Here they all mean the same group.
+pub(super) const GROUPS: [&str; 4] = [
+    "naming_persistent_service",
+    "naming_persistent_service_v2",
+    "naming_instance_metadata",
+    "naming_service_metadata",
+];
+/// Raft commands of Nacos that are not supported.
+const DISABLED: [&str; 3] = ["resetRaftCluster", "removePeers", "changePeers"];
+
+/// A supported Raft command.
+enum Command {
+    Snapshot,
+    Change(MemberChange),
+}
+
+fn raft(call: &Call<'_>) -> Result<Step, NacosError> {
+    let body = json_body::read(call)?;
+    let text = |name| json_body::text(call, body.as_ref(), name);
+    let (group, command) = (text("groupId").filter(|group| !group.is_empty()), text("command"));
+    if body.is_none() && command.is_none() {
+        return Err(json_body::missing());
+    }
+    let command = command.unwrap_or_default();
+    // The v1 and v2 APIs report an error in the body, with status 200.
+    let refused = |why: String| match call.generation {
+        V1 | V2 => Ok(rest_fault(500, &why)),
+        V3 => Err(NacosError::validation(why)),
+    };
+    let is_no_text = |name: &&str| {
+        let given = body.as_ref().and_then(|body| body.get(name));
+        given.is_some_and(|given| !given.is_string() && !given.is_null())
+    };
+    if let Some(name) = RAFT.params.iter().map(|param| param.name).find(is_no_text) {
+        return refused(format!("{name} must be a text"));
+    }
+    if let Some(group) = group.filter(|group| !GROUPS.contains(group)) {
+        return refused(format!("not this raft group : {group}"));
+    }
+    let member = || -> Result<String, NacosError> {
+        let given: HostPort = text("value").unwrap_or_default().trim().parse().map_err(illegal_member)?;
+        Ok(given.to_string())
+    };
+    let command = match command {
+        "doSnapshot" => {
+            let this = call.api.cluster().address.clone();
+            if text("value").is_some_and(|value| !value.trim().is_empty()) {
+                let asked = member()?;
+                if asked != this {
+                    return refused(format!("{this} makes no snapshot on {asked}; send the command to {asked} itself"));
+                }
+            }
+            Command::Snapshot
+        }
+        "transferLeader" => Command::Change(MemberChange::Transfer(Some(member()?))),
+        "removePeer" => Command::Change(MemberChange::Remove(member()?)),
+        disabled if DISABLED.contains(&disabled) => {
+            let text = format!("{disabled} is not supported; use `roster cluster join` and `roster cluster remove`");
+            return Err(NacosError::disabled(&text));
+        }
+        unknown => return refused(format!("Not support command : {unknown}")),
+    };
+    let (agreement, generation) = (call.api.group.clone(), call.generation);
+    Ok(Step::wait(async move {
+        match command {
+            Command::Snapshot => agreement.snapshot().await?,
+            Command::Change(change) => {
+                agreement.change_members(change).await?;
+            }
+        }
+        Ok(if generation == V3 { Answer::of(&Value::Null) } else { Answer::bare(&rest(&Value::Null)) })
+    }))
+}
+
+fn illegal_member(fault: impl std::fmt::Display) -> NacosError {
+    NacosError::validation(format!("value is to be the main address of a node: {fault}"))
+}
+
+fn ids(call: &Call<'_>) -> Result<Step, NacosError> {
+    Ok(match call.generation {
+        V1 => Answer::rest(&json!({})),
+        V2 => Answer::rest(&json!([])),
+        V3 => Answer::json(&json!([])),
+    })
+}
+
+fn log(call: &Call<'_>) -> Result<Step, NacosError> {
+    let body = json_body::read(call)?;
+    let text = |name| json_body::text(call, body.as_ref(), name).filter(|text| !text.is_empty());
+    let logger = text("logName").ok_or_else(|| NacosError::lacking("logName"))?;
+    let level = text("logLevel").ok_or_else(|| NacosError::lacking("logLevel"))?;
+    call.api.set_log_level(logger, level);
+    Ok(match call.generation {
+        V1 => Answer::Text("200".into()).into(),
+        V2 => Answer::rest(&Value::Null),
+        V3 => Answer::json(&Value::Null),
+    })
+}

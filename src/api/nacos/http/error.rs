@@ -1,0 +1,281 @@
+//! The errors of operations, and their responses in each version of the API.
+
+use axum::{
+    Json,
+    http::StatusCode,
+    response::{IntoResponse, Response},
+};
+use compact_str::CompactString;
+use serde_json::json;
+
+use crate::{
+    api::{http::STARTING, nacos::http::Generation},
+    auth::AuthError,
+    cluster::raft::GroupError,
+    engine::node::NodeError,
+    model::{
+        ConsistencyError, DEFAULT_NAMESPACE, DocumentError, IdGeneratorError, InstanceError, ParamError, RegistryError,
+    },
+};
+
+/// Why an operation failed.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum NacosError {
+    /// A required parameter is missing.
+    Missing {
+        /// Name of the parameter.
+        name: &'static str,
+        /// Java type of the parameter, which is part of the error text.
+        kind: &'static str,
+    },
+    /// The same for operations that read their parameters one by one. Nacos uses another text for them.
+    MissingSingle {
+        /// Name of the parameter.
+        name: &'static str,
+        /// Java type of the parameter.
+        kind: &'static str,
+    },
+    /// A required number is empty, in an operation that reads its parameters one by one.
+    EmptySingle {
+        /// Name of the parameter.
+        name: &'static str,
+        /// Java type of the parameter.
+        kind: &'static str,
+    },
+    /// A parameter has a value that no operation accepts.
+    Illegal(ParamError),
+    /// The sender may not do this.
+    Forbidden(AuthError),
+    /// All other errors: HTTP status, Nacos error code, name of the code, and what is wrong.
+    Refused(StatusCode, u32, &'static str, String),
+    /// The id or the name of a namespace is invalid. The v1 API only answers `false`.
+    IllegalNamespace(String),
+    /// A namespace with this id exists already.
+    NamespaceExists(CompactString),
+    /// A heartbeat of an unknown instance. The v3 API answers it with status 200.
+    BeatOfNobody,
+}
+
+impl NacosError {
+    /// A parameter cannot be read or has an invalid value.
+    pub(super) fn validation(text: impl Into<String>) -> Self {
+        Self::Refused(StatusCode::BAD_REQUEST, 20_002, "parameter validate error", text.into())
+    }
+
+    /// Parses a number.
+    pub(super) fn parsed<T: std::str::FromStr>(given: &str) -> Result<T, Self> {
+        given.parse().map_err(|_| Self::validation(format!("For input string: \"{given}\"")))
+    }
+
+    /// The weight is out of range.
+    pub(super) fn weight() -> Self {
+        let text = "instance format invalid: The weights range from 0.0 to 10000.0";
+        Self::Refused(StatusCode::BAD_REQUEST, 21_001, "weight error", text.into())
+    }
+
+    /// A wrong request for which Nacos has no special code.
+    pub(super) fn bad_request(text: impl Into<String>) -> Self {
+        Self::Refused(StatusCode::BAD_REQUEST, 30_000, "server error", text.into())
+    }
+
+    /// An error that Nacos reports as an internal error.
+    pub(super) fn server_error(text: String) -> Self {
+        Self::Refused(StatusCode::INTERNAL_SERVER_ERROR, 30_000, "server error", text)
+    }
+
+    /// The node is loading.
+    pub(super) fn starting() -> Self {
+        Self::unavailable(STARTING.into())
+    }
+
+    /// The operation is not possible at the moment. The caller may try again.
+    pub(super) fn unavailable(text: String) -> Self {
+        Self::Refused(StatusCode::SERVICE_UNAVAILABLE, 30_000, "server error", text)
+    }
+
+    /// The instance is invalid.
+    pub(super) fn instance(text: String) -> Self {
+        Self::Refused(StatusCode::BAD_REQUEST, 21_004, "instance error", text)
+    }
+
+    /// The selector is invalid.
+    pub(super) fn selector(text: String) -> Self {
+        Self::Refused(StatusCode::BAD_REQUEST, 21_006, "selector error", text)
+    }
+
+    /// The service does not exist.
+    pub(super) fn no_service(text: String) -> Self {
+        Self::Refused(StatusCode::BAD_REQUEST, 21_008, "service not exist", text)
+    }
+
+    /// The service does not exist, in operations of the console.
+    pub(super) fn no_service_to_see(text: String) -> Self {
+        Self::Refused(StatusCode::NOT_FOUND, 21_008, "service not exist", text)
+    }
+
+    /// The metadata is neither a flat JSON object nor a list of pairs. Nacos answers this with status 500.
+    pub(super) fn metadata(given: &str) -> Self {
+        let text = format!("metadata format incorrect:{given}");
+        Self::Refused(StatusCode::BAD_REQUEST, 21_002, "instance metadata error", text)
+    }
+
+    /// The requested instance or client does not exist.
+    pub(super) fn not_found(text: impl Into<String>) -> Self {
+        Self::Refused(StatusCode::NOT_FOUND, 20_004, "resource not found", text.into())
+    }
+
+    /// The requested service or cluster does not exist, in operations for operators.
+    pub(super) fn absent(text: impl Into<String>) -> Self {
+        Self::Refused(StatusCode::NOT_FOUND, 30_000, "server error", text.into())
+    }
+
+    /// The namespace does not exist.
+    pub(super) fn no_namespace(id: &str) -> Self {
+        let text = format!("namespaceId [ {id} ] not exist");
+        Self::Refused(StatusCode::NOT_FOUND, 22_001, "namespace not exist", text)
+    }
+
+    /// The node state in the request is invalid.
+    pub(super) fn illegal_state(given: &str) -> Self {
+        Self::Refused(StatusCode::BAD_REQUEST, 23_000, "illegal state", format!("Illegal state: {given}"))
+    }
+
+    /// A required value is missing.
+    pub(super) fn parameter_missing(text: impl Into<String>) -> Self {
+        Self::Refused(StatusCode::BAD_REQUEST, 10_000, "parameter missing", text.into())
+    }
+
+    /// A required parameter is missing, in operations on namespaces and nodes.
+    pub(super) fn lacking(name: &str) -> Self {
+        Self::parameter_missing(format!("required parameter '{name}' is missing"))
+    }
+
+    /// Roster does not support this operation.
+    pub(super) fn disabled(text: &str) -> Self {
+        Self::Refused(StatusCode::BAD_REQUEST, 40_001, "API function disabled.", text.into())
+    }
+
+    /// The response in this version of the API.
+    pub(super) fn render(self, generation: Generation) -> Response {
+        let v1 = generation == Generation::V1;
+        match self {
+            // Nacos checks these parameters before its handlers run, and answers with plain text in all versions.
+            NacosError::Illegal(illegal) => (StatusCode::BAD_REQUEST, format!("{illegal}\r\n")).into_response(),
+            NacosError::Missing { name, .. } if v1 => {
+                text(StatusCode::BAD_REQUEST, format!("Param '{name}' is required."))
+            }
+            NacosError::Missing { name, kind } => missing(&format!("parameter '{name}' type {kind} is not present")),
+            NacosError::MissingSingle { name, .. } if v1 => {
+                text(StatusCode::BAD_REQUEST, format!("Parameter '{name}' is missing"))
+            }
+            NacosError::MissingSingle { name, kind } => {
+                missing(&format!("request parameter '{name}' for method parameter type {kind} is not present"))
+            }
+            NacosError::EmptySingle { name, kind } => missing(&format!(
+                "request parameter '{name}' for method parameter type {kind} is present but converted to null"
+            )),
+            NacosError::Forbidden(why) => {
+                Self::Refused(StatusCode::FORBIDDEN, 10_403, "access denied", why.to_string()).render(generation)
+            }
+            NacosError::Refused(status, _, _, why) if v1 => text(status, why),
+            NacosError::Refused(status, code, message, why) => enveloped(status, code, message, Some(&why)),
+            NacosError::IllegalNamespace(_) | NacosError::NamespaceExists(_) if v1 => Json(false).into_response(),
+            NacosError::IllegalNamespace(why) => illegal_namespace(&why),
+            NacosError::NamespaceExists(id) if generation == Generation::V2 => {
+                illegal_namespace(&format!("the namespaceId is existed, namespaceId: {id}"))
+            }
+            NacosError::NamespaceExists(id) => {
+                let default = if id == DEFAULT_NAMESPACE { "is default namespace id and " } else { "" };
+                let why = format!("namespaceId [{id}] {default}already exist.");
+                enveloped(StatusCode::BAD_REQUEST, 22_002, "namespace already exist", Some(&why))
+            }
+            NacosError::BeatOfNobody => enveloped(StatusCode::OK, 21_003, "instance not found", None),
+        }
+    }
+}
+
+impl From<ParamError> for NacosError {
+    fn from(illegal: ParamError) -> Self {
+        Self::Illegal(illegal)
+    }
+}
+
+impl From<InstanceError> for NacosError {
+    fn from(illegal: InstanceError) -> Self {
+        Self::instance(illegal.to_string())
+    }
+}
+
+impl From<ConsistencyError> for NacosError {
+    fn from(unknown: ConsistencyError) -> Self {
+        Self::validation(unknown.to_string())
+    }
+}
+
+impl From<IdGeneratorError> for NacosError {
+    fn from(unknown: IdGeneratorError) -> Self {
+        let text = format!("caused: {unknown};");
+        Self::Refused(StatusCode::INTERNAL_SERVER_ERROR, 30_000, "server error", text)
+    }
+}
+
+impl From<GroupError> for NacosError {
+    fn from(failure: GroupError) -> Self {
+        let status = match failure {
+            GroupError::Rejected(rejection) => return rejection.into(),
+            GroupError::Unavailable(_) | GroupError::Busy => StatusCode::SERVICE_UNAVAILABLE,
+            GroupError::Unknown(_) => StatusCode::GATEWAY_TIMEOUT,
+        };
+        Self::Refused(status, 30_000, "server error", failure.to_string())
+    }
+}
+
+impl From<NodeError> for NacosError {
+    fn from(rejection: NodeError) -> Self {
+        let refused = match &rejection {
+            NodeError::Registry(refused) => refused,
+            NodeError::Recovering => return Self::starting(),
+            NodeError::Late => return Self::unavailable(rejection.to_string()),
+            NodeError::TooLong(_) => return Self::bad_request(rejection.to_string()),
+        };
+        let bad = |code, message| Self::Refused(StatusCode::BAD_REQUEST, code, message, refused.to_string());
+        match refused {
+            RegistryError::NamespaceExists(id) => Self::NamespaceExists(id.clone()),
+            RegistryError::TooManyNamespaces(_) => Self::bad_request(refused.to_string()),
+            RegistryError::ServiceExists(_) => bad(21_007, "service already exist"),
+            RegistryError::NoService(_) => bad(21_008, "service not exist"),
+            RegistryError::NotEmpty(_) => bad(21_009, "service delete failure"),
+            RegistryError::IsPersistent(_)
+            | RegistryError::TakesNoBatch(_)
+            | RegistryError::IsEphemeral(_)
+            | RegistryError::NoRoom(_)
+            | RegistryError::LabelsTooLong(..)
+            | RegistryError::TooManyLabels(_) => Self::bad_request(rejection.to_string()),
+            RegistryError::ClientGone(_) | RegistryError::TooManyPatterns => Self::server_error(rejection.to_string()),
+            RegistryError::Document(DocumentError::Changed(..)) => {
+                Self::Refused(StatusCode::CONFLICT, 20_005, "resource conflict", refused.to_string())
+            }
+            RegistryError::Document(DocumentError::TooLong(..)) => bad(5_034, "content is over limit"),
+            RegistryError::Document(DocumentError::Full(_)) => bad(5_031, "cluster quota is over limit"),
+            // Nacos has no code for these. In the v1 API the text is the same.
+            RegistryError::Access(_) => Self::bad_request(format!("caused: {refused};")),
+        }
+    }
+}
+
+fn illegal_namespace(why: &str) -> Response {
+    enveloped(StatusCode::BAD_REQUEST, 22_000, "illegal namespace", Some(why))
+}
+
+fn missing(what: &str) -> Response {
+    let data = format!("Required {what}");
+    enveloped(StatusCode::BAD_REQUEST, 10_000, "parameter missing", Some(&data))
+}
+
+fn text(status: StatusCode, body: String) -> Response {
+    (status, [(axum::http::header::CONTENT_TYPE, "text/plain;charset=UTF-8")], body).into_response()
+}
+
+fn enveloped(status: StatusCode, code: u32, message: &str, data: Option<&str>) -> Response {
+    (status, Json(json!({"code": code, "message": message, "data": data}))).into_response()
+}

@@ -1,0 +1,151 @@
+//! Refuses requests before they reach their handler. This happens while the node is loading. In the v1 API
+//! it also happens when a switch limits the path or sets the server to down, and for unknown methods.
+
+use axum::{
+    extract::Request,
+    http::{Method, StatusCode, Uri},
+    response::{IntoResponse, Response},
+};
+
+use crate::{
+    api::{
+        http::{Api, caller},
+        nacos::{
+            http,
+            http::{Generation, NacosError, prometheus},
+        },
+    },
+    model::{ServerStatus, Switches},
+    runtime::metrics::UNKNOWN,
+    wire::peer::Phase,
+};
+
+/// Paths that return lists, in addition to the v1 API.
+const GUARDED: [(&str, Generation); 5] = [
+    ("/v2/ns/", Generation::V2),
+    ("/v3/client/ns/", Generation::V3),
+    ("/v3/admin/ns/", Generation::V3),
+    ("/v3/console/ns/", Generation::V3),
+    (prometheus::ROOT, Generation::V1),
+];
+
+/// The refusal of a request, or `None` if its handler may answer it. This is a function and not a layer of the router, because
+/// a layer would cost each request more than the function does.
+pub(crate) fn refusal(api: &Api, request: &Request) -> Option<Response> {
+    let phase = api.cluster().phase;
+    let (generation, refusal) = if http::is_v1(api, request.uri()) {
+        (Generation::V1, refused_by(&api.switches(), phase, request)?)
+    } else {
+        // Console paths are also served at the root.
+        let path = request.uri().path();
+        refused_while(phase, api.settings.context.strip(path).unwrap_or(path))?
+    };
+    let counter = api.metrics.http("refused", generation.name(), UNKNOWN);
+    counter.begin(request.method().as_str()).answered(refusal.status().as_u16());
+    Some(refusal)
+}
+
+/// The status that the server reports.
+pub(super) fn status(switches: &Switches, phase: Phase) -> ServerStatus {
+    if phase == Phase::Loading { ServerStatus::Starting } else { switches.server_status() }
+}
+
+/// Refuses requests to lists of the v2 and v3 APIs while the node is loading. No switch affects these APIs.
+fn refused_while(phase: Phase, path: &str) -> Option<(Generation, Response)> {
+    if phase != Phase::Loading {
+        return None;
+    }
+    let (_, generation) = GUARDED.into_iter().find(|(beginning, _)| path.starts_with(beginning))?;
+    (!says_status(path)).then(|| (generation, NacosError::starting().render(generation)))
+}
+
+/// Whether the path returns the status and the number of instances. These paths are always served.
+fn says_status(path: &str) -> bool {
+    ["/operator/metrics", "/ops/metrics"].iter().any(|end| path.trim_end_matches('/').ends_with(end))
+}
+
+fn refused_by(switches: &Switches, phase: Phase, request: &Request) -> Option<Response> {
+    if let Some(status) = limited(switches, request.uri()) {
+        return Some(status.into_response());
+    }
+    let status = status(switches, phase);
+    let reads = request.method() == Method::GET;
+    // Other servers are always served. Otherwise a Nacos cluster could never start.
+    let is_server = || caller::agent(request.headers()).starts_with("Nacos-Server");
+    let answers = status.serves(reads) || (phase == Phase::Loading && says_status(request.uri().path()));
+    if !answers && !is_server() {
+        let text = format!("server is {}now, please try again later!", status.name());
+        return Some((StatusCode::SERVICE_UNAVAILABLE, text).into_response());
+    }
+    // Without this, the router would let the handler of GET answer a HEAD request.
+    (request.method() == Method::HEAD).then(|| http::no_such_api(request.method(), request.uri()))
+}
+
+/// The status that an operator has set for requests whose path and query start with a certain text.
+fn limited(switches: &Switches, uri: &Uri) -> Option<StatusCode> {
+    let asked = uri.path_and_query().map_or("", |asked| asked.as_str());
+    let (_, status) = switches.limited_urls().find(|(beginning, _)| asked.starts_with(beginning))?;
+    StatusCode::from_u16(status).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::body::{Body, to_bytes};
+
+    use super::*;
+
+    fn request(path: &str, agent: &str) -> Request {
+        Request::get(path).header("user-agent", agent).body(Body::empty()).expect("legal")
+    }
+
+    async fn text(response: Response) -> String {
+        let bytes = to_bytes(response.into_body(), 1_024).await.expect("short");
+        String::from_utf8(bytes.to_vec()).expect("a text")
+    }
+
+    #[tokio::test]
+    async fn a_loading_node_returns_no_lists() {
+        let switches = Switches::default();
+        let list = request("/nacos/v1/ns/instance/list?serviceName=s", "");
+        let refused = refused_by(&switches, Phase::Loading, &list).expect("refused");
+        assert_eq!(refused.status(), StatusCode::SERVICE_UNAVAILABLE);
+        assert_eq!(text(refused).await, "server is STARTINGnow, please try again later!");
+        assert!(refused_by(&switches, Phase::Serving, &list).is_none());
+        assert!(refused_by(&switches, Phase::Leaving, &list).is_none());
+        let from_server = request("/nacos/v1/ns/instance/list", "Nacos-Server:v2");
+        assert!(refused_by(&switches, Phase::Loading, &from_server).is_none());
+        for path in [
+            "/v2/ns/instance/list",
+            "/v3/client/ns/instance/list",
+            "/v3/admin/ns/service/list",
+            "/v3/console/ns/service/list",
+        ] {
+            let (generation, refused) = refused_while(Phase::Loading, path).expect(path);
+            assert_eq!((refused.status(), generation == Generation::V1), (StatusCode::SERVICE_UNAVAILABLE, false));
+            let body: serde_json::Value = serde_json::from_str(&text(refused).await).expect("JSON");
+            assert_eq!(body["data"], "server is STARTING now, please try again later!");
+            assert!(refused_while(Phase::Serving, path).is_none());
+        }
+        assert!(refused_while(Phase::Loading, "/prometheus").is_some(), "Prometheus keeps its targets then");
+    }
+
+    #[test]
+    fn a_loading_node_reports_its_status() {
+        let switches = Switches::default();
+        assert_eq!(status(&switches, Phase::Loading).name(), "STARTING");
+        assert_eq!(status(&switches, Phase::Serving).name(), "UP");
+        for path in ["/nacos/v1/ns/operator/metrics", "/nacos/v1/ns/ops/metrics/"] {
+            assert!(refused_by(&switches, Phase::Loading, &request(path, "")).is_none(), "{path}");
+        }
+        for path in [
+            "/v2/ns/operator/metrics",
+            "/v3/admin/ns/ops/metrics",
+            "/v2/console/health/readiness",
+            "/v3/admin/core/cluster/node/list",
+            "/v2/core/cluster/node/self",
+            "/metrics",
+        ] {
+            assert!(refused_while(Phase::Loading, path).is_none(), "{path}");
+        }
+    }
+}

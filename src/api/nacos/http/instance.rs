@@ -1,0 +1,291 @@
+//! Registers, deregisters and lists instances.
+//!
+//! An instance that is registered over HTTP belongs to the client `ip:port`. An ephemeral instance needs heartbeats. A
+//! persistent one is kept by the Raft group until it is deregistered.
+
+use serde_json::{Value, json};
+
+use crate::{
+    api::nacos::http::{
+        Answer, Call, Generation,
+        Generation::{V1, V2, V3},
+        NacosError, Route, Step, beat,
+        operation::{
+            Method::{Delete, Get, Post},
+            Operation, Param, ParamKind,
+            param::{
+                CLUSTER, ENABLED, EPHEMERAL, GROUP, HEALTHY, HEALTHY_ONLY, IP, METADATA, NAMESPACE, PORT, SERVICE,
+                STRONG, WEIGHT,
+            },
+        },
+    },
+    engine::{
+        acl::OperationId,
+        node::{Input, Poll, WriteOperation},
+        registry::{Selection, ServiceView},
+    },
+    model::{Address, ClientId, ClusterFilter, DEFAULT_CLUSTER, Instance, PersistentOperation, Proposal, ServiceKey},
+    wire,
+    wire::ServiceInfo,
+};
+
+pub(super) const ROUTES: &[Route] = &[
+    Route::new(Post, "/v1/ns/instance", V1, &REGISTER),
+    Route::new(Delete, "/v1/ns/instance", V1, &DEREGISTER),
+    Route::new(Get, "/v1/ns/instance", V1, &DETAIL),
+    Route::new(Get, "/v1/ns/instance/list", V1, &LIST),
+    Route::new(Post, "/v2/ns/instance", V2, &REGISTER),
+    Route::new(Delete, "/v2/ns/instance", V2, &DEREGISTER),
+    Route::new(Get, "/v2/ns/instance", V2, &DETAIL),
+    Route::new(Get, "/v2/ns/instance/list", V2, &LIST),
+    Route::new(Post, "/v3/client/ns/instance", V3, &beat::REGISTER_OR_BEAT),
+    Route::new(Delete, "/v3/client/ns/instance", V3, &DEREGISTER),
+    Route::new(Get, "/v3/client/ns/instance/list", V3, &LIST),
+    Route::new(Post, "/v3/admin/ns/instance", V3, &REGISTER),
+    Route::new(Delete, "/v3/admin/ns/instance", V3, &DEREGISTER),
+    Route::new(Delete, "/v3/console/ns/instance", V3, &CONSOLE_DEREGISTER),
+    Route::new(Get, "/v3/admin/ns/instance", V3, &DETAIL),
+    Route::new(Get, "/v3/admin/ns/instance/list", V3, &LIST_ALL),
+];
+
+const REGISTER: Operation = Operation {
+    id: OperationId::RegisterInstance,
+    params: &[SERVICE, IP, PORT, NAMESPACE, GROUP, CLUSTER, WEIGHT, HEALTHY, ENABLED, EPHEMERAL, METADATA],
+    faults: &[500, 503, 504],
+    run: register,
+};
+
+const DEREGISTER: Operation = Operation {
+    id: OperationId::DeregisterInstance,
+    params: &[SERVICE, IP, PORT, NAMESPACE, GROUP, CLUSTER, EPHEMERAL],
+    faults: &[503, 504],
+    run: deregister,
+};
+
+const CONSOLE_DEREGISTER: Operation = Operation {
+    params: &[SERVICE, IP, PORT, NAMESPACE, GROUP, CLUSTER, Param { example: "false", ..EPHEMERAL }],
+    run: console_deregister,
+    ..DEREGISTER
+};
+
+const DETAIL: Operation = Operation {
+    id: OperationId::GetInstance,
+    params: &[SERVICE, IP, PORT, NAMESPACE, GROUP, CLUSTER, STRONG],
+    faults: &[404, 503],
+    run: detail,
+};
+
+const CLUSTERS: Param = Param::new(ParamKind::Text, "clusters", "DEFAULT", "Only these clusters, separated by commas.");
+const CLUSTERS_2: Param = Param { name: "clusterName", ..CLUSTERS };
+
+const CLIENT_IP: Param = Param::new(
+    ParamKind::Text,
+    "clientIP",
+    "10.0.0.9",
+    "IP address for pushes over UDP. Default: the address of the caller.",
+);
+const CLIENT_IP_2: Param = Param { name: "ip", ..CLIENT_IP };
+const UDP_PORT: Param = Param::new(
+    ParamKind::Integer,
+    "udpPort",
+    "55000",
+    "Port for pushes over UDP. If it is above 0, a client of the Nacos 1.x SDKs is subscribed for 30 s.",
+);
+const UDP_PORT_2: Param = Param { name: "port", ..UDP_PORT };
+const APP: Param = Param::new(ParamKind::Text, "app", "shop", "Name of the calling application.");
+
+const LIST: Operation = Operation {
+    id: OperationId::ListInstances,
+    params: &[
+        SERVICE,
+        NAMESPACE,
+        GROUP,
+        CLUSTERS.only(&[V1]),
+        CLUSTERS_2.only(&[V2, V3]),
+        HEALTHY_ONLY,
+        CLIENT_IP.only(&[V1]),
+        UDP_PORT.only(&[V1]),
+        CLIENT_IP_2.only(&[V2]),
+        UDP_PORT_2.only(&[V2]),
+        APP.only(&[V1, V2]),
+        STRONG,
+    ],
+    faults: &[503],
+    run: list,
+};
+
+/// Optional filter of lists.
+pub(super) const ONE_CLUSTER: Param =
+    Param { about: "Only instances of this cluster. Default: all clusters.", ..CLUSTER };
+
+const LIST_ALL: Operation = Operation {
+    id: OperationId::ListAllInstances,
+    params: &[SERVICE, NAMESPACE, GROUP, ONE_CLUSTER, HEALTHY_ONLY, STRONG],
+    faults: &[404, 503],
+    run: list_all,
+};
+
+/// Registers an instance. For an ephemeral one this also counts as a heartbeat.
+pub(super) fn register(call: &Call<'_>) -> Result<Step, NacosError> {
+    let service = call.service()?;
+    let (client, instance) = call.instance()?;
+    if call.ephemeral()? {
+        return Ok(Step::write(Input::write(client, service, WriteOperation::RegisterBeating(instance))));
+    }
+    Ok(Step::propose(Proposal::Instance(PersistentOperation::Register { service, instance })))
+}
+
+fn deregister(call: &Call<'_>) -> Result<Step, NacosError> {
+    let service = call.service()?;
+    let (ip, port) = call.address()?;
+    if call.ephemeral()? {
+        return Ok(Step::write(Input::deregister(ClientId::address(ip, port), service, call.principal.requester())));
+    }
+    Ok(deregister_persistent(service, ip, port))
+}
+
+fn detail(call: &Call<'_>) -> Result<Step, NacosError> {
+    let service = call.service()?;
+    let (ip, port) = call.address()?;
+    let cluster = call.given("clusterName").unwrap_or(DEFAULT_CLUSTER);
+    let found = call.find(&service, (ip, port, cluster))?;
+    Ok(match call.generation {
+        V3 => Answer::json(&found.host(&service)),
+        _ => Answer::json(&shown(call.generation, &service, &found.instance)),
+    })
+}
+
+/// Only persistent instances can be removed, as in Nacos 3.2.2. The client of an ephemeral one would register it again.
+fn console_deregister(call: &Call<'_>) -> Result<Step, NacosError> {
+    let service = call.service()?;
+    let (ip, port) = call.address()?;
+    if call.flag("ephemeral", false)? {
+        let text = "the console removes persistent instances only; an ephemeral one goes with its client";
+        return Err(NacosError::validation(text));
+    }
+    Ok(deregister_persistent(service, ip, port))
+}
+
+fn deregister_persistent(service: ServiceKey, ip: &str, port: u16) -> Step {
+    Step::propose(Proposal::Instance(PersistentOperation::Deregister { service, ip: ip.into(), port }))
+}
+
+/// Lists all instances, including disabled ones. Protection does not change their health.
+fn list_all(call: &Call<'_>) -> Result<Step, NacosError> {
+    let (service, instances) = listed(call)?;
+    let hosts: Vec<_> = instances.iter().map(|it| it.host(&service)).collect();
+    Ok(Answer::json(&hosts))
+}
+
+/// The service of the request and its instances, sorted by cluster. If the request names a cluster, only its instances.
+pub(super) fn listed(call: &Call<'_>) -> Result<(ServiceKey, Vec<Publisher>), NacosError> {
+    let service = call.service()?;
+    let cluster = call.given_cluster()?;
+    let healthy_only = call.read_flag("healthyOnly")?;
+    let all = call.publishers(&service)?;
+    let mut chosen = all.ok_or_else(|| NacosError::absent(format!("service {} is not found!", service.grouped())))?;
+    chosen.retain(|it| cluster.is_none_or(|cluster| it.instance.cluster == cluster));
+    if let Some(cluster) = cluster.filter(|_| chosen.is_empty()) {
+        return Err(NacosError::absent(format!("cluster {cluster} is not found!")));
+    }
+    chosen.sort_by(|a, b| a.instance.cluster.cmp(&b.instance.cluster));
+    chosen.retain(|it| it.instance.healthy || !healthy_only);
+    Ok((service, chosen))
+}
+
+fn shown(generation: Generation, service: &ServiceKey, instance: &Instance) -> Value {
+    let name = if generation == V1 { "service" } else { "serviceName" };
+    let metadata: serde_json::Map<String, Value> =
+        instance.metadata.iter().map(|(key, value)| (key.to_owned(), value.into())).collect();
+    json!({
+        name: service.grouped().to_string(),
+        "ip": instance.ip,
+        "port": instance.port,
+        "clusterName": instance.cluster,
+        "weight": instance.weight,
+        "healthy": instance.healthy,
+        "instanceId": instance.display_id(service).to_string(),
+        "metadata": metadata,
+    })
+}
+
+/// Lists the instances that clients can use.
+fn list(call: &Call<'_>) -> Result<Step, NacosError> {
+    let service = call.authorize(call.service()?)?;
+    let clusters = match call.generation {
+        V1 => call.legal_clusters(call.params.text("clusters"))?,
+        Generation::V2 | V3 => call.params.text("clusterName"),
+    };
+    ClusterFilter::check_length(clusters)?;
+    let healthy_only = call.read_flag("healthyOnly")?;
+    // The v3 API accepts this parameter and ignores it.
+    let healthy_only = healthy_only && call.generation != V3;
+    let now = call.api.connections.runtime().clock().now();
+    if let Some((found, _)) = call.api.service(&service)? {
+        found.note_read(now.tick + call.api.switches().push_cache());
+    }
+    let list = match call.datagram_address()? {
+        Some(from) => {
+            call.principal.subscribed_over_udp(from, &service, now.tick);
+            let (attributes, service, clusters) = (call.attributes(), ServiceKey::clone(&service), clusters.into());
+            call.api.poll(call.authorize(Poll { from, attributes, service, clusters, healthy_only })?)?
+        }
+        None => {
+            let selection = Selection { filter: ClusterFilter::parse(clusters), healthy_only, ..Selection::default() };
+            let consumer = ClientId::address(&call.principal.address().to_string(), 0);
+            call.api.query(&service, Some(&consumer), selection)?
+        }
+    };
+    if call.generation == V3 {
+        return Ok(Answer::Data(list.hosts).into());
+    }
+    Ok(Answer::Data(ServiceInfo { service: &service, clusters, list: &list }.to_grouped_json()).into())
+}
+
+/// An instance with the client that publishes it.
+pub(super) struct Publisher {
+    pub(super) client: ClientId,
+    pub(super) instance: Instance,
+}
+
+impl Publisher {
+    /// All instances of a service, in the order of lists.
+    pub(super) fn all(view: &ServiceView) -> Vec<Self> {
+        let visible = view.visible();
+        visible.map(|(client, instance)| Self { client: client.clone(), instance: instance.into_owned() }).collect()
+    }
+
+    /// Whether the instance is ephemeral.
+    pub(super) fn is_ephemeral(&self) -> bool {
+        !self.client.is_persistent()
+    }
+
+    /// The instance in the JSON form for operators.
+    pub(super) fn host<'a>(&'a self, service: &'a ServiceKey) -> wire::Host<'a> {
+        wire::Host::new(service, &self.instance, self.instance.healthy, self.is_ephemeral())
+    }
+}
+
+impl Call<'_> {
+    /// Finds one instance of a service.
+    pub(super) fn find(&self, service: &ServiceKey, address: (&str, u16, &str)) -> Result<Publisher, NacosError> {
+        let (ip, port, cluster) = address;
+        let address = Address { ip: ip.into(), port, cluster: cluster.into() };
+        match self.api.service(&self.authorize(service)?)?.filter(|(_, view)| view.instances > 0) {
+            Some((_, view)) => match view.instance(&address) {
+                Some((client, instance)) => Ok(Publisher { client, instance }),
+                None => Err(NacosError::not_found("no matched ip found!")),
+            },
+            None => {
+                let service = service.grouped();
+                Err(NacosError::not_found(format!("no ips found for cluster {cluster} in service {service}")))
+            }
+        }
+    }
+
+    /// All instances of a service. `None` if the service does not exist.
+    pub(super) fn publishers(&self, service: &ServiceKey) -> Result<Option<Vec<Publisher>>, NacosError> {
+        let found = self.api.service(&self.authorize(service)?)?.filter(|(_, view)| view.listed);
+        Ok(found.map(|(_, view)| Publisher::all(&view)))
+    }
+}

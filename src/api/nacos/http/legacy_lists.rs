@@ -1,0 +1,78 @@
+//! Two lists that only very old clients and scripts use.
+
+use std::collections::BTreeMap;
+
+use serde_json::json;
+
+use crate::{
+    api::{
+        http::reads::AllServices,
+        nacos::http::{
+            Answer, Call,
+            Generation::{V1, V2},
+            NacosError, Route, Step,
+            operation::{Method::Get, Operation, Param, ParamKind, param::NAMESPACE},
+            search::{Search, matches},
+        },
+    },
+    engine::acl::OperationId,
+    model::ServiceKey,
+};
+
+pub(super) const ROUTES: &[Route] = &[
+    Route::new(Get, "/v1/ns/instance/statuses", V1, &STATUSES),
+    Route::new(Get, "/v2/ns/instance/statuses/{key}", V2, &STATUSES),
+    Route::new(Get, "/v1/ns/service/names", V1, &NAMES),
+];
+
+const STATUSES: Operation = Operation {
+    id: OperationId::ListStatuses,
+    params: &[Param::new(
+        ParamKind::Text,
+        "key",
+        "public##DEFAULT_GROUP@@orders",
+        "The service as `namespace##group@@name`.",
+    )
+    .required()],
+    faults: &[],
+    run: statuses,
+};
+
+const NAMES: Operation = Operation {
+    id: OperationId::ListAllServiceNames,
+    params: &[
+        Param { about: "Namespace. Default: all namespaces.", ..NAMESPACE },
+        Param::new(ParamKind::Text, "expr", "orders", "Only services whose name contains this; `*` matches anything."),
+    ],
+    faults: &[],
+    run: names,
+};
+
+fn statuses(call: &Call<'_>) -> Result<Step, NacosError> {
+    let key = call.required_single("key", "String")?;
+    let (namespace, grouped) = key.split_once("##").unwrap_or(("", key));
+    let (group, name) = grouped.split_once("@@").unwrap_or(("", grouped));
+    let all = call.publishers(&ServiceKey::new(namespace, group, name)?)?.unwrap_or_default();
+    let ips: Vec<_> =
+        all.iter().map(|it| format!("{}:{}_{}", it.instance.ip, it.instance.port, it.instance.healthy)).collect();
+    Ok(Answer::bare(&json!({"ips": ips})).into())
+}
+
+fn names(call: &Call<'_>) -> Result<Step, NacosError> {
+    let given = call.params.text("namespaceId").trim();
+    let namespace = if given.is_empty() { None } else { Some(ServiceKey::new(given, "", "")?.namespace) };
+    let pattern = call.params.text("expr").trim();
+    let mut names = BTreeMap::new();
+    names.extend(namespace.clone().map(|namespace| (namespace, Vec::new())));
+    let search =
+        Search { within: call.authorize(AllServices(namespace))?, wanted: |view| view.listed, group: "", name: "" };
+    let mut count = 0;
+    for (service, _) in call.api.search(&search)? {
+        let grouped = service.key.grouped().to_string();
+        if matches(pattern, &grouped) {
+            names.entry(service.key.namespace.clone()).or_default().push(grouped);
+            count += 1;
+        }
+    }
+    Ok(Answer::json(&json!({"META-INF/services": names, "count": count})))
+}

@@ -1,0 +1,176 @@
+//! Moves connected clients between nodes.
+
+use serde_json::{Map, Value, json};
+
+use crate::{
+    api::nacos::http::{
+        Answer, Call, Generation,
+        Generation::{V2, V3},
+        NacosError, Route, Step,
+        operation::{
+            Method::{Get, Post},
+            Operation, Param, ParamKind,
+        },
+        other_nodes::NodeConnections,
+    },
+    engine::acl::OperationId,
+    model::ClientId,
+};
+
+pub(super) const ROUTES: &[Route] = &[
+    Route::new(Get, "/v2/core/loader/current", V2, &CURRENT),
+    Route::new(Get, "/v2/core/loader/cluster", V2, &CLUSTER),
+    Route::new(Get, "/v2/core/loader/reloadCurrent", V2, &RELOAD),
+    Route::new(Get, "/v2/core/loader/reloadClient", V2, &RELOAD_ONE),
+    Route::new(Get, "/v2/core/loader/smartReloadCluster", V2, &BALANCE),
+    Route::new(Get, "/v3/admin/core/loader/current", V3, &CURRENT),
+    Route::new(Get, "/v3/admin/core/loader/cluster", V3, &CLUSTER),
+    Route::new(Post, "/v3/admin/core/loader/reloadCurrent", V3, &RELOAD),
+    Route::new(Post, "/v3/admin/core/loader/reloadClient", V3, &RELOAD_ONE),
+    Route::new(Post, "/v3/admin/core/loader/smartReloadCluster", V3, &BALANCE),
+];
+
+const TARGET: Param = Param::new(
+    ParamKind::Text,
+    "redirectAddress",
+    "127.0.0.1:8848",
+    "The node that the clients shall connect to. Default: the clients choose.",
+);
+
+const CURRENT: Operation = Operation { id: OperationId::ListConnections, params: &[], faults: &[], run: current };
+
+const CLUSTER: Operation = Operation { id: OperationId::GetConnectionCounts, params: &[], faults: &[], run: cluster };
+
+const RELOAD: Operation = Operation {
+    id: OperationId::LimitConnections,
+    params: &[Param::new(ParamKind::Integer, "count", "1000", "Number of clients that stay.").required(), TARGET],
+    faults: &[],
+    run: reload,
+};
+
+const RELOAD_ONE: Operation = Operation {
+    id: OperationId::MoveConnection,
+    params: &[
+        Param::new(ParamKind::Text, "connectionId", "1756713600000_127.0.0.1_52100", "Id of the connection.")
+            .required(),
+        TARGET,
+    ],
+    faults: &[],
+    run: reload_one,
+};
+
+const BALANCE: Operation = Operation {
+    id: OperationId::BalanceConnections,
+    params: &[Param::new(
+        ParamKind::Number,
+        "loaderFactor",
+        "0.1",
+        "How far a node may be above the average, as a share of the average.",
+    )],
+    faults: &[503],
+    run: balance,
+};
+
+fn current(call: &Call<'_>) -> Result<Step, NacosError> {
+    let shown = |(id, version): (ClientId, String)| {
+        let id = id.to_string();
+        (id.clone(), json!({"connectionId": id, "version": version}))
+    };
+    let all = Value::Object(call.api.connections.list().into_iter().map(shown).collect::<Map<_, _>>());
+    Ok(bare_in_v2(call.generation, &all).into())
+}
+
+/// The v2 API does not wrap these responses.
+fn bare_in_v2(generation: Generation, data: &Value) -> Answer {
+    if generation == V2 { Answer::bare(data) } else { Answer::of(data) }
+}
+
+fn done(generation: Generation) -> Answer {
+    if generation == V2 { Answer::Text("success".into()) } else { Answer::of(&Value::Null) }
+}
+
+fn cluster(call: &Call<'_>) -> Result<Step, NacosError> {
+    let (here, others, generation) = (call.api.connected(), call.api.other_nodes(), call.generation);
+    Ok(Step::wait(async move {
+        let mut nodes = others.connected(None).await;
+        nodes.push(here);
+        nodes.sort_by(|one, other| one.address.cmp(&other.address));
+        Ok(bare_in_v2(generation, &summed_up(&nodes, 1 + others.len())))
+    }))
+}
+
+/// The totals of the nodes that responded. `members` is the number of all nodes.
+fn summed_up(nodes: &[NodeConnections], members: usize) -> Value {
+    let node = |node: &NodeConnections| {
+        json!({
+            "address": node.address,
+            "sdkConCount": node.count,
+            "conCount": node.count,
+            "load": node.load,
+            "cpu": node.cpu,
+        })
+    };
+    let counts = || nodes.iter().map(|node| node.count);
+    let total: u64 = counts().sum();
+    let average = total / nodes.len() as u64;
+    json!({
+        "detail": nodes.iter().map(node).collect::<Vec<_>>(),
+        "memberCount": members,
+        "metricsCount": nodes.len(),
+        "completed": members == nodes.len(),
+        "max": counts().max(),
+        "min": counts().min(),
+        "avg": average,
+        "threshold": (average as f64 * 1.1).to_string(),
+        "total": total,
+    })
+}
+
+fn reload(call: &Call<'_>) -> Result<Step, NacosError> {
+    let given = call.single("count", "Integer")?;
+    let count = NacosError::parsed(given.trim())?;
+    call.api.connections.reset_surplus(count, target(call)?);
+    Ok(done(call.generation).into())
+}
+
+fn reload_one(call: &Call<'_>) -> Result<Step, NacosError> {
+    let id = call.single("connectionId", "String")?;
+    call.api.connections.reset(&ClientId::from(id), target(call)?);
+    Ok(done(call.generation).into())
+}
+
+/// Moves nothing unless all nodes report their connections. If a node is silent, its clients may be connecting to this node
+/// right now.
+fn balance(call: &Call<'_>) -> Result<Step, NacosError> {
+    // The maintainer SDK uses the second name.
+    let factor = ["loaderFactor", "loaderFactorStr"].into_iter().find_map(|name| call.given(name));
+    let factor = factor.map(NacosError::parsed::<f64>).transpose()?.unwrap_or(0.1);
+    let (api, generation) = (call.api, call.generation);
+    let (here, others, connections) = (api.connected().count, api.other_nodes(), api.connections.clone());
+    Ok(Step::wait(async move {
+        let counts = others.connected(None).await;
+        if counts.len() < others.alive().count() {
+            let text = "not all nodes say how many connections they have; nothing was changed, try again later";
+            return Err(NacosError::unavailable(text.to_owned()));
+        }
+        let total = here + counts.iter().map(|node| node.count).sum::<u64>();
+        let average = total as f64 / (1 + counts.len()) as f64;
+        let most = (average * (1.0 + factor.max(0.0))).ceil();
+        if others.len() > 0 {
+            others.connected(Some(most as u64)).await;
+            connections.reset_surplus(most as usize, None);
+        }
+        Ok(done(generation))
+    }))
+}
+
+/// Host and port of the node that clients shall connect to, if the request names one.
+fn target<'a>(call: &'a Call<'_>) -> Result<Option<(&'a str, &'a str)>, NacosError> {
+    let given = call.params.text("redirectAddress").trim();
+    if given.is_empty() {
+        return Ok(None);
+    }
+    let parts = given.rsplit_once(':').filter(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok());
+    let illegal = || NacosError::validation(format!("redirectAddress '{given}' is not host:port"));
+    parts.map(Some).ok_or_else(illegal)
+}

@@ -1,0 +1,336 @@
+//! Lists the nodes of the cluster.
+
+use compact_str::CompactString;
+use serde_json::{Map, Value, json};
+
+use crate::{
+    api::nacos::http::{
+        Answer, Call, Generation,
+        Generation::{V1, V2, V3},
+        NacosError, Route, Step,
+        core_ops::GROUPS,
+        json_body,
+        operation::{
+            Method::{Delete, Get, Post, Put},
+            Operation, Param, ParamKind,
+        },
+    },
+    cluster::raft::Status,
+    engine::{acl::OperationId, membership::Cluster, node::MemberDetail},
+    model::Millis,
+    wire::peer::{Phase, Regard},
+};
+
+pub(super) const ROUTES: &[Route] = &[
+    Route::new(Get, "/v1/core/cluster/self", V1, &SELF),
+    Route::new(Get, "/v1/core/cluster/nodes", V1, &SEARCH),
+    Route::new(Get, "/v1/core/cluster/simple/nodes", V1, &ADDRESSES),
+    Route::new(Get, "/v1/core/cluster/health", V1, &HEALTH),
+    Route::new(Post, "/v1/core/cluster/switch/lookup", V1, &LOOKUP),
+    Route::new(Post, "/v1/core/cluster/server/leave", V1, &LEAVE),
+    Route::new(Get, "/v2/core/cluster/node/self", V2, &SELF),
+    Route::new(Get, "/v2/core/cluster/node/self/health", V2, &HEALTH),
+    Route::new(Get, "/v2/core/cluster/node/list", V2, &LIST),
+    Route::new(Put, "/v2/core/cluster/node/list", V2, &UPDATE),
+    Route::new(Put, "/v2/core/cluster/lookup", V2, &LOOKUP),
+    Route::new(Delete, "/v2/core/cluster/nodes", V2, &LEAVE),
+    Route::new(Get, "/v3/admin/core/cluster/node/self", V3, &SELF),
+    Route::new(Get, "/v3/admin/core/cluster/node/self/health", V3, &HEALTH),
+    Route::new(Get, "/v3/admin/core/cluster/node/list", V3, &LIST),
+    Route::new(Put, "/v3/admin/core/cluster/node/list", V3, &UPDATE),
+    Route::new(Put, "/v3/admin/core/cluster/lookup", V3, &LOOKUP),
+    Route::new(Get, "/v3/console/core/cluster/nodes", V3, &SEARCH),
+];
+
+const SELF: Operation = Operation { id: OperationId::GetNode, params: &[], faults: &[], run: this };
+
+const HEALTH: Operation = Operation { id: OperationId::GetNodeState, params: &[], faults: &[], run: health };
+
+const SEARCH: Operation = Operation {
+    id: OperationId::SearchNodes,
+    params: &[Param::new(ParamKind::Text, "keyword", "127.0.0.1", "Only nodes whose address contains this.")],
+    faults: &[],
+    run: search,
+};
+
+const LIST: Operation = Operation {
+    id: OperationId::ListNodes,
+    params: &[
+        Param::new(ParamKind::Text, "address", "127.0.0.1", "Only nodes whose address starts with this."),
+        Param::new(ParamKind::Text, "state", "UP", "Only nodes in this state."),
+    ],
+    faults: &[],
+    run: list,
+};
+
+const ADDRESSES: Operation = Operation { id: OperationId::ListNodeAddresses, params: &[], faults: &[], run: addresses };
+
+const NODES: Param =
+    Param::new(ParamKind::Json, "nodes", "[{\"ip\":\"127.0.0.1\",\"port\":8848}]", "Array of nodes.").required();
+
+const UPDATE: Operation = Operation { id: OperationId::UpdateNodes, params: &[NODES], faults: &[], run: update };
+
+const LOOKUP: Operation = Operation {
+    id: OperationId::SetLookup,
+    params: &[Param::new(ParamKind::Text, "type", "file", "`file` or `address-server`.").required()],
+    faults: &[],
+    run: lookup,
+};
+
+const LEAVE: Operation = Operation { id: OperationId::LeaveCluster, params: &[], faults: &[], run: leave };
+
+/// The states of nodes in Nacos.
+const STATES: [&str; 5] = ["STARTING", "UP", "SUSPICIOUS", "DOWN", "ISOLATION"];
+
+/// A node of the cluster, as operators see it.
+#[derive(Debug, PartialEq, Eq)]
+struct Member {
+    address: CompactString,
+    state: &'static str,
+    /// When this node last heard from it; 0 for never.
+    refreshed: Millis,
+}
+
+impl Call<'_> {
+    fn now(&self) -> Millis {
+        self.api.connections.runtime().clock().now().wall
+    }
+
+    fn this_member(&self) -> Member {
+        Member::this(&self.api.cluster(), self.now())
+    }
+
+    fn members(&self) -> Vec<Member> {
+        members(&self.api.cluster(), &self.api.connections.runtime().members(), self.now())
+    }
+}
+
+/// All nodes, sorted by address.
+fn members(cluster: &Cluster, others: &[MemberDetail], now: Millis) -> Vec<Member> {
+    let mut all: Vec<Member> = others.iter().map(|other| Member::other(other, now)).collect();
+    all.push(Member::this(cluster, now));
+    all.sort_unstable_by(|one, other| one.address.cmp(&other.address));
+    all
+}
+
+fn state(regard: Regard, phase: Phase) -> &'static str {
+    match (regard, phase) {
+        (Regard::Down, _) => "DOWN",
+        (Regard::Suspect, _) => "SUSPICIOUS",
+        (Regard::Up, Phase::Loading) => "STARTING",
+        (Regard::Up, Phase::Serving | Phase::Leaving) => "UP",
+    }
+}
+
+/// Host and port of a main address. An IPv6 address is returned without its brackets.
+pub(super) fn host_and_port(address: &str) -> (&str, &str) {
+    let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
+    (host.trim_start_matches('[').trim_end_matches(']'), port)
+}
+
+impl Member {
+    fn this(cluster: &Cluster, now: Millis) -> Self {
+        Self { address: cluster.address.clone(), state: state(Regard::Up, cluster.phase), refreshed: now }
+    }
+
+    fn other(detail: &MemberDetail, now: Millis) -> Self {
+        let refreshed = detail.heard.map_or(0, |heard| now.saturating_sub(heard));
+        Self { address: detail.peer.address.clone(), state: state(detail.peer.state, detail.peer.phase), refreshed }
+    }
+
+    /// The node as JSON. `raft` is the result of [`raft_groups`].
+    fn shown(&self, generation: Generation, raft: &Value) -> Value {
+        let (host, port) = host_and_port(&self.address);
+        json!({
+            "ip": host,
+            "port": port.parse::<u16>().unwrap_or_default(),
+            "address": self.address,
+            "state": self.state,
+            "extendInfo": {
+                "lastRefreshTime": self.refreshed,
+                "raftMetaData": {"metaDataMap": raft},
+                // In Nacos, operators use this port to name nodes in Raft commands. Roster uses the main port for that.
+                "raftPort": port,
+                "version": generation.release(),
+                "readyToUpgrade": true,
+                "supportGrayModel": true,
+            },
+            "failAccessCnt": 0,
+            "abilities": {
+                "remoteAbility": {"supportRemoteConnection": true, "grpcReportEnabled": true},
+                "configAbility": {"supportRemoteMetrics": false},
+                "namingAbility": {"supportJraft": true},
+            },
+            "grpcReportEnabled": true,
+        })
+    }
+}
+
+/// Leader, members and term of the Raft group. It is repeated under the name of each Raft group of Nacos, because operators and
+/// tools look for these names. Empty if this node is not a member of the group.
+fn raft_groups(status: &Status) -> Value {
+    let Some(member) = &status.member else { return json!({}) };
+    let group = json!({
+        "leader": member.leader.as_ref().filter(|_| member.is_led()),
+        "raftGroupMember": member.members.iter().map(|other| &other.address).collect::<Vec<_>>(),
+        "term": member.term,
+    });
+    GROUPS.iter().map(|name| ((*name).to_owned(), group.clone())).collect::<Map<_, _>>().into()
+}
+
+/// A response about nodes. The v1 API wraps it in a `RestResult`.
+fn answer(call: &Call<'_>, data: &Value) -> Step {
+    if call.generation == V1 { Answer::rest(data) } else { Answer::json(data) }
+}
+
+/// An error in the wrapper of the v1 API, with status 200.
+pub(super) fn rest_fault(code: u16, message: &str) -> Step {
+    Answer::bare(&json!({"code": code, "message": message, "data": null})).into()
+}
+
+fn this(call: &Call<'_>) -> Result<Step, NacosError> {
+    let raft = raft_groups(&call.api.group.status());
+    Ok(answer(call, &call.this_member().shown(call.generation, &raft)))
+}
+
+fn health(call: &Call<'_>) -> Result<Step, NacosError> {
+    Ok(answer(call, &call.this_member().state.into()))
+}
+
+fn addresses(call: &Call<'_>) -> Result<Step, NacosError> {
+    let all: Value = call.members().iter().map(|member| member.address.as_str()).collect();
+    Ok(answer(call, &all))
+}
+
+fn search(call: &Call<'_>) -> Result<Step, NacosError> {
+    let keyword = call.params.text("keyword").trim();
+    chosen(call, |member| member.address.contains(keyword))
+}
+
+fn list(call: &Call<'_>) -> Result<Step, NacosError> {
+    let beginning = call.params.text("address").trim();
+    let given = call.params.text("state").trim();
+    let state = STATES.into_iter().find(|state| state.eq_ignore_ascii_case(given));
+    if state.is_none() && !given.is_empty() {
+        return Err(NacosError::illegal_state(given));
+    }
+    chosen(call, |member| member.address.starts_with(beginning) && state.is_none_or(|state| state == member.state))
+}
+
+fn chosen(call: &Call<'_>, is_chosen: impl Fn(&Member) -> bool) -> Result<Step, NacosError> {
+    let (members, raft) = (call.members(), raft_groups(&call.api.group.status()));
+    let shown = members.iter().filter(|member| is_chosen(member)).map(|member| member.shown(call.generation, &raft));
+    Ok(answer(call, &shown.collect()))
+}
+
+/// Answers whether all given nodes are members. It changes nothing.
+fn update(call: &Call<'_>) -> Result<Step, NacosError> {
+    let Some(Value::Array(nodes)) = json_body::value(call, NODES.name)?.filter(|nodes| *nodes != json!([])) else {
+        return Err(NacosError::lacking(NODES.name));
+    };
+    let members = call.members();
+    let is_member = |node: &Value| {
+        let port = node["port"].as_u64();
+        members.iter().any(|member| {
+            let (host, own_port) = host_and_port(&member.address);
+            node["address"] == *member.address || node["ip"] == *host && port == own_port.parse().ok()
+        })
+    };
+    Ok(Answer::json(&json!(nodes.iter().all(is_member))))
+}
+
+fn leave(call: &Call<'_>) -> Result<Step, NacosError> {
+    let path = if call.generation == V1 { "/v1/core/cluster/server/leave" } else { "/v2/core/cluster/nodes" };
+    Ok(rest_fault(405, &format!("{path} API not allow to use temporarily.")))
+}
+
+fn lookup(call: &Call<'_>) -> Result<Step, NacosError> {
+    match (call.present("type")?, call.generation) {
+        ("file", V1) => Ok(Answer::rest(&Value::Null)),
+        ("file", _) => Ok(Answer::json(&json!(true))),
+        ("address-server", _) => Err(NacosError::disabled("nodes are not looked up at an address server")),
+        (unknown, generation) => {
+            let text = format!("The addressing mode exists : {unknown}, just support : [[file, address-server]]");
+            if generation == V1 { Ok(rest_fault(500, &text)) } else { Err(NacosError::validation(text)) }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        cluster::raft::{KnownMember, MemberStatus},
+        engine::membership::Peer,
+        model::{Incarnation, NodeId},
+    };
+
+    #[test]
+    fn members_are_sorted_and_have_the_states_of_nacos() {
+        let this = Incarnation { node: NodeId(1), since: 0 };
+        let cluster = Cluster { this, address: "n2:1".into(), phase: Phase::Loading, peers: Vec::new() };
+        let other = |address: &str, state, phase, heard| MemberDetail {
+            peer: Peer { state, phase, ..Peer::unheard(address.into()) },
+            linked: false,
+            heard,
+            owns: 0,
+            behind: 0,
+            agreed: None,
+            has_all: None,
+        };
+        let others = [
+            other("n3:1", Regard::Up, Phase::Serving, Some(30)),
+            other("n1:1", Regard::Suspect, Phase::Loading, Some(200)),
+            other("n4:1", Regard::Down, Phase::Serving, None),
+            other("n0:1", Regard::Up, Phase::Loading, Some(0)),
+        ];
+        let all = members(&cluster, &others, 100);
+        let shown: Vec<_> = all.iter().map(|one| (one.address.as_str(), one.state, one.refreshed)).collect();
+        assert_eq!(
+            shown,
+            [
+                ("n0:1", "STARTING", 100),
+                ("n1:1", "SUSPICIOUS", 0),
+                ("n2:1", "STARTING", 100),
+                ("n3:1", "UP", 70),
+                ("n4:1", "DOWN", 0)
+            ]
+        );
+    }
+
+    #[test]
+    fn a_leader_that_was_not_heard_from_for_long_is_not_shown() {
+        let other = |id: u64| KnownMember {
+            id,
+            address: format!("n{id}:8848"),
+            node: NodeId(id.into()),
+            votes: true,
+            matched: None,
+        };
+        let mut member = MemberStatus {
+            role: "follower",
+            term: 7,
+            leader: Some("n2:8848".into()),
+            leader_ago: Some(100),
+            members: vec![other(1), other(2)],
+            ..MemberStatus::default()
+        };
+        let shown = |member: &MemberStatus| {
+            raft_groups(&Status { part: "member", why: String::new(), member: Some(member.clone()) })
+        };
+        let group = &shown(&member)["naming_persistent_service"];
+        assert_eq!(*group, json!({"leader": "n2:8848", "raftGroupMember": ["n1:8848", "n2:8848"], "term": 7}));
+        member.leader_ago = Some(60_000);
+        assert_eq!(shown(&member)["naming_persistent_service"]["leader"], Value::Null);
+        assert_eq!(raft_groups(&Status::default()), json!({}));
+    }
+
+    #[test]
+    fn the_host_may_be_a_name_or_an_ipv6_address() {
+        assert_eq!(host_and_port("n1:8848"), ("n1", "8848"));
+        assert_eq!(host_and_port("[::1]:7"), ("::1", "7"));
+        let member = Member { address: "n1:8848".into(), state: "UP", refreshed: 1 };
+        let shown = member.shown(V3, &json!({}));
+        assert_eq!((&shown["ip"], &shown["port"]), (&json!("n1"), &json!(8848)));
+    }
+}

@@ -1,0 +1,253 @@
+//! Creates, changes, deletes and lists namespaces.
+//!
+//! The default namespace always exists and cannot be changed. The v1 and v2 APIs return an empty id for it.
+
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+use crate::{
+    api::nacos::http::{
+        Answer, Call,
+        Generation::{V1, V2, V3},
+        NacosError, Route, Step,
+        operation::{
+            Method::{Delete, Get, Post, Put},
+            Operation, Param, ParamKind,
+        },
+    },
+    engine::acl::OperationId,
+    model,
+    model::{DEFAULT_NAMESPACE, Namespace, NamespaceOperation, Proposal, check_param, limits},
+};
+
+pub(super) const ROUTES: &[Route] = &[
+    Route::new(Get, "/v1/console/namespaces", V1, &LIST_OR_ONE),
+    Route::new(Post, "/v1/console/namespaces", V1, &CREATE_V1),
+    Route::new(Put, "/v1/console/namespaces", V1, &UPDATE_V1),
+    Route::new(Delete, "/v1/console/namespaces", V1, &DELETE),
+    Route::new(Get, "/v2/console/namespace/list", V2, &LIST),
+    Route::new(Get, "/v2/console/namespace", V2, &DETAIL),
+    Route::new(Post, "/v2/console/namespace", V2, &CREATE),
+    Route::new(Put, "/v2/console/namespace", V2, &UPDATE),
+    Route::new(Delete, "/v2/console/namespace", V2, &DELETE),
+    Route::new(Get, "/v3/admin/core/namespace/list", V3, &LIST),
+    Route::new(Get, "/v3/admin/core/namespace/check", V3, &COUNT),
+    Route::new(Get, "/v3/admin/core/namespace", V3, &DETAIL),
+    Route::new(Post, "/v3/admin/core/namespace", V3, &CREATE),
+    Route::new(Put, "/v3/admin/core/namespace", V3, &UPDATE),
+    Route::new(Delete, "/v3/admin/core/namespace", V3, &DELETE),
+    Route::new(Get, "/v3/console/core/namespace/list", V3, &LIST),
+    Route::new(Get, "/v3/console/core/namespace/exist", V3, &EXISTS),
+    Route::new(Get, "/v3/console/core/namespace", V3, &DETAIL),
+    Route::new(Post, "/v3/console/core/namespace", V3, &CONSOLE_CREATE),
+    Route::new(Put, "/v3/console/core/namespace", V3, &UPDATE),
+    Route::new(Delete, "/v3/console/core/namespace", V3, &DELETE),
+];
+
+const ID: Param = Param::new(ParamKind::Text, "namespaceId", "dev", "Id of the namespace.").required();
+const NEW_ID: Param = Param { about: "Id of the namespace. If it is blank, a random id is used.", ..ID };
+const CUSTOM_ID: Param = Param { name: "customNamespaceId", ..NEW_ID };
+const NAME: Param =
+    Param::new(ParamKind::Text, "namespaceName", "Development", "Display name, without the characters `@#$%^&*`.")
+        .required();
+const DESCRIPTION: Param = Param::new(ParamKind::Text, "namespaceDesc", "For developers", "Description.");
+/// Other names of these parameters, for changes in the v1 API.
+const ID_V1: Param = Param { name: "namespace", ..ID };
+const NAME_V1: Param = Param { name: "namespaceShowName", ..NAME };
+
+const LIST: Operation = Operation { id: OperationId::ListNamespaces, params: &[], faults: &[], run: list };
+
+const LIST_OR_ONE: Operation = Operation {
+    id: OperationId::ListNamespacesOrOne,
+    params: &[
+        Param::new(ParamKind::Text, "show", "all", "With `all`, the response is the namespace `namespaceId`.")
+            .reshaping(),
+        Param { required: false, ..ID },
+        Param::new(
+            ParamKind::Boolean,
+            "checkNamespaceIdExist",
+            "false",
+            "With `true`, the response is whether the namespace `customNamespaceId` exists.",
+        ),
+        Param { required: false, ..CUSTOM_ID },
+    ],
+    faults: &[404],
+    run: list_or_one,
+};
+
+const DETAIL: Operation =
+    Operation { id: OperationId::GetNamespace, params: &[ID], faults: &[404], run: |call| detail(call) };
+
+const COUNT: Operation = Operation {
+    id: OperationId::CountNamespace,
+    params: &[ID],
+    faults: &[],
+    run: |call| Ok(Answer::json(&json!(u8::from(call.exists(ID.name)?)))),
+};
+
+const EXISTS: Operation = Operation {
+    id: OperationId::ExistsNamespace,
+    params: &[CUSTOM_ID],
+    faults: &[],
+    run: |call| Ok(Answer::json(&json!(call.exists(CUSTOM_ID.name)?))),
+};
+
+const CREATE: Operation = Operation {
+    id: OperationId::CreateNamespace,
+    params: &[NEW_ID, NAME, DESCRIPTION],
+    faults: &[],
+    run: |call| create(call, call.checked(ID.name, call.present(ID.name)?)?),
+};
+
+const CREATE_V1: Operation = Operation {
+    params: &[CUSTOM_ID, NAME, DESCRIPTION],
+    run: |call| create(call, call.checked(CUSTOM_ID.name, call.present(CUSTOM_ID.name)?)?),
+    ..CREATE
+};
+
+const CONSOLE_CREATE: Operation = Operation {
+    params: &[Param { required: false, ..CUSTOM_ID }, NAME, DESCRIPTION],
+    run: |call| create(call, call.checked(CUSTOM_ID.name, call.params.text(CUSTOM_ID.name))?),
+    ..CREATE
+};
+
+const UPDATE: Operation = Operation {
+    id: OperationId::UpdateNamespace,
+    params: &[ID, NAME, DESCRIPTION],
+    faults: &[],
+    run: |call| update(call, &ID, &NAME),
+};
+
+const UPDATE_V1: Operation =
+    Operation { params: &[ID_V1, NAME_V1, DESCRIPTION], run: |call| update(call, &ID_V1, &NAME_V1), ..UPDATE };
+
+const DELETE: Operation = Operation { id: OperationId::DeleteNamespace, params: &[ID], faults: &[], run: delete };
+
+fn list(call: &Call<'_>) -> Result<Step, NacosError> {
+    let all = call.context.reader()?.namespaces()?;
+    let default = shown_default(if call.generation == V3 { DEFAULT_NAMESPACE } else { "" });
+    let all: Value = [default].into_iter().chain(all.values().map(|namespace| shown(call, namespace))).collect();
+    Ok(if call.generation == V1 { Answer::rest(&all) } else { Answer::json(&all) })
+}
+
+fn list_or_one(call: &Call<'_>) -> Result<Step, NacosError> {
+    if call.params.text("show") == "all" {
+        return detail(call);
+    }
+    if call.read_flag("checkNamespaceIdExist")? {
+        return Ok(Answer::json(&json!(call.exists(CUSTOM_ID.name)?)));
+    }
+    list(call)
+}
+
+fn detail(call: &Call<'_>) -> Result<Step, NacosError> {
+    let id = call.checked(ID.name, call.single(ID.name, "String")?)?;
+    if is_default(id) {
+        return Ok(Answer::json(&shown_default(if call.generation == V3 { id } else { "" })));
+    }
+    let namespace = call.namespace(id)?.ok_or_else(|| NacosError::no_namespace(id))?;
+    Ok(Answer::json(&shown(call, &namespace)))
+}
+
+fn create(call: &Call<'_>, id: &str) -> Result<Step, NacosError> {
+    let name = legal_name(call.checked(NAME.name, call.present(NAME.name)?)?)?;
+    let id = match id.trim() {
+        "" => Uuid::new_v4().to_string(),
+        id => legal_id(id)?.to_owned(),
+    };
+    let namespace = Namespace { id: id.into(), name: name.into(), description: description(call)? };
+    Ok(propose(NamespaceOperation::Create(namespace)))
+}
+
+fn update(call: &Call<'_>, id: &Param, name: &Param) -> Result<Step, NacosError> {
+    let id = call.checked(id.name, call.present(id.name)?)?;
+    let name = legal_name(call.checked(name.name, call.present(name.name)?)?)?;
+    let namespace = Namespace { id: id.into(), name: name.into(), description: description(call)? };
+    Ok(propose(NamespaceOperation::Update(namespace)))
+}
+
+fn delete(call: &Call<'_>) -> Result<Step, NacosError> {
+    let id = call.checked(ID.name, call.single(ID.name, "String")?)?;
+    Ok(propose(NamespaceOperation::Delete(id.into())))
+}
+
+fn propose(operation: NamespaceOperation) -> Step {
+    Step::propose_for(Proposal::Namespace(operation), Answer::of(&json!(true)))
+}
+
+impl Call<'_> {
+    fn namespace(&self, id: &str) -> Result<Option<Namespace>, NacosError> {
+        Ok(self.context.reader()?.namespaces()?.get(id).cloned())
+    }
+
+    /// Checks the id or name of a namespace with the rules of Nacos' parameter filter, on routes where Nacos uses that filter.
+    fn checked<'b>(&self, name: &str, given: &'b str) -> Result<&'b str, NacosError> {
+        let rule = match name {
+            "namespaceId" | "customNamespaceId" => Some(model::Param::Namespace),
+            "namespaceName" => Some(model::Param::NamespaceName),
+            _ => None,
+        };
+        if let Some(rule) = rule.filter(|_| self.is_checked) {
+            check_param(rule, given)?;
+        }
+        Ok(given)
+    }
+
+    fn exists(&self, name: &'static str) -> Result<bool, NacosError> {
+        let id = self.checked(name, self.single(name, "String")?)?;
+        Ok(id == DEFAULT_NAMESPACE || self.namespace(id)?.is_some())
+    }
+}
+
+fn is_default(id: &str) -> bool {
+    id.is_empty() || id == DEFAULT_NAMESPACE
+}
+
+/// Checks the id of a new namespace. On most routes [`Call::checked`] has refused invalid ids before, with another text.
+fn legal_id(id: &str) -> Result<&str, NacosError> {
+    if id.len() > limits::NAMESPACE_V3 {
+        return Err(NacosError::IllegalNamespace(format!("too long namespaceId, over {}", limits::NAMESPACE_V3)));
+    }
+    let legal = id.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_' || byte == b'-');
+    if legal { Ok(id) } else { Err(NacosError::IllegalNamespace(format!("namespaceId [{id}] mismatch the pattern"))) }
+}
+
+fn legal_name(name: &str) -> Result<&str, NacosError> {
+    if name.trim().is_empty() || check_param(model::Param::NamespaceName, name).is_err() {
+        return Err(NacosError::IllegalNamespace(format!("namespaceName [{name}] contains illegal char")));
+    }
+    Ok(name)
+}
+
+fn description(call: &Call<'_>) -> Result<Option<compact_str::CompactString>, NacosError> {
+    let given = call.params.get(DESCRIPTION.name);
+    match given.filter(|given| given.chars().count() > limits::NAMESPACE_DESCRIPTION) {
+        None => Ok(given.map(Into::into)),
+        Some(_) => {
+            let limit = limits::NAMESPACE_DESCRIPTION;
+            Err(NacosError::IllegalNamespace(format!("too long namespaceDesc, over {limit}")))
+        }
+    }
+}
+
+fn shown_default(id: &str) -> Value {
+    entry(id, DEFAULT_NAMESPACE, Some("Default Namespace"), 0)
+}
+
+fn shown(call: &Call<'_>, namespace: &Namespace) -> Value {
+    // Both numbers mean that an operator created the namespace.
+    let kind = if call.generation == V3 { 1 } else { 2 };
+    entry(&namespace.id, &namespace.name, namespace.description.as_deref(), kind)
+}
+
+/// A namespace as JSON. Quota and number of configurations are constants, because Roster has no configurations.
+fn entry(id: &str, name: &str, description: Option<&str>, kind: u8) -> Value {
+    json!({
+        "namespace": id,
+        "namespaceShowName": name,
+        "namespaceDesc": description,
+        "quota": 200,
+        "configCount": 0,
+        "type": kind,
+    })
+}

@@ -1,0 +1,115 @@
+//! The operations below `/ns/operator` and `/ns/ops`: statistics and the log level.
+
+use serde_json::{Value, json};
+
+use crate::{
+    api::nacos::http::{
+        Answer, Call,
+        Generation::{V1, V2, V3},
+        NacosError, Route, Step, guard,
+        operation::{
+            Method::{Get, Put},
+            Operation, Param, ParamKind,
+        },
+    },
+    engine::{acl::OperationId, node::Stats},
+    runtime::metrics::Usage,
+};
+
+pub(super) const ROUTES: &[Route] = &[
+    Route::new(Get, "/v1/ns/operator/metrics", V1, &METRICS),
+    Route::new(Get, "/v1/ns/ops/metrics", V1, &METRICS),
+    Route::new(Get, "/v2/ns/operator/metrics", V2, &METRICS),
+    Route::new(Get, "/v2/ns/ops/metrics", V2, &METRICS),
+    Route::new(Get, "/v3/admin/ns/ops/metrics", V3, &METRICS),
+    Route::new(Get, "/v1/ns/operator/push/state", V1, &PUSHES),
+    Route::new(Get, "/v1/ns/ops/push/state", V1, &PUSHES),
+    Route::new(Put, "/v1/ns/operator/log", V1, &LOG),
+    Route::new(Put, "/v1/ns/ops/log", V1, &LOG),
+    Route::new(Put, "/v2/ns/operator/log", V2, &LOG),
+    Route::new(Put, "/v2/ns/ops/log", V2, &LOG),
+    Route::new(Put, "/v3/admin/ns/ops/log", V3, &LOG),
+];
+
+const METRICS: Operation = Operation {
+    id: OperationId::GetMetrics,
+    params: &[Param::new(ParamKind::Boolean, "onlyStatus", "true", "Return only the status.")],
+    faults: &[],
+    run: metrics,
+};
+
+const PUSHES: Operation = Operation {
+    id: OperationId::GetPushState,
+    params: &[
+        Param::new(ParamKind::Boolean, "detail", "true", "Also return how long acknowledgements took."),
+        Param::new(ParamKind::Boolean, "reset", "false", "Ignored: the numbers are never reset."),
+    ],
+    faults: &[],
+    run: pushes,
+};
+
+const LOG: Operation = Operation {
+    id: OperationId::SetLogLevel,
+    params: &[
+        Param::new(ParamKind::Text, "logName", "naming-main", "`naming-main`, or `roster` for all loggers.").required(),
+        Param::new(ParamKind::Text, "logLevel", "INFO", "`ERROR`, `WARN`, `INFO`, `DEBUG`, `TRACE` or `OFF`.")
+            .required(),
+    ],
+    faults: &[],
+    run: log,
+};
+
+fn metrics(call: &Call<'_>) -> Result<Step, NacosError> {
+    let only_status = call.given("onlyStatus").is_none() || call.read_flag("onlyStatus")?;
+    let status = guard::status(&call.api.switches(), call.api.cluster().phase).name();
+    if only_status {
+        return Ok(Answer::json(&json!({"status": status})));
+    }
+    let Stats { size, copies, .. } = call.api.connections.runtime().stats();
+    let mut all = json!({
+        "status": status,
+        "serviceCount": size.services,
+        "instanceCount": size.instances,
+        "subscribeCount": size.subscribers,
+        "clientCount": size.clients,
+        "connectionBasedClientCount": size.connected_clients,
+        "ephemeralIpPortClientCount": size.clients - size.connected_clients - size.persistent_clients,
+        "persistentIpPortClientCount": size.persistent_clients,
+    });
+    // In a cluster, the number of clients that this node is responsible for is not counted.
+    if copies == 0 {
+        all["responsibleClientCount"] = size.clients.into();
+        if call.generation == V1 {
+            all["responsibleInstanceCount"] = size.instances.into();
+        }
+    }
+    if call.generation != V3 {
+        let Usage { cpu, load, memory } = call.api.metrics.usage();
+        for (name, value) in [("cpu", cpu), ("load", load), ("mem", memory)] {
+            all[name] = value.into();
+        }
+    }
+    Ok(Answer::json(&all))
+}
+
+fn pushes(call: &Call<'_>) -> Result<Step, NacosError> {
+    let pushes = call.api.connections.runtime().stats().pushes;
+    let share = |part: u64| if pushes.sent == 0 { 0.0 } else { part as f64 / pushes.sent as f64 };
+    let mut all = json!({
+        "succeed": pushes.acked,
+        "total": pushes.sent,
+        "ratio": share(pushes.acked),
+        "reset": false,
+    });
+    if call.read_flag("detail")? {
+        let average = pushes.acked_millis.checked_div(pushes.acked).map_or(Value::Null, Value::from);
+        all["detail"] = json!({"avgPushCost": average, "maxPushCost": pushes.slowest_ack});
+    }
+    Ok(Answer::json(&all))
+}
+
+fn log(call: &Call<'_>) -> Result<Step, NacosError> {
+    let (logger, level) = (call.single("logName", "String")?, call.single("logLevel", "String")?);
+    call.api.set_log_level(logger, level);
+    Ok(Answer::Done.into())
+}

@@ -1,0 +1,227 @@
+//! The OpenAPI 3.1 description of the API. It is generated from the operations.
+//!
+//! The example requests consist of the examples of the parameters. The example responses are in `examples.json`. A test sends
+//! the requests to a node and compares the responses. The schema of a response is derived from its example, unless a parameter
+//! changes the schema.
+
+use std::{collections::BTreeMap, sync::LazyLock};
+
+use axum::{http::header::CONTENT_TYPE, response::IntoResponse};
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+
+use crate::{
+    api::{
+        http::context::Context,
+        nacos::http::{
+            Generation, Route,
+            operation::{Method, Param, ParamKind},
+            routes,
+        },
+        native,
+    },
+    engine::acl::OperationId,
+};
+
+/// The response to the example request of an operation.
+#[derive(Deserialize)]
+struct Example {
+    content_type: String,
+    body: Value,
+}
+
+/// The example responses, by `METHOD /path` with the default context path.
+static EXAMPLES: LazyLock<BTreeMap<String, Example>> = LazyLock::new(|| {
+    serde_json::from_str(include_str!("examples.json")).expect("written by the test that compares it")
+});
+
+/// `GET /roster/v1/openapi.json`.
+pub(crate) async fn serve(context: &Context) -> impl IntoResponse + use<> {
+    let Context { api, .. } = context;
+    let description = api.description.get_or_init(|| description(api.settings.context.prefix()).to_string().into());
+    ([(CONTENT_TYPE, "application/json")], description.clone())
+}
+
+fn description(prefix: &str) -> Value {
+    let mut paths = Map::new();
+    for route in routes() {
+        let path = paths.entry(format!("{prefix}{}", route.path)).or_insert_with(|| json!({}));
+        path[method(route.method)] = operation(route);
+    }
+    for route in native::ROUTES {
+        paths.entry(route.path).or_insert_with(|| json!({}))[method(route.method)] = native_operation(route);
+    }
+    json!({
+        "openapi": "3.1.0",
+        "info": {
+            "title": "Roster over HTTP",
+            "version": env!("CARGO_PKG_VERSION"),
+            "description": "In the Nacos API, parameters may be in the query or in a form. Console paths are also served at the root.",
+        },
+        "paths": paths,
+        "components": {"schemas": {"Fault": fault()}},
+    })
+}
+
+/// Schema of errors in the v2 and v3 APIs.
+fn fault() -> Value {
+    json!({
+        "type": "object",
+        "required": ["code", "message", "data"],
+        "properties": {
+            "code": {"type": "integer"},
+            "message": {"type": "string"},
+            "data": {"type": ["string", "null"]},
+        },
+    })
+}
+
+fn method(method: Method) -> &'static str {
+    match method {
+        Method::Get | Method::Any => "get",
+        Method::Post => "post",
+        Method::Put => "put",
+        Method::Patch => "patch",
+        Method::Delete => "delete",
+    }
+}
+
+/// What all operations have.
+fn common(id: OperationId, path: &str, tag: &str, params: &[Value], responses: &Value) -> Value {
+    json!({
+        "operationId": format!("{}{}", id.name(), path.replace(['/', '{', '}', '-', '.'], "_")),
+        "summary": id.summary(),
+        "tags": [tag],
+        "x-needs": id.need().text(),
+        "parameters": params,
+        "responses": responses,
+    })
+}
+
+fn operation(route: &Route) -> Value {
+    let params: Vec<Value> = params(route).map(|param| parameter(route.path, param)).collect();
+    common(route.operation.id, route.path, &tag(route), &params, &responses(route))
+}
+
+fn native_operation(route: &native::Route) -> Value {
+    let error = json!({"type": "object", "required": ["message"], "properties": {"message": {"type": "string"}}});
+    let responses = json!({
+        "200": {"description": "Done.", "content": {route.content_type: {}}},
+        "default": {"description": "Refused, with the reason.", "content": {"application/json": {"schema": error}}},
+    });
+    if route.method != Method::Post {
+        let params: Vec<Value> = route.params.iter().map(|param| parameter(route.path, param)).collect();
+        return common(route.operation, route.path, "roster", &params, &responses);
+    }
+    let (mut properties, mut examples) = (json!({}), json!({}));
+    for param in route.params {
+        let (kind, example) =
+            if param.kind == ParamKind::Json { ("object", read(param.example)) } else { typed(param) };
+        (properties[param.name], examples[param.name]) = (json!({"type": kind, "description": param.about}), example);
+    }
+    let required: Vec<&str> = route.params.iter().filter(|param| param.required).map(|param| param.name).collect();
+    let schema =
+        json!({"type": "object", "properties": properties, "required": required, "additionalProperties": false});
+    let mut operation = common(route.operation, route.path, "roster", &[], &responses);
+    operation["requestBody"] = json!({"content": {"application/json": {"schema": schema, "example": examples}}});
+    operation
+}
+
+/// The parameters of the operation in the API version of this route.
+fn params(route: &Route) -> impl Iterator<Item = &'static Param> {
+    let generation = route.generation;
+    route.operation.params.iter().filter(move |param| param.only.is_empty() || param.only.contains(&generation))
+}
+
+/// The tag of a route: its API version, and for v3 also the part of the API, such as `v3/admin`.
+fn tag(route: &Route) -> String {
+    let parts = if route.generation == Generation::V3 { 2 } else { 1 };
+    route.path.trim_start_matches('/').split('/').take(parts).collect::<Vec<_>>().join("/")
+}
+
+/// The JSON type of a parameter in a query, and its example.
+fn typed(param: &Param) -> (&'static str, Value) {
+    match param.kind {
+        ParamKind::Text | ParamKind::Json => ("string", json!(param.example)),
+        ParamKind::Integer => ("integer", read(param.example)),
+        ParamKind::Number => ("number", read(param.example)),
+        ParamKind::Boolean => ("boolean", read(param.example)),
+    }
+}
+
+fn parameter(path: &str, param: &Param) -> Value {
+    let (in_path, (kind, example)) = (path.contains(&format!("{{{}}}", param.name)), typed(param));
+    json!({
+        "name": param.name,
+        "in": if in_path { "path" } else { "query" },
+        "required": param.required,
+        "description": param.about,
+        "schema": {"type": kind},
+        "example": example,
+    })
+}
+
+fn read(example: &str) -> Value {
+    serde_json::from_str(example).expect("examples of numbers and booleans read")
+}
+
+fn responses(route: &Route) -> Value {
+    let mut responses = Map::new();
+    let key = format!("{} /nacos{}", method(route.method).to_uppercase(), route.path);
+    let done = match EXAMPLES.get(&key) {
+        Some(example) => {
+            let varies = params(route).any(|param| param.reshapes);
+            let schema = if varies { json!({}) } else { shape(&example.body) };
+            let body = json!({"schema": schema, "example": example.body});
+            // With other parameters, a text may become JSON.
+            let mut content = if varies { json!({"application/json": {"schema": {}}}) } else { json!({}) };
+            content[&example.content_type] = body;
+            json!({"description": "Done.", "content": content})
+        }
+        None => json!({"description": "Done."}),
+    };
+    responses.insert("200".into(), done);
+    let refused = if route.operation.params.is_empty() { &[][..] } else { &[400][..] };
+    for status in refused.iter().chain(route.operation.faults) {
+        responses.insert(status.to_string(), refusal(route.generation));
+    }
+    Value::Object(responses)
+}
+
+/// The schema of an error. The v1 API returns errors as plain text, and so does the parameter check of all versions.
+fn refusal(generation: Generation) -> Value {
+    let words = json!({"schema": {"type": "string"}});
+    let fault = json!({"schema": {"$ref": "#/components/schemas/Fault"}});
+    let content = match generation {
+        Generation::V1 => json!({"text/plain": words}),
+        _ => json!({"application/json": fault, "text/plain": words}),
+    };
+    json!({"description": "Refused, with the reason.", "content": content})
+}
+
+/// Members that are a string or null.
+const MAYBE_NULL: [&str; 2] = ["data", "namespaceDesc"];
+
+fn member_shape(name: &str, example: &Value) -> Value {
+    match example {
+        Value::String(_) if MAYBE_NULL.contains(&name) => json!({"type": ["string", "null"]}),
+        example => shape(example),
+    }
+}
+
+/// Derives a JSON schema from an example.
+fn shape(example: &Value) -> Value {
+    match example {
+        Value::Null => json!({}),
+        Value::Bool(_) => json!({"type": "boolean"}),
+        Value::Number(number) if number.is_f64() => json!({"type": "number"}),
+        Value::Number(_) => json!({"type": "integer"}),
+        Value::String(_) => json!({"type": "string"}),
+        Value::Array(items) => json!({"type": "array", "items": items.first().map_or(json!({}), shape)}),
+        Value::Object(members) => {
+            let members: Map<String, Value> =
+                members.iter().map(|(name, value)| (name.clone(), member_shape(name, value))).collect();
+            json!({"type": "object", "properties": members})
+        }
+    }
+}

@@ -1,0 +1,179 @@
+//! Answers the requests of other nodes for operators (`other_nodes.rs`).
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tonic::{Request, Response, Status};
+
+use crate::{
+    api::{
+        http::Api,
+        nacos::http::other_nodes::{NodeConnections, Subscriber, SubscriberQuery},
+        native::{
+            clients::{ClientQuery, FoundClient},
+            doctor::Finding,
+            drain::{Drain, Left, Waiting},
+            explain::{MOST_EVENTS, Recorded},
+            service_readers::ServiceReader,
+        },
+    },
+    auth::{Authorized, audit::AuditFilter},
+    cluster::peer::MESSAGE_BYTES,
+    engine::{
+        acl::{OperationId, Visibility},
+        registry::StateHash,
+    },
+    model::{Address, HybridTime, Language, ServiceKey},
+    ops::recorder::EventFilter,
+    proto::{
+        operator as proto,
+        operator::operator_server::{Operator, OperatorServer},
+    },
+    wire::{
+        peer::{MessageError, decode_service, encode_node, encode_service},
+        raft::encode,
+    },
+};
+
+/// Limit for a list in one response to another node, in bytes. More than 100,000 subscribers fit.
+const ANSWER_BYTES: usize = MESSAGE_BYTES / 4;
+
+/// The first entries of a list that have room in a response.
+fn fitting<T>(all: impl Iterator<Item = T>, bytes: impl Fn(&T) -> usize) -> Vec<T> {
+    let mut room = ANSWER_BYTES;
+    let fits = |one: &T| {
+        let left = room.checked_sub(bytes(one));
+        room = left.unwrap_or(0);
+        left.is_some()
+    };
+    all.take_while(fits).collect()
+}
+
+/// Answers the requests of other nodes.
+pub struct OperatorService(Arc<Api>);
+
+/// The gRPC service for the cluster port.
+pub fn service(api: Arc<Api>) -> OperatorServer<OperatorService> {
+    OperatorServer::new(OperatorService(api))
+}
+
+impl OperatorService {
+    /// The service that another node asks about.
+    fn service(&self, named: Option<&crate::proto::peer::Service>) -> Result<Authorized<ServiceKey>, Status> {
+        let service = decode_service(named).map_err(|illegal| Status::invalid_argument(illegal.to_string()))?;
+        let service = self.0.authorizer.node().authorize(OperationId::GetService, service);
+        service.map_err(|why| Status::permission_denied(why.to_string()))
+    }
+}
+
+#[tonic::async_trait]
+impl Operator for OperatorService {
+    async fn subscribers(
+        &self,
+        request: Request<proto::SubscribersRequest>,
+    ) -> Result<Response<proto::SubscribersAnswer>, Status> {
+        let proto::SubscribersRequest { service, patterns } = request.into_inner();
+        let service =
+            decode_service(service.as_ref()).map_err(|illegal| Status::invalid_argument(illegal.to_string()))?;
+        let found = self.0.subscribers(&self.0.authorizer.node(), &SubscriberQuery { service, patterns });
+        let found = found.map_err(|rejection| Status::unavailable(rejection.to_string()))?;
+        let total = found.len();
+        let subscribers = fitting(found.into_iter().map(Subscriber::encode), prost::Message::encoded_len);
+        let cut = subscribers.len() < total;
+        Ok(Response::new(proto::SubscribersAnswer { subscribers, cut }))
+    }
+
+    async fn drain(&self, request: Request<proto::DrainRequest>) -> Result<Response<proto::DrainAnswer>, Status> {
+        let proto::DrainRequest { service, ip, port, cluster, at } = request.into_inner();
+        let illegal = |error: MessageError| Status::invalid_argument(error.to_string());
+        let service = self.service(service.as_ref())?;
+        let port = u16::try_from(port).map_err(|_| illegal(MessageError::Range("a port")))?;
+        let address = Address { ip: ip.into(), port, cluster: cluster.into() };
+        let left = self.0.left(&Drain { service, address, at: HybridTime(at) }).await;
+        let Left { known, waiting, count, readers } =
+            left.map_err(|rejection| Status::unavailable(rejection.to_string()))?;
+        let waiting = waiting.into_iter().map(|Waiting { client, agent, app, millis }| proto::Waiting {
+            client,
+            agent,
+            app,
+            millis,
+        });
+        Ok(Response::new(proto::DrainAnswer { known, waiting: waiting.collect(), count: count as u64, readers }))
+    }
+
+    async fn explain(&self, request: Request<proto::ExplainRequest>) -> Result<Response<proto::ExplainAnswer>, Status> {
+        let proto::ExplainRequest { service, ip, port, since, most } = request.into_inner();
+        let illegal = |error: MessageError| Status::invalid_argument(error.to_string());
+        let service = service.map(|service| decode_service(Some(&service))).transpose().map_err(illegal)?;
+        let port = port.map(u16::try_from).transpose().map_err(|_| illegal(MessageError::Range("a port")))?;
+        let most = usize::try_from(most).unwrap_or(usize::MAX).min(MOST_EVENTS);
+        let found = self.0.recorded(EventFilter { service, ip, port, since, most }).await;
+        let Recorded { node, found, .. } = found.map_err(|error| Status::unavailable(error.1))?;
+        Ok(Response::new(proto::ExplainAnswer {
+            events: found.events.iter().map(encode).collect(),
+            begins: found.begins,
+            cut: found.is_cut,
+            node: Some(encode_node(node)),
+        }))
+    }
+
+    async fn readers(&self, request: Request<proto::ReadersRequest>) -> Result<Response<proto::ReadersAnswer>, Status> {
+        let service = self.service(request.into_inner().service.as_ref())?;
+        let found = self.0.readers_of(&service).map_err(|rejection| Status::unavailable(rejection.to_string()))?;
+        let readers = found.named.into_iter().map(|ServiceReader { client, agent, app, clusters, late }| {
+            proto::ServiceReader { client, agent, app, clusters, late }
+        });
+        let (count, late) = (found.count as u64, found.late as u64);
+        Ok(Response::new(proto::ReadersAnswer { readers: readers.collect(), count, late }))
+    }
+
+    async fn connections(
+        &self,
+        request: Request<proto::ConnectionsRequest>,
+    ) -> Result<Response<proto::ConnectionsAnswer>, Status> {
+        if let Some(keep) = request.into_inner().keep {
+            self.0.connections.reset_surplus(usize::try_from(keep).unwrap_or(usize::MAX), None);
+        }
+        let NodeConnections { count, cpu, load, .. } = self.0.connected();
+        Ok(Response::new(proto::ConnectionsAnswer { count, cpu, load }))
+    }
+
+    async fn clients(&self, request: Request<proto::ClientsRequest>) -> Result<Response<proto::ClientsAnswer>, Status> {
+        let proto::ClientsRequest { text, ip, user } = request.into_inner();
+        let visibility = user.map_or(Visibility::Everything, |user| Visibility::User(user.into()));
+        let found = self.0.find_clients(ClientQuery { text, ip, visibility }).await;
+        let clients = found.map_err(|error| Status::unavailable(error.1))?.into_iter().map(
+            |FoundClient { client, agent, app, services, count }| {
+                let services = services.iter().map(encode_service).collect();
+                proto::FoundClient { client, agent, app, services, count: count as u64 }
+            },
+        );
+        Ok(Response::new(proto::ClientsAnswer { clients: clients.collect() }))
+    }
+
+    async fn audit(&self, request: Request<proto::AuditRequest>) -> Result<Response<proto::AuditAnswer>, Status> {
+        let proto::AuditRequest { target, user, operation, within, limit } = request.into_inner();
+        let filter = AuditFilter {
+            target: target.into(),
+            user: user.into(),
+            operation: operation.into(),
+            within,
+            limit: usize::try_from(limit).unwrap_or(usize::MAX),
+        };
+        let found = self.0.audited(filter).await.map_err(|error| Status::unavailable(error.1))?;
+        let entries = found.iter().filter_map(|entry| serde_json::to_vec(entry).ok().map(Bytes::from));
+        Ok(Response::new(proto::AuditAnswer { entries: fitting(entries, Bytes::len) }))
+    }
+
+    async fn examine(&self, request: Request<proto::ExamineRequest>) -> Result<Response<proto::ExamineAnswer>, Status> {
+        let language = Language::accepted(&request.into_inner().language);
+        let found = self.0.findings(language, true).await.map_err(|error| Status::unavailable(error.1))?;
+        let finding = |Finding { serious, kind, problem, advice }| proto::Finding { serious, kind, problem, advice };
+        Ok(Response::new(proto::ExamineAnswer { findings: found.into_iter().map(finding).collect() }))
+    }
+
+    async fn state(&self, _: Request<proto::StateRequest>) -> Result<Response<proto::StateAnswer>, Status> {
+        let StateHash(hash) = self.0.state_hash();
+        Ok(Response::new(proto::StateAnswer { hash }))
+    }
+}

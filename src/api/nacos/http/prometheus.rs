@@ -1,0 +1,202 @@
+//! Serves the instances as targets for Prometheus' HTTP service discovery.
+
+use std::collections::BTreeMap;
+
+use compact_str::CompactString;
+use serde::Serialize;
+
+use crate::{
+    api::{
+        http::reads::AllServices,
+        nacos::http::{
+            Answer, Call,
+            Generation::V1,
+            NacosError, Route, Step,
+            operation::{
+                Method::Get,
+                Operation, Param,
+                param::{NAMESPACE, SERVICE},
+            },
+            search::Search,
+        },
+    },
+    engine::acl::OperationId,
+    model::{Instance, ServiceKey},
+};
+
+/// The common prefix of these paths.
+pub(super) const ROOT: &str = "/prometheus";
+
+pub(super) const ROUTES: &[Route] = &[
+    Route::new(Get, ROOT, V1, &TARGETS),
+    Route::new(Get, "/prometheus/namespaceId/{namespaceId}", V1, &TARGETS_OF_NAMESPACE),
+    Route::new(Get, "/prometheus/namespaceId/{namespaceId}/service/{serviceName}", V1, &TARGETS_OF_SERVICE),
+];
+
+const TARGETS: Operation =
+    Operation { id: OperationId::ListTargets, params: &[], faults: &[], run: |call| targets(call, None, None) };
+
+const TARGETS_OF_NAMESPACE: Operation = Operation {
+    id: OperationId::ListTargetsOfNamespace,
+    params: &[NAMESPACE.required()],
+    faults: &[],
+    run: |call| targets(call, Some(namespace(call)?), None),
+};
+
+const TARGETS_OF_SERVICE: Operation = Operation {
+    id: OperationId::ListTargetsOfService,
+    params: &[NAMESPACE.required(), Param { about: "Name of the service, without its group.", ..SERVICE }],
+    faults: &[],
+    run: |call| targets(call, Some(namespace(call)?), Some(call.params.text(SERVICE.name))),
+};
+
+/// One target with its labels.
+#[derive(Serialize)]
+struct Target {
+    targets: [String; 1],
+    labels: BTreeMap<String, CompactString>,
+}
+
+impl Target {
+    fn new(instance: &Instance) -> Self {
+        let address = if instance.ip.contains(':') && !instance.ip.starts_with('[') {
+            format!("[{}]:{}", instance.ip, instance.port)
+        } else {
+            format!("{}:{}", instance.ip, instance.port)
+        };
+        Self { targets: [address], labels: labels(instance) }
+    }
+}
+
+/// Cluster and metadata of an instance as labels. Prometheus refuses the whole response if one label name is invalid, so
+/// invalid keys are changed.
+fn labels(instance: &Instance) -> BTreeMap<String, CompactString> {
+    let mut labels = BTreeMap::from([("__meta_clusterName".to_owned(), instance.cluster.clone())]);
+    // Valid keys first, so that they keep their names.
+    let (legal, others): (Vec<_>, Vec<_>) = instance.metadata.iter().partition(|(key, _)| label_name(key) == *key);
+    for (key, value) in legal.into_iter().chain(others) {
+        let mut name = label_name(key);
+        if labels.contains_key(&name) {
+            name = escaped(key);
+        }
+        while labels.contains_key(&name) {
+            name.push('_');
+        }
+        labels.insert(name, value.into());
+    }
+    labels
+}
+
+fn is_label_char(c: char) -> bool {
+    c.is_ascii_alphanumeric() || c == '_'
+}
+
+fn is_label_name(name: &str) -> bool {
+    name.starts_with(|c: char| !c.is_ascii_digit()) && name.chars().all(is_label_char)
+}
+
+/// Whether Prometheus removes labels with this name after service discovery.
+fn hides(name: &str) -> bool {
+    name.starts_with("__")
+}
+
+/// Converts a metadata key to a label name. Invalid characters become `_`. If the result is invalid or hidden, or the key has
+/// letters outside ASCII, the key is escaped instead.
+fn label_name(key: &str) -> String {
+    let name = key.replace(|c| !is_label_char(c), "_");
+    let hidden = hides(&name) && !hides(key);
+    if key.is_ascii() && is_label_name(&name) && !hidden { name } else { escaped(key) }
+}
+
+/// Escapes a key like Prometheus does: `U__`, and then `_hex_` for each invalid character.
+fn escaped(key: &str) -> String {
+    let mut name = "U__".to_owned();
+    for (at, c) in key.char_indices() {
+        match c {
+            '_' => name.push_str("__"),
+            c if is_label_char(c) && !(at == 0 && c.is_ascii_digit()) => name.push(c),
+            c => name.push_str(&format!("_{:x}_", u32::from(c))),
+        }
+    }
+    name
+}
+
+fn namespace(call: &Call<'_>) -> Result<CompactString, NacosError> {
+    Ok(ServiceKey::new(call.params.text(NAMESPACE.name), "", "")?.namespace)
+}
+
+/// The instances of the chosen services as targets, including unhealthy and disabled ones.
+fn targets(call: &Call<'_>, namespace: Option<CompactString>, name: Option<&str>) -> Result<Step, NacosError> {
+    let mut targets = Vec::new();
+    let search = Search {
+        within: call.authorize(AllServices(namespace))?,
+        wanted: |view| view.instances > 0,
+        group: "",
+        name: "",
+    };
+    for (_, view) in call.api.search(&search)?.filter(|(service, _)| name.is_none_or(|name| service.key.name == name)) {
+        targets.extend(view.visible().map(|(_, instance)| Target::new(&instance)));
+    }
+    Ok(Answer::json(&targets))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn target(metadata: &[(&str, &str)]) -> Target {
+        let metadata = metadata.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect();
+        Target::new(&Instance { ip: "10.0.0.1".into(), port: 80, metadata, ..Instance::default() })
+    }
+
+    /// The labels of one instance, except its cluster.
+    fn labels_of(metadata: &[(&str, &str)]) -> Vec<(String, String)> {
+        let mut labels = target(metadata).labels;
+        assert_eq!(labels.remove("__meta_clusterName").as_deref(), Some("DEFAULT"));
+        labels.into_iter().map(|(name, value)| (name, value.into())).collect()
+    }
+
+    #[test]
+    fn every_metadata_key_becomes_a_valid_label_name() {
+        for (key, name) in [
+            ("zone", "zone"),
+            ("app.kubernetes.io/name", "app_kubernetes_io_name"),
+            ("a b:c", "a_b_c"),
+            ("__metrics_path__", "__metrics_path__"),
+            ("__a.b", "__a_b"),
+            ("", "U__"),
+            ("1a", "U___31_a"),
+            ("1_é2", "U___31____e9_2"),
+            ("--a", "U___2d__2d_a"),
+            ("区域", "U___533a__57df_"),
+            ("café", "U__caf_e9_"),
+        ] {
+            assert_eq!(labels_of(&[(key, "v")]), [(name.to_owned(), "v".to_owned())], "{key}");
+        }
+    }
+
+    #[test]
+    fn different_keys_get_different_labels() {
+        let metadata = [
+            ("a-b", "1"),
+            ("a.b", "2"),
+            ("a_b", "3"),
+            ("U__a_2e_b", "4"),
+            ("__meta_clusterName", "5"),
+            ("__meta-clusterName", "6"),
+        ];
+        let labels = labels_of(&metadata);
+        let mut values: Vec<&str> = labels.iter().map(|(_, value)| value.as_str()).collect();
+        values.sort_unstable();
+        assert_eq!(values, ["1", "2", "3", "4", "5", "6"], "{labels:?}");
+        assert!(labels.contains(&("a_b".into(), "3".into())), "a legal key keeps its name: {labels:?}");
+        assert!(labels.iter().all(|(name, _)| is_label_name(name)), "{labels:?}");
+    }
+
+    #[test]
+    fn an_ipv6_address_is_written_in_brackets() {
+        assert_eq!(target(&[]).targets, ["10.0.0.1:80"]);
+        let target = Target::new(&Instance { ip: "fe80::1".into(), port: 80, ..Instance::default() });
+        assert_eq!(target.targets, ["[fe80::1]:80"]);
+    }
+}

@@ -1,0 +1,85 @@
+//! Finds services by patterns for group and name.
+//!
+//! A pattern matches if the text contains it. `*` matches anything. Nacos uses regular expressions instead, where a dot in a
+//! service name matches any character.
+
+use std::sync::Arc;
+
+use crate::{
+    api::http::{Api, reads::AllServices},
+    auth::Authorized,
+    engine::{
+        node::NodeError,
+        registry::{Service, ServiceView},
+    },
+    model::ServiceKey,
+};
+
+/// Which services are searched for.
+pub(super) struct Search<'a> {
+    pub(super) within: Authorized<AllServices>,
+    pub(super) wanted: fn(&ServiceView) -> bool,
+    /// Pattern for the group.
+    pub(super) group: &'a str,
+    /// Pattern for the name.
+    pub(super) name: &'a str,
+}
+
+/// Whether the text contains the parts of the pattern in their order.
+pub(super) fn matches(pattern: &str, text: &str) -> bool {
+    let mut rest = text;
+    pattern.split('*').all(|part| match rest.find(part) {
+        Some(at) => {
+            rest = &rest[at + part.len()..];
+            true
+        }
+        None => false,
+    })
+}
+
+impl Search<'_> {
+    fn admits(&self, service: &ServiceKey) -> bool {
+        matches(self.group, &service.group) && matches(self.name, &service.name)
+    }
+}
+
+impl Api {
+    /// All services that match, sorted by namespace, group and name.
+    pub(super) fn search<'a>(
+        &'a self,
+        search: &'a Search<'_>,
+    ) -> Result<impl Iterator<Item = (Arc<Service>, ServiceView)>, NodeError> {
+        let named = self.services(&search.within)?;
+        let seen = named.filter(|service| search.admits(&service.key)).map(|service| {
+            let view = service.view();
+            (service, view)
+        });
+        Ok(seen.filter(|(_, view)| (search.wanted)(view)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pattern_may_contain_stars_and_matches_inside_the_text() {
+        for (pattern, text, matched) in [
+            ("", "orders", true),
+            ("order", "my-orders", true),
+            ("ord*", "my-orders", true),
+            ("*ord", "my-orders", true),
+            ("m*d*s", "my-orders", true),
+            ("s*o", "my-orders", false),
+            ("ord.r", "my-orders", false),
+            ("ord.r", "ord.r", true),
+            ("rr*r", "rrr", true),
+            ("rr*rr", "rrr", false),
+            ("*", "", true),
+            ("[", "orders", false),
+            ("ä*ü", "xäöü", true),
+        ] {
+            assert_eq!(matches(pattern, text), matched, "{pattern} in {text}");
+        }
+    }
+}

@@ -1,0 +1,132 @@
+//! State, liveness and readiness of the server, and texts for the console.
+
+use serde_json::{Value, json};
+
+use crate::{
+    api::nacos::http::{
+        Answer, Call, Generation,
+        Generation::{V1, V2, V3},
+        NacosError, Route, Step,
+        members::host_and_port,
+        operation::{Method::Get, Operation, Param, ParamKind},
+    },
+    auth::AuthMode,
+    engine::acl::OperationId,
+};
+
+pub(super) const ROUTES: &[Route] = &[
+    Route::new(Get, "/v1/console/server/state", V1, &STATE),
+    Route::new(Get, "/v1/console/server/announcement", V1, &ANNOUNCEMENT),
+    Route::new(Get, "/v1/console/server/guide", V1, &GUIDE),
+    Route::new(Get, "/v1/console/health/liveness", V1, &LIVENESS),
+    Route::new(Get, "/v1/console/health/readiness", V1, &READINESS),
+    Route::new(Get, "/v2/console/health/liveness", V2, &LIVENESS),
+    Route::new(Get, "/v2/console/health/readiness", V2, &READINESS),
+    Route::new(Get, "/v3/admin/core/state", V3, &STATE),
+    Route::new(Get, "/v3/admin/core/state/liveness", V3, &LIVENESS),
+    Route::new(Get, "/v3/admin/core/state/readiness", V3, &READINESS),
+    // The maintainer SDK uses this path.
+    Route::new(Get, "/v3/admin/core/ops/readiness", V3, &READINESS),
+    Route::new(Get, "/v3/console/server/state", V3, &CONSOLE_STATE),
+    Route::new(Get, "/v3/console/server/announcement", V3, &ANNOUNCEMENT),
+    Route::new(Get, "/v3/console/server/guide", V3, &GUIDE),
+    Route::new(Get, "/v3/console/health/liveness", V3, &LIVENESS),
+    Route::new(Get, "/v3/console/health/readiness", V3, &READINESS),
+];
+
+const STATE: Operation =
+    Operation { id: OperationId::GetServerState, params: &[], faults: &[], run: |call| Ok(Answer::json(&state(call))) };
+
+const CONSOLE_STATE: Operation = Operation { run: |call| Ok(Answer::bare(&state(call)).into()), ..STATE };
+
+const ANNOUNCEMENT: Operation = Operation {
+    id: OperationId::GetAnnouncement,
+    params: &[Param::new(ParamKind::Text, "language", "en-US", "`en-US` or `zh-CN`.")],
+    faults: &[],
+    run: announcement,
+};
+
+const GUIDE: Operation = Operation {
+    id: OperationId::GetGuide,
+    params: &[],
+    faults: &[],
+    run: |call| Ok(if call.generation == V1 { Answer::rest(&Value::Null) } else { Answer::json(&Value::Null) }),
+};
+
+const LIVENESS: Operation = Operation { id: OperationId::IsLive, params: &[], faults: &[], run: |call| Ok(fine(call)) };
+
+const READINESS: Operation = Operation { id: OperationId::IsReady, params: &[], faults: &[500], run: readiness };
+
+const LANGUAGES: [&str; 2] = ["zh-CN", "en-US"];
+const TEXT: &str = "Roster serves the naming API of Nacos. There is no configuration management.";
+
+impl Generation {
+    /// The Nacos version that this API version imitates. Clients and consoles choose their requests by it.
+    pub(super) fn release(self) -> &'static str {
+        match self {
+            V1 | V2 => "2.5.1",
+            V3 => "3.0.3",
+        }
+    }
+}
+
+/// All values are strings. Those about configurations are the defaults of Nacos, because consoles read some of them.
+fn state(call: &Call<'_>) -> Value {
+    let cluster = call.api.cluster();
+    let mode = if cluster.peers.is_empty() { "standalone" } else { "cluster" };
+    let needs_login = (call.api.authorizer.mode() == AuthMode::On).to_string();
+    json!({
+        "version": call.generation.release(),
+        "standalone_mode": mode,
+        "startup_mode": mode,
+        "function_mode": "naming",
+        "server_port": host_and_port(&cluster.address).1,
+        "auth_enabled": needs_login,
+        "auth_system_type": "nacos",
+        "auth_admin_request": "false",
+        "login_page_enabled": needs_login,
+        "console_ui_enabled": "true",
+        "datasource_platform": "",
+        "plugin_datasource_log_enabled": "false",
+        "config_retention_days": "30",
+        "defaultClusterQuota": "100000",
+        "defaultGroupQuota": "200",
+        "defaultMaxAggrCount": "10000",
+        "defaultMaxAggrSize": "1024",
+        "defaultMaxSize": "102400",
+        "isCapacityLimitCheck": "false",
+        "isHealthCheck": "true",
+        "isManageCapacity": "true",
+        "maxContent": "10485760",
+        "maxHealthCheckFailCount": "12",
+        "notifyConnectTimeout": "100",
+        "notifySocketTimeout": "200",
+    })
+}
+
+fn announcement(call: &Call<'_>) -> Result<Step, NacosError> {
+    let language = call.params.get("language").unwrap_or(LANGUAGES[0]);
+    let text = if LANGUAGES.contains(&language) { json!(TEXT) } else { Value::Null };
+    Ok(match call.generation {
+        V1 => Answer::rest(&text),
+        V2 | V3 if text.is_null() => {
+            let message = format!("Unsupported language: {language}");
+            Answer::bare(&json!({"code": 30_000, "message": message, "data": null})).into()
+        }
+        V2 | V3 => Answer::json(&text),
+    })
+}
+
+fn fine(call: &Call<'_>) -> Step {
+    match call.generation {
+        V1 => Answer::Text("OK".into()).into(),
+        V2 | V3 => Answer::Done.into(),
+    }
+}
+
+fn readiness(call: &Call<'_>) -> Result<Step, NacosError> {
+    if call.api.is_ready() {
+        return Ok(fine(call));
+    }
+    Err(NacosError::server_error("naming not in readiness".to_owned()))
+}

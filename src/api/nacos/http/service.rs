@@ -1,0 +1,279 @@
+//! Creates, changes, deletes and lists services.
+
+use serde_json::{Map, Value, json};
+
+use crate::{
+    api::nacos::http::{
+        Answer, Call,
+        Generation::{V1, V2, V3},
+        NacosError, Route, Step,
+        operation::{
+            Method::{Delete, Get, Post, Put},
+            Operation, Param, ParamKind,
+            param::{GROUP, METADATA, NAMESPACE, PAGE, PAGE_SIZE, SERVICE},
+        },
+    },
+    engine::{acl::OperationId, registry::ServiceDetail},
+    model::{ClusterMetadata, MetadataOperation, Proposal, Selector, ServiceKey, ServiceMetadata},
+    wire,
+    wire::{CheckerJson, MetadataJson, SelectorError, SelectorJson},
+};
+
+pub(super) const ROUTES: &[Route] = &[
+    Route::new(Get, "/v1/ns/service/list", V1, &NAMES),
+    Route::new(Get, "/v2/ns/service/list", V2, &NAMES),
+    Route::new(Post, "/v1/ns/service", V1, &CREATE),
+    Route::new(Post, "/v2/ns/service", V2, &CREATE),
+    Route::new(Post, "/v3/admin/ns/service", V3, &CREATE),
+    Route::new(Post, "/v3/console/ns/service", V3, &CREATE),
+    Route::new(Put, "/v1/ns/service", V1, &UPDATE),
+    Route::new(Put, "/v2/ns/service", V2, &UPDATE),
+    Route::new(Put, "/v3/admin/ns/service", V3, &UPDATE),
+    Route::new(Put, "/v3/console/ns/service", V3, &CONSOLE_UPDATE),
+    Route::new(Delete, "/v1/ns/service", V1, &REMOVE),
+    Route::new(Delete, "/v2/ns/service", V2, &REMOVE),
+    Route::new(Delete, "/v3/admin/ns/service", V3, &REMOVE),
+    Route::new(Delete, "/v3/console/ns/service", V3, &REMOVE),
+    Route::new(Get, "/v1/ns/service", V1, &DETAIL),
+    Route::new(Get, "/v2/ns/service", V2, &DETAIL),
+    Route::new(Get, "/v3/admin/ns/service", V3, &DETAIL),
+    Route::new(Get, "/v3/console/ns/service", V3, &CONSOLE_DETAIL),
+    Route::new(Get, "/v1/ns/service/selector/types", V1, &SELECTOR_TYPES),
+    Route::new(Get, "/v3/admin/ns/service/selector/types", V3, &SELECTOR_TYPES),
+    Route::new(Get, "/v3/console/ns/service/selector/types", V3, &SELECTOR_TYPES),
+];
+
+const NAMES: Operation = Operation {
+    id: OperationId::ListServiceNames,
+    params: &[
+        PAGE.required().only(&[V1]),
+        PAGE_SIZE.required().only(&[V1]),
+        PAGE.only(&[V2]),
+        PAGE_SIZE.only(&[V2]),
+        NAMESPACE,
+        GROUP,
+    ],
+    faults: &[],
+    run: names,
+};
+
+/// The service of examples that need a service without instances.
+const EMPTY: Param = Param { example: "billing", ..SERVICE };
+const THRESHOLD: Param = Param::new(
+    ParamKind::Number,
+    "protectThreshold",
+    "0.5",
+    "If this share of healthy instances or less is left, clients see all instances as healthy.",
+);
+const SELECTOR: Param = Param::new(
+    ParamKind::Json,
+    "selector",
+    "{\"type\":\"none\"}",
+    "Filter for subscribers. It is stored and returned, but has no effect.",
+);
+const EPHEMERAL: Param = Param::new(
+    ParamKind::Boolean,
+    "ephemeral",
+    "true",
+    "Whether the instances of the service are ephemeral. Default: `false`.",
+)
+.only(&[V2, V3]);
+
+const CREATE: Operation = Operation {
+    id: OperationId::CreateService,
+    params: &[EMPTY, NAMESPACE, GROUP, THRESHOLD, METADATA, SELECTOR, EPHEMERAL],
+    faults: &[500, 503, 504],
+    run: create,
+};
+
+const UPDATE: Operation = Operation {
+    id: OperationId::UpdateService,
+    params: &[EMPTY, THRESHOLD.required().only(&[V1]), THRESHOLD.only(&[V2, V3]), NAMESPACE, GROUP, METADATA, SELECTOR],
+    faults: &[500, 503, 504],
+    run: update,
+};
+
+const CONSOLE_UPDATE: Operation = Operation { faults: &[404, 500, 503, 504], run: console_update, ..UPDATE };
+
+const REMOVE: Operation =
+    Operation { id: OperationId::RemoveService, params: &[EMPTY, NAMESPACE, GROUP], faults: &[503, 504], run: remove };
+
+const DETAIL: Operation =
+    Operation { id: OperationId::GetService, params: &[SERVICE, NAMESPACE, GROUP], faults: &[], run: detail };
+
+const CONSOLE_DETAIL: Operation = Operation { faults: &[404], run: console_detail, ..DETAIL };
+
+const SELECTOR_TYPES: Operation =
+    Operation { id: OperationId::ListSelectorTypes, params: &[], faults: &[], run: selector_types };
+
+fn names(call: &Call<'_>) -> Result<Step, NacosError> {
+    let (names, page, size) = match call.generation {
+        V1 => ("doms", call.number("pageNo", None)?, call.number("pageSize", None)?),
+        _ => ("services", call.number("pageNo", Some(1))?, call.number("pageSize", Some(20))?),
+    };
+    let page = usize::try_from(page).unwrap_or(1).max(1);
+    let size = usize::try_from(size).map_err(|_| NacosError::validation(format!("fromIndex(0) > toIndex({size})")))?;
+    let group = call.authorize(call.group()?)?;
+    let (count, page) = call.api.reader(&group).complete()?.names(&group, page, size);
+    Ok(Answer::json(&json!({"count": count, names: page})))
+}
+
+fn create(call: &Call<'_>) -> Result<Step, NacosError> {
+    let service = if call.generation == V1 { call.single_service()? } else { call.service()? };
+    let ephemeral = call.generation != V1 && call.flag("ephemeral", false)?;
+    let threshold = call.threshold(true)?;
+    let metadata = call.service_metadata(threshold)?;
+    Ok(propose(MetadataOperation::Create { service, ephemeral, metadata }))
+}
+
+fn update(call: &Call<'_>) -> Result<Step, NacosError> {
+    let service = call.service()?;
+    if call.generation == V1 {
+        call.required("protectThreshold", "float")?;
+    }
+    let threshold = call.threshold(call.generation != V1)?;
+    let metadata = call.service_metadata(threshold)?;
+    Ok(propose(MetadataOperation::Update { service, metadata }))
+}
+
+fn console_update(call: &Call<'_>) -> Result<Step, NacosError> {
+    let service = call.service()?;
+    match call.detail(&service)? {
+        Some(_) => update(call),
+        None => Err(NacosError::no_service_to_see(format!("service {} not found!", service.grouped()))),
+    }
+}
+
+fn remove(call: &Call<'_>) -> Result<Step, NacosError> {
+    let service = call.single_service()?;
+    Ok(propose(MetadataOperation::Remove { service }))
+}
+
+fn detail(call: &Call<'_>) -> Result<Step, NacosError> {
+    let service = call.single_service()?;
+    let Some(detail) = call.detail(&service)? else {
+        let (namespace, name) = (&service.namespace, service.grouped());
+        return Err(NacosError::no_service(format!("service not found, namespace: {namespace}, serviceName: {name}")));
+    };
+    Ok(shown(call, &service, &detail))
+}
+
+fn console_detail(call: &Call<'_>) -> Result<Step, NacosError> {
+    let service = call.service()?;
+    match call.detail(&service)? {
+        Some(detail) => Ok(shown(call, &service, &detail)),
+        None => Err(NacosError::absent(format!("service {} is not found!", service.grouped()))),
+    }
+}
+
+fn selector_types(call: &Call<'_>) -> Result<Step, NacosError> {
+    Ok(match call.generation {
+        V1 => Answer::rest(&json!(wire::SELECTOR_TYPES)),
+        _ => Answer::json(&json!(wire::SELECTOR_TYPES)),
+    })
+}
+
+/// A proposal to change the settings of a service, with the response `ok`.
+pub(super) fn propose(operation: MetadataOperation) -> Step {
+    Step::propose(Proposal::Metadata(operation))
+}
+
+impl Call<'_> {
+    /// The settings of a service that lists show.
+    pub(super) fn detail(&self, service: &ServiceKey) -> Result<Option<ServiceDetail>, NacosError> {
+        Ok(self.listed(service)?.map(|view| view.detail()))
+    }
+
+    /// The health check of a cluster, as the sender may see it.
+    pub(super) fn checker<'a>(&self, cluster: &'a ClusterMetadata) -> CheckerJson<'a> {
+        CheckerJson::new(&cluster.checker, cluster.pace).with_secrets(self.principal.is_admin())
+    }
+
+    /// The protection threshold, 0 if it is missing. As in Nacos, it may be out of range. If not `strict`, invalid numbers
+    /// become 0, as in the v1 API.
+    fn threshold(&self, strict: bool) -> Result<f64, NacosError> {
+        match self.given("protectThreshold").map_or(Ok(0.0), NacosError::parsed::<f64>) {
+            Ok(threshold) if threshold.is_finite() => Ok(threshold),
+            Ok(_) => Err(NacosError::validation("protectThreshold is not a finite number")),
+            Err(_) if !strict => Ok(0.0),
+            Err(fault) => Err(fault),
+        }
+    }
+
+    fn service_metadata(&self, threshold: f64) -> Result<ServiceMetadata, NacosError> {
+        Ok(ServiceMetadata {
+            protect_threshold: Some(threshold),
+            selector: self.selector()?,
+            metadata: self.metadata()?,
+        })
+    }
+
+    /// The selector, which may be percent-encoded twice. Consoles send `null` for no selector.
+    fn selector(&self) -> Result<Selector, NacosError> {
+        let given = self.params.text("selector").trim();
+        if matches!(given, "" | "null") {
+            return Ok(Selector::None);
+        }
+        let decoded = percent_encoding::percent_decode_str(given).decode_utf8_lossy();
+        wire::decode_selector(&decoded).map_err(NacosError::from)
+    }
+}
+
+impl From<SelectorError> for NacosError {
+    fn from(illegal: SelectorError) -> Self {
+        match illegal {
+            SelectorError::Unreadable | SelectorError::Type => Self::selector(illegal.to_string()),
+            SelectorError::Expression => Self::server_error(illegal.to_string()),
+        }
+    }
+}
+
+fn shown(call: &Call<'_>, service: &ServiceKey, detail: &ServiceDetail) -> Step {
+    let (set, clusters) = (&detail.metadata, &detail.clusters);
+    let threshold = set.protect_threshold.unwrap_or(0.0);
+    let (metadata, selector) = (MetadataJson(&set.metadata), SelectorJson(&set.selector));
+    if call.generation == V1 {
+        let clusters: Vec<Value> = clusters
+            .iter()
+            .map(|(name, set)| {
+                json!({"name": name, "healthChecker": call.checker(set), "metadata": MetadataJson(&set.metadata)})
+            })
+            .collect();
+        return Answer::json(&json!({
+            "namespaceId": service.namespace,
+            "groupName": service.group,
+            "name": service.name,
+            "protectThreshold": threshold,
+            "metadata": metadata,
+            "selector": selector,
+            "clusters": clusters,
+        }));
+    }
+    let namespace = if call.generation == V2 { "namespace" } else { "namespaceId" };
+    let clusters: Map<String, Value> =
+        clusters.iter().map(|(name, set)| (name.to_string(), cluster(call, name, set))).collect();
+    Answer::json(&json!({
+        namespace: service.namespace,
+        "serviceName": service.name,
+        "groupName": service.group,
+        "clusterMap": clusters,
+        "metadata": metadata,
+        "protectThreshold": threshold,
+        "selector": selector,
+        "ephemeral": detail.ephemeral,
+    }))
+}
+
+fn cluster(call: &Call<'_>, name: &str, set: &ClusterMetadata) -> Value {
+    let mut cluster = json!({
+        "clusterName": name,
+        "healthChecker": call.checker(set),
+        "metadata": MetadataJson(&set.metadata),
+        "hosts": null,
+    });
+    if call.generation == V3 {
+        cluster["healthyCheckPort"] = set.check_port.into();
+        cluster["useInstancePortForCheck"] = set.use_instance_port.into();
+    }
+    cluster
+}

@@ -1,0 +1,144 @@
+//! Settings of the clusters of a service, and the health of persistent instances.
+
+use serde_json::{Map, Value, json};
+
+use crate::{
+    api::nacos::http::{
+        Answer, Call,
+        Generation::{V1, V2, V3},
+        NacosError, Route, Step,
+        call::port,
+        operation::{
+            Method::{Any, Get, Put},
+            Operation, Param, ParamKind,
+            param::{CLUSTER, GROUP, HEALTHY, IP, METADATA, NAMESPACE, PORT, SERVICE},
+        },
+        service::propose,
+    },
+    engine::acl::OperationId,
+    model::{CheckPace, ClusterMetadata, HealthChecker, MetadataOperation, PersistentOperation, Proposal},
+    wire,
+    wire::CheckerJson,
+};
+
+pub(super) const ROUTES: &[Route] = &[
+    Route::new(Put, "/v1/ns/cluster", V1, &UPDATE),
+    Route::new(Put, "/v3/admin/ns/cluster", V3, &UPDATE),
+    Route::new(Put, "/v3/console/ns/service/cluster", V3, &UPDATE),
+    Route::new(Put, "/v1/ns/health", V1, &FIND),
+    Route::new(Put, "/v1/ns/health/instance", V1, &FIND),
+    Route::new(Put, "/v2/ns/health", V2, &FIND),
+    Route::new(Put, "/v2/ns/health/instance", V2, &FIND),
+    Route::new(Put, "/v3/admin/ns/health/instance", V3, &FIND),
+    Route::new(Get, "/v1/ns/health/checkers", V1, &CHECKERS),
+    Route::new(Get, "/v3/admin/ns/health/checkers", V3, &CHECKERS),
+    Route::new(Any, "/v1/ns/health/server", V1, &GREETING),
+];
+
+const CHECK_PORT: Param =
+    Param::new(ParamKind::Integer, "checkPort", "80", "Port for health checks, if it is not the port of the instance.")
+        .required();
+const USE_INSTANCE_PORT: Param = Param::new(
+    ParamKind::Boolean,
+    "useInstancePort4Check",
+    "true",
+    "Whether health checks use the port of the instance.",
+)
+.required();
+const CHECKER: Param = Param::new(
+    ParamKind::Json,
+    "healthChecker",
+    "{\"type\":\"NONE\"}",
+    "Type of the health check: `TCP`, `HTTP`, `MYSQL`, or `NONE` if the health is set with `setHealth`.",
+)
+.required();
+
+const UPDATE: Operation = Operation {
+    id: OperationId::UpdateCluster,
+    params: &[SERVICE, CLUSTER.required(), CHECK_PORT, USE_INSTANCE_PORT, CHECKER, NAMESPACE, GROUP, METADATA],
+    faults: &[503, 504],
+    run: update,
+};
+
+const FIND: Operation = Operation {
+    id: OperationId::SetHealth,
+    params: &[HEALTHY.required(), SERVICE, IP, PORT, NAMESPACE, GROUP, CLUSTER],
+    faults: &[503, 504],
+    run: find,
+};
+
+const CHECKERS: Operation = Operation { id: OperationId::ListHealthCheckers, params: &[], faults: &[], run: checkers };
+
+const GREETING: Operation = Operation { id: OperationId::Greet, params: &[], faults: &[], run: greet };
+
+fn update(call: &Call<'_>) -> Result<Step, NacosError> {
+    let service = call.service()?;
+    let cluster = call.legal_clusters(call.required("clusterName", "String")?)?;
+    let check_port = port(call.required("checkPort", "Integer")?)?;
+    call.required("useInstancePort4Check", "Boolean")?;
+    let use_instance_port = call.flag("useInstancePort4Check", true)?;
+    let (checker, pace) = wire::decode_checker(call.required("healthChecker", "String")?)
+        .map_err(|illegal| NacosError::validation(illegal.to_string()))?;
+    if call.detail(&service)?.is_none() {
+        return Err(match call.generation {
+            V1 => NacosError::validation(format!("service not found:{}", service.grouped())),
+            _ => NacosError::bad_request(format!(
+                "service not found groupName: {},serviceName: {}",
+                service.group, service.name
+            )),
+        });
+    }
+    let metadata = ClusterMetadata { checker, check_port, use_instance_port, metadata: call.metadata()?, pace };
+    Ok(propose(MetadataOperation::UpdateCluster { service, cluster: cluster.into(), metadata }))
+}
+
+fn find(call: &Call<'_>) -> Result<Step, NacosError> {
+    let v1 = call.generation == V1;
+    let healthy = ["healthy", "valid"].into_iter().find(|name| v1 && call.given(name).is_some());
+    if !v1 {
+        call.required("healthy", "Boolean")?;
+    }
+    let service = call.service()?;
+    let (ip, port) = call.address()?;
+    let healthy = if v1 { healthy.ok_or(NacosError::Missing { name: "healthy", kind: "Boolean" })? } else { "healthy" };
+    let healthy = call.flag(healthy, true)?;
+    let cluster = call.cluster()?;
+    let detail = call.detail(&service)?;
+    let set = detail.as_ref().and_then(|detail| Some((detail.ephemeral, &detail.clusters.get(cluster)?.checker)));
+    match set {
+        // The health of an ephemeral instance depends on its heartbeats, so there is nothing to change.
+        Some((true, HealthChecker::None)) => Ok(Answer::Done.into()),
+        // The instance is found by IP and port when the change is applied. This node may not know the instance yet.
+        Some((false, HealthChecker::None)) => {
+            Ok(Step::propose(Proposal::Instance(PersistentOperation::Health { service, ip: ip.into(), port, healthy })))
+        }
+        _ => {
+            let text = format!("health check is still working, service: {}, cluster: {cluster}", service.grouped());
+            Err(NacosError::bad_request(text))
+        }
+    }
+}
+
+fn checkers(call: &Call<'_>) -> Result<Step, NacosError> {
+    let http = HealthChecker::Http { path: "".into(), headers: "".into(), expected_response_code: 200 };
+    let mysql = HealthChecker::Mysql { user: None, password: None, command: None };
+    let all = [HealthChecker::Tcp, http, mysql, HealthChecker::None];
+    let by_type: Map<String, Value> = all
+        .iter()
+        .filter_map(|checker| match json!(CheckerJson::new(checker, CheckPace::default())) {
+            Value::Object(mut settings) => {
+                let name = settings.remove("type")?.as_str()?.to_owned();
+                Some((name, Value::Object(settings)))
+            }
+            _ => None,
+        })
+        .collect();
+    let by_type = Value::Object(by_type);
+    Ok(if call.generation == V1 { Answer::bare(&by_type).into() } else { Answer::json(&by_type) })
+}
+
+fn greet(call: &Call<'_>) -> Result<Step, NacosError> {
+    let services = call.api.connections.runtime().stats().size.services;
+    let greeting = format!("Hello! I am Roster and healthy! total services: {services}");
+    Ok(Answer::bare(&json!({"msg": greeting})).into())
+}

@@ -1,0 +1,149 @@
+//! Lists the subscribers of services.
+
+use serde::Serialize;
+
+use crate::{
+    api::{
+        http::reads::AllServices,
+        nacos::http::{
+            Answer, Call, Generation,
+            Generation::{V1, V3},
+            NacosError, Route, Step,
+            operation::{
+                Method::Get,
+                Operation, Param, ParamKind,
+                param::{GROUP, NAMESPACE, PAGE, PAGE_SIZE, SERVICE},
+            },
+            other_nodes::{Subscriber, SubscriberQuery},
+            page::{Page, Paged},
+        },
+    },
+    engine::acl::OperationId,
+};
+
+pub(super) const ROUTES: &[Route] = &[
+    Route::new(Get, "/v1/ns/service/subscribers", V1, &SUBSCRIBERS),
+    Route::new(Get, "/v3/admin/ns/service/subscribers", V3, &SUBSCRIBERS),
+    Route::new(Get, "/v3/console/ns/service/subscribers", V3, &SUBSCRIBERS),
+];
+
+const AGGREGATION: Param = Param::new(
+    ParamKind::Boolean,
+    "aggregation",
+    "true",
+    "`true` for the subscribers of all nodes, `false` for those of this node.",
+);
+
+const SUBSCRIBERS: Operation = Operation {
+    id: OperationId::ListSubscribers,
+    params: &[SERVICE, NAMESPACE, GROUP, PAGE, PAGE_SIZE, AGGREGATION],
+    faults: &[],
+    run: subscribers,
+};
+
+/// Default page size of the v1 API.
+const SIZE_V1: i32 = 1_000;
+
+fn subscribers(call: &Call<'_>) -> Result<Step, NacosError> {
+    let generation = call.generation;
+    let wanted = SubscriberQuery { service: call.service()?, patterns: generation == V1 };
+    call.authorize(AllServices(Some(wanted.service.namespace.clone())))?;
+    let page = if generation == V1 {
+        let number = |name, default| -> Result<usize, NacosError> {
+            Ok(usize::try_from(call.number(name, Some(default))?).unwrap_or(0))
+        };
+        Page { number: number("pageNo", 1)?, size: number("pageSize", SIZE_V1)? }
+    } else {
+        call.page()?
+    };
+    let of_all_nodes = call.given(AGGREGATION.name).is_none() || call.read_flag(AGGREGATION.name)?;
+    let mut all = call.api.subscribers(call.principal, &wanted)?;
+    let others = call.api.other_nodes();
+    if !of_all_nodes || others.len() == 0 {
+        return Ok(shown(generation, page, all).into());
+    }
+    Ok(Step::wait(async move {
+        all.extend(others.subscribers(&wanted).await);
+        Ok(shown(generation, page, all))
+    }))
+}
+
+fn shown(generation: Generation, page: Page, mut all: Vec<Subscriber>) -> Answer {
+    if generation != V1 {
+        // The cluster filter is not part of this response.
+        all.iter_mut().for_each(|one| one.clusters.clear());
+    }
+    all.sort_unstable();
+    // A client that polls may be known to several nodes. Each connection is a subscriber of its own.
+    all.dedup_by(|a, b| a.port != 0 && a == b);
+    let (count, chosen) = (all.len(), page.of(all));
+    if generation == V1 {
+        return Answer::of(&SubscriberListV1 { subscribers: chosen.iter().map(SubscriberV1::new).collect(), count });
+    }
+    Answer::of(&Paged::new(page, count, chosen.iter().map(SubscriberV3::new).collect()))
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct SubscriberV3<'a> {
+    namespace_id: &'a str,
+    group_name: &'a str,
+    service_name: &'a str,
+    ip: &'a str,
+    port: u16,
+    agent: &'a str,
+    app_name: &'a str,
+    address: String,
+}
+
+impl<'a> SubscriberV3<'a> {
+    fn new(subscriber: &'a Subscriber) -> Self {
+        let Subscriber { service, ip, port, agent, app, clusters: _ } = subscriber;
+        Self {
+            namespace_id: &service.namespace,
+            group_name: &service.group,
+            service_name: &service.name,
+            ip,
+            port: *port,
+            agent,
+            app_name: app,
+            address: format!("{ip}:{port}"),
+        }
+    }
+}
+
+#[derive(Serialize)]
+struct SubscriberListV1<'a> {
+    subscribers: Vec<SubscriberV1<'a>>,
+    count: usize,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct SubscriberV1<'a> {
+    addr_str: String,
+    agent: &'a str,
+    app: &'a str,
+    ip: &'a str,
+    port: u16,
+    namespace_id: &'a str,
+    service_name: String,
+    cluster: &'a str,
+}
+
+impl<'a> SubscriberV1<'a> {
+    fn new(subscriber: &'a Subscriber) -> Self {
+        let Subscriber { service, ip, port, agent, app, clusters } = subscriber;
+        Self {
+            // The v1 API shows only the IP address of clients over gRPC.
+            addr_str: if *port == 0 { ip.to_string() } else { format!("{ip}:{port}") },
+            agent,
+            app,
+            ip,
+            port: *port,
+            namespace_id: &service.namespace,
+            service_name: service.grouped().to_string(),
+            cluster: clusters,
+        }
+    }
+}

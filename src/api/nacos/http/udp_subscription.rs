@@ -1,0 +1,142 @@
+//! Subscribes old clients that poll for lists. Until they stop polling, they get changes pushed over UDP (Nacos
+//! `ClientInfo` and `PushService.canEnablePush`).
+
+use std::net::{IpAddr, SocketAddr};
+
+use crate::{
+    api::nacos::http::{Call, Generation, NacosError},
+    model::{Attributes, Switches},
+};
+
+/// Clients that support pushes over UDP: how their user agent starts, and the switch that sets the minimum version. Other
+/// clients may send a port without wanting pushes.
+const PUSHABLE: [(&str, &str); 6] = [
+    ("Nacos-Java-Client:v", "pushVersionOfJava"),
+    ("Nacos-Go-Client:v", "pushVersionOfGo"),
+    ("Nacos-CSharp-Client:v", "pushVersionOfCsharp"),
+    ("Nacos-C-Client:v", "pushVersionOfC"),
+    ("vip-client4cpp:v", "pushVersionOfC"),
+    ("Nacos-DNS:v", "pushVersionOfPython"),
+];
+
+impl Call<'_> {
+    /// The address for pushes to the caller of a list. `None` if it gets no pushes.
+    pub(super) fn datagram_address(&self) -> Result<Option<SocketAddr>, NacosError> {
+        if !takes_pushes(&self.context.caller.agent, &self.api.switches()) {
+            return Ok(None);
+        }
+        let (ip, port) = match self.generation {
+            Generation::V1 => ("clientIP", "udpPort"),
+            Generation::V2 => ("ip", "port"),
+            Generation::V3 => return Ok(None),
+        };
+        let given = self.params.text(port).trim();
+        let port: i32 = match given {
+            "" => 0,
+            given => NacosError::parsed(given)?,
+        };
+        let port = u16::try_from(port).ok().filter(|port| *port > 0);
+        let ip = match self.params.text(ip).trim() {
+            // Nacos does not subscribe the client in this case.
+            "" => Some(self.principal.address()),
+            // Host names are not resolved. Otherwise any caller could make the node resolve names at each request.
+            given => given.parse().ok(),
+        };
+        // Without this, a user could have pushes sent to machines that did not ask for them.
+        let is_own = |ip: &IpAddr| self.principal.is_admin() || *ip == self.principal.address();
+        Ok(ip.map(|ip| ip.to_canonical()).filter(is_one_machine).filter(is_own).zip(port).map(SocketAddr::from))
+    }
+
+    /// Agent and application of the caller.
+    pub(super) fn attributes(&self) -> Attributes {
+        let app = self.params.get("app").filter(|app| !app.is_empty());
+        Attributes::new(&self.context.caller.agent, app.unwrap_or(&self.context.caller.app))
+    }
+}
+
+/// Refuses broadcast and multicast addresses, so that nobody can make the node send datagrams to a whole network.
+fn is_one_machine(ip: &IpAddr) -> bool {
+    let broadcast = matches!(ip, IpAddr::V4(v4) if v4.is_broadcast());
+    !ip.is_unspecified() && !ip.is_multicast() && !broadcast
+}
+
+/// Whether a client with this agent gets pushes over UDP.
+fn takes_pushes(agent: &str, switches: &Switches) -> bool {
+    let is_pushable = |(prefix, switch): &(&str, &str)| {
+        let given = agent.strip_prefix(prefix);
+        given.is_some_and(|given| version(given) >= version(switches.push_version(switch)))
+    };
+    switches.pushes() && PUSHABLE.iter().any(is_pushable)
+}
+
+/// The first three numbers of a version. Missing or invalid numbers are 0.
+fn version(text: &str) -> [u32; 3] {
+    let mut parts = text.split(['.', '-', '_', '/', ' ']).map(|part| part.parse().unwrap_or(0));
+    [(); 3].map(|()| parts.next().unwrap_or(0))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::Value;
+
+    use super::*;
+    use crate::model::Switch;
+
+    #[test]
+    fn only_nacos_1_clients_get_pushes_over_udp() {
+        let taking = [
+            "Nacos-Java-Client:v1.4.2",
+            "Nacos-Java-Client:v0.1.0",
+            "Nacos-Java-Client:v2.0.0-SNAPSHOT",
+            "Nacos-Go-Client:v1.0.0",
+            "Nacos-CSharp-Client:v1.0.0",
+            "Nacos-C-Client:v1.0.21",
+            "Nacos-C-Client:v1.0.12",
+            "vip-client4cpp:v2",
+            "Nacos-DNS:v1.0.1",
+        ];
+        for agent in taking {
+            assert!(takes_pushes(agent, &Switches::default()), "{agent}");
+        }
+        let others = [
+            "",
+            "curl/8.0",
+            "Mozilla/5.0",
+            "Nacos-Python-Client:v9.9.9",
+            "Nacos-Rust-Client:v1.0.0",
+            "nacos-java-client:v1.4.2",
+            "Nacos-Java-Client:v0.0.9",
+            "Nacos-Java-Client:v",
+            "Nacos-Java-Client",
+            "Nacos-C-Client:v1.0.11",
+            "Nacos-CSharp-Client:v0.8.5",
+            "Nacos-DNS:v0.4.2",
+        ];
+        for agent in others {
+            assert!(!takes_pushes(agent, &Switches::default()), "{agent}");
+        }
+    }
+
+    #[test]
+    fn switches_decide_who_gets_pushes_over_udp() {
+        let (java, go) = ("Nacos-Java-Client:v1.4.2", "Nacos-Go-Client:v1.0.0");
+        let takes = |name: &str, value: Value| {
+            let mut switches = Switches::default();
+            switches.set(Switch { name: name.into(), value });
+            [java, go].map(|agent| takes_pushes(agent, &switches))
+        };
+        assert_eq!(takes("pushVersionOfJava", "1.4.3".into()), [false, true]);
+        assert_eq!(takes("pushVersionOfJava", "1.4.2".into()), [true, true]);
+        assert_eq!(takes("pushEnabled", false.into()), [false, false]);
+    }
+
+    #[test]
+    fn broadcast_and_multicast_addresses_are_refused() {
+        for ip in ["0.0.0.0", "255.255.255.255", "224.0.0.1", "::", "ff02::1"] {
+            assert!(!is_one_machine(&ip.parse().expect("an address")), "{ip}");
+        }
+        for ip in ["10.0.0.1", "127.0.0.1", "::1", "fe80::1"] {
+            assert!(is_one_machine(&ip.parse().expect("an address")), "{ip}");
+        }
+    }
+}

@@ -1,0 +1,174 @@
+//! Pushes over UDP to old clients, and the acks of these pushes (Nacos `UdpConnector`).
+//!
+//! All pushes are sent from one socket, because clients send their acks to the address that a push came from. The queue is
+//! bounded, and nothing waits for a client. A datagram from outside can only acknowledge a push that was sent to the same IP
+//! address. A push that is dropped here is not recorded: the push engine notices the missing ack, and the clients poll anyway.
+
+use std::{
+    collections::BTreeSet,
+    io,
+    net::{IpAddr, Ipv6Addr, SocketAddr},
+    sync::Arc,
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+use socket2::{Domain, Protocol, Socket, Type};
+use tokio::{net::UdpSocket, sync::Notify};
+
+use crate::{
+    engine::{
+        node::{Input, Reply},
+        push::{Backlog, Push, PushNo},
+    },
+    model::ServiceKey,
+    runtime::{
+        Runtime,
+        metrics::{Metrics, names},
+    },
+    wire,
+};
+
+/// Bytes of instance lists that may wait to be sent. A list that several pushes share counts for each of them.
+const WAITING_BYTES: usize = 64 * 1024 * 1024;
+/// Pushes that may wait to be sent.
+const WAITING: usize = 64 * 1024;
+/// How long to wait until the socket's send buffer has space. A machine in the same network that does not respond to ARP can fill
+/// it for seconds.
+const ROOM: Duration = Duration::from_millis(100);
+/// Bytes that are read of a datagram. The rest is cut off. Acks have less than 100 bytes.
+const READ_BYTES: usize = 2 * 1024;
+/// Pause after a failed read.
+const READ_PAUSE: Duration = Duration::from_millis(100);
+/// Services that are remembered so that the warning about a too large list is logged once for each. When there are more, the
+/// memory is cleared.
+const TOLD: usize = 1_024;
+
+/// The UDP socket with the pushes that wait to be sent.
+pub struct Datagrams {
+    runtime: Arc<Runtime>,
+    metrics: Arc<Metrics>,
+    socket: UdpSocket,
+    /// Whether the socket uses IPv6 and needs IPv4 addresses in IPv6 form.
+    mapped: bool,
+    waiting: Mutex<Backlog<Push>>,
+    /// Notified when a push was queued.
+    added: Notify,
+}
+
+impl Datagrams {
+    /// Opens the socket on `host`. If `host` is 0.0.0.0 or ::, the socket uses IPv4 and IPv6, as far as the machine has both.
+    pub fn open(host: IpAddr, runtime: Arc<Runtime>, metrics: Arc<Metrics>) -> io::Result<Arc<Self>> {
+        let both = host.is_unspecified().then(|| bind(Ipv6Addr::UNSPECIFIED.into()));
+        let socket = match both {
+            Some(Ok(socket)) => socket,
+            // The machine has no IPv6.
+            Some(Err(_)) | None => bind(host)?,
+        };
+        let mapped = socket.local_addr()?.ip() == Ipv6Addr::UNSPECIFIED;
+        let (waiting, added) = (Mutex::default(), Notify::new());
+        Ok(Arc::new(Self { runtime, metrics, socket, mapped, waiting, added }))
+    }
+
+    /// Queues a push. It replaces the push that it supersedes, if that was not sent yet.
+    pub fn deliver(&self, push: Push) {
+        let added = {
+            let mut waiting = self.waiting.lock();
+            waiting.len() < WAITING && waiting.add(push, WAITING_BYTES).is_ok()
+        };
+        if added {
+            self.added.notify_one();
+        } else {
+            count("no_room");
+        }
+    }
+
+    /// Sends the queued pushes. Never completes.
+    pub async fn send(self: Arc<Self>) {
+        let mut told = BTreeSet::new();
+        loop {
+            let next = self.waiting.lock().take();
+            match next {
+                Some(push) => {
+                    count(self.send_one(&push, &mut told).await);
+                    // Encoding and compressing long lists takes time, so other tasks get their turn.
+                    tokio::task::yield_now().await;
+                }
+                None => self.added.notified().await,
+            }
+        }
+    }
+
+    /// Sends one push. Returns the result as metrics name it.
+    async fn send_one(&self, push: &Push, told: &mut BTreeSet<Arc<ServiceKey>>) -> &'static str {
+        let Some(address) = push.client.datagram_address() else {
+            return "failed";
+        };
+        let datagram = match wire::push_datagram(push.number.0, &push.info()) {
+            Ok(datagram) => datagram,
+            Err(too_large) => {
+                if told.len() >= TOLD {
+                    told.clear();
+                }
+                if told.insert(push.service.clone()) {
+                    tracing::warn!(service = %push.service, %too_large, "not pushed by datagram; subscribers poll");
+                }
+                return "too_large";
+            }
+        };
+        match tokio::time::timeout(ROOM, self.socket.send_to(&datagram, self.reachable(address))).await {
+            Ok(Ok(_)) => "sent",
+            Ok(Err(error)) => {
+                tracing::debug!(%address, %error, "a datagram cannot be sent");
+                "failed"
+            }
+            Err(_) => "no_room",
+        }
+    }
+
+    /// The address in the form that the socket needs.
+    fn reachable(&self, address: SocketAddr) -> SocketAddr {
+        match address {
+            SocketAddr::V4(v4) if self.mapped => SocketAddr::new(v4.ip().to_ipv6_mapped().into(), v4.port()),
+            _ => address,
+        }
+    }
+
+    /// Reads acks. Never completes.
+    pub async fn read(self: Arc<Self>) {
+        let mut buffer = vec![0; READ_BYTES];
+        loop {
+            match self.socket.recv_from(&mut buffer).await {
+                Ok((length, from)) => self.take(&buffer[..length], from.ip().to_canonical()),
+                Err(error) => {
+                    tracing::debug!(%error, "cannot read datagrams");
+                    tokio::time::sleep(READ_PAUSE).await;
+                }
+            }
+        }
+    }
+
+    fn take(&self, datagram: &[u8], from: IpAddr) {
+        let acked = wire::decode_datagram_ack(datagram)
+            .map(|number| self.runtime.handle(Input::AckedByDatagram { from, push: PushNo(number) }));
+        match acked {
+            Some(Ok(Reply::Acked(Some(delay)))) => self.metrics.push_delay(delay),
+            _ => count("ignored"),
+        }
+    }
+}
+
+fn count(result: &'static str) {
+    ::metrics::counter!(names::DATAGRAMS, "result" => result).increment(1);
+}
+
+fn bind(host: IpAddr) -> io::Result<UdpSocket> {
+    let address = SocketAddr::new(host, 0);
+    let socket = Socket::new(Domain::for_address(address), Type::DGRAM, Some(Protocol::UDP))?;
+    if address.is_ipv6() {
+        socket.set_only_v6(!host.is_unspecified())?;
+    }
+    socket.set_nonblocking(true)?;
+    socket.bind(&address.into())?;
+    UdpSocket::from_std(socket.into())
+}

@@ -1,0 +1,377 @@
+//! What is wrong, as far as one node can see, and what to do.
+
+use std::{sync::Arc, time::Duration};
+
+use serde::Serialize;
+
+use crate::{
+    api::http::{Api, ApiError},
+    auth::Refusal,
+    cluster::raft::Status,
+    engine::{
+        membership::Peer,
+        node::MemberDetail,
+        registry::{Service, Views},
+    },
+    model::{DEFAULT_GROUP, DEFAULT_NAMESPACE, Language, Millis, ServiceKey, limits, phrase},
+    ops::{
+        recorder::Flapping,
+        search::{Query, Search},
+    },
+    wire::peer::Regard,
+};
+
+/// Without a message from a majority or a leader for so long, in milliseconds, nobody leads the Raft group.
+const LEADERLESS: Millis = 10_000;
+/// A certificate should be renewed when it expires within this time.
+const EXPIRES_SOON: Duration = Duration::from_secs(14 * 24 * 60 * 60);
+/// Older refusals and changes say little about today's clients.
+const LATELY: Millis = 3_600_000;
+/// The most findings of one kind about services and clients.
+const NAMED: usize = 20;
+
+/// Something that is wrong.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub(crate) struct Finding {
+    /// Whether something does not work now. Otherwise it may fail later.
+    pub(crate) serious: bool,
+    /// A word for programs.
+    pub(crate) kind: String,
+    /// What is wrong.
+    pub(crate) problem: String,
+    /// What to do.
+    pub(crate) advice: String,
+}
+
+impl Finding {
+    pub(super) fn new(serious: bool, kind: &str, problem: String, advice: String) -> Self {
+        Self { serious, kind: kind.to_owned(), problem, advice }
+    }
+}
+
+/// Members that do not respond, and wrong clocks.
+fn of_member(language: Language, member: &MemberDetail) -> Option<Finding> {
+    let Peer { address, state, skewed, .. } = &member.peer;
+    let silence = member.heard.map_or_else(
+        || phrase!(language, "has never responded", "从未响应"),
+        |ago| {
+            let seconds = ago / 1_000;
+            phrase!(language, "has not responded for {seconds} s", "已有 {seconds} 秒没有响应")
+        },
+    );
+    Some(match state {
+        Regard::Down => Finding::new(
+            true,
+            "node_down",
+            phrase!(language, "{address} is down: it {silence}", "{address} 故障：{silence}"),
+            phrase!(
+                language,
+                "Check that its machine runs and that the other nodes reach its cluster port. If it is gone for good, use `roster cluster remove {address}`.",
+                "检查它的机器是否运行，以及其他节点能否访问它的集群端口。如果它不再回来，请使用 `roster cluster remove {address}`。"
+            ),
+        ),
+        Regard::Suspect => Finding::new(
+            false,
+            "node_silent",
+            format!("{address} {silence}"),
+            phrase!(
+                language,
+                "Check the network between the nodes, and the load of that machine.",
+                "检查节点之间的网络和那台机器的负载。"
+            ),
+        ),
+        Regard::Up if *skewed => Finding::new(
+            false,
+            "wrong_clock",
+            phrase!(
+                language,
+                "the clock of {address} differs much from the clock of this node",
+                "{address} 的时钟与本节点相差很大"
+            ),
+            phrase!(language, "Set the clocks of all machines with NTP.", "使用 NTP 同步所有机器的时钟。"),
+        ),
+        Regard::Up => return None,
+    })
+}
+
+/// Whether documents, persistent instances and settings can be changed.
+fn of_group(language: Language, group: &Status) -> Option<Finding> {
+    let Some(member) = &group.member else {
+        let advice = match group.part {
+            "broken" => phrase!(language, "Check the disk of this node, and restart it.", "检查此节点的磁盘并重启它。"),
+            "removed" => phrase!(
+                language,
+                "This node was removed from the cluster. Stop it, or let it join again with `roster cluster join`.",
+                "此节点已从集群中移除。请停止它，或用 `roster cluster join` 重新加入。"
+            ),
+            _ => phrase!(
+                language,
+                "At the first start, all nodes in `peers` must run and reach each other.",
+                "首次启动时，`peers` 中的所有节点必须运行并能互相访问。"
+            ),
+        };
+        let why = &group.why;
+        let problem = phrase!(
+            language,
+            "this node cannot change persistent instances, documents and settings: {why}",
+            "此节点无法修改持久实例、配置和设置：{why}"
+        );
+        return Some(Finding::new(true, "no_group", problem, advice));
+    };
+    let silence = if member.role == "leader" { member.quorum_ago } else { member.leader_ago };
+    let has_leader = member.leader.is_some() && silence.is_some_and(|ago| ago < LEADERLESS);
+    (!has_leader).then(|| {
+        Finding::new(
+            true,
+            "no_leader",
+            phrase!(
+                language,
+                "the cluster has no leader, so persistent instances, documents and settings cannot be changed",
+                "集群没有主节点，因此无法修改持久实例、配置和设置"
+            ),
+            phrase!(
+                language,
+                "A majority of the nodes must run and reach each other.",
+                "多数节点必须运行并能互相访问。"
+            ),
+        )
+    })
+}
+
+/// A service that clients wait for.
+fn of_awaited(language: Language, service: &Service, views: &Views) -> Finding {
+    let (view, ServiceKey { namespace, group, name }) = (service.view(), &*service.key);
+    let example = view.subscriptions().first().map_or_else(String::new, |subscription| {
+        let (ip, app) = (subscription.client.id.host_port().0, &subscription.attributes().app);
+        if app.is_empty() { ip.to_owned() } else { format!("{ip} ({app})") }
+    });
+    let problem = phrase!(
+        language,
+        "clients such as {example} subscribe to {name} in group {group} of namespace {namespace}, but nobody registers it",
+        "{example} 等客户端订阅了命名空间 {namespace} 分组 {group} 中的 {name}，但没有人注册它"
+    );
+    let advice = match views.namesakes(name).find(|other| other.view().instances > 0) {
+        None => phrase!(
+            language,
+            "Start the service, or correct its name in the clients.",
+            "启动该服务，或在客户端中更正它的名称。"
+        ),
+        Some(other) => {
+            let ServiceKey { namespace, group, name } = &*other.key;
+            phrase!(
+                language,
+                "There is a service {name} in group {group} of namespace {namespace}. Set these in the clients or in the service.",
+                "命名空间 {namespace} 的分组 {group} 中有服务 {name}。请在客户端或服务中改为一致的设置。"
+            )
+        }
+    };
+    Finding::new(false, "not_registered", problem, advice)
+}
+
+/// The command that tells what happened to a service or to one of its instances. Clients choose these names, so they are quoted.
+fn command(ServiceKey { namespace, group, name }: &ServiceKey, address: &str) -> String {
+    let default = |name: &&str| ![DEFAULT_GROUP, DEFAULT_NAMESPACE].contains(name);
+    let options =
+        [("--group", &**group), ("--namespace", &**namespace)].into_iter().filter(|(_, value)| default(value));
+    let words = ["roster", "explain", name, address].into_iter().filter(|word| !word.is_empty());
+    let words = words.chain(options.flat_map(|(option, value)| [option, value]));
+    let quoted = words.map(|word| match word.chars().all(|it| it.is_alphanumeric() || "-_.:@/[]".contains(it)) {
+        true => word.to_owned(),
+        false => format!("'{}'", word.replace('\'', r"'\''")),
+    });
+    quoted.collect::<Vec<_>>().join(" ")
+}
+
+/// Services that have instances, and none that works.
+fn of_failing(language: Language, search: &Search) -> Vec<Finding> {
+    let query = Query { failing: true, size: NAMED, ..Query::default() };
+    let found = search.find(&query, |_| true).unwrap_or_default().found;
+    let all = found.into_iter().map(|found| {
+        let (ServiceKey { namespace, group, name }, count) = (&*found.service, found.instances);
+        let command = command(&found.service, "");
+        let problem = phrase!(
+            language,
+            "clients call no instance of {name} in group {group} of namespace {namespace}, because all are unhealthy, disabled or without a weight (instances: {count})",
+            "命名空间 {namespace} 分组 {group} 中 {name} 的 {count} 个实例都不可调用：不健康、已禁用或权重为 0"
+        );
+        let advice = phrase!(
+            language,
+            "`{command}` tells why.",
+            "`{command}` 可说明原因。"
+        );
+        Finding::new(true, "none_callable", problem, advice)
+    });
+    all.collect()
+}
+
+/// A service whose list its Java clients cannot keep on disk. None if it has no such client.
+fn of_long_name(language: Language, service: &Service) -> Option<Finding> {
+    let (view, ServiceKey { namespace, group, name }) = (service.view(), &*service.key);
+    let subscriptions = view.subscriptions();
+    let client = subscriptions.iter().find(|it| it.attributes().agent.starts_with("Nacos-Java-Client"))?;
+    let (ip, agent) = (client.client.id.host_port().0, &client.attributes().agent);
+    let problem = phrase!(
+        language,
+        "clients such as {ip} ({agent}) cannot keep the list of {name} in group {group} of namespace {namespace} on disk, because the name is too long",
+        "{ip}（{agent}）等客户端无法把命名空间 {namespace} 分组 {group} 中 {name} 的列表保存到磁盘，因为名称太长"
+    );
+    let advice = phrase!(
+        language,
+        "If such a client starts while it reaches no node, it does not find the service. Choose a shorter name.",
+        "如果这样的客户端在无法访问任何节点时启动，就找不到该服务。请使用更短的名称。"
+    );
+    Some(Finding::new(false, "long_name", problem, advice))
+}
+
+fn of_flapping(language: Language, Flapping { service, address }: Flapping) -> Finding {
+    let (ServiceKey { namespace, group, name }, address) = (&*service, address.host_port());
+    let command = command(&service, &address);
+    Finding::new(
+        false,
+        "flapping",
+        phrase!(
+            language,
+            "{address} of {name} in group {group} of namespace {namespace} comes and goes all the time",
+            "命名空间 {namespace} 分组 {group} 中 {name} 的实例 {address} 反复出现和消失"
+        ),
+        phrase!(language, "`{command}` tells why.", "`{command}` 可说明原因。"),
+    )
+}
+
+fn of_refusal(language: Language, now: Millis, refusal: &Refusal) -> Option<Finding> {
+    let Refusal { why, operation, target, from, count, last, .. } = refusal;
+    let operation = operation.name();
+    (now.saturating_sub(*last) < LATELY).then(|| {
+        Finding::new(
+            false,
+            "refused",
+            phrase!(
+                language,
+                "requests of {from} for {operation} on {target} were refused (count: {count}): {why}",
+                "来自 {from} 的 {count} 个请求（{operation}，{target}）被拒绝：{why}"
+            ),
+            phrase!(
+                language,
+                "Give the client a user with this permission (docs/security.md), or stop it.",
+                "为客户端配置具有此权限的用户（docs/security.md），或停止该客户端。"
+            ),
+        )
+    })
+}
+
+fn of_certificate(language: Language, now: Duration, users: &str, expires: Duration) -> Option<Finding> {
+    let left = expires.saturating_sub(now);
+    (left < EXPIRES_SOON).then(|| {
+        let problem = match left.as_secs() / 86_400 {
+            0 if left.is_zero() => {
+                phrase!(language, "the certificate for {users} has expired", "用于 {users} 的证书已过期")
+            }
+            days => phrase!(
+                language,
+                "the certificate for {users} expires in {days} days",
+                "用于 {users} 的证书将在 {days} 天后过期"
+            ),
+        };
+        let advice = phrase!(
+            language,
+            "Renew its files. The node loads them without a restart.",
+            "请更新证书文件。节点无需重启即可加载。"
+        );
+        Finding::new(left.is_zero(), "certificate", problem, advice)
+    })
+}
+
+impl Api {
+    /// What this node finds, the serious things first. `recorded`: also in the events of the last hour.
+    pub(crate) async fn findings(
+        self: &Arc<Self>,
+        language: Language,
+        recorded: bool,
+    ) -> Result<Vec<Finding>, ApiError> {
+        let node = self.authorizer.node();
+        let runtime = self.connections.runtime();
+        let time = runtime.clock().now().wall;
+        let mut all: Vec<Finding> = runtime.members().iter().filter_map(|member| of_member(language, member)).collect();
+        all.extend(of_group(language, &self.group.status()));
+        let refusals = self.authorizer.refusals();
+        all.extend(refusals.iter().filter_map(|refusal| of_refusal(language, time, refusal)).take(NAMED));
+        let now = Duration::from_millis(time);
+        let certificates = self.metrics.certificate_expiries();
+        all.extend(certificates.iter().filter_map(|(users, expires)| of_certificate(language, now, users, *expires)));
+        let of_services = self.search.search(self, &node, false, move |search, views| {
+            let mut awaited = views.awaited();
+            let empty = search.empty().take(limits::FOUND).filter_map(|name| views.find(name));
+            awaited.extend(empty.filter(|service| !service.view().subscribers.is_empty()));
+            let awaited = awaited.iter().take(NAMED).map(|service| of_awaited(language, service, views));
+            let long = search.long_names().take(limits::FOUND).filter_map(|name| views.find(name));
+            let long = long.filter_map(|service| of_long_name(language, &service)).take(NAMED);
+            of_failing(language, search).into_iter().chain(awaited).chain(long).collect::<Vec<_>>()
+        });
+        all.extend(of_services.await?);
+        if let Some(recorder) = self.process.recorder.as_ref().filter(|_| recorded) {
+            let flapping = recorder.flapping(runtime.time().saturating_sub(LATELY), NAMED).await;
+            // The log of the node says it if the recorder fails.
+            all.extend(flapping.unwrap_or_default().into_iter().map(|instance| of_flapping(language, instance)));
+        }
+        all.sort_by_key(|finding| !finding.serious);
+        Ok(all)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::raft::MemberStatus;
+
+    fn member(state: Regard, skewed: bool) -> MemberDetail {
+        let peer = Peer { state, skewed, ..Peer::unheard("n2:8848".into()) };
+        let (linked, heard, owns, behind, agreed, has_all) = (true, Some(3_000), 0, 0, None, None);
+        MemberDetail { peer, linked, heard, owns, behind, agreed, has_all }
+    }
+
+    #[test]
+    fn members_are_judged_by_their_state_and_clock() {
+        let problem = |state, skewed| {
+            of_member(Language::English, &member(state, skewed)).map(|found| (found.serious, found.problem))
+        };
+        assert_eq!(problem(Regard::Up, false), None);
+        let down = "n2:8848 is down: it has not responded for 3 s".to_owned();
+        assert_eq!(problem(Regard::Down, true), Some((true, down)));
+        assert_eq!(problem(Regard::Suspect, false).map(|found| found.0), Some(false));
+        assert!(problem(Regard::Up, true).is_some_and(|(_, problem)| problem.contains("clock")));
+    }
+
+    #[test]
+    fn names_in_commands_are_quoted() {
+        let of = |group, name, address| command(&ServiceKey::new("", group, name).expect("legal"), address);
+        assert_eq!(of("", "orders", "[::1]:80"), "roster explain orders [::1]:80");
+        assert_eq!(of("shop", "it's;reboot", ""), r"roster explain 'it'\''s;reboot' --group shop");
+    }
+
+    #[test]
+    fn a_group_needs_a_leader_that_is_heard() {
+        let status = |role, leader_ago, quorum_ago| {
+            let leader = Some("n1:8848".to_owned());
+            let member = Some(MemberStatus { role, leader, leader_ago, quorum_ago, ..MemberStatus::default() });
+            of_group(Language::English, &Status { part: "member", why: String::new(), member }).is_some()
+        };
+        assert!(!status("follower", Some(100), None) && !status("leader", None, Some(0)));
+        assert!(status("follower", Some(LEADERLESS), None) && status("leader", Some(1), Some(LEADERLESS)));
+        let waiting = Status { part: "waiting", why: "n3 is missing".into(), member: None };
+        assert!(
+            of_group(Language::English, &waiting)
+                .is_some_and(|found| found.serious && found.problem.contains("n3 is missing"))
+        );
+    }
+
+    #[test]
+    fn certificates_are_reported_two_weeks_before_they_expire() {
+        let days = |days: u64| Duration::from_secs(days * 86_400);
+        let problem = |expires| {
+            of_certificate(Language::English, days(100), "clients", expires).map(|found| (found.serious, found.problem))
+        };
+        assert_eq!(problem(days(114)), None);
+        assert_eq!(problem(days(113)), Some((false, "the certificate for clients expires in 13 days".into())));
+        assert_eq!(problem(days(99)), Some((true, "the certificate for clients has expired".into())));
+    }
+}

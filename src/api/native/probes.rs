@@ -1,0 +1,99 @@
+//! Health checks in Roster's own API, which the command line uses: the check of a cluster, and why instances are unhealthy.
+
+use axum::{Json, body::Bytes};
+use compact_str::CompactString;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::{
+    api::http::{ApiError, bad_request, context::Context},
+    engine::registry::ServiceView,
+    model::{
+        ClusterMetadata, DEFAULT_CLUSTER, HealthChecker, MetadataOperation, Param, Proposal, check_param, check_port,
+    },
+    runtime::probe::parse_header,
+    wire,
+    wire::CheckerJson,
+};
+
+/// A change of the check of a cluster.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Change {
+    cluster: Option<CompactString>,
+    /// As `healthChecker` in the API of Nacos.
+    checker: Value,
+    /// The port to check. Without it, that of the instance.
+    port: Option<i64>,
+}
+
+pub(crate) fn cluster_name(given: &str) -> Result<CompactString, ApiError> {
+    let name = if given.is_empty() { DEFAULT_CLUSTER } else { given };
+    check_param(Param::Cluster, name).map_err(bad_request)?;
+    Ok(name.into())
+}
+
+/// `GET /roster/v1/services/check?service=&group=&namespace=&cluster=`: shows the health check of a cluster.
+pub(crate) async fn show(context: &Context) -> Result<Json<Value>, ApiError> {
+    let Context { api, params, .. } = context;
+    let (service, cluster) = (context.service()?, cluster_name(params.text("cluster"))?);
+    let found = api.service(&service)?.filter(|(_, view)| view.listed);
+    let Some((_, view)) = found else { return Err(ApiError::not_found(format!("there is no service {service}"))) };
+    let ClusterMetadata { checker, check_port, use_instance_port, pace, .. } = view.settings(&cluster);
+    let mut shown = json!(CheckerJson::new(&checker, pace).with_secrets(context.principal.is_admin()));
+    if let Some(checker) = shown.as_object_mut() {
+        checker.remove("pwd");
+    }
+    let port = (!use_instance_port).then_some(check_port);
+    Ok(Json(json!({"cluster": cluster, "checker": shown, "port": port})))
+}
+
+/// `POST /roster/v1/services/check`: replaces the health check of a cluster. What is left out gets its default.
+pub(crate) async fn change(context: &Context) -> Result<Json<Value>, ApiError> {
+    let asked: Change = context.body()?;
+    let service = context.service()?.into_inner();
+    let cluster = cluster_name(asked.cluster.as_deref().unwrap_or_default())?;
+    let known = ["TCP", "HTTP", "MYSQL", "NONE"];
+    if !asked.checker["type"].as_str().is_some_and(|kind| known.contains(&kind)) {
+        return Err(bad_request(format!("the type of the checker must be one of {}", known.join(", "))));
+    }
+    let (checker, pace) = wire::decode_checker(&asked.checker.to_string()).map_err(bad_request)?;
+    let used = json!(CheckerJson::new(&checker, pace));
+    let mut given = asked.checker.as_object().into_iter().flatten();
+    if let Some((name, _)) = given.find(|(name, value)| !value.is_null() && used.get(name).is_none()) {
+        return Err(bad_request(format!("a checker of this type has no member `{name}`")));
+    }
+    if let HealthChecker::Http { headers, .. } = &checker
+        && let Some(wrong) = headers.split('|').find(|header| !header.is_empty() && parse_header(header).is_none())
+    {
+        return Err(bad_request(format!("'{wrong}' is no header; write NAME:VALUE, and | between two of them")));
+    }
+    let port = asked.port.map(check_port).transpose().map_err(bad_request)?;
+    let metadata = ClusterMetadata {
+        checker,
+        pace,
+        check_port: port.unwrap_or(ClusterMetadata::default().check_port),
+        use_instance_port: port.is_none(),
+        ..ClusterMetadata::default()
+    };
+    context.propose(Proposal::Metadata(MetadataOperation::Check { service, cluster, metadata })).await?;
+    Ok(Json(json!({"changed": true})))
+}
+
+/// Adds what checks found out to the instances of a list, where they found out something.
+pub(crate) fn explain(list: Bytes, view: &ServiceView) -> Result<Bytes, ApiError> {
+    let found = view.visible_verdicts();
+    if found.is_empty() {
+        return Ok(list);
+    }
+    let mut list: Value = serde_json::from_slice(&list).map_err(bad_request)?;
+    for host in list["hosts"].as_array_mut().into_iter().flatten() {
+        let (ip, cluster) = (host["ip"].as_str().unwrap_or_default(), host["clusterName"].as_str().unwrap_or_default());
+        let port = host["port"].as_u64().and_then(|port| u16::try_from(port).ok()).unwrap_or_default();
+        if let Some(verdict) = found.get(&(ip, port, cluster)) {
+            let (reason, since) = (json!(verdict.reason), json!(verdict.since.millis()));
+            (host["healthReason"], host["healthSince"]) = (reason, since);
+        }
+    }
+    Ok(list.to_string().into())
+}

@@ -1,0 +1,127 @@
+//! The operations of Roster's own API, with their parameters.
+
+use std::time::Duration;
+
+use axum::response::IntoResponse;
+
+use crate::{
+    api::{
+        http::OPERATION,
+        nacos::http::{
+            openapi,
+            operation::{
+                Method, Param,
+                ParamKind::{Boolean, Integer, Json, Number, Text},
+                param,
+                param::{ENABLED, EPHEMERAL, HEALTHY, HEALTHY_ONLY, IP, PAGE, PAGE_SIZE, PORT, STRONG, WEIGHT},
+            },
+        },
+        native::{
+            Route, auth, clients, cluster_admin, cluster_status, configs, doctor, drain, explain, naming, probes,
+            search, service_instances, service_readers, watch_sse,
+        },
+    },
+    cluster::raft::OPERATION_TIMEOUT,
+    engine::acl::OperationId,
+};
+
+const NAMESPACE: Param = Param { name: "namespace", ..param::NAMESPACE };
+const GROUP: Param = Param { name: "group", ..param::GROUP };
+const ANY_SERVICE: Param = Param::new(Text, "service", "orders", "Name of the service, without its group.");
+const SERVICE: Param = ANY_SERVICE.required();
+const CLUSTER: Param = Param { name: "cluster", ..param::CLUSTER };
+const CLUSTERS: Param = Param::new(Text, "clusters", "DEFAULT", "Only these clusters, separated by commas.");
+const METADATA: Param = Param::new(Json, "metadata", r#"{"zone":"a"}"#, "An object of strings.");
+const ANY_IP: Param = Param { required: false, about: "Only this IP address.", ..IP };
+const ANY_PORT: Param = Param { required: false, about: "Only this port.", ..PORT };
+const ADDRESSES: Param = Param::new(Text, "address", "10.0.", "Parts of `ip:port` to look for, separated by commas.");
+const THRESHOLD: Param = Param::new(Number, "threshold", "0.5", "0 to 1. Without it, the service is not protected.");
+const CHECKER: Param = Param::new(Json, "checker", r#"{"type":"NONE"}"#, "As `healthChecker` of Nacos.").required();
+const CHECK_PORT: Param = Param { about: "The port to check. Default: that of the instance.", ..ANY_PORT };
+const TIMEOUT: Param = Param::new(Integer, "timeout", "1", "Seconds to wait, 600 at most. Default: 60.");
+const GRACE: Param = Param::new(Integer, "graceMillis", "200", "Time for calls that are on their way.");
+const UNDO: Param = Param::new(Boolean, "undo", "false", "Show a drained instance again.");
+const WORDS: Param = Param::new(Text, "text", "10.0.", "Beginnings of words.");
+const FAILING: Param = Param::new(Boolean, "failing", "false", "Only services that lack usable instances.");
+const AFTER: Param = Param::new(Text, "after", "", "The value `next` of the page before.");
+const SIZE: Param = Param::new(Integer, "size", "50", "Entries per page.");
+const SINCE: Param = Param::new(Text, "revision", "", "The last revision that the caller got, or `now`.");
+const WITHIN: Param = Param::new(Integer, "within", "3600000", "Milliseconds until now.");
+const LIMIT: Param = Param::new(Integer, "limit", "100", "The most entries.");
+const DOCUMENT: Param = Param::new(Text, "document", "orders.yaml", "Name of the document.").required();
+const PATTERN: Param = Param::new(Text, "document", "orders*", "`*` stands for any text, here and in `group`.");
+const REVISION: Param = Param::new(Integer, "revision", "1", "A version of the document.");
+const TEXT: Param = Param::new(Text, "text", "port: 80", "Text of the document.").required();
+const FORMAT: Param = Param::new(Text, "format", "yaml", "Format of the text.");
+const EXPECTED: Param = Param::new(Text, "expectedMd5", "", "Only if the document does not exist, or has this MD5.");
+const NODE: Param = Param::new(Text, "address", "127.0.0.1:1", "Main address of a node.");
+const HERE: Param = Param::new(Boolean, "here", "true", "Ask no other nodes.");
+const RECORDED: Param = Param::new(Boolean, "recorded", "true", "Also look at the events of the last hour.");
+const USER: Param = Param::new(Text, "user", "bob", "Name of a user.");
+const TARGET: Param = Param::new(Text, "target", "orders", "A part of what was changed.");
+const KIND: Param = Param::new(Text, "operation", "updateService", "Name of an operation.");
+const PASSWORD: Param = Param::new(Text, "password", "a new password", "At least 8 characters.").required();
+const OLD_PASSWORD: Param = Param::new(Text, "oldPassword", "a password", "Required for the caller's own account.");
+const KEY: Param =
+    Param::new(Text, "key", "VGhpcyBpcyBvbmx5IGFuIGV4YW1wbGUsIGRvIG5vdCB1c2UgaXQu", "In Base64. Default: random.");
+const REVOKE: Param = Param::new(Boolean, "revoke", "false", "End all tokens of earlier keys at once.");
+
+/// Each entry: method, path, operation, handler, parameters, and what else differs from most routes.
+macro_rules! routes {
+    ($($method:ident $path:literal $id:ident $handler:path, $params:expr $(, $field:ident: $value:expr)*;)*) => {
+        /// All operations.
+        pub(crate) const ROUTES: &[Route] = &[$(Route { $($field: $value,)* ..Route {
+            method: Method::$method,
+            path: concat!("/roster/v1", $path),
+            operation: OperationId::$id,
+            params: &$params,
+            content_type: "application/json",
+            timeout: Duration::ZERO,
+            while_loading: false,
+            handler: |context| Box::pin(async { $handler(context).await.into_response() }),
+        } }),*];
+    };
+}
+
+routes! {
+    Get "/services" ListServices naming::services, [NAMESPACE];
+    Get "/services/search" SearchServices search::search, [NAMESPACE, WORDS, FAILING, AFTER, SIZE];
+    Post "/services/protection" ProtectService naming::protect, [NAMESPACE, GROUP, SERVICE, THRESHOLD];
+    Get "/services/check" GetHealthCheck probes::show, [NAMESPACE, GROUP, SERVICE, CLUSTER];
+    Post "/services/check" SetHealthCheck probes::change, [NAMESPACE, GROUP, SERVICE, CLUSTER, CHECKER, CHECK_PORT];
+    Get "/services/instances" ListCatalogInstances service_instances::list,
+        [NAMESPACE, GROUP, SERVICE, ADDRESSES, PAGE, PAGE_SIZE];
+    Get "/services/subscribers" ListSubscribingClients service_readers::list, [NAMESPACE, GROUP, SERVICE];
+    Get "/instances" ListInstances naming::instances, [NAMESPACE, GROUP, SERVICE, CLUSTERS, HEALTHY_ONLY, STRONG];
+    Post "/instances" RegisterInstance naming::register,
+        [NAMESPACE, GROUP, SERVICE, IP, PORT, CLUSTER, WEIGHT, HEALTHY, ENABLED, EPHEMERAL, METADATA];
+    Delete "/instances" DeregisterInstance naming::deregister, [NAMESPACE, GROUP, SERVICE, IP, PORT, EPHEMERAL];
+    Post "/instances/drain" DrainInstance drain::drain, [NAMESPACE, GROUP, SERVICE, IP, PORT, TIMEOUT, GRACE, UNDO],
+        timeout: drain::LONGEST.saturating_add(OPERATION_TIMEOUT);
+    Get "/watch" WatchServices watch_sse::watch, [NAMESPACE, GROUP, ANY_SERVICE, SINCE], content_type: "text/event-stream";
+    Get "/explain" Explain explain::explain, [NAMESPACE, GROUP, ANY_SERVICE, ANY_IP, ANY_PORT, WITHIN, LIMIT];
+    Get "/clients" FindClients clients::find, [WORDS, ANY_IP];
+
+    Get "/documents" ListDocuments configs::list, [NAMESPACE, GROUP, PATTERN];
+    Get "/documents/text" GetDocument configs::get, [NAMESPACE, GROUP, DOCUMENT, REVISION];
+    Post "/documents/text" PublishDocument configs::publish, [NAMESPACE, GROUP, DOCUMENT, TEXT, FORMAT, EXPECTED];
+    Delete "/documents/text" RemoveDocument configs::remove, [NAMESPACE, GROUP, DOCUMENT];
+    Get "/documents/versions" ListDocumentVersions configs::history, [NAMESPACE, GROUP, DOCUMENT];
+    Post "/documents/restore" RestoreDocument configs::restore, [NAMESPACE, GROUP, DOCUMENT, REVISION.required()];
+
+    Get "/cluster" GetCluster cluster_status::show, [], while_loading: true;
+    Post "/cluster/members" JoinCluster cluster_admin::join, [NODE.required()], while_loading: true, timeout: OPERATION;
+    Delete "/cluster/members" RemoveNode cluster_admin::remove, [NODE.required()], while_loading: true, timeout: OPERATION;
+    Post "/cluster/leader" TransferLeadership cluster_admin::transfer, [NODE], while_loading: true, timeout: OPERATION;
+    Post "/cluster/snapshot" WriteSnapshot cluster_admin::snapshot, [], while_loading: true, timeout: OPERATION;
+    Get "/cluster/backup" DownloadBackup cluster_admin::backup, [], while_loading: true, timeout: OPERATION,
+        content_type: "application/octet-stream";
+    Get "/doctor" Examine doctor::examine, [HERE, RECORDED], while_loading: true;
+
+    Get "/access/refusals" ListRefusals auth::refusals, [], while_loading: true;
+    Get "/access/audit" ListChanges auth::changes, [TARGET, USER, KIND, WITHIN, LIMIT], while_loading: true;
+    Post "/access/key" ChangeTokenKey auth::change_key, [KEY, REVOKE], while_loading: true;
+    Post "/access/password" SetPassword auth::set_password, [USER.required(), PASSWORD, OLD_PASSWORD], while_loading: true;
+    Post "/access/logout" Logout auth::log_out, [], while_loading: true;
+    Get "/openapi.json" GetDescription openapi::serve, [], while_loading: true;
+}

@@ -1,0 +1,179 @@
+//! `GET /roster/v1/services/instances`: the instances of a service for operators, in pages: also disabled ones, and where each
+//! comes from.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use axum::Json;
+use compact_str::CompactString;
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use crate::{
+    api::http::{Api, ApiError, bad_request, context::Context, params::Params},
+    engine::{
+        membership::Cluster,
+        node::{Input, NodeError, Reply},
+        registry::{ServiceView, address},
+    },
+    model::{Address, ClientId, Incarnation, Instance, Millis, PublicationId, ServiceKey},
+    wire::{Host, MetadataJson, SelectorJson},
+};
+
+/// The most instances on a page, and the default.
+const MOST: usize = 1_000;
+const USUAL: usize = 100;
+
+/// An instance, and where it comes from.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Shown<'a> {
+    #[serde(flatten)]
+    host: Host<'a>,
+    /// What health checks found out about it.
+    health_reason: Option<CompactString>,
+    health_since: Option<Millis>,
+    /// Whether it was drained.
+    drained: bool,
+    /// The client that registered it.
+    client: &'a str,
+    /// Milliseconds since 1970. Null for a persistent instance, because its registration has no time.
+    registered_at: Option<Millis>,
+    /// The main address of the node that owns it. Null for a persistent instance, which all nodes have.
+    node: Option<&'a str>,
+}
+
+/// Numbers of all instances of a service.
+#[derive(Default, Serialize)]
+struct Totals {
+    instances: usize,
+    healthy: usize,
+    enabled: usize,
+    /// Those that are healthy, enabled and have a weight.
+    callable: usize,
+}
+
+impl Totals {
+    fn add(&mut self, instance: &Instance) {
+        self.instances += 1;
+        self.healthy += usize::from(instance.healthy);
+        self.enabled += usize::from(instance.enabled);
+        self.callable += usize::from(instance.is_callable());
+    }
+}
+
+/// An instance on the page, with its publisher.
+struct Found {
+    client: ClientId,
+    instance: Instance,
+    address: Address,
+}
+
+/// A positive number in the parameters.
+fn number(params: &Params, name: &str, default: usize) -> Result<usize, ApiError> {
+    match params.text(name) {
+        "" => Ok(default),
+        text => match text.parse() {
+            Ok(number) if number > 0 => Ok(number),
+            _ => Err(bad_request(format!("{name} must be a number from 1, not '{text}'"))),
+        },
+    }
+}
+
+/// The answer for `?service=&group=&namespace=&address=&pageNo=&pageSize=`. With `address`, only instances whose `ip:port` contains
+/// it are listed, or one of several texts between commas. The totals are those of all instances.
+pub(crate) async fn list(context: &Context) -> Result<Json<Value>, ApiError> {
+    let Context { api, params, .. } = context;
+    let service = context.service()?;
+    let wanted: Vec<&str> = params.text("address").split(',').map(str::trim).filter(|part| !part.is_empty()).collect();
+    let is_wanted = |instance: &Instance| {
+        if wanted.is_empty() {
+            return true;
+        }
+        let address = format!("{}:{}", instance.ip, instance.port);
+        wanted.iter().any(|part| address.contains(part))
+    };
+    let (page, size) = (number(params, "pageNo", 1)?, number(params, "pageSize", USUAL)?.min(MOST));
+    let found = api.service(&service)?.filter(|(_, view)| view.listed);
+    let Some((_, view)) = found else { return Err(ApiError::not_found(format!("there is no service {service}"))) };
+    let (mut totals, mut count, mut listed) = (Totals::default(), 0, Vec::new());
+    let first = (page - 1).saturating_mul(size);
+    for (client, instance) in view.visible() {
+        totals.add(&instance);
+        if !is_wanted(&instance) {
+            continue;
+        }
+        if count >= first && listed.len() < size {
+            let address = address(&instance);
+            listed.push(Found { client: client.clone(), instance: instance.into_owned(), address });
+        }
+        count += 1;
+    }
+    let (cluster, owners) = (api.cluster(), api.owners(&service, &listed)?);
+    let shown: Vec<Shown<'_>> = listed.iter().map(|it| shown(&service, &view, &cluster, &owners, it)).collect();
+    let detail = view.detail();
+    Ok(Json(json!({
+        "namespace": service.namespace,
+        "group": service.group,
+        "service": service.name,
+        "ephemeral": detail.ephemeral,
+        "protectThreshold": detail.metadata.protect_threshold,
+        "metadata": MetadataJson(&detail.metadata.metadata),
+        "selector": SelectorJson(&detail.metadata.selector),
+        "totals": totals,
+        "count": count,
+        "pageNo": page,
+        "pageSize": size,
+        "instances": shown,
+    })))
+}
+
+fn shown<'a>(
+    service: &'a ServiceKey,
+    view: &ServiceView,
+    cluster: &'a Cluster,
+    owners: &BTreeMap<&ClientId, Incarnation>,
+    Found { client, instance, address }: &'a Found,
+) -> Shown<'a> {
+    let verdict = view.verdict_at(address);
+    let published = view.publisher_at(address).map(|publisher| publisher.publication.published).unwrap_or_default();
+    Shown {
+        host: Host::new(service, instance, instance.healthy, !client.is_persistent()),
+        health_reason: verdict.map(|verdict| verdict.reason.clone()),
+        health_since: verdict.map(|verdict| verdict.since.millis()),
+        drained: view.drained(address).is_some_and(|drained| drained.at >= published),
+        client: client.as_str(),
+        registered_at: (!client.is_persistent()).then_some(published.millis()),
+        node: owners.get(client).and_then(|owner| main_address(cluster, *owner)),
+    }
+}
+
+/// The main address of a node. None if it is no member any more.
+fn main_address(cluster: &Cluster, owner: Incarnation) -> Option<&str> {
+    if owner.node == cluster.this.node {
+        return Some(&cluster.address);
+    }
+    let is_owner =
+        |peer: &&crate::engine::membership::Peer| peer.incarnation.is_some_and(|life| life.node == owner.node);
+    cluster.peers.iter().find(is_owner).map(|peer| peer.address.as_str())
+}
+
+impl Api {
+    /// The nodes that own what these clients publish for a service. Persistent instances have none.
+    fn owners<'a>(
+        &self,
+        service: &ServiceKey,
+        found: &'a [Found],
+    ) -> Result<BTreeMap<&'a ClientId, Incarnation>, NodeError> {
+        let (service, mut owners) = (Arc::new(service.clone()), BTreeMap::new());
+        for Found { client, .. } in found.iter().filter(|it| !it.client.is_persistent()) {
+            if owners.contains_key(client) {
+                continue;
+            }
+            let asked = Input::State(PublicationId { client: client.clone(), service: service.clone() });
+            if let Reply::State(Some(state)) = self.connections.runtime().handle(asked)? {
+                owners.insert(client, state.owner);
+            }
+        }
+        Ok(owners)
+    }
+}

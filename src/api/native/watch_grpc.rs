@@ -1,0 +1,106 @@
+//! The gRPC form of watches (`proto/watch.proto`).
+
+use std::{pin::Pin, sync::Arc};
+
+use compact_str::CompactString;
+use futures_core::Stream;
+use futures_util::stream;
+use tonic::{Request, Response, Status, async_trait};
+
+use crate::{
+    auth::Principal,
+    engine::registry::{RevisionError, Scope},
+    model::{Address, Metadata, ServiceKey, ServiceMetadata},
+    ops::watch::{Known, ServiceUpdate, Update, WatchError, WatchedInstance, Watches},
+    proto::{
+        watch as proto,
+        watch::{WatchEvent, WatchRequest, service_watch_server, watch_event::Event},
+    },
+    runtime::connection::Connection,
+};
+
+/// Serves watches on the gRPC port.
+pub(crate) struct ServiceWatch {
+    pub(crate) watches: Watches,
+}
+
+type Events = Pin<Box<dyn Stream<Item = Result<WatchEvent, Status>> + Send>>;
+
+#[async_trait]
+impl service_watch_server::ServiceWatch for ServiceWatch {
+    type WatchStream = Events;
+
+    async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<Events>, Status> {
+        let principal =
+            request.extensions().get::<Principal>().cloned().ok_or_else(|| Status::internal("no principal"))?;
+        // The client needs no other stream on this connection.
+        request.extensions().get::<Arc<Connection>>().inspect(|connection| connection.set_discovery());
+        let WatchRequest { namespace, group, service, revision } = request.into_inner();
+        let scope = Scope::parse(&namespace, &group, &service);
+        let scope = scope.map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let known: Known =
+            revision.parse().map_err(|error: RevisionError| Status::invalid_argument(error.to_string()))?;
+        let watch = self.watches.begin(scope, known, principal).await.map_err(|why| match why {
+            WatchError::TooMany => Status::resource_exhausted(why.to_string()),
+            WatchError::Stopping => Status::unavailable(why.to_string()),
+        })?;
+        let events = stream::unfold(watch, |mut watch| async {
+            let update = watch.next().await?;
+            // The transport has its own messages that keep a connection alive.
+            Some((Ok(WatchEvent { event: event(update) }), watch))
+        });
+        Ok(Response::new(Box::pin(events)))
+    }
+}
+
+fn event(update: Update) -> Option<Event> {
+    Some(match update {
+        Update::Reset(reason) => Event::Reset(proto::Reset { reason: reason.to_owned() }),
+        Update::Service(update) => Event::Service(changed(update)),
+        Update::Gone(service) => Event::Gone(name(&service)),
+        Update::Revision(state) => Event::Revision(state.to_string()),
+        Update::KeepAlive => return None,
+    })
+}
+
+fn name(ServiceKey { namespace, group, name }: &ServiceKey) -> proto::ServiceName {
+    let [namespace, group, name] = [namespace, group, name].map(CompactString::to_string);
+    proto::ServiceName { namespace, group, name }
+}
+
+fn labels(metadata: &Metadata) -> std::collections::HashMap<String, String> {
+    metadata.iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
+}
+
+fn address(ip: &str, port: u16, cluster: &str) -> proto::Address {
+    proto::Address { ip: ip.to_owned(), port: port.into(), cluster: cluster.to_owned() }
+}
+
+fn instance(WatchedInstance { instance, ephemeral, verdict }: &WatchedInstance) -> proto::Instance {
+    proto::Instance {
+        address: Some(address(&instance.ip, instance.port, &instance.cluster)),
+        weight: instance.weight,
+        healthy: instance.healthy,
+        enabled: instance.enabled,
+        ephemeral: *ephemeral,
+        metadata: labels(&instance.metadata),
+        health_reason: verdict.as_ref().map(|verdict| verdict.reason.to_string()).unwrap_or_default(),
+        health_since: verdict.as_ref().map(|verdict| verdict.since.millis()).unwrap_or_default(),
+    }
+}
+
+fn changed(update: ServiceUpdate) -> proto::ServiceUpdate {
+    let settings = |(ephemeral, set): (bool, ServiceMetadata)| proto::ServiceSettings {
+        ephemeral,
+        protect_threshold: set.protect_threshold.unwrap_or_default(),
+        metadata: labels(&set.metadata),
+    };
+    let removed = update.removed.iter().map(|Address { ip, port, cluster }| address(ip, *port, cluster));
+    proto::ServiceUpdate {
+        service: Some(name(&update.service)),
+        replace: update.replace,
+        settings: update.settings.map(settings),
+        instances: update.instances.iter().map(instance).collect(),
+        removed: removed.collect(),
+    }
+}

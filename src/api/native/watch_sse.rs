@@ -1,0 +1,135 @@
+//! `GET /roster/v1/watch`: services and their changes as server-sent events.
+
+use std::convert::Infallible;
+
+use axum::{
+    http::StatusCode,
+    response::{IntoResponse, Response, Sse, sse::Event},
+};
+use futures_util::stream;
+use serde::Serialize;
+use serde_json::json;
+
+use crate::{
+    api::http::{ApiError, bad_request, context::Context},
+    engine::registry::Scope,
+    model::{Address, Millis, ServiceKey},
+    ops::watch::{Known, ServiceUpdate, Update, WatchError, WatchedInstance},
+    wire::{Host, MetadataJson},
+};
+
+/// The header in which a client that was disconnected repeats the last revision.
+const LAST_EVENT: &str = "Last-Event-ID";
+
+impl From<WatchError> for ApiError {
+    fn from(refusal: WatchError) -> Self {
+        Self(StatusCode::SERVICE_UNAVAILABLE, refusal.to_string())
+    }
+}
+
+/// The name of a service.
+#[derive(Serialize)]
+struct Name<'a> {
+    namespace: &'a str,
+    group: &'a str,
+    service: &'a str,
+}
+
+/// A new or changed service. Instances are as in lists.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Changed<'a> {
+    #[serde(flatten)]
+    name: Name<'a>,
+    replace: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ephemeral: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    protect_threshold: Option<f64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    metadata: Option<MetadataJson<'a>>,
+    hosts: Vec<Shown<'a>>,
+    removed: Vec<Removed<'a>>,
+}
+
+/// An instance as in lists, and what health checks found out about it.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Shown<'a> {
+    #[serde(flatten)]
+    host: Host<'a>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    health_reason: Option<&'a str>,
+    /// Milliseconds since 1970.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    health_since: Option<Millis>,
+}
+
+/// An instance that is gone.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Removed<'a> {
+    ip: &'a str,
+    port: u16,
+    cluster_name: &'a str,
+}
+
+impl<'a> From<&'a ServiceKey> for Name<'a> {
+    fn from(ServiceKey { namespace, group, name }: &'a ServiceKey) -> Self {
+        Self { namespace, group, service: name }
+    }
+}
+
+impl<'a> From<&'a ServiceUpdate> for Changed<'a> {
+    fn from(update: &'a ServiceUpdate) -> Self {
+        let ServiceUpdate { service, replace, settings, instances, removed } = update;
+        let hosts = instances.iter().map(|WatchedInstance { instance, ephemeral, verdict }| Shown {
+            host: Host::new(service, instance, instance.healthy, *ephemeral),
+            health_reason: verdict.as_ref().map(|verdict| &*verdict.reason),
+            health_since: verdict.as_ref().map(|verdict| verdict.since.millis()),
+        });
+        let removed =
+            removed.iter().map(|Address { ip, port, cluster }| Removed { ip, port: *port, cluster_name: cluster });
+        let settings = settings.as_ref();
+        Self {
+            name: Name::from(&**service),
+            replace: *replace,
+            ephemeral: settings.map(|(ephemeral, _)| *ephemeral),
+            protect_threshold: settings.map(|(_, set)| set.protect_threshold.unwrap_or_default()),
+            metadata: settings.map(|(_, set)| MetadataJson(&set.metadata)),
+            hosts: hosts.collect(),
+            removed: removed.collect(),
+        }
+    }
+}
+
+fn event(update: &Update) -> Event {
+    let encoded = |kind: &str, data: serde_json::Result<String>| {
+        Event::default().event(kind).data(data.expect("own types have text keys and finite numbers"))
+    };
+    match update {
+        Update::Reset(reason) => encoded("reset", serde_json::to_string(&json!({"reason": reason}))),
+        Update::Service(update) => encoded("service", serde_json::to_string(&Changed::from(update))),
+        Update::Gone(service) => encoded("gone", serde_json::to_string(&Name::from(&**service))),
+        Update::Revision(state) => {
+            encoded("revision", serde_json::to_string(&json!({"revision": state.to_string()}))).id(state.to_string())
+        }
+        Update::KeepAlive => Event::default().comment("nothing changed"),
+    }
+}
+
+/// `GET /roster/v1/watch?namespace=&group=&service=&revision=`: sends services as server-sent events, and then their changes.
+pub(crate) async fn watch(context: &Context) -> Result<Response, ApiError> {
+    let Context { api, params, .. } = context;
+    let names = [params.text("namespace"), params.text("group"), params.text("service")];
+    let scope = Scope::parse(names[0], names[1], names[2]).map_err(bad_request)?;
+    let last =
+        context.head.headers.get(LAST_EVENT).and_then(|value| value.to_str().ok()).unwrap_or(params.text("revision"));
+    let known: Known = last.parse().map_err(bad_request)?;
+    let watch = api.watches.begin(scope, known, context.principal.clone()).await?;
+    let events = stream::unfold(watch, |mut watch| async {
+        let update = watch.next().await?;
+        Some((Ok::<_, Infallible>(event(&update)), watch))
+    });
+    Ok(Sse::new(events).into_response())
+}

@@ -1,0 +1,190 @@
+//! The client of one stream: what it asked for, and the services behind it.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use compact_str::CompactString;
+use tokio::time::{Instant, sleep_until};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::{
+    api::xds::{
+        Source, name, resource,
+        resource::Kind,
+        subscription::{Asked, TooManyNamesError},
+    },
+    auth::Principal,
+    model::{HybridTime, ServiceKey},
+    proto::google::protobuf::Any,
+    runtime::connection::{DiscoveryReader, Watch},
+};
+
+/// Pause between two responses with changes, so that many changes are sent together.
+const PAUSE: Duration = Duration::from_millis(100);
+/// A response is sent when it has about this many bytes. Clients read 4 MiB at most.
+const RESPONSE_BYTES: usize = 1 << 20;
+/// The version of resources that depend on their name only.
+const FIXED: u64 = 1;
+
+/// A resource, its name and its version.
+pub(super) struct Resource {
+    pub(super) name: CompactString,
+    pub(super) version: u64,
+    pub(super) content: Any,
+    /// Whether the client had endpoints of a service that has none now.
+    pub(super) is_emptied: bool,
+}
+
+/// The client of one stream.
+pub(super) struct Client {
+    source: Arc<Source>,
+    pub(super) principal: Principal,
+    watch: Watch<Arc<ServiceKey>>,
+    /// What the client has acknowledged.
+    reader: DiscoveryReader,
+    /// The names of endpoints, by service.
+    names: BTreeMap<Arc<ServiceKey>, BTreeSet<CompactString>>,
+    asked: [Asked; Kind::ALL.len()],
+    /// Whether the client gets the clusters of all services.
+    has_everything: bool,
+    last: u64,
+    quiet_until: Instant,
+}
+
+impl Client {
+    pub(super) fn new(source: Arc<Source>, principal: Principal, reader: DiscoveryReader) -> Self {
+        let watch = source.connections.service_watches().begin();
+        let (names, asked) = (BTreeMap::new(), Default::default());
+        Self {
+            source,
+            principal,
+            watch,
+            reader,
+            names,
+            asked,
+            has_everything: false,
+            last: 0,
+            quiet_until: Instant::now(),
+        }
+    }
+
+    pub(super) fn asked(&mut self, kind: Kind) -> &mut Asked {
+        &mut self.asked[kind as usize]
+    }
+
+    /// Watches the services that the client now has names for. To be called after its names changed.
+    pub(super) fn follow(&mut self, kind: Kind) -> Result<(), TooManyNamesError> {
+        let (moved, everything) = (self.asked(kind).take_moved(), self.asked(kind).everything);
+        if kind == Kind::Cluster && everything && !self.has_everything {
+            self.has_everything = true;
+            // First watches and then reads, so that no service is missed.
+            self.watch.add_everything();
+            let all: Vec<ServiceKey> =
+                self.source.services().filter(|service| self.principal.may_read(service)).collect();
+            for service in all {
+                self.asked(kind).add(name::of(&service).into(), None, false)?;
+            }
+        }
+        if kind == Kind::Endpoints {
+            moved.into_iter().for_each(|(name, is_there)| self.watch_endpoints(name, is_there));
+        }
+        Ok(())
+    }
+
+    fn watch_endpoints(&mut self, name: CompactString, is_there: bool) {
+        let Ok(service) = name::service(&name).map(Arc::new) else { return };
+        if is_there {
+            self.watch.add(service.clone());
+            self.reader.follow(&service);
+            self.names.entry(service).or_default().insert(name);
+        } else if let Some(names) = self.names.get_mut(&service) {
+            names.remove(&name);
+            if names.is_empty() {
+                self.names.remove(&service);
+                self.watch.remove(&service);
+                self.reader.ignore(&service);
+            }
+        }
+    }
+
+    /// Waits until a service changes, and notes which names that affects.
+    pub(super) async fn changed(&mut self) {
+        sleep_until(self.quiet_until).await;
+        for service in self.watch.changed().await {
+            for name in self.names.get(&service).into_iter().flatten() {
+                self.asked[Kind::Endpoints as usize].changed(name);
+            }
+            let clusters = &self.asked[Kind::Cluster as usize];
+            if clusters.everything && self.source.is_listed(&service) && self.principal.may_read(&service) {
+                // A client with too many names gets no more.
+                let _ = self.asked(Kind::Cluster).add(name::of(&service).into(), None, false);
+            }
+        }
+        self.quiet_until = Instant::now() + PAUSE;
+    }
+
+    /// The next response: its kind, its number, and the resources that changed.
+    pub(super) fn due(&mut self) -> Option<(Kind, u64, Vec<Resource>)> {
+        for kind in Kind::ALL {
+            if !self.asked[kind as usize].is_due() {
+                continue;
+            }
+            let (mut resources, mut bytes) = (Vec::new(), 0);
+            while bytes < RESPONSE_BYTES
+                && let Some((name, known)) = self.asked(kind).take_due()
+            {
+                // First the revision and then the endpoints, so that the endpoints are never older.
+                let revision = if kind == Kind::Endpoints { self.revision(&name) } else { None };
+                let (content, version) = self.resource(kind, &name);
+                match revision {
+                    Some((service, revision)) if known == Some(version) => self.reader.unchanged(&service, revision),
+                    Some((service, revision)) => self.reader.sent(&service, self.last + 1, revision),
+                    None => {}
+                }
+                if known != Some(version) {
+                    bytes += content.value.len();
+                    self.asked(kind).sent(&name, version);
+                    let is_emptied = kind == Kind::Endpoints && known.is_some() && version == xxh3_64(&[]);
+                    resources.push(Resource { name, version, content, is_emptied });
+                }
+            }
+            let must_answer = std::mem::take(&mut self.asked(kind).unanswered);
+            if must_answer || !resources.is_empty() {
+                self.last += 1;
+                self.asked(kind).last = self.last;
+                return Some((kind, self.last, resources));
+            }
+        }
+        None
+    }
+
+    /// The client answered a response without an error.
+    pub(super) fn acked(&mut self, kind: Kind, nonce: &str) {
+        if let (Kind::Endpoints, Ok(number)) = (kind, nonce.parse()) {
+            self.reader.acked(number);
+        }
+    }
+
+    /// The service behind a name of endpoints, and its revision.
+    fn revision(&self, name: &str) -> Option<(Arc<ServiceKey>, HybridTime)> {
+        let service = Arc::new(name::service(name).ok()?);
+        let found = self.source.connections.runtime().reader().service(&service).ok()?;
+        Some((service, found?.1.revision))
+    }
+
+    /// A resource with its version.
+    pub(super) fn resource(&self, kind: Kind, name: &str) -> (Any, u64) {
+        match kind {
+            Kind::Listener => (resource::listener(name), FIXED),
+            Kind::Cluster => (resource::cluster(name), FIXED),
+            Kind::Endpoints => {
+                let service = name::service(name).ok().filter(|service| self.principal.may_read(service));
+                let endpoints = service.map(|service| self.source.endpoints(&service)).unwrap_or_default();
+                (resource::assignment(name, &endpoints), xxh3_64(&endpoints))
+            }
+        }
+    }
+}

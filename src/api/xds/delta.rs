@@ -1,0 +1,71 @@
+//! The "delta" form, which Envoy uses. A request adds and removes names, and a response has what changed.
+
+use crate::{
+    api::xds::{
+        client::Client,
+        resource::Kind,
+        stream::{Form, note_refusal},
+        subscription::TooManyNamesError,
+    },
+    proto::{
+        xds,
+        xds::{DeltaDiscoveryRequest, DeltaDiscoveryResponse},
+    },
+};
+
+pub(super) struct Delta(pub(super) Client);
+
+impl Form for Delta {
+    type Request = DeltaDiscoveryRequest;
+    type Response = DeltaDiscoveryResponse;
+
+    fn client(&mut self) -> &mut Client {
+        &mut self.0
+    }
+
+    fn take(&mut self, request: DeltaDiscoveryRequest) -> Result<(), TooManyNamesError> {
+        note_refusal(&request.type_url, request.error_detail.as_ref().map(|error| error.message.as_str()));
+        let Some(kind) = Kind::of(&request.type_url) else { return Ok(()) };
+        if request.error_detail.is_none() {
+            self.0.acked(kind, &request.response_nonce);
+        }
+        let asked = self.0.asked(kind);
+        let is_first = asked.last == 0 && request.response_nonce.is_empty();
+        let names_nothing =
+            request.resource_names_subscribe.is_empty() && request.resource_names_unsubscribe.is_empty();
+        if is_first {
+            let everything = names_nothing && kind != Kind::Endpoints;
+            asked.everything |= everything;
+            // An empty response tells the client that there is nothing else.
+            asked.unanswered = everything;
+            for (name, version) in request.initial_resource_versions {
+                asked.add(name.into(), u64::from_str_radix(&version, 16).ok(), false)?;
+            }
+        }
+        for name in request.resource_names_subscribe {
+            if name == "*" {
+                (asked.everything, asked.unanswered) = (kind != Kind::Endpoints, true);
+            } else {
+                asked.add(name.into(), None, true)?;
+            }
+        }
+        request.resource_names_unsubscribe.iter().for_each(|name| asked.remove(name));
+        self.0.follow(kind)
+    }
+
+    fn response(&mut self) -> Option<DeltaDiscoveryResponse> {
+        let (kind, number, changed) = self.0.due()?;
+        let resources = changed.into_iter().map(|one| xds::Resource {
+            name: one.name.into(),
+            version: format!("{:x}", one.version),
+            resource: Some(one.content),
+        });
+        Some(DeltaDiscoveryResponse {
+            system_version_info: number.to_string(),
+            resources: resources.collect(),
+            type_url: kind.type_url().to_owned(),
+            nonce: number.to_string(),
+            removed_resources: Vec::new(),
+        })
+    }
+}

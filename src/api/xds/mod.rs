@@ -1,0 +1,191 @@
+//! xDS: gRPC clients find services with `xds:///orders`, and Envoy gets all of them on one stream.
+//!
+//! The services are read-only views of the registry, without the node's lock. A stream has no queue: it knows which names may have
+//! changed, and reads their newest state when the client takes the next response.
+//!
+//! - `name.rs`: the names of services.
+//! - `resource.rs`: what is sent.
+//! - `subscription.rs`: who gets an answer, and when.
+//! - `stream.rs`: the work of a stream.
+//! - `sotw.rs` and `delta.rs`: the two forms of the protocol.
+
+mod client;
+mod delta;
+mod name;
+mod resource;
+mod sotw;
+mod stream;
+mod subscription;
+
+use std::{collections::BTreeMap, sync::Arc};
+
+pub use resource::{Kind, assignment, cluster, listener};
+pub use subscription::{Asked, TooManyNamesError};
+
+use ::metrics::gauge;
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tonic::{Request, Response, Status, Streaming, async_trait};
+
+use crate::{
+    api::{
+        nacos::grpc::authorization,
+        xds::{
+            client::Client,
+            delta::Delta,
+            sotw::State,
+            stream::{Responses, respond},
+        },
+    },
+    auth::Authorizer,
+    cluster::raft::Agreement,
+    model::{HybridTime, ServiceKey, limits},
+    proto::xds::{
+        DeltaDiscoveryRequest, DeltaDiscoveryResponse, DiscoveryRequest, DiscoveryResponse,
+        aggregated_discovery_service_server::{AggregatedDiscoveryService, AggregatedDiscoveryServiceServer},
+    },
+    runtime::{
+        connection::{Connection, Connections, Quota, Share},
+        metrics::names,
+    },
+    wire::peer::Phase,
+};
+
+/// The path of the methods.
+const AGGREGATED: &str = "/envoy.service.discovery.v3.AggregatedDiscoveryService/";
+/// The same methods for clients that ask for endpoints only.
+const ENDPOINTS: &str = "/envoy.service.endpoint.v3.EndpointDiscoveryService/";
+
+/// The path at which [`Xds::service`] serves a request to `path`. None if it is not for xDS.
+pub fn served_path(path: &str) -> Option<&'static str> {
+    let method = path.strip_prefix(AGGREGATED).or_else(|| path.strip_prefix(ENDPOINTS))?;
+    match method {
+        "StreamAggregatedResources" | "StreamEndpoints" => {
+            Some("/envoy.service.discovery.v3.AggregatedDiscoveryService/StreamAggregatedResources")
+        }
+        "DeltaAggregatedResources" | "DeltaEndpoints" => {
+            Some("/envoy.service.discovery.v3.AggregatedDiscoveryService/DeltaAggregatedResources")
+        }
+        _ => None,
+    }
+}
+
+/// The services as all streams see them.
+struct Source {
+    connections: Arc<Connections>,
+    authorizer: Arc<Authorizer>,
+    /// The encoded endpoints of each service, with its revision.
+    encoded: Mutex<BTreeMap<ServiceKey, (HybridTime, Bytes)>>,
+}
+
+impl Source {
+    /// All services that lists show.
+    fn services(&self) -> impl Iterator<Item = ServiceKey> {
+        let views = self.connections.runtime().reader().complete();
+        let all = views.into_iter().flat_map(|views| views.services(None));
+        all.filter(|service| service.view().listed).map(|service| ServiceKey::clone(&service.key))
+    }
+
+    fn is_listed(&self, service: &ServiceKey) -> bool {
+        let found = self.connections.runtime().reader().service(service);
+        found.is_ok_and(|found| found.is_some_and(|(_, view)| view.listed))
+    }
+
+    /// The encoded endpoints of a service. They are encoded once for all streams. Empty if the service does not exist.
+    fn endpoints(&self, service: &ServiceKey) -> Bytes {
+        let Ok(Some((_, view))) = self.connections.runtime().reader().service(service) else { return Bytes::new() };
+        if let Some((revision, endpoints)) = self.encoded.lock().get(service)
+            && *revision == view.revision
+        {
+            return endpoints.clone();
+        }
+        let endpoints = resource::endpoints(view.callable().iter().map(|instance| &**instance));
+        let mut encoded = self.encoded.lock();
+        if encoded.len() >= limits::XDS_ENCODED {
+            encoded.clear();
+        }
+        encoded.insert(service.clone(), (view.revision, endpoints.clone()));
+        endpoints
+    }
+}
+
+/// Serves xDS on the gRPC port.
+pub struct Xds {
+    source: Arc<Source>,
+    group: Arc<dyn Agreement>,
+    streams: Arc<Quota>,
+}
+
+/// Held as long as a stream is open.
+struct Open {
+    _permit: Share,
+    /// While this exists, the node says which services change.
+    _changes: Arc<()>,
+}
+
+impl Open {
+    fn new(permit: Share, changes: Arc<()>) -> Self {
+        gauge!(names::XDS_STREAMS).increment(1.0);
+        Self { _permit: permit, _changes: changes }
+    }
+}
+
+impl Drop for Open {
+    fn drop(&mut self) {
+        gauge!(names::XDS_STREAMS).decrement(1.0);
+    }
+}
+
+impl Xds {
+    /// The service for [`served_path`].
+    pub fn service(
+        connections: Arc<Connections>,
+        group: Arc<dyn Agreement>,
+        authorizer: Arc<Authorizer>,
+    ) -> AggregatedDiscoveryServiceServer<Self> {
+        let source = Arc::new(Source { connections, authorizer, encoded: Mutex::default() });
+        let streams = Quota::new(limits::XDS_STREAMS);
+        AggregatedDiscoveryServiceServer::new(Self { source, group, streams })
+    }
+
+    /// Admits a client, and waits until this node has the lists of the cluster. Until then clients go on with what they have.
+    async fn admit<T>(&self, request: &Request<T>) -> Result<(Client, Open), Status> {
+        let connection =
+            request.extensions().get::<Arc<Connection>>().ok_or_else(|| Status::internal("no connection"))?;
+        let runtime = self.source.connections.runtime();
+        let mut cluster = runtime.cluster_changes();
+        let served = cluster.wait_for(|cluster| cluster.phase != Phase::Loading).await;
+        served.map_err(|_| Status::unavailable("this node stops"))?;
+        self.group.recovered().await;
+        let principal =
+            authorization::watcher(&self.source.authorizer, request.metadata().as_ref(), request.extensions())?;
+        let permit = self.streams.take(principal.party(), 1);
+        let permit = permit.ok_or_else(|| Status::resource_exhausted("this caller has too many streams for xDS"))?;
+        let open = Open::new(permit, runtime.reader().watch_services());
+        connection.set_discovery();
+        let reader = self.source.connections.discovery_readers().begin(connection.id().as_str());
+        Ok((Client::new(self.source.clone(), principal, reader), open))
+    }
+}
+
+#[async_trait]
+impl AggregatedDiscoveryService for Xds {
+    type StreamAggregatedResourcesStream = Responses<DiscoveryResponse>;
+    type DeltaAggregatedResourcesStream = Responses<DeltaDiscoveryResponse>;
+
+    async fn stream_aggregated_resources(
+        &self,
+        request: Request<Streaming<DiscoveryRequest>>,
+    ) -> Result<Response<Self::StreamAggregatedResourcesStream>, Status> {
+        let (client, open) = self.admit(&request).await?;
+        Ok(Response::new(respond(State::new(client), request.into_inner(), open)))
+    }
+
+    async fn delta_aggregated_resources(
+        &self,
+        request: Request<Streaming<DeltaDiscoveryRequest>>,
+    ) -> Result<Response<Self::DeltaAggregatedResourcesStream>, Status> {
+        let (client, open) = self.admit(&request).await?;
+        Ok(Response::new(respond(Delta(client), request.into_inner(), open)))
+    }
+}

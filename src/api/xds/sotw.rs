@@ -1,0 +1,78 @@
+//! The "state of the world" form, which all gRPC clients use. A request has all names of one kind. A response has all listeners or
+//! clusters, but only those endpoints that changed.
+
+use std::collections::BTreeSet;
+
+use compact_str::CompactString;
+
+use crate::{
+    api::xds::{
+        client::{Client, Resource},
+        resource::Kind,
+        stream::{Form, note_refusal},
+        subscription::TooManyNamesError,
+    },
+    proto::xds::{DiscoveryRequest, DiscoveryResponse},
+};
+
+pub(super) struct State {
+    client: Client,
+    /// grpc-java goes on calling the last endpoints of a service, until its cluster is gone for one response.
+    forgets_slowly: bool,
+    /// Clusters to leave out of the next response.
+    hidden: BTreeSet<CompactString>,
+}
+
+impl Form for State {
+    type Request = DiscoveryRequest;
+    type Response = DiscoveryResponse;
+
+    fn client(&mut self) -> &mut Client {
+        &mut self.client
+    }
+
+    fn take(&mut self, request: DiscoveryRequest) -> Result<(), TooManyNamesError> {
+        self.forgets_slowly |= request.node.is_some_and(|node| node.user_agent_name == "gRPC Java");
+        note_refusal(&request.type_url, request.error_detail.as_ref().map(|error| error.message.as_str()));
+        // Clients also ask for kinds that Roster does not have. Nobody waits for an answer.
+        let Some(kind) = Kind::of(&request.type_url) else { return Ok(()) };
+        if request.error_detail.is_none() {
+            self.client.acked(kind, &request.response_nonce);
+        }
+        self.client.asked(kind).set(kind, &request.response_nonce, request.resource_names)?;
+        self.client.follow(kind)
+    }
+
+    fn response(&mut self) -> Option<DiscoveryResponse> {
+        let (kind, number, changed) = self.client.due()?;
+        let resources = if kind == Kind::Endpoints {
+            self.hide_emptied(&changed);
+            changed.into_iter().map(|resource| resource.content).collect()
+        } else {
+            // Whatever is missing counts as deleted.
+            let hidden = if kind == Kind::Cluster { std::mem::take(&mut self.hidden) } else { BTreeSet::new() };
+            let asked = self.client.asked(kind);
+            asked.answer_all();
+            asked.unanswered = !hidden.is_empty();
+            let names: Vec<CompactString> = asked.names().cloned().collect();
+            let shown = names.iter().filter(|name| !hidden.contains(*name));
+            shown.map(|name| self.client.resource(kind, name).0).collect()
+        };
+        let (version_info, type_url) = (number.to_string(), kind.type_url().to_owned());
+        Some(DiscoveryResponse { nonce: version_info.clone(), version_info, resources, type_url })
+    }
+}
+
+impl State {
+    pub(super) fn new(client: Client) -> Self {
+        Self { client, forgets_slowly: false, hidden: BTreeSet::new() }
+    }
+
+    /// Leaves the clusters of services without endpoints out of the next response, for clients that need it.
+    fn hide_emptied(&mut self, changed: &[Resource]) {
+        let clusters = self.client.asked(Kind::Cluster);
+        let emptied = changed.iter().filter(|one| self.forgets_slowly && one.is_emptied && clusters.has(&one.name));
+        self.hidden.extend(emptied.map(|one| one.name.clone()));
+        clusters.unanswered |= !self.hidden.is_empty();
+    }
+}

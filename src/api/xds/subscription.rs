@@ -1,0 +1,167 @@
+//! What the client of one stream asked for, and what it has. Both forms of the protocol use it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use compact_str::CompactString;
+
+use crate::{api::xds::resource::Kind, model::limits};
+
+/// Resources of one kind.
+#[derive(Debug, Default)]
+pub struct Asked {
+    /// Each name, with the version that the client has. None if it must get an answer.
+    names: BTreeMap<CompactString, Option<u64>>,
+    /// Names that may have changed since the last response.
+    due: BTreeSet<CompactString>,
+    /// Whether the client wants everything. Only Envoy asks for that, and only for clusters.
+    pub(super) everything: bool,
+    /// The number of the last response. 0 before the first one.
+    pub(super) last: u64,
+    /// Whether a response must follow, even an empty one.
+    pub(super) unanswered: bool,
+    /// Names that were added or removed, and whether they are there now.
+    moved: BTreeMap<CompactString, bool>,
+}
+
+/// The client asks for too many names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("one stream may have {most} names, and this would be more", most = limits::XDS_NAMES)]
+pub struct TooManyNamesError;
+
+impl Asked {
+    /// Handles a request that has all names (state of the world). `nonce` is that of the response that it answers.
+    pub fn set(&mut self, kind: Kind, nonce: &str, names: Vec<String>) -> Result<(), TooManyNamesError> {
+        let is_first = nonce.is_empty();
+        if !is_first && nonce != self.last.to_string() {
+            // It crossed a newer response, and the client will answer that one, too.
+            return Ok(());
+        }
+        self.everything |= is_first && names.is_empty() && kind != Kind::Endpoints;
+        let names: BTreeSet<CompactString> = names.into_iter().map(CompactString::from).collect();
+        let is_same = names.len() == self.names.len() && names.iter().all(|name| self.names.contains_key(name));
+        if is_same && !is_first {
+            return Ok(());
+        }
+        let gone: Vec<CompactString> = self.names.keys().filter(|name| !names.contains(*name)).cloned().collect();
+        gone.iter().for_each(|name| self.remove(name));
+        for name in names {
+            self.add(name, None, is_first)?;
+        }
+        self.unanswered |= is_first;
+        Ok(())
+    }
+
+    /// Adds a name. If the client has it already, it gets an answer only if `again`.
+    pub(super) fn add(
+        &mut self,
+        name: CompactString,
+        version: Option<u64>,
+        again: bool,
+    ) -> Result<(), TooManyNamesError> {
+        if !self.names.contains_key(&name) || again {
+            if self.names.len() >= limits::XDS_NAMES {
+                return Err(TooManyNamesError);
+            }
+            self.names.insert(name.clone(), version);
+            self.moved.insert(name.clone(), true);
+            self.due.insert(name);
+        }
+        Ok(())
+    }
+
+    /// The client does not want it any more.
+    pub(super) fn remove(&mut self, name: &str) {
+        self.names.remove(name);
+        self.due.remove(name);
+        self.moved.insert(name.into(), false);
+    }
+
+    /// Takes the names that were added or removed since the last call, and whether they are there now.
+    pub(super) fn take_moved(&mut self) -> BTreeMap<CompactString, bool> {
+        std::mem::take(&mut self.moved)
+    }
+
+    /// Something that a name stands for may have changed.
+    pub(super) fn changed(&mut self, name: &str) {
+        if self.names.contains_key(name) {
+            self.due.insert(name.into());
+        }
+    }
+
+    /// The next response has all names.
+    pub(super) fn answer_all(&mut self) {
+        self.due.clear();
+    }
+
+    /// Whether the client wants it.
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.names.contains_key(name)
+    }
+
+    /// All names.
+    pub(super) fn names(&self) -> impl Iterator<Item = &CompactString> {
+        self.names.keys()
+    }
+
+    /// Whether a response is due.
+    pub(super) fn is_due(&self) -> bool {
+        self.unanswered || !self.due.is_empty()
+    }
+
+    /// Takes the next name that may have changed, with the version that the client has.
+    pub fn take_due(&mut self) -> Option<(CompactString, Option<u64>)> {
+        let name = self.due.pop_first()?;
+        let version = *self.names.get(&name)?;
+        Some((name, version))
+    }
+
+    /// The client gets this version of a name.
+    pub(super) fn sent(&mut self, name: &str, version: u64) {
+        if let Some(known) = self.names.get_mut(name) {
+            *known = Some(version);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn set(asked: &mut Asked, nonce: &str, names: &[&str]) -> Vec<CompactString> {
+        asked.set(Kind::Endpoints, nonce, names.iter().map(ToString::to_string).collect()).expect("few");
+        std::iter::from_fn(|| asked.take_due()).map(|(name, _)| name).collect()
+    }
+
+    #[test]
+    fn only_new_names_get_an_answer() {
+        let mut asked = Asked::default();
+        assert_eq!(set(&mut asked, "", &["a"]), ["a"]);
+        asked.last = 3;
+        assert!(set(&mut asked, "3", &["a"]).is_empty(), "an ack");
+        assert!(set(&mut asked, "2", &["a", "b"]).is_empty(), "a newer response is under way");
+        // grpc-js refuses a response and asks for another name in one request.
+        assert_eq!(set(&mut asked, "3", &["a", "b"]), ["b"]);
+        assert!(set(&mut asked, "3", &["b"]).is_empty());
+        assert_eq!(set(&mut asked, "3", &["a", "b"]), ["a"], "also if it is the same as before");
+        assert_eq!(set(&mut asked, "", &["a", "b"]), ["a", "b"], "a new stream may repeat everything");
+    }
+
+    #[test]
+    fn only_the_first_request_can_ask_for_everything() {
+        let mut asked = Asked::default();
+        asked.set(Kind::Cluster, "", Vec::new()).expect("few");
+        assert!(asked.everything && asked.unanswered);
+        let mut asked = Asked::default();
+        asked.set(Kind::Cluster, "", vec!["a".into()]).expect("few");
+        asked.last = 1;
+        asked.set(Kind::Cluster, "1", Vec::new()).expect("few");
+        assert!(!asked.everything && asked.names().next().is_none(), "none any more");
+    }
+
+    #[test]
+    fn the_number_of_names_is_limited() {
+        let mut asked = Asked::default();
+        let names = (0..=limits::XDS_NAMES).map(|number| number.to_string()).collect();
+        assert_eq!(asked.set(Kind::Endpoints, "", names), Err(TooManyNamesError));
+    }
+}

@@ -1,0 +1,199 @@
+//! Who sends a request, and the proof that they may do what it says.
+
+use std::{fmt, net::IpAddr, ops::Deref, sync::Arc};
+
+use compact_str::CompactString;
+
+use crate::{
+    auth::{AuthError, AuthMode, Authorizer, TokenError, audit::AuditEntry},
+    cluster::raft::GroupError,
+    engine::{
+        acl::{Need, OperationId, Protected, Session, Target, Visibility},
+        node::{Input, Poll},
+    },
+    model::{ChangedBy, Requester, ServiceKey},
+    runtime::connection::{Party, Share},
+};
+
+/// A value that its sender may read or execute. Only a [`Principal`] can create this, and nobody can change the value inside.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Authorized<T> {
+    value: T,
+}
+
+impl<T> Authorized<T> {
+    /// Takes the value, to execute it.
+    pub fn into_inner(self) -> T {
+        self.value
+    }
+}
+
+impl<T> Deref for Authorized<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.value
+    }
+}
+
+impl<T: fmt::Display> fmt::Display for Authorized<T> {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.value.fmt(out)
+    }
+}
+
+impl Protected for Input {
+    fn target(&self) -> Target {
+        match self {
+            Self::Write(write) => write.service.target(),
+            _ => Target::Server,
+        }
+    }
+}
+
+impl Protected for Poll {
+    fn target(&self) -> Target {
+        self.service.target()
+    }
+}
+
+#[derive(Clone)]
+pub(super) enum Identity {
+    /// The request has no valid login, for this reason.
+    Anonymous(Box<AuthError>),
+    User(Session),
+    /// A node of the cluster, or anybody while `auth` is off.
+    Trusted,
+}
+
+/// The sender of a request. Each decision uses the permissions of that moment, so a principal may be kept for a stream.
+#[derive(Clone)]
+pub struct Principal {
+    pub(super) authorizer: Arc<Authorizer>,
+    pub(super) identity: Identity,
+    pub(super) address: IpAddr,
+}
+
+impl Principal {
+    /// Decides whether the sender may perform an operation on a value. A refusal is recorded.
+    pub fn authorize<T: Protected>(&self, operation: OperationId, value: T) -> Result<Authorized<T>, AuthError> {
+        if let Err(error) = self.decide(operation, &value) {
+            self.authorizer.refuse(error, operation, &value.target(), self.address)?;
+        }
+        Ok(Authorized { value })
+    }
+
+    /// Like [`Principal::authorize`], for parts of an answer that are left out without the permission. Nothing is recorded.
+    pub fn filter<T: Protected>(&self, operation: OperationId, value: T) -> Option<Authorized<T>> {
+        (!self.is_restricted() || self.decide(operation, &value).is_ok()).then_some(Authorized { value })
+    }
+
+    /// Whether the sender may see a service.
+    pub fn may_read(&self, service: &ServiceKey) -> bool {
+        self.filter(OperationId::Subscribe, service).is_some()
+    }
+
+    /// Whether the sender may do everything.
+    pub fn is_admin(&self) -> bool {
+        !self.is_restricted() || self.session().is_some_and(|session| self.authorizer.rules().is_admin(&session.user))
+    }
+
+    /// Refuses a sender without a login if the operation needs one. This comes before the work of decoding a request.
+    pub fn require_login(&self, operation: OperationId) -> Result<(), AuthError> {
+        if self.is_restricted() && self.session().is_none() {
+            self.authorize(operation, Target::Server)?;
+        }
+        Ok(())
+    }
+
+    fn decide(&self, operation: OperationId, value: &impl Protected) -> Result<(), AuthError> {
+        let session = match &self.identity {
+            Identity::Trusted => return Ok(()),
+            _ if operation.need() == Need::Nothing && value.target() == Target::Server => return Ok(()),
+            Identity::Anonymous(why) => return Err(AuthError::clone(why)),
+            Identity::User(session) => session,
+        };
+        let rules = self.authorizer.rules();
+        if !rules.is_valid(session) {
+            Err(TokenError::Invalid.into())
+        } else if !rules.allows(&session.user, operation, &value.target()) {
+            Err(AuthError::Denied(session.user.clone()))
+        } else {
+            Ok(())
+        }
+    }
+
+    pub(super) fn is_restricted(&self) -> bool {
+        self.authorizer.mode == AuthMode::On && !matches!(self.identity, Identity::Trusted)
+    }
+
+    /// Whether the login has ended since it was checked.
+    pub fn is_revoked(&self) -> bool {
+        self.is_restricted() && self.session().is_none_or(|session| !self.authorizer.rules().is_valid(session))
+    }
+
+    /// Completes when the login has ended.
+    pub async fn revoked(&self) {
+        // The sender lives as long as this principal.
+        let _ = self.authorizer.changes.subscribe().wait_for(|()| self.is_revoked()).await;
+    }
+
+    /// The login. `None` says nothing about what the sender may do.
+    pub fn session(&self) -> Option<&Session> {
+        match &self.identity {
+            Identity::User(session) => Some(session),
+            Identity::Anonymous(_) | Identity::Trusted => None,
+        }
+    }
+
+    /// The name of the user, for records.
+    pub fn user(&self) -> Option<CompactString> {
+        self.session().map(|session| session.user.clone())
+    }
+
+    /// The address of the sender.
+    pub fn address(&self) -> IpAddr {
+        self.address
+    }
+
+    /// Which services the sender may see.
+    pub fn visibility(&self) -> Visibility {
+        if self.is_restricted() {
+            self.user().map_or(Visibility::Nothing, Visibility::User)
+        } else {
+            Visibility::Everything
+        }
+    }
+
+    /// Who is charged for what the sender uses.
+    pub fn party(&self) -> Party {
+        match self.visibility() {
+            Visibility::Nothing => Party::Anonymous(self.address.into()),
+            Visibility::User(user) => Party::User(user),
+            Visibility::Everything => Party::Address(self.address.into()),
+        }
+    }
+
+    /// Takes one of the places for proposals in progress.
+    pub fn begin_proposal(&self) -> Result<Share, GroupError> {
+        self.authorizer.proposals.take(self.party(), 1).ok_or(GroupError::Busy)
+    }
+
+    /// An entry of the audit trail for what the sender does now, without details.
+    pub fn audit_entry(&self, operation: OperationId, target: &Target) -> AuditEntry {
+        let (at, user, from) = (self.authorizer.runtime.clock().now().wall, self.user(), self.address);
+        let (operation, target) = (operation.name().into(), target.to_string().into());
+        let (agent, request, before, after, status) = Default::default();
+        AuditEntry { at, user, from, agent, operation, target, request, before, after, status, count: 1 }
+    }
+
+    /// The sender as the cause of a deregistration.
+    pub fn requester(&self) -> Requester {
+        Requester { address: self.address, user: self.user() }
+    }
+
+    /// The sender as the author of a document that changes now.
+    pub fn author(&self) -> ChangedBy {
+        ChangedBy::new(self.authorizer.runtime.clock().now().wall, self.user(), self.address)
+    }
+}

@@ -1,0 +1,152 @@
+//! `roster bench document`: changes a document and an instance in turn, and measures when each client is told.
+//!
+//! Each client subscribes to the service and listens to the document. The list of the service has about as many bytes as the
+//! document. The time begins when the publisher gets its response. The report also has the memory of the documents and their
+//! listeners, if the process id of the server is given.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Result, ensure};
+use tokio::{task::JoinSet, time};
+
+use super::{
+    push::{Inbox, quiet},
+    report::{Latencies, Run, latencies, record},
+    session::Session,
+};
+use crate::chaos::client::{
+    Client,
+    message::Instance,
+    stream::{Push, ignore_pushes},
+};
+
+/// About the bytes of one instance in a list.
+const HOST_BYTES: usize = 320;
+
+#[derive(Clone, Debug, clap::Args)]
+pub struct Args {
+    /// Number of connections that subscribe to the service and listen to the document
+    #[arg(long, default_value_t = 1_000)]
+    listeners: usize,
+    /// Number of documents that each connection listens to
+    #[arg(long, default_value_t = 5)]
+    listened: usize,
+    /// Number of documents
+    #[arg(long, default_value_t = 10_000)]
+    documents: usize,
+    /// Bytes of one document
+    #[arg(long, default_value_t = 2_048)]
+    bytes: usize,
+    /// Number of changes of each kind, one after the other
+    #[arg(long, default_value_t = 30)]
+    rounds: u64,
+    /// Pause before each change. It must be longer than the server waits to merge changes
+    #[arg(long, default_value = "300ms", value_parser = humantime::parse_duration)]
+    pause: Duration,
+    /// A push that takes longer counts as lost
+    #[arg(long, default_value = "5s", value_parser = humantime::parse_duration)]
+    wait: Duration,
+}
+
+impl Args {
+    fn text(&self, version: u64) -> String {
+        let mut text = version.to_string();
+        text.extend(std::iter::repeat_n('.', self.bytes.saturating_sub(text.len())));
+        text
+    }
+}
+
+/// Returns one run for the changes of the service, and one for those of the document.
+pub async fn run(session: &Session, args: &Args) -> Result<Vec<Run>> {
+    ensure!(
+        args.listeners > 0 && args.documents >= args.listened && args.listened > 0,
+        "there is nothing to listen to"
+    );
+    let publisher = session.connect(ignore_pushes()).await?;
+    let inbox = Arc::new(Inbox::default());
+    let clients = session.connect_all(args.listeners, |number| inbox.push_handler(number)).await?;
+    let memory = session.meter()?;
+    session.phase("documents", args.documents as u64);
+    for number in 0..args.documents {
+        publisher.publish_document(&session.service(number), &args.text(0)).await?;
+        session.progress.inc(1);
+    }
+    let service = session.service(0);
+    let clients = listen(session, args, clients, &service).await?;
+    quiet(session).await?;
+    let memory = memory.read();
+
+    let instances: Vec<Instance> =
+        (1..(args.bytes / HOST_BYTES).max(1)).map(|number| Instance::new(number, 8080, 0)).collect();
+    clients[0].batch(&service, &instances).await?;
+    let mut runs = Vec::new();
+    let mut times = [latencies(), latencies()];
+    session.phase("rounds", args.rounds);
+    let meter = session.meter()?;
+    for round in 1..=args.rounds {
+        for (kind, times) in times.iter_mut().enumerate() {
+            time::sleep(args.pause).await;
+            inbox.clear();
+            if kind == 0 {
+                publisher.register(&service, &Instance::new(0, 8080, round)).await?;
+            } else {
+                publisher.publish_document(&service, &args.text(round)).await?;
+            }
+            told(session, args, &inbox, kind == 1, times).await;
+        }
+        session.progress.inc(1);
+    }
+    let usage = meter.read();
+    for (name, times) in ["service", "document"].into_iter().zip(&times) {
+        let run = Run::new(&session.target.name, args.rounds, &usage, &session.tally);
+        runs.push(run.with_latencies(times).headed(name.to_owned()));
+    }
+    if let (Some(before), Some(after)) = (memory.resident_before, memory.resident_after) {
+        runs[1].count("documents_and_listeners_rss_bytes", after.saturating_sub(before));
+    }
+    session.progress.finish_and_clear();
+    Ok(runs)
+}
+
+/// Subscribes each client to the service, and has it listen to some documents.
+async fn listen(session: &Session, args: &Args, clients: Vec<Client>, service: &str) -> Result<Vec<Client>> {
+    let mut tasks = JoinSet::new();
+    for (number, client) in clients.into_iter().enumerate() {
+        let others = (1..args.listened).map(|other| 1 + (number * args.listened + other) % (args.documents - 1).max(1));
+        let documents: Vec<String> = [0].into_iter().chain(others).map(|number| session.service(number)).collect();
+        let service = service.to_owned();
+        tasks.spawn(async move {
+            client.subscribe(&service).await?;
+            client.listen(&documents).await?;
+            Ok::<_, anyhow::Error>(client)
+        });
+    }
+    tasks.join_all().await.into_iter().collect()
+}
+
+/// Waits until all clients are told of the last change, and records how long it took.
+async fn told(session: &Session, args: &Args, inbox: &Inbox, of_document: bool, times: &mut Latencies) {
+    let replied = Instant::now();
+    let until = time::Instant::from_std(replied + args.wait);
+    let mut heard = vec![false; args.listeners];
+    let mut missing = args.listeners;
+    while missing > 0 {
+        let pushes = inbox.take(missing, until).await;
+        if pushes.is_empty() {
+            break;
+        }
+        for (client, Push { arrived, kind, .. }) in pushes {
+            if (kind == "ConfigChangeNotifyRequest") == of_document && !std::mem::replace(&mut heard[client], true) {
+                record(times, arrived.saturating_duration_since(replied));
+                missing -= 1;
+            }
+        }
+    }
+    for client in heard.into_iter().enumerate().filter_map(|(client, heard)| (!heard).then_some(client)) {
+        session.tally.lost(&format!("client {client} was not told within {:?}", args.wait));
+        record(times, args.wait);
+    }
+}

@@ -1,0 +1,165 @@
+//! The checks after all faults are repaired, and the result for each promise.
+
+use std::{collections::BTreeSet, fs, sync::Arc, time::Duration};
+
+use anyhow::Result;
+use clap::ValueEnum;
+use serde::Serialize;
+use serde_json::Value;
+use tokio::time::{Instant, sleep};
+
+use super::{
+    fault::{FaultKind, name},
+    incident::Incident,
+    journal::{Injected, Journal, Promise},
+    nodes::Nodes,
+    persistent::Callers,
+    push_checker::Watch,
+    workload::Truth,
+};
+use crate::chaos::client::message::{Host, View};
+
+/// Longest wait until all nodes agree: the lease of lost connections, and half as much again.
+const BOUND: Duration = Duration::from_secs(60);
+const LOOK: Duration = Duration::from_millis(250);
+
+/// Whether a promise was kept.
+#[derive(Clone, Debug, Serialize)]
+pub struct Check {
+    pub promise: Promise,
+    pub kept: bool,
+    /// The summary of each incident.
+    pub says: Vec<String>,
+}
+
+/// Compares all lists with the expected state until they agree. Returns how long that took.
+pub async fn converge(nodes: &Nodes, watches: &[Arc<Watch>], truth: &Truth, journal: &Journal) -> Option<Duration> {
+    let began = Instant::now();
+    loop {
+        let (lists, pushes) = (lists(nodes, truth).await, pushes(watches, truth));
+        let state = one_state(nodes).await;
+        if lists.is_empty() && pushes.is_empty() && state.is_none() {
+            return Some(began.elapsed());
+        }
+        if began.elapsed() > BOUND {
+            lists.into_iter().chain(state).for_each(|what| journal.violated(Promise::OneView, what));
+            pushes.into_iter().for_each(|what| journal.violated(Promise::FinalPush, what));
+            return None;
+        }
+        sleep(LOOK).await;
+    }
+}
+
+/// Returns the differences between the lists of the nodes and the expected state.
+async fn lists(nodes: &Nodes, truth: &Truth) -> Vec<String> {
+    let mut other = Vec::new();
+    for node in &nodes.all {
+        for (service, hosts) in truth {
+            let target = format!("/nacos/v1/ns/instance/list?serviceName={service}");
+            let shown = nodes.http.get(&node.main, &target).await;
+            let shown = shown.and_then(|value| serde_json::from_value::<View>(value).ok());
+            match shown {
+                Some(view) if view.sorted_hosts() == *hosts => {}
+                Some(view) => {
+                    let who = format!("node {}", node.number + 1);
+                    other.push(differ(&who, service, &view.sorted_hosts(), hosts));
+                }
+                None => other.push(format!("node {} does not list {service}", node.number + 1)),
+            }
+        }
+    }
+    other
+}
+
+/// Returns the differences between the lists of the subscribers and the expected state.
+fn pushes(watches: &[Arc<Watch>], truth: &Truth) -> Vec<String> {
+    let each = watches.iter().flat_map(|watch| truth.iter().map(move |(service, hosts)| (watch, service, hosts)));
+    let other = each.filter_map(|(watch, service, hosts)| {
+        let shown = watch.hosts(service).unwrap_or_default();
+        (shown != *hosts).then(|| differ(&watch.describe(), service, &shown, hosts))
+    });
+    other.collect()
+}
+
+fn differ(who: &str, service: &str, shown: &[Host], truth: &[Host]) -> String {
+    let only = |these: &[Host], those: &[Host]| {
+        let only = these.iter().filter(|host| !those.contains(host));
+        only.map(|host| format!("{}:{}@{}", host.ip, host.port, host.metadata.version)).collect::<Vec<_>>().join(" ")
+    };
+    format!(
+        "{who} lists {service} with the wrong instances [{}] and without [{}]",
+        only(shown, truth),
+        only(truth, shown)
+    )
+}
+
+/// Checks that all nodes have the same raft state. Returns the difference if not.
+async fn one_state(nodes: &Nodes) -> Option<String> {
+    let mut seen = BTreeSet::new();
+    for number in 0..nodes.all.len() {
+        let cluster = nodes.cluster(number).await;
+        let raft = cluster.map(|cluster| cluster["raft"].clone()).unwrap_or(Value::Null);
+        if raft["hash"].is_null() {
+            return Some(format!("node {} is not a member: {}", number + 1, raft["why"]));
+        }
+        seen.insert((raft["applied"].as_u64(), raft["hash"].to_string()));
+    }
+    (seen.len() > 1).then(|| format!("nodes hold different states: {seen:?}"))
+}
+
+/// Checks the histories of persistent instances and documents. Returns the number of operations.
+pub async fn histories(callers: Arc<Callers>, nodes: &Nodes, journal: &Journal) -> Result<usize> {
+    for node in &nodes.all {
+        callers.read_all(&node.main).await?;
+    }
+    let (asked, broken) = tokio::task::spawn_blocking(move || callers.histories.check()).await?;
+    for ((kind, group, number), _) in broken {
+        let what = format!("the history of {kind:?} {number} of chaos-history-{group} is not linearizable");
+        journal.violated(Promise::Linearizable, what);
+    }
+    Ok(asked.values().sum())
+}
+
+/// Searches the logs of the nodes for errors and panics.
+pub fn logs(nodes: &Nodes, journal: &Journal) {
+    let injected = journal.read().injected;
+    for node in &nodes.all {
+        let name = format!("node {}", node.number + 1);
+        let is_broken = |one: &Injected| {
+            matches!(one.fault.kind, FaultKind::FullDisk | FaultKind::FailingSync) && one.target == name
+        };
+        let disk_broke = injected.iter().any(is_broken);
+        let text = fs::read_to_string(&node.log).unwrap_or_default();
+        for line in text.lines().filter(|line| is_alarming(line, disk_broke)) {
+            journal.violated(Promise::Healthy, format!("{name} logged: {line}"));
+        }
+    }
+}
+
+/// Whether a log line is an unexpected error. Errors about a broken disk are expected.
+fn is_alarming(line: &str, disk_broke: bool) -> bool {
+    let said: Value = serde_json::from_str(line).unwrap_or_default();
+    let from = said["target"].as_str().unwrap_or_default();
+    let expected = disk_broke && (from.starts_with("openraft") || from.starts_with("roster::cluster::raft"));
+    line.contains("panicked at") || (said["level"] == "ERROR" && !expected)
+}
+
+/// Records the requested faults that did not happen.
+pub fn coverage(asked: &[FaultKind], journal: &Journal) {
+    let injected = journal.read().injected;
+    for kind in asked {
+        if !injected.iter().any(|one| one.fault.kind == *kind && one.evidence.is_some()) {
+            journal.violated(Promise::Covered, format!("{} did not happen", name(kind)));
+        }
+    }
+}
+
+/// Returns the result for each promise.
+pub fn checks(incidents: &[Incident]) -> Vec<Check> {
+    let check = |promise| {
+        let of_it = incidents.iter().filter(|incident| incident.promise == promise);
+        let says: Vec<String> = of_it.map(Incident::summary).collect();
+        Check { promise, kept: says.is_empty(), says }
+    };
+    Promise::value_variants().iter().copied().map(check).collect()
+}

@@ -1,0 +1,262 @@
+//! A Nacos client for gRPC, with one HTTP/2 connection for its calls and its push stream.
+//!
+//! A call fails when its timeout is over, or when the response has another type than expected or a `resultCode` other than 200.
+//! The client acknowledges every push and sends the same health checks as the SDKs. It never reconnects, because a new
+//! connection is another client for the server. It never retries, because that would hide errors.
+
+pub(crate) mod envelope;
+pub(crate) mod message;
+pub(crate) mod stream;
+pub(crate) mod tally;
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use serde_json::json;
+use tokio::{task::JoinHandle, time};
+use tonic::transport::{Channel, Endpoint};
+
+use super::client::{
+    envelope::{MESSAGE_LIMIT, open, payload},
+    message::{Action, GROUP, Instance, Reply, Request, View},
+    stream::OnPush,
+    tally::{CallError, Tally},
+};
+use crate::proto::request_client::RequestClient;
+
+const HEALTH_CHECK_PERIOD: Duration = Duration::from_secs(5);
+const REGISTRATION_POLL: Duration = Duration::from_millis(10);
+const COMMON_BODY: &[u8] = br#"{"headers":{},"module":"internal"}"#;
+
+/// The address of a server, and the longest wait for a connection or a response.
+#[derive(Clone, Debug)]
+pub struct Address {
+    pub uri: String,
+    pub timeout: Duration,
+    /// The token of a login, which all requests carry.
+    pub token: Option<String>,
+}
+
+/// A client that is connected and set up. The server removes its instances and subscriptions when it is dropped.
+#[derive(Debug)]
+pub struct Client {
+    calls: Arc<Calls>,
+    tasks: [JoinHandle<()>; 2],
+}
+
+#[derive(Debug)]
+struct Calls {
+    grpc: RequestClient<Channel>,
+    timeout: Duration,
+    token: Option<String>,
+    tally: Arc<Tally>,
+    born: Instant,
+    /// In milliseconds since `born`.
+    last_call: AtomicU64,
+}
+
+impl Client {
+    pub async fn connect(address: &Address, tally: Arc<Tally>, on_push: OnPush) -> Result<Self, CallError> {
+        let endpoint = Endpoint::from_shared(address.uri.clone())
+            .map_err(|error| CallError::Failed(format!("{}: {error}", address.uri)))?;
+        let channel = endpoint.connect_timeout(address.timeout).connect().await;
+        let channel =
+            channel.map_err(|error| CallError::Failed(format!("connect to {}: {}", address.uri, chain(&error))))?;
+        Self::over(channel, address.timeout, address.token.clone(), tally, on_push).await
+    }
+
+    /// Sets up a client over an existing connection.
+    pub async fn over(
+        channel: Channel,
+        timeout: Duration,
+        token: Option<String>,
+        tally: Arc<Tally>,
+        on_push: OnPush,
+    ) -> Result<Self, CallError> {
+        let deadline = time::Instant::now() + timeout;
+        let calls = Arc::new(Calls {
+            grpc: RequestClient::new(channel.clone()).max_decoding_message_size(MESSAGE_LIMIT),
+            timeout,
+            token,
+            tally: Arc::clone(&tally),
+            born: Instant::now(),
+            last_call: AtomicU64::new(0),
+        });
+        calls.call("ServerCheckRequest", "ServerCheckResponse", COMMON_BODY).await?;
+        let listener = tokio::spawn(stream::listen(channel, tally, on_push));
+        let keeper = tokio::spawn(Arc::clone(&calls).keep_alive());
+        let client = Self { calls, tasks: [listener, keeper] };
+        client.registered(deadline).await?;
+        Ok(client)
+    }
+
+    /// Whether the push stream is open. If the network is cut, this stays true until a call fails.
+    pub fn is_connected(&self) -> bool {
+        !self.tasks[0].is_finished()
+    }
+
+    /// Waits until the server has processed the set-up message of the stream. Until then it refuses calls with code 301.
+    async fn registered(&self, deadline: time::Instant) -> Result<(), CallError> {
+        loop {
+            match self.calls.health_check().await {
+                Ok(_) => return Ok(()),
+                Err(error) if time::Instant::now() >= deadline => return Err(error),
+                Err(_) => time::sleep(REGISTRATION_POLL).await,
+            }
+        }
+    }
+
+    pub async fn register(&self, service: &str, instance: &Instance) -> Result<(), CallError> {
+        self.send(Request { service, action: Action::Register(instance) }).await.map(drop)
+    }
+
+    pub async fn deregister(&self, service: &str, instance: &Instance) -> Result<(), CallError> {
+        self.send(Request { service, action: Action::Deregister(instance) }).await.map(drop)
+    }
+
+    pub async fn batch(&self, service: &str, instances: &[Instance]) -> Result<(), CallError> {
+        self.send(Request { service, action: Action::Batch(instances) }).await.map(drop)
+    }
+
+    pub async fn query(&self, service: &str) -> Result<View, CallError> {
+        let reply = self.send(Request { service, action: Action::Query }).await?;
+        view(reply, service)
+    }
+
+    pub async fn subscribe(&self, service: &str) -> Result<View, CallError> {
+        let reply = self.send(Request { service, action: Action::Subscribe(true) }).await?;
+        view(reply, service)
+    }
+
+    pub async fn unsubscribe(&self, service: &str) -> Result<(), CallError> {
+        self.send(Request { service, action: Action::Subscribe(false) }).await.map(drop)
+    }
+
+    /// Sets the text of a document.
+    pub async fn publish_document(&self, id: &str, text: &str) -> Result<(), CallError> {
+        let body =
+            json!({"headers": {}, "dataId": id, "group": GROUP, "tenant": "", "content": text, "module": "config"});
+        self.calls.call("ConfigPublishRequest", "ConfigPublishResponse", body.to_string()).await.map(drop)
+    }
+
+    /// Listens to documents.
+    pub async fn listen(&self, ids: &[String]) -> Result<(), CallError> {
+        let one = |id: &String| json!({"dataId": id, "group": GROUP, "tenant": "", "md5": ""});
+        let all: Vec<_> = ids.iter().map(one).collect();
+        let body = json!({"headers": {}, "listen": true, "configListenContexts": all, "module": "config"});
+        self.calls.call("ConfigBatchListenRequest", "ConfigChangeBatchListenResponse", body.to_string()).await.map(drop)
+    }
+
+    async fn send(&self, request: Request<'_>) -> Result<Reply, CallError> {
+        let (kind, reply_kind) = request.types();
+        let body = request.body().map_err(|error| CallError::Failed(format!("{kind} cannot be written: {error}")))?;
+        self.calls.call(kind, reply_kind, body).await
+    }
+}
+
+impl Drop for Client {
+    fn drop(&mut self) {
+        // Abort the listener first, or it counts the end of the stream as an error.
+        for task in &self.tasks {
+            task.abort();
+        }
+    }
+}
+
+impl Calls {
+    async fn call(&self, kind: &'static str, reply_kind: &str, body: impl Into<Bytes>) -> Result<Reply, CallError> {
+        self.last_call.store(elapsed_ms(self.born), Relaxed);
+        let mut grpc = self.grpc.clone();
+        let mut payload = payload(kind, body);
+        if let (Some(token), Some(metadata)) = (&self.token, &mut payload.metadata) {
+            metadata.headers.insert("accessToken".to_owned(), token.clone());
+        }
+        let payload = time::timeout(self.timeout, grpc.request(payload))
+            .await
+            .map_err(|_| CallError::Failed(format!("{kind}: no reply in {:?}", self.timeout)))?
+            .map_err(|status| CallError::Failed(format!("{kind}: {:?}: {}", status.code(), status.message())))?
+            .into_inner();
+        let (found, body) = open(payload);
+        self.tally.reply(body.len());
+        check(kind, reply_kind, &found, &body)
+    }
+
+    async fn health_check(&self) -> Result<Reply, CallError> {
+        self.call("HealthCheckRequest", "HealthCheckResponse", COMMON_BODY).await
+    }
+
+    async fn keep_alive(self: Arc<Self>) {
+        let mut ticks = time::interval_at(time::Instant::now() + HEALTH_CHECK_PERIOD, HEALTH_CHECK_PERIOD);
+        ticks.set_missed_tick_behavior(time::MissedTickBehavior::Delay);
+        loop {
+            ticks.tick().await;
+            let idle = elapsed_ms(self.born).saturating_sub(self.last_call.load(Relaxed));
+            if u128::from(idle) < HEALTH_CHECK_PERIOD.as_millis() - 1 {
+                continue;
+            }
+            if let Err(error) = self.health_check().await {
+                self.tally.failure(&error);
+            }
+        }
+    }
+}
+
+/// Parses a response. A refusal is a failed call, and a response of another type is a wrong answer.
+fn check(kind: &str, reply_kind: &str, found: &str, body: &[u8]) -> Result<Reply, CallError> {
+    let reply: Reply = serde_json::from_slice(body)
+        .map_err(|error| CallError::Wrong(format!("{kind}: the {found} cannot be read: {error}")))?;
+    if reply.result_code != 200 {
+        let message = reply.message.as_deref().unwrap_or("no message");
+        return Err(CallError::Failed(format!(
+            "{kind}: {found} {}/{}: {message}",
+            reply.result_code, reply.error_code
+        )));
+    }
+    if found != reply_kind {
+        return Err(CallError::Wrong(format!("{kind}: answered by {found}")));
+    }
+    Ok(reply)
+}
+
+fn view(reply: Reply, service: &str) -> Result<View, CallError> {
+    match reply.service_info {
+        Some(view) if view.name == service => Ok(view),
+        Some(view) => Err(CallError::Wrong(format!("asked for {service}, got {}", view.name))),
+        None => Err(CallError::Wrong(format!("{service}: a reply without serviceInfo"))),
+    }
+}
+
+fn elapsed_ms(since: Instant) -> u64 {
+    u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX)
+}
+
+/// The error with all its causes. tonic itself says only "transport error".
+pub fn chain(error: &dyn std::error::Error) -> String {
+    let mut text = error.to_string();
+    let mut cause = error.source();
+    while let Some(next) = cause {
+        text = format!("{text}: {next}");
+        cause = next.source();
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refusals_are_errors_and_foreign_types_are_wrong() {
+        let check = |found: &str, body: &str| check("InstanceRequest", "InstanceResponse", found, body.as_bytes());
+        assert!(check("InstanceResponse", r#"{"resultCode":200}"#).is_ok());
+        assert!(matches!(check("ErrorResponse", r#"{"resultCode":500,"errorCode":301}"#), Err(CallError::Failed(_))));
+        assert!(matches!(check("HealthCheckResponse", r#"{"resultCode":200}"#), Err(CallError::Wrong(_))));
+        assert!(matches!(check("InstanceResponse", "["), Err(CallError::Wrong(_))));
+    }
+}

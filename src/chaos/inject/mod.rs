@@ -1,0 +1,123 @@
+//! Injects faults and repairs them.
+//!
+//! After an injection everything is repaired, even if the injection failed. Each injection returns evidence that the fault
+//! really happened.
+
+mod clients;
+mod network;
+mod processes;
+
+use std::{sync::Arc, time::Duration};
+
+use anyhow::Result;
+
+use super::{
+    fault::{Fault, FaultKind, LARGEST_JUMP},
+    journal::{Injected, Journal},
+    nodes::Nodes,
+    shim::ShimFault,
+};
+use crate::chaos::{client::Address, random::Chance};
+
+/// Injects one fault after the other.
+pub struct Injector {
+    pub nodes: Arc<Nodes>,
+    pub journal: Arc<Journal>,
+    pub servers: Arc<Vec<Address>>,
+    pub chance: Chance,
+}
+
+/// The target of a fault, and evidence that it happened. Without evidence it did not happen.
+struct Injection {
+    target: String,
+    evidence: Option<String>,
+}
+
+impl Injector {
+    /// Chooses where a fault happens. Any change to the numbers that are drawn here changes the faults of all seeds.
+    pub async fn draw(&mut self, kind: FaultKind) -> Result<Fault> {
+        let node = match kind {
+            FaultKind::KillFollower | FaultKind::SlowRestart => self.led(false).await?,
+            FaultKind::KillLeader | FaultKind::CutOffLeader => self.led(true).await?,
+            FaultKind::KillMajority
+            | FaultKind::KillAll
+            | FaultKind::Terminate
+            | FaultKind::Pause
+            | FaultKind::EmptiedDisk
+            | FaultKind::FullDisk
+            | FaultKind::FailingSync => self.any(),
+            FaultKind::ClockJump => return self.draw_jump().await,
+            FaultKind::CutOff | FaultKind::Halves | FaultKind::OneWay | FaultKind::SlowLink => self.any_running(),
+            FaultKind::Delay | FaultKind::Loss => 0,
+            FaultKind::ConnectionStorm | FaultKind::SlowSubscriber | FaultKind::HostileClient => self.any_ready().await,
+        };
+        Ok(Fault { kind, node, jump: 0 })
+    }
+
+    async fn draw_jump(&mut self) -> Result<Fault> {
+        // The leader is as likely as any other node.
+        let node = if self.chance.below(2) == 0 { self.led(true).await? } else { self.any() };
+        let seconds = 1 + self.chance.below(LARGEST_JUMP) as i64;
+        let jump = if self.chance.below(2) == 0 { seconds } else { -seconds };
+        Ok(Fault { kind: FaultKind::ClockJump, node, jump })
+    }
+
+    pub async fn inject(&mut self, fault: Fault) -> Result<()> {
+        let from = self.journal.seconds();
+        let done = self.do_it(fault).await;
+        let until = self.journal.seconds();
+        let (met, result) = match done {
+            Ok(met) => (met, Ok(())),
+            Err(error) => (Injection { target: "?".into(), evidence: None }, Err(error)),
+        };
+        self.journal.injected(Injected { fault, from, until, target: met.target, evidence: met.evidence });
+        result
+    }
+
+    async fn do_it(&mut self, Fault { kind, node, jump }: Fault) -> Result<Injection> {
+        match kind {
+            FaultKind::KillFollower | FaultKind::KillLeader => self.kill(&[node], Duration::from_secs(1)).await,
+            FaultKind::SlowRestart => self.kill(&[node], Duration::from_secs(12)).await,
+            FaultKind::KillMajority => self.kill_some(node, self.nodes.all.len() / 2 + 1).await,
+            FaultKind::KillAll => self.kill_some(node, self.nodes.all.len()).await,
+            FaultKind::Terminate => self.terminate(node).await,
+            FaultKind::Pause => self.pause(node).await,
+            FaultKind::EmptiedDisk => self.empty(node).await,
+            FaultKind::ClockJump => self.jump(node, jump).await,
+            FaultKind::FullDisk => self.break_disk(node, ShimFault::Full).await,
+            FaultKind::FailingSync => self.break_disk(node, ShimFault::Sync).await,
+            FaultKind::CutOff | FaultKind::CutOffLeader => self.cut_off(node).await,
+            FaultKind::Halves => self.halves(node).await,
+            FaultKind::OneWay => self.one_way(node).await,
+            FaultKind::Delay => self.late().await,
+            FaultKind::Loss => self.lossy().await,
+            FaultKind::SlowLink => self.slow(node).await,
+            FaultKind::ConnectionStorm => self.storm(node).await,
+            FaultKind::SlowSubscriber => self.slow_subscriber(node).await,
+            FaultKind::HostileClient => self.hostile(node).await,
+        }
+    }
+
+    /// A random node.
+    fn any(&mut self) -> usize {
+        self.chance.below(self.nodes.all.len())
+    }
+
+    /// A random node that runs, or any node if none runs. A stopped node sends nothing that could be held back.
+    fn any_running(&mut self) -> usize {
+        let running = |node: &usize| self.nodes.all[*node].pid().is_some();
+        let running: Vec<usize> = (0..self.nodes.all.len()).filter(running).collect();
+        if running.is_empty() { self.any() } else { running[self.chance.below(running.len())] }
+    }
+
+    /// The leader, or a random other node.
+    async fn led(&mut self, leads: bool) -> Result<usize> {
+        let leader = self.nodes.leader().await?;
+        let others = 1 + self.chance.below(self.nodes.all.len() - 1);
+        Ok(if leads { leader } else { (leader + others) % self.nodes.all.len() })
+    }
+}
+
+fn name(node: usize) -> String {
+    format!("node {}", node + 1)
+}

@@ -1,0 +1,35 @@
+//! Finds free ports for nodes that this process starts. Another program may take a port before the node does; then the node
+//! fails to start.
+
+use std::{
+    iter,
+    net::{Ipv4Addr, TcpListener},
+    ops::Range,
+    sync::atomic::{AtomicU16, Ordering},
+};
+
+use anyhow::{Result, ensure};
+
+use crate::server::settings::{GRPC_OFFSET, PEER_OFFSET};
+
+/// Main ports are below the range that the system uses for outgoing connections. Otherwise the port of a stopped node might be
+/// taken.
+const PORTS: Range<u16> = 10_000..28_000;
+
+/// Finds main ports. The ports above them for gRPC and for other nodes are free too. Two calls in one process return different
+/// ports. Fails if there are too few.
+pub fn free_ports(count: usize) -> Result<Vec<u16>> {
+    static NEXT: AtomicU16 = AtomicU16::new(0);
+    let first = (std::process::id() % 997) as u16 * 20;
+    // Leave gaps, so that the gRPC port of one node is not the main port of another.
+    let some = iter::repeat_with(|| NEXT.fetch_add(3, Ordering::Relaxed))
+        .map(|step| PORTS.start + first.wrapping_add(step) % PORTS.len() as u16);
+    let is_free = |port: u16| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok();
+    let free = some
+        .take(PORTS.len())
+        .filter(|port| [0, GRPC_OFFSET, PEER_OFFSET].iter().all(|above| is_free(port + above)))
+        .take(count);
+    let ports: Vec<u16> = free.collect();
+    ensure!(ports.len() == count, "no free ports for {count} nodes");
+    Ok(ports)
+}

@@ -1,0 +1,161 @@
+//! The network between the nodes: a proxy that can delay and hold back data, for each pair of nodes and each direction.
+//!
+//! Each node is known to the others by an address of this proxy. While a link is cut, its data waits and is delivered later, as
+//! with TCP. New connections over a cut link are accepted but get no data. Data is never lost, reordered or changed. This needs
+//! no privileges, so it works on every machine.
+
+use std::{
+    io,
+    net::{IpAddr, Ipv4Addr, SocketAddr},
+    sync::{
+        Arc,
+        atomic::{AtomicU32, AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::{TcpListener, TcpStream, tcp},
+    sync::watch,
+    time::sleep,
+};
+use tokio_util::sync::CancellationToken;
+
+use super::connection_owner;
+use crate::chaos::random::Chance;
+
+const CHUNK: usize = 16 * 1024;
+/// How long data is delayed if it is "lost" and must be sent again.
+const SENT_AGAIN: Duration = Duration::from_millis(200);
+
+/// The condition of a link in one direction.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LinkCondition {
+    /// Whether data waits.
+    pub cut: bool,
+    /// How long data is delayed.
+    pub delay: Duration,
+    /// How many of 100 chunks are lost and sent again.
+    pub loss: usize,
+    /// Limit in bytes per second. None for no limit.
+    pub rate: Option<u32>,
+}
+
+struct Link {
+    condition: watch::Sender<LinkCondition>,
+    /// Number of chunks that arrived while the link had a fault.
+    held: AtomicU64,
+}
+
+/// The links between all nodes, by sender and receiver.
+pub struct Links {
+    lines: Vec<Vec<Link>>,
+    pids: Vec<AtomicU32>,
+    stop: CancellationToken,
+}
+
+impl Links {
+    /// Links between so many nodes, without a fault.
+    pub fn new(nodes: usize) -> Arc<Self> {
+        let line = || Link { condition: watch::Sender::new(LinkCondition::default()), held: AtomicU64::new(0) };
+        Arc::new(Self {
+            lines: (0..nodes).map(|_| (0..nodes).map(|_| line()).collect()).collect(),
+            pids: (0..nodes).map(|_| AtomicU32::new(0)).collect(),
+            stop: CancellationToken::new(),
+        })
+    }
+
+    /// The address by which the other nodes know a node.
+    pub fn host(node: usize) -> IpAddr {
+        Ipv4Addr::new(127, 0, 1, u8::try_from(node + 1).expect("there are fewer than 255 nodes")).into()
+    }
+
+    /// Sets the process id of a node, by which its connections are recognized.
+    pub fn is_now(&self, node: usize, pid: u32) {
+        self.pids[node].store(pid, Relaxed);
+    }
+
+    /// Sets the condition of some links. Each link is a sender and a receiver.
+    pub fn set(&self, ways: &[(usize, usize)], condition: LinkCondition) {
+        for (from, to) in ways {
+            self.lines[*from][*to].condition.send_replace(condition);
+        }
+    }
+
+    /// The number of chunks that arrived on these links while they had a fault.
+    pub fn held(&self, ways: &[(usize, usize)]) -> u64 {
+        ways.iter().map(|(from, to)| self.lines[*from][*to].held.load(Relaxed)).sum()
+    }
+
+    /// All links.
+    pub fn all(&self) -> Vec<(usize, usize)> {
+        let nodes = 0..self.lines.len();
+        nodes.clone().flat_map(|from| nodes.clone().map(move |to| (from, to))).filter(|(from, to)| from != to).collect()
+    }
+
+    /// Accepts connections to a node and forwards them to `real`, until the value is dropped.
+    pub async fn serve(self: &Arc<Self>, node: usize, port: u16, real: SocketAddr) -> io::Result<()> {
+        let listener = TcpListener::bind((Self::host(node), port)).await?;
+        let (links, stop) = (Arc::downgrade(self), self.stop.clone());
+        tokio::spawn(async move {
+            loop {
+                let accepted = tokio::select! {
+                    () = stop.cancelled() => return,
+                    accepted = listener.accept() => accepted,
+                };
+                let (Ok((socket, from)), Some(links)) = (accepted, links.upgrade()) else { continue };
+                tokio::spawn(links.pass(node, socket, from, real));
+            }
+        });
+        Ok(())
+    }
+
+    async fn pass(self: Arc<Self>, to: usize, socket: TcpStream, from: SocketAddr, real: SocketAddr) {
+        let pids: Vec<u32> = self.pids.iter().map(|pid| pid.load(Relaxed)).collect();
+        let Ok(at) = socket.local_addr() else { return };
+        let found = tokio::task::spawn_blocking(move || connection_owner::connecting_process(from, at, &pids)).await;
+        // Connections of unknown processes are closed.
+        let Ok(Some(from)) = found else { return };
+        let Ok(other) = TcpStream::connect(real).await else { return };
+        // Without nodelay, small messages would wait for each other. If it cannot be set, they are only slower.
+        let _ = (socket.set_nodelay(true), other.set_nodelay(true));
+        let ((near_in, near_out), (far_in, far_out)) = (socket.into_split(), other.into_split());
+        tokio::select! {
+            () = self.stop.cancelled() => {}
+            () = self.pump(from, to, near_in, far_out) => {}
+            () = self.pump(to, from, far_in, near_out) => {}
+        }
+    }
+
+    async fn pump(&self, from: usize, to: usize, mut read: tcp::OwnedReadHalf, mut write: tcp::OwnedWriteHalf) {
+        let line = &self.lines[from][to];
+        let mut condition = line.condition.subscribe();
+        let mut chance = Chance::new(from as u64, to as u64);
+        let mut buffer = vec![0; CHUNK];
+        while let Ok(length @ 1..) = read.read(&mut buffer).await {
+            let now = *condition.borrow_and_update();
+            if now != LinkCondition::default() {
+                line.held.fetch_add(1, Relaxed);
+            }
+            if now.cut && condition.wait_for(|condition| !condition.cut).await.is_err() {
+                return;
+            }
+            let lost = if now.loss > chance.below(100) { SENT_AGAIN } else { Duration::ZERO };
+            let slow = now.rate.map_or(Duration::ZERO, |rate| Duration::from_secs_f64(length as f64 / f64::from(rate)));
+            let wait = now.delay + lost + slow;
+            if !wait.is_zero() {
+                sleep(wait).await;
+            }
+            if write.write_all(&buffer[..length]).await.is_err() {
+                return;
+            }
+        }
+    }
+}
+
+impl Drop for Links {
+    fn drop(&mut self) {
+        self.stop.cancel();
+    }
+}

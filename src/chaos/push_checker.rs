@@ -1,0 +1,186 @@
+//! Checks what subscribers get.
+//!
+//! A connection must never get an older version of an instance after a newer one, and no list may lack an instance whose client
+//! keeps it. The version of an instance is the time at which it was published, so it also shows how long the push took.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Weak},
+};
+
+use compact_str::CompactString;
+use parking_lot::Mutex;
+
+use super::{
+    incident::Sighting,
+    journal::{Journal, Promise},
+};
+use crate::chaos::client::{
+    message::{Host, View},
+    stream::OnPush,
+};
+
+/// Service, IP address and port of an instance.
+pub type InstanceAddress = (CompactString, CompactString, u16);
+
+/// The instances that their clients never deregister.
+#[derive(Default)]
+pub struct KeptInstances {
+    /// The newest acknowledged version of each, in milliseconds since the start.
+    pub acknowledged: BTreeMap<InstanceAddress, u64>,
+    /// Whether all nodes have had enough time to get the instances. From then on every list must contain them.
+    pub is_known: bool,
+}
+
+/// What the checks of all subscribers share.
+pub struct SharedChecks {
+    pub journal: Arc<Journal>,
+    pub steady: Mutex<KeptInstances>,
+    /// The slowest push since the last sample, in milliseconds.
+    pub slowest: Mutex<u64>,
+}
+
+impl SharedChecks {
+    /// Whether the client never deregisters the instance. Other instances may appear again for a while: an earlier connection
+    /// of their client may not have ended for all nodes.
+    fn is_kept(&self, view: &View, host: &Host) -> bool {
+        self.steady.lock().acknowledged.contains_key(&(view.name.clone(), host.ip.clone(), host.port))
+    }
+}
+
+/// A subscriber with all its connections, one after the other.
+pub struct Watch {
+    name: String,
+    shared: Arc<SharedChecks>,
+    now: Mutex<Option<Weak<ConnectionViews>>>,
+}
+
+/// The lists that one connection has got.
+struct ConnectionViews {
+    node: usize,
+    views: Mutex<BTreeMap<CompactString, View>>,
+}
+
+/// Checks one connection of a subscriber.
+pub struct ConnectionWatch {
+    shown: Arc<ConnectionViews>,
+    watch: Arc<Watch>,
+}
+
+impl Watch {
+    pub fn new(name: String, shared: Arc<SharedChecks>) -> Arc<Self> {
+        Arc::new(Self { name, shared, now: Mutex::default() })
+    }
+
+    /// Begins a new connection to a node, without any lists.
+    pub fn open(self: &Arc<Self>, node: usize) -> ConnectionWatch {
+        let shown = Arc::new(ConnectionViews { node, views: Mutex::default() });
+        *self.now.lock() = Some(Arc::downgrade(&shown));
+        ConnectionWatch { shown, watch: self.clone() }
+    }
+
+    /// The name of the subscriber, with its node if it is connected.
+    pub fn describe(&self) -> String {
+        let shown = self.now.lock().as_ref().and_then(Weak::upgrade);
+        shown.map_or_else(|| self.name.clone(), |shown| self.name_at(shown.node))
+    }
+
+    fn name_at(&self, node: usize) -> String {
+        format!("{} at node {}", self.name, node + 1)
+    }
+
+    /// The last list of a service, if the subscriber is connected.
+    pub fn hosts(&self, service: &str) -> Option<Vec<Host>> {
+        let shown = self.now.lock().as_ref().and_then(Weak::upgrade)?;
+        let views = shown.views.lock();
+        views.get(service).map(View::sorted_hosts)
+    }
+}
+
+impl ConnectionWatch {
+    pub fn on_push(&self) -> OnPush {
+        let (shown, watch) = (self.shown.clone(), self.watch.clone());
+        Arc::new(move |push| match push.view() {
+            Ok(view) => shown.take(&watch, &view, true),
+            Err(error) => watch.shared.journal.violated(Promise::FinalPush, format!("cannot parse a push: {error}")),
+        })
+    }
+
+    /// Checks the response to a subscription.
+    pub fn seen(&self, view: &View) {
+        self.shown.take(&self.watch, view, false);
+    }
+}
+
+impl ConnectionViews {
+    fn take(&self, watch: &Watch, view: &View, pushed: bool) {
+        let now = watch.shared.journal.millis();
+        let mut views = self.views.lock();
+        let known = views.entry(view.name.clone()).or_default();
+        // The SDKs ignore lists that are not newer.
+        if view.last_ref_time <= known.last_ref_time {
+            return;
+        }
+        let both = view.hosts.iter().filter_map(|host| Some((host, find(known, host)?)));
+        for (host, old) in both.filter(|(host, _)| watch.shared.is_kept(view, host)) {
+            let (new, old) = (version(host), version(old));
+            if new < old {
+                let what = format!(
+                    "{} got {}:{} of {} with version {new} after {old}",
+                    watch.name_at(self.node),
+                    host.ip,
+                    host.port,
+                    view.name
+                );
+                let instance = (view.name.clone(), host.ip.clone(), host.port);
+                watch.shared.journal.sighted(Promise::NeverBack, what, Sighting { node: self.node, instance });
+            }
+            if pushed && new > old {
+                let mut slowest = watch.shared.slowest.lock();
+                *slowest = (*slowest).max(now.saturating_sub(new));
+            }
+        }
+        watch.judge(self.node, view);
+        *known = view.clone();
+    }
+}
+
+impl Watch {
+    /// Checks that a list contains all instances that it must contain.
+    fn judge(&self, node: usize, view: &View) {
+        let steady = self.shared.steady.lock();
+        if !steady.is_known {
+            return;
+        }
+        let first = (view.name.clone(), CompactString::default(), 0);
+        let all = steady.acknowledged.range(first..).take_while(|((service, ..), _)| *service == view.name);
+        for (instance @ (service, ip, port), _) in all {
+            if !view.hosts.iter().any(|host| host.ip == *ip && host.port == *port) {
+                let shown = view.hosts.len();
+                let what = format!("{} got {service} without {ip}:{port} (with {shown} others)", self.name_at(node));
+                let sighting = Sighting { node, instance: instance.clone() };
+                self.shared.journal.sighted(Promise::NothingVanishes, what, sighting);
+            }
+        }
+    }
+
+    /// The age in milliseconds of the oldest change that this subscriber does not have. None if it is not connected.
+    pub fn lag(&self, now: u64) -> Option<u64> {
+        let shown = self.now.lock().as_ref().and_then(Weak::upgrade)?;
+        let (views, steady) = (shown.views.lock(), self.shared.steady.lock());
+        let behind = steady.acknowledged.iter().filter_map(|((service, ip, port), newest)| {
+            let view = views.get(service)?;
+            let seen = view.hosts.iter().find(|host| host.ip == *ip && host.port == *port).map_or(0, version);
+            (seen < *newest).then(|| now.saturating_sub(*newest))
+        });
+        Some(behind.max().unwrap_or(0))
+    }
+}
+
+fn find<'a>(view: &'a View, host: &Host) -> Option<&'a Host> {
+    view.hosts.iter().find(|known| known.ip == host.ip && known.port == host.port)
+}
+
+fn version(host: &Host) -> u64 {
+    host.metadata.version.parse().unwrap_or(0)
+}

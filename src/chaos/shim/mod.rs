@@ -1,0 +1,96 @@
+//! A library that is preloaded into a node (LD_PRELOAD). It lets disks fail and clocks jump while the node runs.
+//!
+//! Its source is embedded in this program, and `rustc` compiles it when it is needed. Tests use it too, and build other
+//! libraries with `shim/real.rs`. The current fault is stored in a page of memory that the library shares with this program, so
+//! a check of it costs almost nothing.
+
+use std::{
+    fs::{self, File},
+    os::unix::fs::FileExt,
+    path::{Path, PathBuf},
+    process::{Command, Stdio},
+};
+
+use anyhow::{Context, Result, ensure};
+
+const SOURCES: [(&str, &str); 2] = [("shim.rs", include_str!("source.rs")), ("real.rs", include_str!("real.rs"))];
+/// Environment variables of the library: the file with the shared page, and the directory whose files fail.
+const PAGE: &str = "CHAOS_PAGE";
+const ROOT: &str = "CHAOS_ROOT";
+
+/// A fault in a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ShimFault {
+    /// No fault.
+    Nothing,
+    /// Writes fail as if the disk were full.
+    Full,
+    /// fsync fails.
+    Sync,
+    /// The clock is wrong by this many seconds.
+    Clock(i64),
+}
+
+/// Builds the library in a directory and returns its path.
+pub fn build(dir: &Path) -> Result<PathBuf> {
+    for (name, text) in SOURCES {
+        fs::write(dir.join(name), text)?;
+    }
+    compile(&dir.join("shim.rs"), dir)
+}
+
+/// Compiles a preloaded library into a directory and returns its path.
+pub fn compile(source: &Path, dir: &Path) -> Result<PathBuf> {
+    let library = dir.join("shim.so");
+    let rustc = std::env::var("RUSTC").unwrap_or_else(|_| "rustc".into());
+    let built = Command::new(&rustc)
+        .args(["--edition", "2024", "--cap-lints", "allow", "--crate-type", "cdylib", "-C", "panic=abort", "-o"])
+        .arg(&library)
+        .arg(source)
+        .stdin(Stdio::null())
+        .output()
+        .with_context(|| format!("cannot run {rustc}"))?;
+    ensure!(built.status.success(), "{rustc}: {}", String::from_utf8_lossy(&built.stderr));
+    Ok(library)
+}
+
+/// The library of one node. The shared page contains three numbers: the fault, its parameter, and how often it happened.
+pub struct Shim {
+    library: PathBuf,
+    page: PathBuf,
+    file: File,
+    root: PathBuf,
+}
+
+impl Shim {
+    /// Creates the page, without a fault. Only files below `root` can fail later.
+    pub fn new(library: &Path, page: PathBuf, root: PathBuf) -> Result<Self> {
+        let file = File::options().read(true).write(true).create(true).truncate(true).open(&page)?;
+        file.write_all_at(&[0; 24], 0)?;
+        Ok(Self { library: library.to_owned(), page, file, root })
+    }
+
+    /// Preloads the library into a command.
+    pub fn preload_into(&self, command: &mut Command) {
+        command.env("LD_PRELOAD", &self.library).env(PAGE, &self.page).env(ROOT, &self.root);
+    }
+
+    /// Sets the fault. It replaces the one before.
+    pub fn set(&self, wrong: ShimFault) -> Result<()> {
+        let (what, how) = match wrong {
+            ShimFault::Nothing => (0_i64, 0),
+            ShimFault::Full => (1, 0),
+            ShimFault::Sync => (2, 0),
+            ShimFault::Clock(seconds) => (3, seconds),
+        };
+        self.file.write_all_at(&how.to_ne_bytes(), 8)?;
+        Ok(self.file.write_all_at(&what.to_ne_bytes(), 0)?)
+    }
+
+    /// How often a fault has happened so far.
+    pub fn times(&self) -> Result<u64> {
+        let mut bytes = [0; 8];
+        self.file.read_exact_at(&mut bytes, 16)?;
+        Ok(u64::from_ne_bytes(bytes))
+    }
+}

@@ -1,0 +1,184 @@
+//! `roster dev`: runs a test cluster on this machine, with one process per node.
+//!
+//! No node outlives this process, however it ends: each node watches its standard input and stops when that is closed. If a
+//! node ends, a message says so, and the node is not restarted. So a developer can kill one and watch the others.
+
+mod node;
+
+use std::{
+    io,
+    net::{Ipv4Addr, TcpListener},
+    path::PathBuf,
+    process::{ExitCode, ExitStatus},
+    time::Duration,
+};
+
+use anyhow::{Context, bail};
+use clap::Args;
+use tokio::{
+    signal::unix::{SignalKind, signal},
+    task::JoinSet,
+};
+
+use crate::{
+    cli::table,
+    runtime::terminal::{print, say},
+    server::settings::{GRPC_OFFSET, PEER_OFFSET},
+};
+use node::{Node, NodeState};
+
+/// Distance between the main ports of two nodes.
+const PORT_STEP: u16 = 10;
+/// Nodes that need longer than this to stop are killed. A normal shutdown is always faster.
+const STOP_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Run a test cluster on this machine. Set any server setting with an environment variable ROSTER_NAME.
+#[derive(Args)]
+pub(super) struct DevArgs {
+    /// Number of nodes.
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=9))]
+    nodes: u16,
+    /// Main port of the first node. Each further node uses a port 10 higher.
+    #[arg(long, default_value_t = 8_848, value_parser = clap::value_parser!(u16).range(1..))]
+    port: u16,
+    /// Directory for the data directories of all nodes.
+    #[arg(long, default_value = "roster-dev-data")]
+    data: PathBuf,
+}
+
+/// All nodes, with the events that are awaited.
+struct Cluster {
+    nodes: Vec<Node>,
+    /// Completes for each process that ended, with the position of its node.
+    ends: JoinSet<(usize, io::Result<ExitStatus>)>,
+    /// Completes for each node that became ready or did not in time, with its position.
+    starts: JoinSet<(usize, bool)>,
+}
+
+pub(super) async fn run(args: DevArgs) -> anyhow::Result<ExitCode> {
+    let ports = ports(args.port, args.nodes)?;
+    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    let mut cluster = Cluster::start(&args, &ports)?;
+    let lived = tokio::select! {
+        () = cluster.watch() => false,
+        _ = interrupt.recv() => true,
+        _ = terminate.recv() => true,
+    };
+    if !lived {
+        bail!("no node is left");
+    }
+    cluster.stop().await;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// The main ports of all nodes. Fails if a port that a node needs is too high or in use.
+fn ports(first: u16, nodes: u16) -> anyhow::Result<Vec<u16>> {
+    let last = u32::from(first) + u32::from((nodes - 1) * PORT_STEP + PEER_OFFSET);
+    if last > u32::from(u16::MAX) {
+        bail!("--port {first}: {nodes} nodes need ports up to {last}, but the highest port is 65535");
+    }
+    let ports: Vec<u16> = (0..nodes).map(|number| first + number * PORT_STEP).collect();
+    for port in &ports {
+        for taken in [*port, port + GRPC_OFFSET, port + PEER_OFFSET] {
+            TcpListener::bind((Ipv4Addr::LOCALHOST, taken))
+                .with_context(|| format!("port {taken} cannot be used; choose other ports with --port"))?;
+        }
+    }
+    Ok(ports)
+}
+
+impl Cluster {
+    fn start(args: &DevArgs, ports: &[u16]) -> anyhow::Result<Self> {
+        let addresses: Vec<String> = ports.iter().map(|port| format!("{}:{port}", Ipv4Addr::LOCALHOST)).collect();
+        let peers = addresses.join(",");
+        let mut cluster = Self { nodes: Vec::new(), ends: JoinSet::new(), starts: JoinSet::new() };
+        for (position, (address, port)) in addresses.into_iter().zip(ports).enumerate() {
+            let data = args.data.join(format!("node{}", position + 1));
+            let (node, end) = Node::start(position + 1, &address, *port, &peers, data)?;
+            cluster.starts.spawn(async move { (position, node::becomes_ready(&address).await) });
+            cluster.ends.spawn(async move { (position, end.await) });
+            cluster.nodes.push(node);
+        }
+        Ok(cluster)
+    }
+
+    /// Reports starts and ends of nodes until no node is left.
+    async fn watch(&mut self) {
+        loop {
+            tokio::select! {
+                Some(Ok((position, ready))) = self.starts.join_next() => self.started(position, ready),
+                ended = self.ends.join_next() => match ended {
+                    Some(Ok((position, status))) => self.ended(position, status),
+                    // `join_next` fails only if the task panicked or was aborted, and neither happens here.
+                    Some(Err(_)) => {}
+                    None => return,
+                },
+            }
+        }
+    }
+
+    fn started(&mut self, position: usize, ready: bool) {
+        let node = &mut self.nodes[position];
+        if matches!(node.state, NodeState::Starting) {
+            node.state = if ready { NodeState::Ready } else { NodeState::Late };
+            self.announce();
+        }
+    }
+
+    fn ended(&mut self, position: usize, status: io::Result<ExitStatus>) {
+        let node = &mut self.nodes[position];
+        let how = status.map_or_else(|error| error.to_string(), |status| status.to_string());
+        say(format_args!("node {} ended: {how}", node.number));
+        let was_starting = matches!(node.state, NodeState::Starting);
+        node.state = NodeState::Ended(how);
+        if was_starting {
+            self.announce();
+        }
+    }
+
+    /// Prints the addresses, once every node has started or failed.
+    fn announce(&self) {
+        if self.nodes.iter().any(|node| matches!(node.state, NodeState::Starting)) {
+            return;
+        }
+        let mut table = table(&["NODE", "ADDRESS", "STATE", "PID", "DATA"]);
+        for node in &self.nodes {
+            let pid = node.pid.map(|pid| pid.to_string()).unwrap_or_default();
+            let data = node.data.display().to_string();
+            table.add_row([node.number.to_string(), node.address.clone(), node.state.to_string(), pid, data]);
+        }
+        let addresses: Vec<&str> = self.nodes.iter().map(|node| node.address.as_str()).collect();
+        let where_to = format!("clients connect to {}; Ctrl-C stops all nodes", addresses.join(","));
+        // If standard output is closed, the nodes still run on.
+        let _ = print(format_args!("{table}\n\n{where_to}"));
+    }
+
+    async fn stop(mut self) {
+        say(format_args!("stopping"));
+        self.starts.abort_all();
+        for node in &mut self.nodes {
+            node.ask_to_stop();
+        }
+        let all = async { while self.ends.join_next().await.is_some() {} };
+        if tokio::time::timeout(STOP_TIMEOUT, all).await.is_err() {
+            // Aborting the tasks kills their processes.
+            say(format_args!("killing the nodes that did not stop within {STOP_TIMEOUT:?}"));
+            self.ends.shutdown().await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ports_that_are_not_there_or_taken_are_named() {
+        let fault = ports(64_530, 1).and(ports(64_530, 2)).expect_err("too high").to_string();
+        assert!(fault.contains("up to 65541"), "{fault}");
+        let taken = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port");
+        let port = taken.local_addr().expect("bound").port();
+        let fault = ports(port, 1).expect_err("taken").to_string();
+        assert!(fault.contains(&format!("port {port} cannot")), "{fault}");
+    }
+}

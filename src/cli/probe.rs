@@ -1,0 +1,137 @@
+//! The command `roster service check`.
+
+use std::process::ExitCode;
+
+use clap::Args;
+use hyper::Method;
+use serde_json::{Map, Value, json};
+
+use crate::{
+    cli::{ServiceGroup, Target, client::call, printable},
+    runtime::terminal::print,
+};
+
+/// Show or set how the persistent instances of a cluster are checked. Without one of --tcp, --http, --mysql and --none, the
+/// command shows the current check.
+#[derive(Args)]
+pub(super) struct CheckArgs {
+    /// Name of the service, without its group.
+    service: String,
+    /// Cluster of the service.
+    #[arg(long, default_value = crate::model::DEFAULT_CLUSTER)]
+    cluster: String,
+    #[command(flatten)]
+    kind: Kind,
+    /// Port to check [default: the port of the instance]
+    #[arg(long, requires = "Kind")]
+    port: Option<u16>,
+    /// Time between two checks of an instance [default: 5s]
+    #[arg(long, requires = "Kind")]
+    interval: Option<String>,
+    /// A check that takes longer has failed [default: 1s]
+    #[arg(long, requires = "Kind")]
+    timeout: Option<String>,
+    /// An instance is unhealthy after this many failed checks in a row [default: 3, or 1 if nobody listens on the port]
+    #[arg(long, requires = "Kind")]
+    failures: Option<u32>,
+    /// An instance is healthy again after this many successful checks in a row [default: 3]
+    #[arg(long, requires = "Kind")]
+    recoveries: Option<u32>,
+    /// HTTP status of a healthy instance [default: 200]
+    #[arg(long, requires = "http")]
+    expect: Option<u16>,
+    /// Header of the HTTP request. Repeat the option for more headers.
+    #[arg(long, requires = "http", value_name = "NAME:VALUE", value_parser = header)]
+    header: Vec<String>,
+    /// Log in to MySQL as this user. The password is read from the environment variable ROSTER_CHECK_PASSWORD.
+    #[arg(long, requires = "mysql")]
+    user: Option<String>,
+    /// Send this query to MySQL after the login.
+    #[arg(long, requires = "user")]
+    query: Option<String>,
+    #[command(flatten)]
+    place: ServiceGroup,
+    #[command(flatten)]
+    target: Target,
+}
+
+/// The API joins headers with `|`, so none may contain it.
+fn header(text: &str) -> Result<String, String> {
+    if text.contains('|') { Err("a header must not contain |".to_owned()) } else { Ok(text.to_owned()) }
+}
+
+/// What a check does.
+#[derive(Args)]
+#[group(multiple = false)]
+struct Kind {
+    /// Open a TCP connection. This is the default check.
+    #[arg(long)]
+    tcp: bool,
+    /// Send a GET request with this path.
+    #[arg(long, value_name = "PATH")]
+    http: Option<String>,
+    /// Read the greeting of a MySQL server.
+    #[arg(long)]
+    mysql: bool,
+    /// Check nothing. The health can be set over the API of Nacos.
+    #[arg(long)]
+    none: bool,
+}
+
+impl CheckArgs {
+    /// The checker as the API takes it. None if nothing is to be changed.
+    fn checker(&self) -> Option<Value> {
+        let mut checker = match &self.kind {
+            Kind { http: Some(path), .. } => {
+                json!({"type": "HTTP", "path": path, "headers": self.header.join("|"), "expectedResponseCode": self.expect})
+            }
+            Kind { tcp: true, .. } => json!({"type": "TCP"}),
+            Kind { mysql: true, .. } => {
+                let password = std::env::var("ROSTER_CHECK_PASSWORD").ok();
+                json!({"type": "MYSQL", "user": self.user, "pwd": password, "cmd": self.query})
+            }
+            Kind { none: true, .. } => json!({"type": "NONE"}),
+            _ => return None,
+        };
+        for (name, value) in [("interval", &self.interval), ("timeout", &self.timeout)] {
+            checker[name] = json!(value);
+        }
+        (checker["failures"], checker["recoveries"]) = (json!(self.failures), json!(self.recoveries));
+        Some(checker)
+    }
+}
+
+pub(super) async fn run(args: CheckArgs) -> anyhow::Result<ExitCode> {
+    let CheckArgs { service, cluster, place, target, .. } = &args;
+    let Some(checker) = args.checker() else { return show(&args).await };
+    let body = json!({
+        "service": service, "group": place.group, "namespace": place.namespace, "cluster": cluster,
+        "checker": checker, "port": args.port,
+    });
+    let answer = call(&target.server, Method::POST, "/services/check", &[], Some(&body)).await?;
+    match target.json {
+        true => print(format_args!("{answer}"))?,
+        false => print(format_args!("the health check of {service} in cluster {cluster} is changed"))?,
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn show(args: &CheckArgs) -> anyhow::Result<ExitCode> {
+    let query = [
+        ("service", args.service.as_str()),
+        ("group", &args.place.group),
+        ("namespace", &args.place.namespace),
+        ("cluster", &args.cluster),
+    ];
+    let answer = call(&args.target.server, Method::GET, "/services/check", &query, None).await?;
+    if args.target.json {
+        print(format_args!("{answer}"))?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    let mut settings = answer["checker"].as_object().cloned().unwrap_or_else(Map::new);
+    settings.insert("port".to_owned(), answer["port"].clone());
+    for (name, value) in settings.iter().filter(|(_, value)| !value.is_null() && *value != "") {
+        print(format_args!("{name}: {}", value.as_str().map_or_else(|| value.to_string(), printable)))?;
+    }
+    Ok(ExitCode::SUCCESS)
+}

@@ -1,0 +1,124 @@
+//! Accepts connections on the cluster port: only nodes that know the secret of the cluster, and have a certificate if that is
+//! needed, get to the gRPC services.
+
+use std::{
+    future::ready,
+    io::{self, IoSlice},
+    net::SocketAddr,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll},
+};
+
+use futures_core::Stream;
+use futures_util::StreamExt;
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    time::timeout,
+};
+use tonic::transport::server::Connected;
+
+use crate::{
+    cluster::peer::{HandshakeError, Peers, handshake::RemoteNode, link::PATIENCE, tls::PeerStream},
+    runtime::{FairLimit, Source},
+};
+
+/// The most handshakes at the same time.
+const HANDSHAKES: usize = 1_024;
+
+/// A connection to a node that has passed the handshake.
+pub struct Authenticated<S> {
+    socket: PeerStream<S>,
+    caller: RemoteNode,
+}
+
+/// Does the handshake on each accepted connection. Connections on which it fails are closed.
+pub fn authenticate<S>(
+    peers: Arc<Peers>,
+    accepted: impl Stream<Item = io::Result<(S, Option<SocketAddr>)>>,
+) -> impl Stream<Item = io::Result<Authenticated<S>>>
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+{
+    let limit = Arc::new(FairLimit::new(HANDSHAKES));
+    let authenticate = move |accepted: io::Result<_>| {
+        let (peers, limit) = (peers.clone(), limit.clone());
+        async move {
+            match accepted {
+                Ok((socket, from)) => limit.run(source(from), peers.authenticate(socket, from)).await?.map(Ok),
+                Err(error) => Some(Err(error)),
+            }
+        }
+    };
+    // There is always room for one more, which ends another handshake.
+    accepted.map(authenticate).buffer_unordered(HANDSHAKES + 1).filter_map(ready)
+}
+
+fn source(address: Option<SocketAddr>) -> Source {
+    address.map(|address| address.ip().into()).unwrap_or_default()
+}
+
+impl Peers {
+    async fn authenticate<S>(&self, socket: S, from: Option<SocketAddr>) -> Option<Authenticated<S>>
+    where
+        S: AsyncRead + AsyncWrite + Unpin,
+    {
+        match timeout(PATIENCE, self.credentials.welcome(socket)).await.ok()? {
+            Ok((socket, caller)) => Some(Authenticated { socket, caller }),
+            // For example a probe that only opens a connection.
+            Err(HandshakeError::Ended(_)) => None,
+            Err(refusal) => {
+                self.log_refusal(from, &refusal);
+                None
+            }
+        }
+    }
+
+    /// Logs why another node is refused, once an hour for each reason.
+    pub(super) fn log_refusal(&self, from: Option<SocketAddr>, refusal: &HandshakeError) {
+        if self.refusals.admits(source(from), refusal.to_string()) {
+            tracing::warn!(?from, error = %refusal, "refused a node on the cluster port");
+        }
+    }
+}
+
+/// Each call on the connection has its caller as an extension.
+impl<S> Connected for Authenticated<S> {
+    type ConnectInfo = RemoteNode;
+
+    fn connect_info(&self) -> RemoteNode {
+        self.caller.clone()
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Authenticated<S> {
+    fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_read(context, bytes)
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Authenticated<S> {
+    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.socket).poll_write(context, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.socket).poll_write_vectored(context, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.socket.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_shutdown(context)
+    }
+}

@@ -1,0 +1,68 @@
+//! Connections to the cluster ports of other nodes, for all modules that call something there.
+//!
+//! A connection begins with the handshake, so no call needs to identify its caller. If a connection ends, the next call opens a new
+//! one.
+
+use hyper::Uri;
+use hyper_util::{client::legacy::connect::HttpConnector, rt::TokioIo};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tonic::transport::Channel;
+use tower::{BoxError, Service, ServiceExt, service_fn};
+
+use crate::cluster::peer::{
+    AddressError, Peers,
+    handshake::{Credentials, RemoteNode},
+    link::PATIENCE,
+    tls::PeerStream,
+};
+
+/// Calls other nodes. They need not be members: a node that wants to join calls too.
+pub trait Calls: Send + Sync + 'static {
+    /// A channel to the cluster port of the node with this main address. It connects when it is first used.
+    fn channel(&self, address: &str) -> Result<Channel, AddressError>;
+}
+
+impl Calls for Peers {
+    fn channel(&self, address: &str) -> Result<Channel, AddressError> {
+        self.channel_over(tcp(), address)
+    }
+}
+
+impl Peers {
+    /// Like [`Calls::channel`], over any kind of connection.
+    pub fn channel_over<C, S>(&self, connector: C, address: &str) -> Result<Channel, AddressError>
+    where
+        C: Service<Uri, Response = TokioIo<S>, Error: Into<BoxError>, Future: Send> + Clone + Send + Sync + 'static,
+        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    {
+        let credentials = self.credentials.clone();
+        let connect = service_fn(move |target| {
+            let (credentials, connector) = (credentials.clone(), connector.clone());
+            async move { connect(&credentials, connector, target).await.map(|(socket, _)| socket) }
+        });
+        Ok(self.endpoint(address)?.connect_with_connector_lazy(connect))
+    }
+}
+
+/// Opens TCP connections.
+pub(super) fn tcp() -> HttpConnector {
+    let mut connector = HttpConnector::new();
+    connector.set_nodelay(true);
+    connector.set_connect_timeout(Some(PATIENCE));
+    connector
+}
+
+/// Opens a connection and does the handshake. Returns who answers.
+pub(super) async fn connect<C, S>(
+    credentials: &Credentials,
+    connector: C,
+    target: Uri,
+) -> Result<(TokioIo<PeerStream<S>>, RemoteNode), BoxError>
+where
+    C: Service<Uri, Response = TokioIo<S>, Error: Into<BoxError>>,
+    S: AsyncRead + AsyncWrite + Unpin,
+{
+    let socket = connector.oneshot(target).await.map_err(Into::into)?;
+    let (socket, node) = credentials.greet(socket.into_inner()).await?;
+    Ok((TokioIo::new(socket), node))
+}

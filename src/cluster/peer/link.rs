@@ -1,0 +1,232 @@
+//! The stream to one member: connects, keeps the stream, and reconnects when it ends.
+
+use std::{error::Error, iter, time::Duration};
+
+use compact_str::CompactString;
+use parking_lot::Mutex;
+use thiserror::Error;
+use tokio::{
+    sync::Notify,
+    time::{Instant, timeout},
+};
+use tokio_util::sync::CancellationToken;
+use tonic::{
+    Status,
+    transport::{Channel, Endpoint},
+};
+use tower::BoxError;
+
+use crate::{
+    cluster::peer::{
+        Core, HandshakeError, KEEPALIVE, KEEPALIVE_PATIENCE, STREAM_WINDOW, TRANSPORT_WINDOW, is_refused,
+        logged_once::LoggedOnce,
+        outgoing::{Outgoing, Queue, queue},
+    },
+    engine::node::Input,
+    model::{Incarnation, NodeId},
+    proto::peer::peer_client::PeerClient,
+    runtime::metrics::names,
+};
+
+/// How long connecting and checking the other node may take.
+pub(super) const PATIENCE: Duration = Duration::from_secs(2);
+/// Pause before the first retry. It doubles up to the longest, and starts anew after a stream that lasted.
+const FIRST_PAUSE: Duration = Duration::from_millis(100);
+const LONGEST_PAUSE: Duration = Duration::from_secs(2);
+
+/// A gRPC client of a member.
+pub(super) type Client = PeerClient<Channel>;
+
+/// Why there is no stream to a member. The texts follow the word "member" in the log.
+#[derive(Debug, Error)]
+pub(super) enum LinkError {
+    /// `vacant`: nothing listens there.
+    #[error("cannot be reached: {text}")]
+    Unreachable { text: String, vacant: bool },
+    #[error("does not answer in time")]
+    Silent,
+    /// The member answered with an error.
+    #[error("says: {0}")]
+    Said(String),
+    /// This node refuses to talk to the member.
+    #[error("is refused: {0}")]
+    Refused(HandshakeError),
+    #[error("is the same node as {0}")]
+    SameNode(CompactString),
+    #[error("is too slow: too many messages wait for it")]
+    TooSlow,
+    #[error("ended the stream")]
+    Ended,
+}
+
+impl From<BoxError> for LinkError {
+    fn from(error: BoxError) -> Self {
+        match error.downcast_ref::<HandshakeError>() {
+            Some(HandshakeError::Told(why)) => Self::Said(why.clone()),
+            Some(HandshakeError::Ended(_)) | None => {
+                // The text of a transport error says nothing. The reason is the last error of the chain.
+                let causes = iter::successors(Some(&*error as &(dyn Error + 'static)), |&error| error.source());
+                let text = causes.last().map(ToString::to_string).unwrap_or_default();
+                Self::Unreachable { text, vacant: is_refused(&*error) }
+            }
+            Some(refusal) => Self::Refused(refusal.clone()),
+        }
+    }
+}
+
+impl From<Status> for LinkError {
+    fn from(status: Status) -> Self {
+        Self::Said(status.message().to_owned())
+    }
+}
+
+/// A member, and the stream to it if there is one.
+pub(super) struct Link {
+    /// Main address of the member.
+    pub(super) address: CompactString,
+    endpoint: Endpoint,
+    /// The node that last answered there.
+    known: Mutex<Option<Incarnation>>,
+    up: Mutex<Option<Up>>,
+    /// Notified when the member connects to this node. Then it is up and can be dialled at once.
+    called: Notify,
+    logged: LoggedOnce,
+}
+
+/// An open stream.
+struct Up {
+    peer: Incarnation,
+    queue: Queue,
+    client: Client,
+}
+
+/// Marks the link as down when dropped, so also when its task is aborted.
+struct DownOnDrop<'a>(&'a Link);
+
+impl Drop for DownOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.up.lock().take();
+        self.0.gauge(0.0);
+    }
+}
+
+impl Link {
+    pub(super) fn new(address: CompactString, endpoint: Endpoint) -> Self {
+        let (known, up) = (Mutex::default(), Mutex::default());
+        Self { address, endpoint, known, up, called: Notify::new(), logged: LoggedOnce::default() }
+    }
+
+    /// Removes the member from the metrics.
+    pub(super) fn forget(&self) {
+        self.gauge(f64::NAN);
+    }
+
+    fn gauge(&self, up: f64) {
+        ::metrics::gauge!(names::PEER_LINK, "peer" => self.address.to_string()).set(up);
+    }
+
+    /// The node that last answered at this address.
+    pub(super) fn known(&self) -> Option<Incarnation> {
+        *self.known.lock()
+    }
+
+    /// Whether this is the link to the node with this address or this id.
+    pub(super) fn is_to(&self, address: &str, node: NodeId) -> bool {
+        self.address == address || self.known().is_some_and(|known| known.node == node)
+    }
+
+    /// The node at the other end of the stream.
+    pub(super) fn peer(&self) -> Option<Incarnation> {
+        self.up.lock().as_ref().map(|up| up.peer)
+    }
+
+    /// A client of this node, if there is a stream to it.
+    pub(super) fn client(&self, to: NodeId) -> Option<Client> {
+        self.up.lock().as_ref().filter(|up| up.peer.node == to).map(|up| up.client.clone())
+    }
+
+    /// Calls `act` with the queue to this node, if there is a stream to it.
+    pub(super) fn with_queue<T>(&self, to: NodeId, act: impl FnOnce(&Queue) -> T) -> Option<T> {
+        self.up.lock().as_ref().filter(|up| up.peer.node == to).map(|up| act(&up.queue))
+    }
+
+    /// To be called when the member connects to this node. Ends the pause before the next attempt.
+    pub(super) fn called(&self) {
+        if self.peer().is_none() {
+            self.called.notify_waiters();
+        }
+    }
+
+    /// Where to dial if there is no override.
+    pub(super) fn endpoint(&self) -> &Endpoint {
+        &self.endpoint
+    }
+
+    /// Connects and keeps the stream. Never returns. If the future is dropped, the node is not told that the stream ended.
+    pub(super) async fn keep<D, F>(&self, core: &dyn Core, dial: D)
+    where
+        D: Fn() -> F,
+        F: Future<Output = Result<(Incarnation, Client), LinkError>>,
+    {
+        self.gauge(0.0);
+        let mut pause = FIRST_PAUSE;
+        loop {
+            let began = Instant::now();
+            let error = match timeout(PATIENCE, dial()).await {
+                Ok(Ok((peer, client))) => self.hold(core, peer, client).await,
+                Ok(Err(error)) => error,
+                Err(_) => LinkError::Silent,
+            };
+            let vacant = matches!(error, LinkError::Unreachable { vacant: true, .. });
+            tell(core, Input::Unlinked { address: self.address.clone(), vacant });
+            if self.logged.is_new(&error.to_string()) {
+                tracing::warn!(peer = %self.address, "member {error}");
+            }
+            if began.elapsed() > PATIENCE + LONGEST_PAUSE {
+                self.logged.forget();
+                pause = FIRST_PAUSE;
+            }
+            // Retry at once if the member connects to this node.
+            let _ = timeout(pause, self.called.notified()).await;
+            pause = LONGEST_PAUSE.min(pause * 2);
+        }
+    }
+
+    /// Keeps a stream until it ends. Returns why.
+    async fn hold(&self, core: &dyn Core, peer: Incarnation, mut client: Client) -> LinkError {
+        let cut = CancellationToken::new();
+        let (queue, outgoing): (Queue, Outgoing) = queue(cut.clone());
+        *self.known.lock() = Some(peer);
+        // Before `Input::Linked`, because the node may answer it with messages.
+        *self.up.lock() = Some(Up { peer, queue, client: client.clone() });
+        let _down = DownOnDrop(self);
+        self.gauge(1.0);
+        tell(core, Input::Linked { address: self.address.clone(), peer });
+        tracing::info!(peer = %self.address, id = %peer.node, "connected to a member");
+        tokio::select! {
+            () = cut.cancelled() => LinkError::TooSlow,
+            ended = client.link(outgoing) => match ended {
+                Ok(_) => LinkError::Ended,
+                Err(status) => status.into(),
+            }
+        }
+    }
+}
+
+/// Gives the node an input that it never refuses.
+pub(super) fn tell(core: &dyn Core, input: Input) {
+    if let Err(rejection) = core.handle(input) {
+        tracing::error!(%rejection, "the node refused information about its members");
+    }
+}
+
+/// Creates an endpoint for `host:port`.
+pub(super) fn endpoint(target: &str) -> Result<Endpoint, tonic::transport::Error> {
+    Ok(Endpoint::from_shared(format!("http://{target}"))?
+        .connect_timeout(PATIENCE)
+        .http2_keep_alive_interval(KEEPALIVE)
+        .keep_alive_timeout(KEEPALIVE_PATIENCE)
+        .keep_alive_while_idle(true)
+        .initial_stream_window_size(STREAM_WINDOW)
+        .initial_connection_window_size(TRANSPORT_WINDOW))
+}

@@ -1,0 +1,118 @@
+//! Streams between the nodes of a cluster. Each node opens one to each other member, and sends its messages on it.
+//!
+//! This module connects the members, checks who calls, and queues messages. The node (`engine/node/`) decides what is sent, and repeats
+//! what was not acknowledged.
+//!
+//! Promises:
+//! - The messages of a stream arrive in order. If one is lost, the stream ends.
+//! - The node gets `Input::Linked` before the first message is sent to a member, and `Input::Unlinked` after the stream ended.
+//!   It gets no `Unlinked` for a member that was removed.
+//! - Messages that wait for a slow member take a bounded amount of memory.
+//! - A node with another cluster name, protocol version or secret is refused, with the reason. The secret is never sent.
+//! - With certificates, all connections use TLS, and nodes without a certificate for nodes are refused.
+
+mod authentication;
+mod calls;
+mod forward;
+mod handshake;
+mod link;
+mod logged_once;
+mod outgoing;
+mod peers;
+mod refused;
+mod service;
+mod tls;
+
+use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
+
+use compact_str::CompactString;
+
+pub use authentication::{Authenticated, authenticate};
+pub use calls::Calls;
+pub use forward::{ForwardError, Forwarded};
+pub use handshake::{HandshakeError, RemoteNode};
+pub use peers::{AddressError, Peers};
+pub use refused::is_refused;
+pub use service::{serve, serve_on};
+pub use tls::{PeerTls, PeerTlsError};
+
+use crate::{
+    engine::{
+        membership::Cluster,
+        node::{Input, NodeError, Reply},
+    },
+    model::SteadyTime,
+    runtime::Runtime,
+};
+
+/// The most bytes of a message between nodes.
+pub const MESSAGE_BYTES: usize = 64 * 1024 * 1024;
+/// How long a forwarded write may take, unless the caller sets another time.
+pub const FORWARD_DEADLINE: Duration = Duration::from_millis(1_500);
+
+/// How often a silent connection is probed, and how long the answer may take.
+const KEEPALIVE: Duration = Duration::from_secs(2);
+const KEEPALIVE_PATIENCE: Duration = Duration::from_secs(4);
+/// The most unread bytes of a stream, and of a connection.
+const STREAM_WINDOW: u32 = 1024 * 1024;
+const TRANSPORT_WINDOW: u32 = 4 * 1024 * 1024;
+
+/// The settings for connections between nodes.
+#[derive(Clone, Debug, Default)]
+pub struct PeerSettings {
+    /// Name of the cluster. Nodes with another name are refused.
+    pub cluster: CompactString,
+    /// The secret of the cluster. Nodes with another secret are refused.
+    pub secret: Secret,
+    /// The certificate of this node and the CA of the cluster. Then all connections use TLS.
+    pub tls: Option<Arc<PeerTls>>,
+    /// Other machines can connect, but there is neither a secret nor a certificate. Then all nodes are refused.
+    pub unprotected: bool,
+    /// Main addresses (`host:port`) of the members at the start. [`Peers::set_members`] changes them.
+    pub members: Vec<CompactString>,
+    /// Distance between the main port and the cluster port of each node.
+    pub offset: u16,
+    /// Where nodes are dialled instead of at their own addresses, for example through a proxy. Maps a main address or a node id
+    /// to `host:port`.
+    pub routes: BTreeMap<String, String>,
+}
+
+/// The secret of the cluster. Empty if there is none. Its debug output hides it.
+#[derive(Clone, Default)]
+pub struct Secret(Box<str>);
+
+impl From<&str> for Secret {
+    fn from(secret: &str) -> Self {
+        Self(secret.into())
+    }
+}
+
+impl fmt::Debug for Secret {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(if self.0.is_empty() { "none" } else { "***" })
+    }
+}
+
+/// The node as this module uses it. Tests put a recorder in between.
+pub trait Core: Send + Sync + 'static {
+    /// Gives the node an input.
+    fn handle(&self, input: Input) -> Result<Reply, NodeError>;
+    /// The members, as the node sees them.
+    fn cluster(&self) -> Arc<Cluster>;
+    /// The steady time of the node.
+    fn steady_time(&self) -> SteadyTime;
+}
+
+impl Core for Runtime {
+    fn handle(&self, input: Input) -> Result<Reply, NodeError> {
+        Runtime::handle(self, input)
+    }
+
+    fn cluster(&self) -> Arc<Cluster> {
+        Runtime::cluster(self)
+    }
+
+    fn steady_time(&self) -> SteadyTime {
+        Runtime::steady_time(self, self.clock().tick())
+    }
+}

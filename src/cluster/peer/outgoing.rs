@@ -1,0 +1,187 @@
+//! The queue of messages to one member. Its length is bounded, in messages and in bytes.
+
+use std::{
+    pin::Pin,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+    task::{Context, Poll, ready},
+};
+
+use futures_core::Stream;
+use prost::Message as _;
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
+
+use crate::{
+    cluster::peer::MESSAGE_BYTES,
+    model::PublicationState,
+    proto::peer as proto,
+    runtime::metrics::names,
+    wire::peer::{Message, encode},
+};
+
+/// The most messages in the queue.
+const MESSAGES: usize = 64;
+/// Approximate limit of the bytes in the queue. An empty queue takes a message of any size.
+const BYTES: usize = 2 * MESSAGE_BYTES;
+
+/// The end of the queue where messages are added.
+pub(super) struct Queue {
+    messages: mpsc::Sender<Waiting>,
+    bytes: Arc<AtomicUsize>,
+    cut: CancellationToken,
+}
+
+/// The end of the queue that the gRPC stream reads. Encodes each message when it is sent.
+pub(super) struct Outgoing {
+    messages: mpsc::Receiver<Waiting>,
+    bytes: Arc<AtomicUsize>,
+    cut: CancellationToken,
+}
+
+struct Waiting {
+    message: Message,
+    weight: usize,
+}
+
+/// Why a message was not queued.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Dropped {
+    /// The queue is full. The stream is closed, so that the receiver notices the loss.
+    Full,
+    /// The stream has ended.
+    Ended,
+}
+
+/// Creates a queue. Cancelling `cut` ends the stream. The queue cancels it itself when it is full.
+pub(super) fn queue(cut: CancellationToken) -> (Queue, Outgoing) {
+    let (sender, receiver) = mpsc::channel(MESSAGES);
+    let bytes = Arc::<AtomicUsize>::default();
+    (Queue { messages: sender, bytes: bytes.clone(), cut: cut.clone() }, Outgoing { messages: receiver, bytes, cut })
+}
+
+impl Queue {
+    pub(super) fn offer(&self, message: Message) -> Result<(), Dropped> {
+        if self.cut.is_cancelled() {
+            return Err(Dropped::Ended);
+        }
+        let weight = weight(&message);
+        let waiting = self.bytes.fetch_add(weight, Relaxed);
+        let offered = if waiting > 0 && waiting + weight > BYTES {
+            Err(Dropped::Full)
+        } else {
+            self.messages.try_send(Waiting { message, weight }).map_err(|error| match error {
+                mpsc::error::TrySendError::Full(_) => Dropped::Full,
+                mpsc::error::TrySendError::Closed(_) => Dropped::Ended,
+            })
+        };
+        if offered.is_err() {
+            self.cut.cancel();
+        }
+        offered
+    }
+}
+
+impl Stream for Outgoing {
+    type Item = proto::Frame;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<proto::Frame>> {
+        loop {
+            // Cancelling wakes nobody. That is not needed: a full queue always has a next message to wake the reader.
+            let next = if self.cut.is_cancelled() { None } else { ready!(self.messages.poll_recv(context)) };
+            let Some(Waiting { message, weight }) = next else { return Poll::Ready(None) };
+            self.bytes.fetch_sub(weight, Relaxed);
+            let frame = encode(&message);
+            let bytes = frame.encoded_len();
+            if bytes <= MESSAGE_BYTES {
+                ::metrics::counter!(names::PEER_MESSAGES, "direction" => "sent").increment(1);
+                ::metrics::counter!(names::PEER_BYTES, "direction" => "sent").increment(bytes as u64);
+                return Poll::Ready(Some(frame));
+            }
+            dropped("oversized");
+            tracing::error!(bytes, "dropped a message to a member: it is longer than the limit");
+        }
+    }
+}
+
+/// Counts a message that was dropped.
+pub(super) fn dropped(reason: &'static str) {
+    ::metrics::counter!(names::PEER_DROPPED, "reason" => reason).increment(1);
+}
+
+/// The approximate size of a message, without encoding it.
+fn weight(message: &Message) -> usize {
+    const SMALL: usize = 64;
+    SMALL
+        + match message {
+            Message::Sync { states, .. } => states.iter().map(|state| weight_of_state(state)).sum(),
+            Message::Digest(digest) => digest.buckets.len() * 12,
+            Message::Compared { differ, .. } => differ.len(),
+            Message::Contents { buckets, .. } => {
+                buckets.iter().map(|bucket| SMALL + bucket.states.len() * 3 * SMALL).sum()
+            }
+            Message::Want { wanted } => wanted.len() * 2 * SMALL,
+            Message::Heartbeat(heartbeat) => {
+                let known = heartbeat.known.as_ref().map_or(0, Vec::len);
+                (heartbeat.missed.len() + heartbeat.lacks.len() + known) * SMALL
+            }
+            Message::Verdicts(verdicts) => verdicts.len() * 4 * SMALL,
+            Message::SyncTaken { .. } | Message::LeaveTaken => 0,
+        }
+}
+
+fn weight_of_state(state: &PublicationState) -> usize {
+    const STATE: usize = 128;
+    let instances = state.publication.iter().flat_map(|publication| publication.content.instances());
+    let labels = instances.clone().flat_map(|instance| instance.metadata.iter());
+    STATE * (2 + instances.count()) + labels.map(|(key, value)| key.len() + value.len()).sum::<usize>()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn taken(number: u64) -> Message {
+        Message::SyncTaken { number }
+    }
+
+    async fn next(outgoing: &mut Outgoing) -> Option<proto::Frame> {
+        std::future::poll_fn(|context| Pin::new(&mut *outgoing).poll_next(context)).await
+    }
+
+    #[tokio::test]
+    async fn a_full_queue_ends_the_stream() {
+        let cut = CancellationToken::new();
+        let (queue, mut outgoing) = queue(cut.clone());
+        for number in 0..MESSAGES as u64 {
+            assert_eq!(queue.offer(taken(number)), Ok(()));
+        }
+        assert_eq!(next(&mut outgoing).await, Some(encode(&taken(0))));
+        assert_eq!(queue.offer(taken(64)), Ok(()), "there is room again");
+        assert_eq!(queue.offer(taken(65)), Err(Dropped::Full));
+        assert!(cut.is_cancelled());
+        assert_eq!(next(&mut outgoing).await, None, "nothing is sent behind a gap");
+        assert_eq!(queue.offer(taken(66)), Err(Dropped::Ended));
+    }
+
+    #[tokio::test]
+    async fn an_empty_queue_takes_a_message_of_any_size() {
+        let huge = Message::Compared { number: 1, differ: vec![0; BYTES + 1] };
+        let (queue, mut outgoing) = queue(CancellationToken::new());
+        assert_eq!(queue.offer(huge.clone()), Ok(()));
+        assert_eq!(queue.offer(taken(1)), Err(Dropped::Full));
+        assert_eq!(next(&mut outgoing).await, None);
+    }
+
+    #[tokio::test]
+    async fn a_message_that_is_too_long_is_skipped() {
+        let (queue, mut outgoing) = queue(CancellationToken::new());
+        queue.offer(Message::Compared { number: 1, differ: vec![0; MESSAGE_BYTES] }).expect("waits");
+        queue.offer(taken(1)).expect("waits");
+        assert_eq!(next(&mut outgoing).await, Some(encode(&taken(1))));
+        drop(queue);
+        assert_eq!(next(&mut outgoing).await, None);
+    }
+}

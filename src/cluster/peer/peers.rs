@@ -1,0 +1,290 @@
+//! The list of the other members, and the streams to them.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    future::ready,
+    io,
+    sync::Arc,
+    time::Duration,
+};
+
+use compact_str::CompactString;
+use parking_lot::Mutex;
+use thiserror::Error;
+use tokio::{
+    sync::watch,
+    task::{AbortHandle, JoinError, JoinSet},
+    time::timeout,
+};
+use tonic::{Code, Request, transport::Endpoint};
+use tower::{BoxError, service_fn};
+
+use crate::{
+    cluster::peer::{
+        Core, ForwardError, Forwarded, HandshakeError, MESSAGE_BYTES, PeerSettings,
+        calls::{connect, tcp},
+        forward::{decode_answer, encode_write},
+        handshake::{Credentials, RemoteNode},
+        link::{Client, Link, LinkError, endpoint, tell},
+        outgoing::{Dropped, dropped},
+    },
+    engine::node::{Input, Write},
+    model::{Incarnation, NodeId},
+    proto::peer::{AdmitRequest, peer_client::PeerClient},
+    runtime::{LogLimit, metrics::names},
+    wire::peer::Message,
+};
+
+/// The address of a member has the wrong form.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[error("{0:?} is not the address of a member: it must be host:port, and the cluster port above that port must exist")]
+pub struct AddressError(pub String);
+
+/// The other members and the streams to them.
+pub struct Peers {
+    pub(super) core: Arc<dyn Core>,
+    pub(super) credentials: Arc<Credentials>,
+    /// One link for each member. A removed link has no stream, so an old copy of this list does no harm.
+    links: watch::Sender<Links>,
+    /// Held while the members change, so that the node and the links see the changes in the same order.
+    changing: Mutex<()>,
+    offset: u16,
+    /// Why other nodes were refused.
+    pub(super) refusals: LogLimit,
+    /// Overrides of where nodes are dialled: by id, and by main address.
+    by_id: BTreeMap<NodeId, Endpoint>,
+    by_address: BTreeMap<String, Endpoint>,
+}
+
+type Links = Arc<[Arc<Link>]>;
+
+impl Peers {
+    /// Creates links to the members in the settings. Does not connect yet.
+    pub fn new(core: Arc<dyn Core>, settings: &PeerSettings) -> Result<Arc<Self>, AddressError> {
+        let routes = settings.routes.iter().map(|(node, target)| Ok((node.clone(), legal(target)?)));
+        let by_address = routes.collect::<Result<BTreeMap<_, _>, _>>()?;
+        let by_id = by_address.iter().filter_map(|(node, target)| Some((node.parse().ok()?, target.clone())));
+        let peers = Self {
+            credentials: Arc::new(Credentials::new(settings, &core.cluster())),
+            offset: settings.offset,
+            links: watch::Sender::new(Links::default()),
+            changing: Mutex::default(),
+            refusals: LogLimit::default(),
+            by_id: by_id.collect(),
+            by_address,
+            core,
+        };
+        peers.links.send_replace(peers.links_to(&settings.members)?);
+        Ok(Arc::new(peers))
+    }
+
+    /// Replaces the list of the other members. Tells the node, connects to new members and disconnects removed ones. Ignores the
+    /// address of this node. If an address is illegal, nothing changes.
+    pub fn set_members(&self, members: &[CompactString]) -> Result<(), AddressError> {
+        let _changing = self.changing.lock();
+        let links = self.links_to(members)?;
+        // The node first: it ignores links to nodes that it does not know.
+        tell(&*self.core, Input::Membership { members: members.to_vec() });
+        self.links.send_if_modified(|before| {
+            let is_other = !before.iter().map(Arc::as_ptr).eq(links.iter().map(Arc::as_ptr));
+            *before = links;
+            is_other
+        });
+        Ok(())
+    }
+
+    /// Links to these members. Links that exist already are reused.
+    fn links_to(&self, members: &[CompactString]) -> Result<Links, AddressError> {
+        let own = self.core.cluster().address.clone();
+        let others: BTreeSet<&CompactString> = members.iter().filter(|address| **address != own).collect();
+        let before = self.links();
+        let link = |address: &CompactString| {
+            let known = before.iter().find(|link| link.address == *address);
+            Ok(match known {
+                Some(link) => link.clone(),
+                None => Arc::new(Link::new(address.clone(), self.endpoint_of(address)?)),
+            })
+        };
+        others.into_iter().map(link).collect()
+    }
+
+    /// The cluster port of a member, by its main address.
+    pub(super) fn endpoint_of(&self, address: &str) -> Result<Endpoint, AddressError> {
+        let above = cluster_port(address, self.offset)?;
+        self.by_address.get(address).cloned().map_or_else(|| legal(&above), Ok)
+    }
+
+    /// Where to dial a member. If there is an override for the id of the node, it wins, because the node may have moved.
+    pub(super) fn endpoint(&self, address: &str) -> Result<Endpoint, AddressError> {
+        let routed = self.known_at(address).and_then(|node| self.by_id.get(&node).cloned());
+        routed.map_or_else(|| self.endpoint_of(address), Ok)
+    }
+
+    /// Id of the node that last answered at a member's address.
+    pub(super) fn known_at(&self, address: &str) -> Option<NodeId> {
+        let links = self.links();
+        links.iter().find(|link| link.address == address)?.known().map(|known| known.node)
+    }
+
+    fn links(&self) -> Links {
+        self.links.borrow().clone()
+    }
+
+    /// Is notified when the members change.
+    pub(super) fn changes(&self) -> watch::Receiver<Links> {
+        self.links.subscribe()
+    }
+
+    /// Connects to all members and reconnects when a stream ends. Follows changes of the members. Never returns.
+    pub async fn dial(self: Arc<Self>) {
+        let mut changes = self.links.subscribe();
+        let mut tasks = JoinSet::new();
+        let mut kept: Vec<(Arc<Link>, AbortHandle)> = Vec::new();
+        loop {
+            let links = changes.borrow_and_update().clone();
+            let among = |one: &Arc<Link>| links.iter().any(|link| Arc::ptr_eq(link, one));
+            let gone: Vec<_> = kept.extract_if(.., |(link, _)| !among(link)).collect();
+            gone.iter().for_each(|(_, task)| task.abort());
+            // A new link to the same address may start only after the old one has ended. Otherwise the node would see their
+            // events mixed.
+            while gone.iter().any(|(_, task)| !task.is_finished()) {
+                let ended = tasks.join_next().await;
+                ended.into_iter().for_each(log_panic);
+            }
+            gone.iter().for_each(|(link, _)| link.forget());
+            for link in links.iter() {
+                if !kept.iter().any(|(one, _)| Arc::ptr_eq(one, link)) {
+                    let (peers, dialled) = (self.clone(), link.clone());
+                    let task = async move { dialled.keep(&*peers.core, || peers.open(&dialled)).await };
+                    kept.push((link.clone(), tasks.spawn(task)));
+                }
+            }
+            tokio::select! {
+                changed = changes.changed() => {
+                    // This fails only without a sender, and `self` holds it.
+                    let Ok(()) = changed else { return };
+                }
+                Some(ended) = tasks.join_next() => log_panic(ended),
+            }
+        }
+    }
+
+    /// Queues a message for a node, or drops it if that is not possible. The node repeats important messages. Never blocks.
+    pub fn deliver(&self, to: NodeId, message: Message) {
+        let mut message = Some(message);
+        let offer = |link: &Arc<Link>| link.with_queue(to, |queue| message.take().map(|message| queue.offer(message)));
+        match self.links().iter().find_map(offer).flatten() {
+            Some(Ok(())) => {}
+            Some(Err(Dropped::Full)) => dropped("full"),
+            Some(Err(Dropped::Ended)) | None => dropped("unlinked"),
+        }
+    }
+
+    /// Forwards a write to the node that is responsible for the client.
+    pub async fn forward(&self, to: NodeId, write: &Write, deadline: Duration) -> Result<Forwarded, ForwardError> {
+        let answered = self.call(to, write, deadline).await;
+        let result = match &answered {
+            Ok(Forwarded { result: Ok(_), .. }) => "ok",
+            Ok(Forwarded { result: Err(_), .. }) => "refused",
+            Err(error) => error.name(),
+        };
+        ::metrics::counter!(names::FORWARDS, "result" => result).increment(1);
+        answered
+    }
+
+    async fn call(&self, to: NodeId, write: &Write, deadline: Duration) -> Result<Forwarded, ForwardError> {
+        let found = self.links().iter().find_map(|link| link.client(to));
+        let mut client = found.ok_or(ForwardError::NotLinked(to))?;
+        // After the deadline this node does the write itself, and the client goes on. The last third is for the skew of clocks.
+        let expires = self.core.steady_time() + deadline.as_millis() as u64 * 2 / 3;
+        let mut request = Request::new(encode_write(write, expires));
+        // The other node then does not work on writes whose caller has given up.
+        request.set_timeout(deadline);
+        let answer = timeout(deadline, client.forward(request)).await.map_err(|_| ForwardError::Late(deadline))?;
+        let answer = answer.map_err(|status| match status.code() {
+            Code::DeadlineExceeded | Code::Cancelled => ForwardError::Late(deadline),
+            _ => ForwardError::Failed(status.message().to_owned()),
+        })?;
+        Ok(decode_answer(answer.into_inner())?)
+    }
+
+    /// To be called when a member connects to this node. If there is no stream to it, it is dialled at once.
+    pub(super) fn called(&self, address: &str, life: Incarnation) {
+        self.links().iter().filter(|link| link.is_to(address, life.node)).for_each(|link| link.called());
+    }
+
+    pub(super) fn core(&self) -> &Arc<dyn Core> {
+        &self.core
+    }
+
+    /// Checks that a node is a member now.
+    pub(super) fn check_member(&self, other: &RemoteNode) -> Result<(), HandshakeError> {
+        let id = other.life.node;
+        if self.core.cluster().peer(id).is_some() || self.links().iter().any(|link| link.is_to(&other.address, id)) {
+            return Ok(());
+        }
+        Err(HandshakeError::Stranger { id, address: other.address.to_string() })
+    }
+
+    /// Connects to a member and checks who answers.
+    async fn open(&self, link: &Link) -> Result<(Incarnation, Client), LinkError> {
+        let cluster = self.core.cluster();
+        let known = link.known().map(|known| known.node);
+        let by_id = known.and_then(|node| self.by_id.get(&node).cloned());
+        // The node may have named another address than the one in the list of members.
+        let own_address = known.and_then(|node| cluster.peer(node)).map(|peer| &peer.address);
+        let moved = own_address.filter(|address| **address != link.address);
+        let moved = moved.and_then(|address| endpoint(&cluster_port(address, self.offset).ok()?).ok());
+        let endpoint = by_id.or(moved).unwrap_or_else(|| link.endpoint().clone());
+        let (socket, answering) = connect(&self.credentials, tcp(), endpoint.uri().clone()).await?;
+        let peer = answering.life;
+        // The channel never reconnects, because another node may answer then.
+        let mut socket = Some(socket);
+        let once =
+            service_fn(move |_| ready(socket.take().ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected))));
+        let channel = endpoint.connect_with_connector(once).await.map_err(BoxError::from)?;
+        let mut client = PeerClient::new(channel).max_decoding_message_size(MESSAGE_BYTES);
+        client.admit(AdmitRequest {}).await?;
+        // With two streams each would replace the other, again and again.
+        let links = self.links();
+        if let Some(other) = links.iter().find(|other| other.peer().is_some_and(|other| other.node == peer.node)) {
+            return Err(LinkError::SameNode(other.address.clone()));
+        }
+        Ok((peer, client))
+    }
+}
+
+/// Logs the panic of a task.
+fn log_panic(ended: Result<(), JoinError>) {
+    if let Some(panic) = ended.err().filter(JoinError::is_panic) {
+        tracing::error!(%panic, "the task that connects to a member failed; the member is not dialled any more");
+    }
+}
+
+fn legal(target: &str) -> Result<Endpoint, AddressError> {
+    endpoint(target).map_err(|_| AddressError(target.to_owned()))
+}
+
+/// The cluster port of the member with this main address.
+fn cluster_port(address: &str, offset: u16) -> Result<String, AddressError> {
+    let above = || {
+        let (host, port) = address.rsplit_once(':')?;
+        let port = port.parse::<u16>().ok()?.checked_add(offset)?;
+        (!host.is_empty()).then(|| format!("{host}:{port}"))
+    };
+    above().ok_or_else(|| AddressError(address.to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_cluster_port_is_above_the_main_one() {
+        assert_eq!(cluster_port("n1.example:8848", 1_001), Ok("n1.example:9849".into()));
+        assert_eq!(cluster_port("[::1]:8848", 1_001), Ok("[::1]:9849".into()));
+        for illegal in ["", "n1", "n1:", ":8848", "n1:x", "n1:65000"] {
+            assert_eq!(cluster_port(illegal, 1_001), Err(AddressError(illegal.into())));
+        }
+    }
+}

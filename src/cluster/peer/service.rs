@@ -1,0 +1,239 @@
+//! The server on the cluster port: receives the streams of the other members, and the writes that they forward.
+
+use std::{collections::BTreeMap, io, net::SocketAddr, sync::Arc, time::Duration};
+
+use futures_core::Stream;
+use parking_lot::Mutex;
+use prost::Message as _;
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::{TcpListener, TcpStream},
+    time::timeout,
+};
+use tokio_stream::StreamExt;
+use tokio_util::sync::CancellationToken;
+use tonic::{
+    Request, Response, Status, Streaming,
+    service::{Interceptor, Routes, interceptor::InterceptedService},
+    transport::{Server, server::TcpIncoming},
+};
+
+use crate::{
+    cluster::peer::{
+        HandshakeError, KEEPALIVE, KEEPALIVE_PATIENCE, MESSAGE_BYTES, Peers, STREAM_WINDOW, TRANSPORT_WINDOW,
+        authenticate,
+        forward::{decode_write, encode_answer},
+        handshake::RemoteNode,
+        logged_once::LoggedOnce,
+        outgoing::dropped,
+    },
+    engine::node::{Input, NodeError, Reply},
+    model::{Incarnation, NodeId, PublicationId, SteadyTime},
+    proto::{
+        peer as proto,
+        peer::peer_server::{Peer, PeerServer},
+    },
+    runtime::metrics::names,
+    wire::peer::decode,
+};
+
+/// The most calls at the same time on one connection: the stream and forwarded writes.
+const CALLS: u32 = 1_024;
+/// How long open calls may take to end when this node stops.
+const LINGER: Duration = Duration::from_secs(1);
+
+/// Serves the cluster port, including the services in `others`, until `stop` completes.
+pub async fn serve(
+    peers: Arc<Peers>,
+    listener: TcpListener,
+    others: Routes,
+    stop: impl Future<Output = ()>,
+) -> Result<(), tonic::transport::Error> {
+    // The server's own `nodelay` setting applies only to listeners that the server creates.
+    let accepted = TcpIncoming::from(listener).with_nodelay(Some(true));
+    let with_address = |socket: TcpStream| {
+        let from = socket.peer_addr().ok();
+        (socket, from)
+    };
+    serve_on(peers, accepted.map(|socket| socket.map(with_address)), others, stop).await
+}
+
+/// Like [`serve`], on any kind of connections.
+pub async fn serve_on<S>(
+    peers: Arc<Peers>,
+    accepted: impl Stream<Item = io::Result<(S, Option<SocketAddr>)>>,
+    others: Routes,
+    stop: impl Future<Output = ()>,
+) -> Result<(), tonic::transport::Error>
+where
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+{
+    let authenticated = authenticate(peers.clone(), accepted);
+    let stopped = CancellationToken::new();
+    let gate = MemberGate(peers.clone());
+    let calls =
+        PeerService { peers, stopped: stopped.clone(), streams: Streams::default(), illegible: LoggedOnce::default() };
+    let service = PeerServer::new(calls).max_decoding_message_size(MESSAGE_BYTES);
+    let serving = Server::builder()
+        .http2_keepalive_interval(Some(KEEPALIVE))
+        .http2_keepalive_timeout(Some(KEEPALIVE_PATIENCE))
+        .initial_stream_window_size(STREAM_WINDOW)
+        .initial_connection_window_size(TRANSPORT_WINDOW)
+        .max_concurrent_streams(CALLS)
+        .add_routes(others.add_service(InterceptedService::new(service, gate)))
+        .serve_with_incoming_shutdown(authenticated, stopped.clone().cancelled_owned());
+    tokio::pin!(serving);
+    tokio::select! {
+        ended = &mut serving => ended,
+        () = stop => {
+            stopped.cancel();
+            timeout(LINGER, serving).await.unwrap_or(Ok(()))
+        }
+    }
+}
+
+/// Accepts only calls of members. Checks that before the body of a call is read.
+#[derive(Clone)]
+struct MemberGate(Arc<Peers>);
+
+impl Interceptor for MemberGate {
+    fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
+        self.0.check_member(caller(&request)).map_err(|refusal| {
+            self.0.log_refusal(None, &refusal);
+            refusal.status()
+        })?;
+        Ok(request)
+    }
+}
+
+/// Implements the gRPC service.
+struct PeerService {
+    peers: Arc<Peers>,
+    stopped: CancellationToken,
+    streams: Streams,
+    /// Messages that could not be decoded.
+    illegible: LoggedOnce,
+}
+
+#[tonic::async_trait]
+impl Peer for PeerService {
+    async fn admit(&self, _: Request<proto::AdmitRequest>) -> Result<Response<proto::AdmitAnswer>, Status> {
+        Ok(Response::new(proto::AdmitAnswer {}))
+    }
+
+    async fn link(&self, request: Request<Streaming<proto::Frame>>) -> Result<Response<proto::LinkEnd>, Status> {
+        let caller = caller(&request).clone();
+        let stream = self.streams.begin(caller.life).map_err(|refusal| refusal.status())?;
+        self.peers.called(&caller.address, caller.life);
+        let mut changes = self.peers.changes();
+        // The caller may have been removed since the gate accepted it.
+        changes.mark_changed();
+        let mut frames = request.into_inner();
+        loop {
+            let frame = tokio::select! {
+                biased;
+                () = self.stopped.cancelled() => return Err(Status::unavailable("this node is stopping")),
+                () = stream.cut.cancelled() => {
+                    return Err(Status::aborted("the same node has opened a newer stream"));
+                }
+                _ = changes.changed() => {
+                    self.peers.check_member(&caller).map_err(|refusal| refusal.status())?;
+                    continue;
+                }
+                frame = frames.message() => frame?,
+            };
+            let Some(frame) = frame else { return Ok(Response::new(proto::LinkEnd {})) };
+            self.take(&caller, frame);
+        }
+    }
+
+    async fn forward(&self, request: Request<proto::ForwardRequest>) -> Result<Response<proto::ForwardAnswer>, Status> {
+        let request = request.into_inner();
+        let expires = SteadyTime(request.expires);
+        let write = decode_write(request).map_err(|illegal| Status::invalid_argument(illegal.to_string()))?;
+        let core = self.peers.core();
+        let id = PublicationId { client: write.client.clone(), service: Arc::new(write.service.clone()) };
+        let result = core.handle(Input::Forwarded { expires, write });
+        if matches!(result, Err(NodeError::Late)) {
+            return Err(Status::deadline_exceeded("this write arrived too late: its caller has given up"));
+        }
+        let state = match core.handle(Input::State(id)) {
+            Ok(Reply::State(state)) => state,
+            _ => None,
+        };
+        let answer = encode_answer(result, state.as_deref());
+        answer.map(Response::new).ok_or_else(|| Status::internal("the node gave a reply that no write can have"))
+    }
+}
+
+impl PeerService {
+    /// Gives a message to the node. Skips it if it cannot be decoded, and goes on with the next.
+    fn take(&self, caller: &RemoteNode, frame: proto::Frame) {
+        ::metrics::counter!(names::PEER_MESSAGES, "direction" => "received").increment(1);
+        ::metrics::counter!(names::PEER_BYTES, "direction" => "received").increment(frame.encoded_len() as u64);
+        let message = match decode(frame) {
+            Ok(message) => message,
+            Err(illegal) => {
+                dropped("illegible");
+                if self.illegible.is_new(&format!("{} {illegal}", caller.life.node)) {
+                    tracing::warn!(peer = %caller.address, %illegal, "cannot decode a message of a member");
+                }
+                return;
+            }
+        };
+        let input = Input::Peer { address: caller.address.clone(), from: caller.life, message };
+        if let Err(rejection) = self.peers.core().handle(input) {
+            tracing::error!(peer = %caller.address, %rejection, "the node refused a message of a member");
+        }
+    }
+}
+
+/// The node that makes a call.
+fn caller<T>(request: &Request<T>) -> &RemoteNode {
+    request.extensions().get().expect("a connection is served after its handshake")
+}
+
+/// The newest stream of each node.
+#[derive(Default)]
+struct Streams(Mutex<BTreeMap<NodeId, Newest>>);
+
+struct Newest {
+    life: Incarnation,
+    cut: CancellationToken,
+    /// Counts the streams of this node, as long as there is one.
+    number: u64,
+}
+
+/// A stream that is being read. Dropping it unregisters it.
+struct Reading<'a> {
+    streams: &'a Streams,
+    node: NodeId,
+    number: u64,
+    cut: CancellationToken,
+}
+
+impl Streams {
+    /// Registers a new stream and ends the older one of the same node.
+    fn begin(&self, life: Incarnation) -> Result<Reading<'_>, HandshakeError> {
+        let mut streams = self.0.lock();
+        let before = streams.get(&life.node);
+        if before.is_some_and(|before| before.life.since > life.since) {
+            return Err(HandshakeError::Outlived(life.node));
+        }
+        let number = before.map_or(0, |before| before.number + 1);
+        let cut = CancellationToken::new();
+        if let Some(before) = streams.insert(life.node, Newest { life, cut: cut.clone(), number }) {
+            before.cut.cancel();
+        }
+        Ok(Reading { streams: self, node: life.node, number, cut })
+    }
+}
+
+impl Drop for Reading<'_> {
+    fn drop(&mut self) {
+        let mut streams = self.streams.0.lock();
+        if streams.get(&self.node).is_some_and(|newest| newest.number == self.number) {
+            streams.remove(&self.node);
+        }
+    }
+}

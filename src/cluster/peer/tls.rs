@@ -1,0 +1,271 @@
+//! TLS between nodes. Both sides need a certificate for nodes from the CA of the cluster.
+
+use std::sync::Arc;
+
+use parking_lot::RwLock;
+use thiserror::Error;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio_rustls::{
+    TlsAcceptor, TlsConnector, TlsStream,
+    rustls::{CertificateError, ClientConfig, Error, ServerConfig, pki_types::ServerName},
+};
+use tokio_util::either::Either;
+
+use crate::{
+    cluster::peer::HandshakeError,
+    runtime::tls::{Credentials, NODE_NAME, NodeCertificateError, is_node},
+};
+
+/// A connection between two nodes, with or without TLS.
+pub(super) type PeerStream<S> = Either<S, Box<TlsStream<S>>>;
+
+/// Why two nodes cannot use TLS with each other.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub enum PeerTlsError {
+    /// Only one of the two nodes uses TLS.
+    #[error(
+        "one of the two nodes uses TLS and the other does not; all nodes need peer_certificate, peer_key and peer_ca, or none"
+    )]
+    OneSided,
+    /// The other side has no certificate.
+    #[error("the other side has no certificate; `roster cert` creates one for each node")]
+    NoCertificate,
+    /// The certificate comes from another CA.
+    #[error("the certificate of the other side does not come from a CA in the file peer_ca of this node")]
+    OtherCa,
+    /// The certificate has expired, or is not valid yet.
+    #[error("the certificate of the other side has expired or is not valid yet; renew it, or set the clocks right")]
+    Expired,
+    /// The certificate is for a client or another server.
+    #[error(
+        "the certificate of the other side is not for a node, because it lacks the subject alternative name {NODE_NAME}; \
+         `roster cert` creates one"
+    )]
+    NotForNodes,
+    /// Something else is wrong.
+    #[error("no TLS connection is possible: {0}")]
+    Failed(String),
+}
+
+impl From<&Error> for PeerTlsError {
+    fn from(error: &Error) -> Self {
+        use CertificateError as Wrong;
+        // Times are left out, because each different text is logged.
+        match error {
+            Error::InvalidMessage(_) => Self::OneSided,
+            Error::NoCertificatesPresented => Self::NoCertificate,
+            Error::InvalidCertificate(Wrong::UnknownIssuer | Wrong::BadSignature) => Self::OtherCa,
+            Error::InvalidCertificate(
+                Wrong::Expired | Wrong::ExpiredContext { .. } | Wrong::NotValidYet | Wrong::NotValidYetContext { .. },
+            ) => Self::Expired,
+            Error::InvalidCertificate(
+                Wrong::NotValidForName
+                | Wrong::NotValidForNameContext { .. }
+                | Wrong::InvalidPurpose
+                | Wrong::InvalidPurposeContext { .. },
+            ) => Self::NotForNodes,
+            other => Self::Failed(other.to_string()),
+        }
+    }
+}
+
+/// The certificate of this node for other nodes, and the CA of the cluster.
+#[derive(Debug)]
+pub struct PeerTls(RwLock<Sides>);
+
+/// The settings for both ends of a connection.
+#[derive(Clone, Debug)]
+struct Sides {
+    caller: Arc<ClientConfig>,
+    called: Arc<ServerConfig>,
+}
+
+impl Sides {
+    fn new(credentials: &Credentials) -> Result<Self, NodeCertificateError> {
+        let (caller, called) = credentials.between_nodes()?;
+        Ok(Self { caller: Arc::new(caller), called: Arc::new(called) })
+    }
+}
+
+impl PeerTls {
+    /// An error says why other nodes would not accept the certificate.
+    pub fn new(credentials: &Credentials) -> Result<Self, NodeCertificateError> {
+        Sides::new(credentials).map(|sides| Self(RwLock::new(sides)))
+    }
+
+    /// Uses a renewed certificate and CA for new connections. The others stay open.
+    pub fn renew(&self, credentials: &Credentials) -> Result<(), NodeCertificateError> {
+        *self.0.write() = Sides::new(credentials)?;
+        Ok(())
+    }
+
+    /// Encrypts a connection that this node opened.
+    pub(super) async fn call<S>(&self, socket: S) -> Result<TlsStream<S>, HandshakeError>
+    where
+        S: AsyncRead + AsyncWrite + Unpin,
+    {
+        let connector = TlsConnector::from(self.0.read().caller.clone());
+        let name = ServerName::try_from(NODE_NAME).map_err(|error| PeerTlsError::Failed(error.to_string()))?;
+        Ok(connector.connect(name, socket).await?.into())
+    }
+
+    /// Encrypts a connection that another side opened. It has a certificate of the CA, but may not be a node: see
+    /// [`check_caller`].
+    pub(super) async fn answer<S>(&self, socket: S) -> Result<TlsStream<S>, HandshakeError>
+    where
+        S: AsyncRead + AsyncWrite + Unpin,
+    {
+        let acceptor = TlsAcceptor::from(self.0.read().called.clone());
+        Ok(acceptor.accept(socket).await?.into())
+    }
+}
+
+/// Checks that the certificate of a caller is for a node.
+pub(super) fn check_caller<S>(socket: &PeerStream<S>) -> Result<(), PeerTlsError> {
+    let Either::Right(tls) = socket else { return Ok(()) };
+    let certificate = tls.get_ref().1.peer_certificates().and_then(<[_]>::first);
+    if certificate.is_some_and(is_node) { Ok(()) } else { Err(PeerTlsError::NotForNodes) }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use rcgen::{
+        BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, date_time_ymd,
+    };
+    use tokio::io::duplex;
+
+    use super::*;
+    use crate::{
+        cluster::peer::{PeerSettings, handshake},
+        engine::membership::Cluster,
+        model::{Incarnation, NodeId},
+        runtime::tls::{RootCertStore, TlsFiles, client, roots},
+        wire::peer::Phase,
+    };
+
+    struct Authority {
+        pem: String,
+        issuer: Issuer<'static, KeyPair>,
+    }
+
+    impl Authority {
+        fn new(name: &str) -> Self {
+            let (mut params, key) = (CertificateParams::default(), KeyPair::generate().expect("a key"));
+            params.distinguished_name.push(DnType::CommonName, name);
+            params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+            let pem = params.self_signed(&key).expect("signed").pem();
+            Self { pem, issuer: Issuer::new(params, key) }
+        }
+
+        /// A new certificate, for a side that trusts `trusted`.
+        fn issue(&self, trusted: &Self, change: impl FnOnce(&mut CertificateParams)) -> (Credentials, RootCertStore) {
+            let mut params = CertificateParams::new([NODE_NAME.to_owned()]).expect("a name");
+            params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+            change(&mut params);
+            let key = KeyPair::generate().expect("a key");
+            let pem = params.signed_by(&key, &self.issuer).expect("signed").pem();
+            let dir = tempfile::tempdir().expect("a directory");
+            let files = [("node.pem", pem), ("node.key", key.serialize_pem()), ("ca.pem", trusted.pem.clone())];
+            let [certificate, key, ca] = files.map(|(name, content)| {
+                let path = dir.path().join(name);
+                fs::write(&path, content).expect("written");
+                path
+            });
+            let roots = roots(&ca).expect("a CA");
+            (TlsFiles { certificate, key, client_ca: Some(ca) }.load().expect("usable").0, roots)
+        }
+
+        fn node(&self) -> PeerTls {
+            PeerTls::new(&self.issue(self, |_| {}).0).expect("a certificate for a node")
+        }
+    }
+
+    /// Calls with any certificate, or without one. A node would refuse to start with a wrong one.
+    fn caller(own: Option<&Credentials>, roots: RootCertStore) -> PeerTls {
+        let tls = Authority::new("ours").node();
+        tls.0.write().caller = Arc::new(client(roots, own).expect("settings"));
+        tls
+    }
+
+    /// How the handshake ends for the caller and for the called node.
+    async fn connect(tls: [Option<PeerTls>; 2]) -> [Result<(), HandshakeError>; 2] {
+        let mut ids = 1..;
+        let [caller, called] = tls.map(|tls| {
+            let settings = PeerSettings { tls: tls.map(Arc::new), ..PeerSettings::default() };
+            let this = Incarnation { node: NodeId(ids.next().expect("endless")), since: 5 };
+            let cluster = Cluster { this, address: "n:8848".into(), phase: Phase::Serving, peers: Vec::new() };
+            handshake::Credentials::new(&settings, &cluster)
+        });
+        let (one, two) = duplex(100_000);
+        let (greeted, welcomed) = tokio::join!(
+            async { caller.greet(one).await.map(|(socket, _)| assert!(matches!(socket, Either::Right(_)))) },
+            async { called.welcome(two).await.map(|(socket, _)| assert!(matches!(socket, Either::Right(_)))) },
+        );
+        [greeted, welcomed]
+    }
+
+    #[tokio::test]
+    async fn only_nodes_with_a_certificate_for_nodes_are_accepted() {
+        let (ca, other) = (Authority::new("ours"), Authority::new("theirs"));
+        assert_eq!(connect([Some(ca.node()), Some(ca.node())]).await, [Ok(()), Ok(())]);
+
+        let client = ca.issue(&ca, |params| {
+            params.subject_alt_names.clear();
+            params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+        });
+        let server = ca.issue(&ca, |params| {
+            params.subject_alt_names =
+                CertificateParams::new(["n1.example".to_owned()]).expect("a name").subject_alt_names;
+        });
+        let expired = ca.issue(&ca, |params| params.not_after = date_time_ymd(2020, 1, 1));
+        let foreign = other.issue(&ca, |_| {});
+        for ((own, roots), refusal, told) in [
+            (client, PeerTlsError::NotForNodes, "is not for a node"),
+            (server, PeerTlsError::NotForNodes, "is not for a node"),
+            (expired, PeerTlsError::Expired, "CertificateExpired"),
+            (foreign, PeerTlsError::OtherCa, "UnknownCA"),
+        ] {
+            let [greeted, welcomed] = connect([Some(caller(Some(&own), roots)), Some(ca.node())]).await;
+            assert_eq!(welcomed, Err(refusal.into()));
+            assert!(matches!(&greeted, Err(HandshakeError::Told(why)) if why.contains(told)), "{greeted:?}");
+        }
+        let without = caller(None, ca.issue(&ca, |_| {}).1);
+        let [_, welcomed] = connect([Some(without), Some(ca.node())]).await;
+        assert_eq!(welcomed, Err(PeerTlsError::NoCertificate.into()));
+    }
+
+    #[tokio::test]
+    async fn a_caller_only_accepts_certificates_for_nodes() {
+        let (ca, other) = (Authority::new("ours"), Authority::new("theirs"));
+        let (foreign, _) = other.issue(&ca, |_| {});
+        let (server, _) = ca.issue(&ca, |params| {
+            params.subject_alt_names =
+                CertificateParams::new(["n1.example".to_owned()]).expect("a name").subject_alt_names;
+        });
+        for (own, refusal) in [(foreign, PeerTlsError::OtherCa), (server, PeerTlsError::NotForNodes)] {
+            let called = ca.node();
+            called.0.write().called = Arc::new(own.server(true).expect("settings"));
+            assert_eq!(connect([Some(ca.node()), Some(called)]).await[0], Err(refusal.into()));
+        }
+    }
+
+    #[tokio::test]
+    async fn nodes_with_and_without_tls_say_what_is_wrong() {
+        let ca = Authority::new("ours");
+        for tls in [[Some(ca.node()), None], [None, Some(ca.node())]] {
+            assert_eq!(connect(tls).await, [(); 2].map(|()| Err(PeerTlsError::OneSided.into())));
+        }
+    }
+
+    #[test]
+    fn a_node_refuses_a_certificate_that_others_would_refuse() {
+        let (ca, other) = (Authority::new("ours"), Authority::new("theirs"));
+        let new = |(own, _): (Credentials, _)| PeerTls::new(&own).map(|_| ()).map_err(|error| error.to_string());
+        let nameless = new(ca.issue(&ca, |params| params.subject_alt_names.clear()));
+        assert!(nameless.expect_err("a client").contains("lacks the subject alternative name"));
+        assert!(new(other.issue(&ca, |_| {})).expect_err("another CA").contains("does not come from a CA"));
+        assert_eq!(new(ca.issue(&ca, |params| params.not_after = date_time_ymd(2020, 1, 1))), Ok(()));
+    }
+}

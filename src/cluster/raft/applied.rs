@@ -1,0 +1,148 @@
+//! The applied state in memory, and how log entries change it.
+//!
+//! Promises:
+//! - The same entries always give the same state, whether a node applies them as they arrive or again after a restart.
+//! - If one entry cannot be decoded, none of its batch is applied.
+
+use std::io;
+
+use openraft::EntryPayload;
+use parking_lot::RwLock;
+use tokio::sync::watch;
+
+use crate::{
+    cluster::raft::types::{Entry, LogId, Membership, SnapshotMeta, StoredMembership},
+    engine::state_machine::{Pair, State},
+    model::{AgreedChange, Outcome, Proposal, ProposalId},
+    wire::raft::decode_command,
+};
+
+/// The state after a certain log entry.
+#[derive(Clone, Debug, Default)]
+pub struct AppliedState {
+    /// Everything that the nodes agree on.
+    pub state: State,
+    /// The last applied log entry, and the members at that point.
+    pub meta: SnapshotMeta,
+}
+
+/// What applying some entries gave.
+#[derive(Default)]
+pub(super) struct Effects {
+    /// For the registry.
+    pub(super) changes: Vec<AgreedChange>,
+    /// For the disk.
+    pub(super) pairs: Vec<Pair>,
+    /// For the callers: one for each entry. None if the entry is not a proposal.
+    pub(super) answers: Vec<Option<Outcome>>,
+}
+
+/// A log entry whose proposal is decoded.
+pub(super) struct DecodedEntry {
+    log_id: LogId,
+    payload: Payload,
+}
+
+enum Payload {
+    Blank,
+    Members(Membership),
+    Proposal(ProposalId, Box<Proposal>),
+}
+
+impl DecodedEntry {
+    pub(super) fn decode(entry: Entry) -> io::Result<Self> {
+        let log_id = entry.log_id;
+        let payload = match entry.payload {
+            EntryPayload::Blank => Payload::Blank,
+            EntryPayload::Membership(members) => Payload::Members(members),
+            EntryPayload::Normal(command) => {
+                let (id, proposal) = decode_command(&command.0).map_err(|error| {
+                    io::Error::other(format!("this version of Roster cannot decode entry {log_id} of the log: {error}"))
+                })?;
+                Payload::Proposal(id, Box::new(proposal))
+            }
+        };
+        Ok(Self { log_id, payload })
+    }
+}
+
+impl AppliedState {
+    pub(super) fn apply(&mut self, entry: DecodedEntry, effects: &mut Effects) {
+        let answer = match entry.payload {
+            Payload::Blank => None,
+            Payload::Members(members) => {
+                self.meta.last_membership = StoredMembership::new(Some(entry.log_id), members);
+                None
+            }
+            Payload::Proposal(id, proposal) => {
+                let mut applied = self.state.apply(&id, *proposal);
+                effects.changes.append(&mut applied.changes);
+                effects.pairs.append(&mut applied.pairs);
+                Some(applied.outcome)
+            }
+        };
+        self.meta.last_log_id = Some(entry.log_id);
+        effects.answers.push(answer);
+    }
+
+    fn index(&self) -> u64 {
+        self.meta.last_log_id.map_or(0, |last| last.index)
+    }
+}
+
+/// The newest applied state, for all readers.
+#[derive(Debug)]
+pub struct SharedState {
+    /// Changed in place. While a reader keeps a clone, each change copies the parts of the map that it touches.
+    current: RwLock<AppliedState>,
+    /// Index of the last log entry whose changes the registry shows. 0 before the first.
+    shown: watch::Sender<u64>,
+}
+
+impl SharedState {
+    pub(super) fn new(state: AppliedState) -> Self {
+        let shown = watch::Sender::new(state.index());
+        Self { current: RwLock::new(state), shown }
+    }
+
+    /// Returns when the registry shows the changes of the log entry with this index.
+    pub async fn wait_applied(&self, index: u64) {
+        // Usually it does already. Then no subscription is needed.
+        if *self.shown.borrow() >= index {
+            return;
+        }
+        // This fails only without a sender, and `self` holds it.
+        let _ = self.shown.subscribe().wait_for(|shown| *shown >= index).await;
+    }
+
+    /// A cheap clone of the newest state. May wait some milliseconds while entries are applied.
+    pub fn current(&self) -> AppliedState {
+        self.current.read().clone()
+    }
+
+    /// Applies entries. Calls `show` with the changes, which must return once the registry shows them. Returns what remains to
+    /// be stored on disk, and the answers for the callers.
+    pub(super) fn apply(
+        &self,
+        entries: Vec<DecodedEntry>,
+        show: impl FnOnce(Vec<AgreedChange>),
+    ) -> (Vec<Pair>, SnapshotMeta, Vec<Option<Outcome>>) {
+        let mut effects = Effects::default();
+        let meta = {
+            let mut current = self.current.write();
+            entries.into_iter().for_each(|entry| current.apply(entry, &mut effects));
+            current.meta.clone()
+        };
+        show(effects.changes);
+        self.shown.send_replace(meta.last_log_id.map_or(0, |last| last.index));
+        (effects.pairs, meta, effects.answers)
+    }
+
+    /// Replaces the whole state. `show` must return once the registry shows the new one.
+    pub(super) fn replace(&self, state: AppliedState, show: impl FnOnce()) {
+        let index = state.index();
+        *self.current.write() = state;
+        show();
+        self.shown.send_replace(index);
+    }
+}

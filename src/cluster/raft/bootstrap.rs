@@ -1,0 +1,321 @@
+//! How a node becomes a member: it founds a group together with other new nodes, or it joins an existing group.
+//!
+//! Promises that nodes which start together found only one group. The first of them by address founds it, and only after each
+//! other one has said that it has no data and was started with the same addresses. A node that finds an existing group asks to
+//! join it instead.
+//!
+//! A member id belongs to one data directory. A node whose directory was emptied gets a new id, because it may have forgotten
+//! its votes.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use compact_str::CompactString;
+use openraft::errors::{InitializeError, RaftError};
+use tokio::{
+    task::JoinSet,
+    time::{Instant, sleep, timeout, timeout_at},
+};
+
+use crate::{
+    cluster::{
+        peer::is_refused,
+        raft::{
+            blocking::off_thread,
+            group::{Group, Part, Running, STARTING},
+            identity::Identity,
+            membership::{ANSWER_MARGIN, MemberChangeError, OPERATION_TIMEOUT},
+            network::Client,
+            types::Member,
+        },
+    },
+    model::NodeId,
+    proto::{raft as proto, raft::change_answer},
+    runtime::draw_bits,
+    wire::peer::decode_node,
+};
+
+/// Timeout of a status request.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
+/// Pause before the first retry. It doubles up to the longest.
+const FIRST_PAUSE: Duration = Duration::from_millis(50);
+const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+/// How often a member asks the others whether they removed it.
+const REMOVAL_CHECK: Duration = Duration::from_secs(2);
+
+/// What another node says of itself.
+struct NodeStatus {
+    address: CompactString,
+    /// None if it belongs to no group.
+    identity: Option<Identity>,
+    has_data: bool,
+    /// The nodes that it is to found a group with.
+    founders: Vec<String>,
+    /// Main address of the leader. Empty if the node knows none.
+    leader: String,
+    disk_id: NodeId,
+    /// Ids of the members, and the index of the log entry that set them.
+    members: Vec<u64>,
+    members_at: u64,
+}
+
+/// What a node without a vote does next.
+enum Step {
+    /// Try again later. The text says what is missing.
+    Wait(String),
+    /// Ask the node at this address to let this one join.
+    Join(CompactString),
+    /// Found a group of these members.
+    Found(BTreeMap<u64, Member>),
+}
+
+impl Group {
+    /// Founds or joins a group. Returns when this node votes.
+    pub(super) async fn found_or_join(&self) {
+        let mut pause = FIRST_PAUSE;
+        let mut logged = String::new();
+        loop {
+            let running = self.running().ok();
+            let member = running.as_ref().filter(|running| running.has_data());
+            if member.is_some_and(|running| running.is_voter()) {
+                return;
+            }
+            // The leader that added this node may have died before it made the node a voter. So ask the current leader again.
+            if let Some((_, leader)) = member.and_then(|running| running.leader()) {
+                sleep(LONGEST_PAUSE.mul_f64(self.jitter())).await;
+                if member.is_some_and(|running| !running.is_voter()) {
+                    self.ask_to_join(&leader.address).await;
+                }
+                continue;
+            }
+            match self.next_step(running.as_deref()).await {
+                Step::Wait(why) => {
+                    if why != logged {
+                        tracing::info!(why, "this node is not a member of a raft group yet");
+                        logged.clone_from(&why);
+                    }
+                    if running.is_none() {
+                        self.set_part(Part::Waiting(why));
+                    }
+                }
+                Step::Join(at) => self.ask_to_join(&at).await,
+                Step::Found(members) => self.found(running.as_deref(), members).await,
+            }
+            sleep(pause.mul_f64(self.jitter())).await;
+            pause = LONGEST_PAUSE.min(pause * 2);
+        }
+    }
+
+    async fn next_step(&self, running: Option<&Running>) -> Step {
+        let own_address = self.address();
+        let others: Vec<_> = self.bootstrap.seeds.iter().filter(|seed| **seed != own_address).cloned().collect();
+        let clients = others.into_iter().map(|other| (other.clone(), self.client_at(&other)));
+        let (answers, silent) = ask_all(clients).await;
+        if let Some(member) = answers.iter().find(|other| other.has_data) {
+            if !member.leader.is_empty() {
+                self.recovery.found_leader();
+            }
+            let own_group = running.map(|running| running.identity.group);
+            if own_group.is_some() && member.identity.map(|theirs| theirs.group) == own_group {
+                return Step::Wait("this node was added to the group and waits for the leader".into());
+            }
+            let known = if member.leader.is_empty() { &*member.address } else { &*member.leader };
+            return Step::Join(known.into());
+        }
+        // Right after the start, openraft does not know yet whether this node votes.
+        if running.is_some_and(Running::has_data) {
+            return Step::Wait("this node has data of a group and waits for its leader".into());
+        }
+        if !self.bootstrap.founds {
+            let none = format!("none of {} is a member of a group", self.bootstrap.seeds.join(", "));
+            return Step::Wait(match silent.first() {
+                Some((address, why)) => format!("{none}, and {address} does not answer: {why}"),
+                None => none,
+            });
+        }
+        if let Some((address, why)) = silent.first() {
+            return Step::Wait(format!(
+                "all nodes must answer before they found a group, and {address} does not answer: {why}"
+            ));
+        }
+        let founders: Vec<String> = self.founders().iter().map(ToString::to_string).collect();
+        if let Some(other) = answers.iter().find(|other| other.founders != founders) {
+            return Step::Wait(format!(
+                "all nodes must be started with the same peers, and {} was started with {}",
+                other.address,
+                other.founders.join(", ")
+            ));
+        }
+        if founders.first().is_some_and(|first| *first != own_address) {
+            return Step::Wait(format!("{} founds the group", founders[0]));
+        }
+        let this = Member { address: own_address, node: self.disk_id };
+        let others = answers.into_iter().map(|other| Member { address: other.address, node: other.disk_id });
+        let mut members: Vec<Member> = others.chain([this]).collect();
+        members.sort_by(|a, b| a.address.cmp(&b.address));
+        Step::Found((1..).zip(members).collect())
+    }
+
+    /// The disk id of the node at an address, and whether it has data of a group.
+    pub(super) async fn node_at(&self, address: &str) -> Result<(NodeId, bool), String> {
+        let node = status(self.client_at(address)?, address.into()).await?;
+        Ok((node.disk_id, node.has_data))
+    }
+
+    /// Returns when the group has removed this node. The other members stop sending anything to a removed node, so it has to ask.
+    pub(super) async fn removed_by_others(&self, running: &Running) {
+        loop {
+            sleep(REMOVAL_CHECK.mul_f64(self.jitter())).await;
+            let own = running.identity;
+            let metrics = running.metrics();
+            if metrics.current_leader == Some(own.id) {
+                continue;
+            }
+            let others = metrics.membership_config.nodes().filter(|(id, _)| **id != own.id);
+            let others = others.map(|(_, member)| {
+                (member.address.clone(), self.client_of(member).map_err(|status| status.message().to_owned()))
+            });
+            let (known_at, known) = running.committed_members();
+            let (answers, _) = ask_all(others).await;
+            let removed_us = |other: &NodeStatus| {
+                let same_group = other.identity.is_some_and(|theirs| theirs.group == own.group);
+                same_group && other.members_at > known_at && !other.members.contains(&own.id)
+            };
+            if known.contains(&own.id) && answers.iter().any(removed_us) {
+                return;
+            }
+        }
+    }
+
+    async fn ask_to_join(&self, at: &str) {
+        let join = proto::Join { address: self.address().to_string() };
+        let change = proto::change_request::Change::Join(join);
+        if let Err(why) = self.request_change(at, change, Instant::now() + OPERATION_TIMEOUT).await {
+            tracing::info!(at, %why, "this node could not join the group yet");
+        }
+    }
+
+    /// Asks another node to change the members. Returns the id of the member that changed.
+    pub(super) async fn request_change(
+        &self,
+        at: &str,
+        change: proto::change_request::Change,
+        deadline: Instant,
+    ) -> Result<u64, MemberChangeError> {
+        let mut client = self.client_at(at)?;
+        let patience = deadline.saturating_duration_since(Instant::now()).saturating_sub(ANSWER_MARGIN);
+        let request = proto::ChangeRequest { change: Some(change), patience: patience.as_millis() as u64 };
+        let answered = timeout_at(deadline, client.change(request)).await;
+        let answer = answered.map_err(|_| MemberChangeError::Unknown(format!("{at} did not answer in time")))?;
+        let answer = answer.map_err(|status| match is_refused(&status) {
+            true => MemberChangeError::Refused(format!("nothing listens at {at}")),
+            false => MemberChangeError::Unknown(format!("{at}: {}", status.message())),
+        })?;
+        match answer.into_inner().result {
+            Some(change_answer::Result::Done(id)) => Ok(id),
+            Some(change_answer::Result::NotLeader(_)) => Err(MemberChangeError::NotLeader),
+            Some(change_answer::Result::Refused(why)) => Err(why.into()),
+            Some(change_answer::Result::Unknown(why)) => Err(MemberChangeError::Unknown(why)),
+            None => Err(MemberChangeError::Unknown(format!("the answer of {at} cannot be decoded"))),
+        }
+    }
+
+    /// Founds a group in two calls: the first gives this node its identity and starts raft, the second initializes raft.
+    async fn found(&self, running: Option<&Running>, members: BTreeMap<u64, Member>) {
+        let own = members.iter().find(|(_, member)| member.node == self.disk_id);
+        let (id, _) = own.expect("this node is one of the members");
+        let Some(running) = running.filter(|running| running.identity.id == *id) else {
+            match draw_bits() {
+                Ok(group) => self.store_identity(Identity { group, id: *id }).await,
+                Err(error) => tracing::error!(%error, "cannot found a group without random numbers"),
+            }
+            return;
+        };
+        match running.raft.initialize(members).await {
+            Ok(()) => tracing::info!("founded the raft group for persistent instances"),
+            // Raft has data already. The next step sees that.
+            Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {}
+            Err(error) => tracing::error!(%error, "cannot found the group"),
+        }
+    }
+
+    /// Takes the identity that a member gives this node. Fails if the node cannot take it.
+    pub(super) async fn accept_identity(&self, disk_id: NodeId, identity: Identity) -> Result<(), String> {
+        if disk_id != self.disk_id {
+            return Err("another node is at this address now".into());
+        }
+        match self.part() {
+            Part::Running(running) if running.identity == identity => return Ok(()),
+            Part::Running(running) if running.has_data() => return Err("this node is another member already".into()),
+            Part::Running(_) | Part::Waiting(_) => {}
+            Part::Starting => return Err(STARTING.into()),
+            Part::Broken(why) => return Err(why),
+            Part::Removed => return Err("this node was removed; empty its directory before it joins again".into()),
+        }
+        self.store_identity(identity).await;
+        Ok(())
+    }
+
+    /// Stores the identity of this node. If it is a new one, raft is started with it.
+    async fn store_identity(&self, identity: Identity) {
+        let _storing = self.storing_identity.lock().await;
+        if self.running().is_ok_and(|running| running.identity != identity && running.has_data()) {
+            tracing::error!("this node has data of a group, so it does not become another member");
+            return;
+        }
+        let file = self.identity_file();
+        let store = move || match file.load()? {
+            // The leader repeats the identity until raft runs.
+            Some(known) if known == identity => Ok(false),
+            _ => file.store(identity).map(|()| true),
+        };
+        match off_thread(store).await {
+            Ok(Ok(true)) => self.identity_changed.notify_one(),
+            Ok(Ok(false)) => {}
+            Ok(Err(error)) => tracing::error!(%error, "cannot store which member of the group this node is"),
+            Err(panic) => tracing::error!(%panic, "storing which member of the group this node is failed"),
+        }
+    }
+}
+
+/// Asks all nodes at once for their status. Returns the answers, and why the other nodes did not answer; both sorted by address.
+async fn ask_all(
+    nodes: impl Iterator<Item = (CompactString, Result<Client, String>)>,
+) -> (Vec<NodeStatus>, Vec<(CompactString, String)>) {
+    let mut requests = JoinSet::new();
+    for (address, client) in nodes {
+        requests.spawn(async move {
+            let answer = match client {
+                Ok(client) => status(client, address.clone()).await,
+                Err(why) => Err(why),
+            };
+            answer.map_err(|why| (address, why))
+        });
+    }
+    let (mut answers, mut silent) = (Vec::new(), Vec::new());
+    for answer in requests.join_all().await {
+        match answer {
+            Ok(status) => answers.push(status),
+            Err(failed) => silent.push(failed),
+        }
+    }
+    answers.sort_by(|a: &NodeStatus, b| a.address.cmp(&b.address));
+    silent.sort();
+    (answers, silent)
+}
+
+async fn status(mut client: Client, address: CompactString) -> Result<NodeStatus, String> {
+    let answered = timeout(STATUS_TIMEOUT, client.status(proto::StatusRequest {})).await;
+    let answer = answered.map_err(|_| "no answer in time".to_owned())?;
+    let answer = answer.map_err(|status| status.message().to_owned())?.into_inner();
+    let identity = answer.identity.map(|identity| Identity::decode(Some(identity))).transpose();
+    Ok(NodeStatus {
+        address,
+        identity: identity.map_err(|illegal| illegal.to_string())?,
+        has_data: answer.has_data,
+        founders: answer.founders,
+        leader: answer.leader,
+        disk_id: answer.node.map(decode_node).ok_or("the answer lacks the id of the node")?,
+        members: answer.members,
+        members_at: answer.members_at,
+    })
+}

@@ -1,0 +1,64 @@
+//! What the other modules ask of the raft group.
+
+use std::fs::File;
+
+use crate::{
+    cluster::raft::{GroupError, Status},
+    engine::node::Reply,
+    model::Proposal,
+};
+
+/// A change of the members. Each member is named by its main address (`host:port`).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum MemberChange {
+    /// Adds a node that has no data of a group yet.
+    Join(String),
+    /// Removes a member. It may be dead.
+    Remove(String),
+    /// Makes this member the leader. Without an address the most up-to-date follower is chosen.
+    Transfer(Option<String>),
+}
+
+/// A way to change and read what all nodes agree on. The server uses [`Group`](crate::cluster::raft::Group); tests use simpler ones.
+#[tonic::async_trait]
+pub trait Agreement: Send + Sync {
+    /// Makes a change. When this returns `Ok`, the change is committed and this node has applied it.
+    async fn propose(&self, proposal: Proposal) -> Result<Reply, GroupError>;
+
+    /// Returns once this node has applied every change that was acknowledged before the call.
+    async fn catch_up(&self) -> Result<(), GroupError>;
+
+    /// False while this node still catches up after a start. True when it has caught up, or found no leader to ask.
+    fn is_recovered(&self) -> bool {
+        true
+    }
+
+    /// Waits until [`is_recovered`](Self::is_recovered) is true.
+    async fn recovered(&self) {}
+
+    /// The state of the group as this node sees it.
+    fn status(&self) -> Status {
+        Status::default()
+    }
+
+    /// Changes the members. Returns the id of the member that was added, removed or made the leader.
+    async fn change_members(&self, _change: MemberChange) -> Result<u64, GroupError> {
+        Err(no_members())
+    }
+
+    /// Starts a snapshot now, so that this node needs less of its log.
+    async fn snapshot(&self) -> Result<(), GroupError> {
+        Err(no_members())
+    }
+
+    /// Writes the whole agreed state to a file and returns it, positioned at the start. The file has no name, so the system
+    /// deletes it when it is closed. Returns `GroupError::Busy` if another backup is being written.
+    async fn backup(&self) -> Result<File, GroupError> {
+        Err(no_members())
+    }
+}
+
+/// The answer of an implementation without a group.
+fn no_members() -> GroupError {
+    GroupError::Unavailable("this node has no raft group".into())
+}

@@ -1,0 +1,330 @@
+//! The raft group as this node takes part in it: its settings, its state, and what all other files of this module share.
+
+use std::{
+    io,
+    path::PathBuf,
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use compact_str::CompactString;
+use openraft::async_runtime::WatchReceiver;
+use parking_lot::Mutex;
+use tokio::{
+    sync::{Notify, Semaphore, watch},
+    time::Instant,
+};
+use tonic::service::Routes;
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::{
+    cluster::{
+        peer::{Calls, Peers},
+        raft::{
+            applied::SharedState,
+            identity::{Identity, IdentityFile, MemberIdentityError},
+            network::Client,
+            outbox::Outbox,
+            proposal_ids::ProposalIds,
+            recovery::Recovery,
+            service,
+            state_machine::StateMachine,
+            store::{LogStore, Medium, OnDisk, Snapshots},
+            types::{Member, RaftMetrics, TypeConfig},
+        },
+    },
+    model::NodeId,
+    runtime::{Runtime, draw_bits},
+};
+
+/// The most proposals of this node's callers under way at the same time. Beyond that callers get [`GroupError::Busy`].
+pub const PROPOSALS: usize = 4_096;
+/// The same for proposals that this node handles as the leader, whichever node they come from.
+const LEADER_PROPOSALS: usize = 16_384;
+
+/// The reason why a node refuses requests while it is [`Part::Starting`].
+pub(super) const STARTING: &str = "this node has not read its stored data yet";
+
+/// Times and sizes of the raft group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RaftSettings {
+    /// How long a caller waits for a write. SDKs give up after 3 s.
+    pub write_deadline: Duration,
+    /// Pause between the leader's heartbeats.
+    pub heartbeat: Duration,
+    /// Election timeout. Each follower draws a random one between these two.
+    pub election: (Duration, Duration),
+    /// Number of log entries after which a node makes a snapshot.
+    pub snapshot_entries: u64,
+    /// Number of entries that stay in the log after a snapshot, so that a follower that was away briefly needs no snapshot.
+    pub kept_entries: u64,
+    /// How long a node that starts and finds no leader refuses to answer from data that may be old.
+    pub recovery: Duration,
+    /// Seed for elections, pauses and proposal ids. Must differ in each run of each node. Random if none is given.
+    pub seed: Option<u64>,
+}
+
+impl RaftSettings {
+    /// The recommended settings. The group replaces a dead leader within about 2 s.
+    pub const DEFAULT: Self = Self {
+        write_deadline: Duration::from_millis(2_500),
+        heartbeat: Duration::from_millis(200),
+        election: (Duration::from_millis(650), Duration::from_millis(975)),
+        snapshot_entries: 20_000,
+        kept_entries: 10_000,
+        recovery: Duration::from_secs(5),
+        seed: None,
+    };
+}
+
+/// Where a node keeps its data, and how it finds its group at the first start.
+#[derive(Clone, Debug)]
+pub struct Bootstrap {
+    /// Directory of the group's data.
+    pub dir: PathBuf,
+    /// Sorted main addresses. If `founds`: all nodes that found the group together, this one included. Otherwise: members
+    /// that this node asks to join.
+    pub seeds: Vec<CompactString>,
+    /// Whether the seeds may found a new group.
+    pub founds: bool,
+}
+
+pub(super) type Raft = openraft::Raft<TypeConfig, StateMachine>;
+
+/// A running raft, and what belongs to it.
+pub(super) struct Running {
+    pub(super) raft: Raft,
+    pub(super) identity: Identity,
+    /// The applied state.
+    pub(super) shared: Arc<SharedState>,
+    pub(super) snapshots: Snapshots,
+    pub(super) log: LogStore,
+    /// When this node last accepted a message from a leader.
+    pub(super) followed: Mutex<Option<Instant>>,
+}
+
+/// How this node takes part in the group.
+#[derive(Clone)]
+pub(super) enum Part {
+    /// The node has not read its stored data yet.
+    Starting,
+    /// The node is not a member yet. The text says why.
+    Waiting(String),
+    /// Raft runs.
+    Running(Arc<Running>),
+    /// Raft stopped because its store or raft itself failed. The text says why. Only a restart changes this.
+    Broken(String),
+    /// The group removed this node.
+    Removed,
+}
+
+/// The raft group, seen from this node.
+pub struct Group {
+    /// A reference to itself, for tasks that outlive the call that starts them.
+    this: Weak<Self>,
+    /// Id of the data directory. A node whose directory was emptied gets another one.
+    pub(super) disk_id: NodeId,
+    pub(super) runtime: Arc<Runtime>,
+    pub(super) peers: Arc<Peers>,
+    pub(super) calls: Arc<dyn Calls>,
+    pub(super) medium: Arc<dyn Medium>,
+    pub(super) bootstrap: Bootstrap,
+    pub(super) settings: RaftSettings,
+    /// Counts up. Its hashes are the random numbers of [`Group::jitter`].
+    random: AtomicU64,
+    part: watch::Sender<Part>,
+    pub(super) recovery: Recovery,
+    /// Notified when this node got another identity. Raft must then be started anew.
+    pub(super) identity_changed: Notify,
+    /// Held while an identity is stored.
+    pub(super) storing_identity: tokio::sync::Mutex<()>,
+    /// Held by the leader while it changes the members.
+    pub(super) changing_members: Arc<tokio::sync::Mutex<()>>,
+    /// Held while a backup is written.
+    pub(super) backing_up: Arc<tokio::sync::Mutex<()>>,
+    pub(super) ids: ProposalIds,
+    /// One permit for each further proposal that callers of this node may make.
+    pub(super) proposals: Semaphore,
+    /// One permit for each further proposal that this node may handle as the leader.
+    pub(super) leader_proposals: Semaphore,
+    /// Open clients to other members.
+    pub(super) clients: Mutex<Vec<(Member, Client)>>,
+    pub(super) outbox: Outbox,
+}
+
+impl Group {
+    /// Creates the group without starting raft. Fails if `roster cluster restore` or `recover` was interrupted in the
+    /// directory.
+    pub fn new(
+        runtime: Arc<Runtime>,
+        peers: Arc<Peers>,
+        bootstrap: Bootstrap,
+        settings: RaftSettings,
+    ) -> Result<Arc<Self>, MemberIdentityError> {
+        IdentityFile::new(&bootstrap.dir).check_finished()?;
+        let (calls, medium) = (peers.clone(), OnDisk(bootstrap.dir.join("store")));
+        Self::with(runtime, peers, calls, Arc::new(medium), bootstrap, settings)
+    }
+
+    /// Like [`Group::new`], but with another network (`calls`) and another disk (`medium`), for the simulation.
+    pub(super) fn with(
+        runtime: Arc<Runtime>,
+        peers: Arc<Peers>,
+        calls: Arc<dyn Calls>,
+        medium: Arc<dyn Medium>,
+        bootstrap: Bootstrap,
+        settings: RaftSettings,
+    ) -> Result<Arc<Self>, MemberIdentityError> {
+        let disk_id = IdentityFile::new(&bootstrap.dir).disk_id()?;
+        let run_id = settings.seed.map_or_else(draw_bits, |seed| Ok(seed.into()));
+        let run_id = run_id
+            .map_err(|error| MemberIdentityError::Io { path: bootstrap.dir.clone(), cause: io::Error::other(error) })?;
+        // Without random numbers nodes only retry at the same moments.
+        let random = settings.seed.unwrap_or_else(|| getrandom::u64().unwrap_or_default());
+        Ok(Arc::new_cyclic(|this| Self {
+            this: this.clone(),
+            disk_id,
+            runtime,
+            peers,
+            calls,
+            medium,
+            bootstrap,
+            settings,
+            random: AtomicU64::new(random),
+            part: watch::Sender::new(Part::Starting),
+            recovery: Recovery::default(),
+            identity_changed: Notify::new(),
+            storing_identity: tokio::sync::Mutex::default(),
+            changing_members: Arc::default(),
+            backing_up: Arc::default(),
+            ids: ProposalIds::new(run_id),
+            proposals: Semaphore::new(PROPOSALS),
+            leader_proposals: Semaphore::new(LEADER_PROPOSALS),
+            clients: Mutex::default(),
+            outbox: Outbox::default(),
+        }))
+    }
+
+    /// The gRPC service for other members.
+    pub fn routes(self: &Arc<Self>) -> Routes {
+        Routes::new(service::server(self.clone()))
+    }
+
+    /// Another reference to this group.
+    pub(super) fn arc(&self) -> Arc<Self> {
+        self.this.upgrade().expect("the caller holds a reference")
+    }
+
+    pub(super) fn identity_file(&self) -> IdentityFile {
+        IdentityFile::new(&self.bootstrap.dir)
+    }
+
+    /// Main address of this node.
+    pub(super) fn address(&self) -> CompactString {
+        self.runtime.cluster().address.clone()
+    }
+
+    /// The nodes that found the group together. Empty if this node joins a group.
+    pub(super) fn founders(&self) -> &[CompactString] {
+        if self.bootstrap.founds { &self.bootstrap.seeds } else { &[] }
+    }
+
+    /// A random factor between 0.5 and 1.5 for pauses, so that nodes do not retry at the same moments.
+    pub(super) fn jitter(&self) -> f64 {
+        let number = self.random.fetch_add(1, Ordering::Relaxed);
+        0.5 + f64::from((xxh3_64(&number.to_le_bytes()) >> 32) as u32) / f64::from(u32::MAX)
+    }
+
+    pub(super) fn set_part(&self, part: Part) {
+        self.part.send_replace(part);
+    }
+
+    pub(super) fn part(&self) -> Part {
+        self.part.borrow().clone()
+    }
+
+    pub(super) fn watch_part(&self) -> watch::Receiver<Part> {
+        self.part.subscribe()
+    }
+
+    /// Whether the group removed this node.
+    pub fn is_removed(&self) -> bool {
+        matches!(self.part(), Part::Removed)
+    }
+
+    /// Whether this node can take part in the group again only after a restart.
+    pub(super) fn is_out(&self) -> bool {
+        matches!(self.part(), Part::Broken(_) | Part::Removed)
+    }
+
+    /// Returns when the group removes this node.
+    pub async fn removed(&self) {
+        // This fails only without a sender, and `self` holds it.
+        let _ = self.watch_part().wait_for(|part| matches!(part, Part::Removed)).await;
+    }
+
+    /// The running raft, or the reason why there is none.
+    pub(super) fn running(&self) -> Result<Arc<Running>, String> {
+        match self.part() {
+            Part::Running(running) => Ok(running),
+            Part::Starting => Err(STARTING.into()),
+            Part::Waiting(why) => Err(why),
+            Part::Broken(why) => Err(why),
+            Part::Removed => Err("this node was removed from the group".into()),
+        }
+    }
+}
+
+impl Running {
+    pub(super) fn metrics(&self) -> RaftMetrics {
+        self.raft.metrics().borrow_watched().clone()
+    }
+
+    /// Whether this node has ever voted or written a log entry.
+    pub(super) fn has_data(&self) -> bool {
+        // The metrics of openraft do not tell this right after the start.
+        self.log.has_data()
+    }
+
+    /// The leader that this node knows of. It may be dead.
+    pub(super) fn leader(&self) -> Option<(u64, Member)> {
+        // This runs for each proposal, so it does not clone all metrics.
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let id = metrics.current_leader?;
+        Some((id, metrics.membership_config.get_node(&id).cloned()?))
+    }
+
+    /// Returns when this node learns of a leader other than this one.
+    pub(super) async fn another_leads(&self, than: u64) {
+        // Unlike `metrics()`, these do not change with each log entry.
+        let mut changes = self.raft.server_metrics();
+        let is_other = |leader: Option<u64>| leader.is_some_and(|leader| leader != than);
+        while !is_other(changes.borrow_watched().current_leader) {
+            if changes.changed().await.is_err() {
+                // Raft stopped, so this node learns of no other leader.
+                std::future::pending::<()>().await;
+            }
+        }
+    }
+
+    /// Whether this node votes, according to the newest membership that it knows.
+    pub(super) fn is_voter(&self) -> bool {
+        self.metrics().membership_config.voter_ids().any(|voter| voter == self.identity.id)
+    }
+
+    /// The index of the log entry with the newest committed membership, and the ids of its members.
+    pub(super) fn committed_members(&self) -> (u64, Vec<u64>) {
+        let metrics = self.metrics();
+        let committed = &metrics.committed_membership_config;
+        (committed.log_id().map_or(0, |at| at.index), committed.nodes().map(|(id, _)| *id).collect())
+    }
+
+    /// Returns when this node has applied the log entry with this index.
+    pub(super) async fn applied(&self, index: u64) {
+        self.shared.wait_applied(index).await;
+    }
+}

@@ -1,0 +1,332 @@
+//! Starts, watches and stops raft.
+//!
+//! Raft runs on a thread of its own, so that pushes to many subscribers never delay its heartbeats. If the store fails, only
+//! raft stops: the applied state stays readable, and ephemeral instances are not affected.
+
+use std::{collections::BTreeMap, io, path::Path, sync::Arc, thread, time::Duration};
+
+use compact_str::CompactString;
+use openraft::{Config, ServerState, SnapshotPolicy, async_runtime::WatchReceiver};
+use openraft_rt::deterministic_rng::DeterministicRng;
+use openraft_rt_tokio::TokioRuntime;
+use parking_lot::Mutex;
+use tokio_util::sync::CancellationToken;
+
+use crate::{
+    cluster::raft::{
+        applied::SharedState,
+        blocking::off_thread,
+        group::{Group, Part, Raft, RaftSettings, Running},
+        identity::Identity,
+        network::Network,
+        state_machine::ChangeListener,
+        store::Store,
+        types::Member,
+    },
+    engine::node::Input,
+    model::AgreedChange,
+    runtime::Runtime,
+};
+
+/// How long the start of the server waits until the stored data is read.
+const LOAD_TIMEOUT: Duration = Duration::from_secs(60);
+/// The most changes that are given to the registry under one lock.
+const CHANGES: usize = 512;
+/// Name of a record in the store. It is missing in a store that was emptied.
+const OWNED: &str = "owned";
+/// How long raft may take to stop.
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Why raft stopped.
+enum End {
+    /// The server stops.
+    Stopped,
+    /// This node is another member now.
+    IdentityChanged,
+    /// The store or raft itself failed.
+    Broken(String),
+    /// The group removed this node.
+    Removed,
+}
+
+impl Group {
+    /// Starts a thread that runs raft until `stop` is cancelled.
+    pub fn spawn(self: &Arc<Self>, stop: CancellationToken) -> io::Result<thread::JoinHandle<()>> {
+        let group = self.clone();
+        thread::Builder::new().name("raft".into()).spawn(move || {
+            let built = tokio::runtime::Builder::new_current_thread().enable_all().build();
+            match built {
+                Ok(runtime) => runtime.block_on(group.run(stop)),
+                Err(error) => group.set_part(Part::Broken(format!("cannot start the async runtime of raft: {error}"))),
+            }
+        })
+    }
+
+    /// Runs raft on the current async runtime until `stop` is cancelled. May be called once.
+    pub(super) async fn run(self: Arc<Self>, stop: CancellationToken) {
+        // Nodes with the same seed would start elections at the same moments.
+        let seed = self.settings.seed.unwrap_or(self.disk_id.0 as u64 ^ self.runtime.time());
+        let run = async {
+            self.set_recovering(true);
+            self.run_until(stop).await;
+            // Without raft this node learns nothing more, so it answers with what it has.
+            self.set_recovering(false);
+        };
+        DeterministicRng::<TokioRuntime>::scope(seed, run).await;
+    }
+
+    /// Returns when the registry shows the stored state, or when there is none.
+    pub async fn loaded(&self) {
+        let mut part = self.watch_part();
+        let is_loaded = |part: &Part| !matches!(part, Part::Starting);
+        // Only `is_err` is kept: the value itself would lock the part.
+        if tokio::time::timeout(LOAD_TIMEOUT, part.wait_for(is_loaded)).await.is_err() {
+            tracing::warn!("reading the stored persistent instances takes long; the server starts without them");
+        }
+        if self.is_alone() {
+            // This node does not wait for others, so it has caught up in a moment.
+            let _ = tokio::time::timeout(self.settings.recovery, self.recovery.finished()).await;
+        }
+    }
+
+    /// Whether this node is the only voter, or is about to found a group alone.
+    fn is_alone(&self) -> bool {
+        match self.running() {
+            Ok(running) if running.shared.current().meta.last_membership.voter_ids().next().is_some() => {
+                is_only_voter(&running.shared, running.identity.id)
+            }
+            _ => *self.founders() == [self.address()],
+        }
+    }
+
+    /// Runs raft as long as this node can take part in the group, and starts it anew when the identity changes.
+    async fn run_until(&self, stop: CancellationToken) {
+        loop {
+            let identity = match self.identity_file().load() {
+                Ok(identity) => identity,
+                Err(error) => return self.set_broken(error.to_string()),
+            };
+            let Some(identity) = identity else {
+                if self.identity_file().is_retired() {
+                    return self.set_part(Part::Removed);
+                }
+                // From now on this node tells others that it has no data.
+                self.set_part(Part::Waiting("this node does not belong to a group yet".into()));
+                tokio::select! {
+                    () = stop.cancelled() => return,
+                    () = self.identity_changed.notified() => continue,
+                    () = self.found_or_join() => continue,
+                    () = self.recover() => continue,
+                }
+            };
+            let running = match self.start(identity).await {
+                Ok(running) => running,
+                Err(why) => return self.set_broken(why),
+            };
+            let end = self.run_member(&running, &stop).await;
+            // Change the part first, so that nobody uses raft while it stops.
+            match &end {
+                End::Stopped => self.set_part(Part::Waiting("this node is stopping".into())),
+                End::IdentityChanged => self.set_part(Part::Waiting("this node is becoming another member".into())),
+                End::Broken(why) => self.set_broken(why.clone()),
+                End::Removed => self.set_removed(),
+            }
+            let had_data = running.has_data();
+            if tokio::time::timeout(STOP_TIMEOUT, running.raft.shutdown()).await.is_err() {
+                tracing::warn!("raft did not stop in time");
+            }
+            match end {
+                End::Stopped | End::Broken(_) | End::Removed => return,
+                End::IdentityChanged if had_data => {}
+                End::IdentityChanged => {
+                    // The store has no data, but it names the old identity.
+                    drop(running);
+                    if let Err(error) = self.medium.clear() {
+                        return self.set_broken(format!("cannot empty the store: {error}"));
+                    }
+                }
+            }
+        }
+    }
+
+    fn set_broken(&self, why: String) {
+        tracing::error!(
+            why,
+            "persistent instances cannot be changed through this node any more; ephemeral instances are not affected"
+        );
+        self.set_part(Part::Broken(why));
+    }
+
+    fn set_removed(&self) {
+        tracing::warn!("the group removed this node; empty its data directory before it joins again");
+        if let Err(error) = self.identity_file().retire() {
+            tracing::error!(%error, "cannot store that this node was removed; after a restart it would not know");
+        }
+        self.set_part(Part::Removed);
+    }
+
+    async fn start(&self, identity: Identity) -> Result<Arc<Running>, String> {
+        let medium = self.medium.clone();
+        let opened = off_thread(move || medium.open()).await;
+        let store = opened.map_err(|panic| panic.to_string())?.map_err(|error| error.to_string())?;
+        self.check_store(identity, &store).await?;
+        let shared = store.shared();
+        self.show(&shared);
+        let network = Network { calls: self.calls.clone(), identity };
+        let config = Arc::new(config(&self.settings, identity).validate().map_err(|error| error.to_string())?);
+        let machine = store.state_machine(Arc::new(RegistryListener(self.runtime.clone())));
+        let raft = Raft::new(identity.id, config, network, store.log(), machine).await;
+        let raft = raft.map_err(|error| error.to_string())?;
+        if is_only_voter(&shared, identity.id) {
+            // Lead at once instead of waiting for the election timeout.
+            raft.trigger().elect(false).await.map_err(|error| error.to_string())?;
+        }
+        let (snapshots, log) = (store.snapshots(), store.log());
+        let running = Arc::new(Running { raft, identity, shared, snapshots, log, followed: Mutex::default() });
+        self.set_part(Part::Running(running.clone()));
+        Ok(running)
+    }
+
+    /// Fails if somebody emptied the store: the node may have forgotten its votes.
+    async fn check_store(&self, identity: Identity, store: &Store) -> Result<(), String> {
+        let (file, text) = (self.identity_file(), |error: &dyn std::fmt::Display| error.to_string());
+        let is_owned = store.kept(OWNED).map_err(|error| text(&error))?.is_some();
+        if file.is_used().map_err(|error| text(&error))? {
+            return if is_owned { Ok(()) } else { Err(emptied(&self.bootstrap.dir)) };
+        }
+        if !is_owned {
+            store.keep(OWNED, bytes::Bytes::from_static(b"1")).await.map_err(|error| text(&error))?;
+        }
+        file.mark_used(identity).map_err(|error| text(&error))
+    }
+
+    /// Gives the stored state to the registry.
+    fn show(&self, shared: &SharedState) {
+        let state = shared.current().state;
+        let mut changes = state.changes().peekable();
+        if changes.peek().is_none() {
+            return;
+        }
+        while changes.peek().is_some() {
+            tell(&self.runtime, Input::Agreed(changes.by_ref().take(CHANGES).collect()));
+        }
+        tracing::info!(count = state.count(), "restored persistent instances, settings and documents");
+    }
+
+    /// Does the work of a member until raft has to stop.
+    async fn run_member(&self, running: &Arc<Running>, stop: &CancellationToken) -> End {
+        let become_voter = async {
+            self.found_or_join().await;
+            std::future::pending::<()>().await;
+        };
+        tokio::select! {
+            biased;
+            () = stop.cancelled() => End::Stopped,
+            () = self.identity_changed.notified() => End::IdentityChanged,
+            end = self.watch_members(running) => end,
+            () = self.removed_by_others(running) => End::Removed,
+            // These never return.
+            () = become_voter => End::Stopped,
+            () = self.recover() => End::Stopped,
+            () = self.forget(running) => End::Stopped,
+            () = self.forget_ended(running) => End::Stopped,
+            () = self.leave_joint_configurations(running) => End::Stopped,
+        }
+    }
+
+    /// Applies each change of the members to the cluster. Returns when this node is removed or raft fails.
+    async fn watch_members(&self, running: &Running) -> End {
+        let mut changes = running.raft.metrics();
+        let mut known: Option<BTreeMap<u64, Member>> = None;
+        // A node that joins first receives older memberships, which do not contain it.
+        let mut was_member = false;
+        let mut ticks = true;
+        loop {
+            let metrics = changes.borrow_watched().clone();
+            if let Err(fatal) = &metrics.running_state {
+                return End::Broken(fatal.to_string());
+            }
+            let members: BTreeMap<u64, Member> =
+                metrics.membership_config.nodes().map(|(id, member)| (*id, member.clone())).collect();
+            let committed = metrics.committed_membership_config.membership();
+            let is_member = members.contains_key(&running.identity.id);
+            if was_member && !is_member && committed.get_node(&running.identity.id).is_none() {
+                return End::Removed;
+            }
+            was_member |= is_member;
+            // A leader without followers needs no heartbeats and no elections. They would be half of what an idle node does.
+            let needs_ticks = members.len() != 1 || metrics.state != ServerState::Leader;
+            if ticks != needs_ticks {
+                ticks = needs_ticks;
+                running.raft.runtime_config().tick(ticks);
+            }
+            if !members.is_empty() && known.as_ref() != Some(&members) {
+                self.set_cluster_members(&members);
+                known = Some(members);
+            }
+            if changes.changed().await.is_err() {
+                return End::Broken("raft stopped unexpectedly".into());
+            }
+        }
+    }
+
+    /// The members of the raft group are also the members of the cluster.
+    fn set_cluster_members(&self, members: &BTreeMap<u64, Member>) {
+        let addresses: Vec<CompactString> = members.values().map(|member| member.address.clone()).collect();
+        self.keep_clients(members);
+        if let Err(error) = self.peers.set_members(&addresses) {
+            tracing::error!(%error, "cannot connect to a member");
+        }
+    }
+}
+
+fn is_only_voter(shared: &SharedState, id: u64) -> bool {
+    shared.current().meta.last_membership.voter_ids().eq([id])
+}
+
+fn emptied(dir: &Path) -> String {
+    let dir = dir.display();
+    format!(
+        "the store in {dir} was emptied, and this node must not vote because it has forgotten its earlier votes. To rejoin: \
+         stop the node, remove the whole directory {dir} and start the node again (docs/cluster.md)"
+    )
+}
+
+/// Gives the node an input that it never refuses.
+pub(super) fn tell(runtime: &Runtime, input: Input) {
+    let answer = runtime.handle(input);
+    debug_assert!(answer.is_ok(), "the node refused {answer:?}");
+}
+
+/// Gives applied changes to the registry.
+struct RegistryListener(Arc<Runtime>);
+
+impl ChangeListener for RegistryListener {
+    fn agreed(&self, changes: Vec<AgreedChange>) {
+        self.0.agreed(changes);
+    }
+}
+
+fn config(settings: &RaftSettings, identity: Identity) -> Config {
+    // Writing a snapshot takes a core for a while, so not all members write theirs at the same log entry.
+    let snapshot_entries = settings.snapshot_entries + settings.snapshot_entries / 8 * (identity.id % 4);
+    Config {
+        cluster_name: "roster".into(),
+        heartbeat_interval: settings.heartbeat.as_millis() as u64,
+        election_timeout_min: settings.election.0.as_millis() as u64,
+        election_timeout_max: settings.election.1.as_millis() as u64,
+        enable_pre_vote: Some(true),
+        // A restarted node must not assume that it still leads.
+        enable_leader_restore: Some(false),
+        // In milliseconds, for a whole snapshot.
+        install_snapshot_timeout: 60_000,
+        snapshot_policy: SnapshotPolicy::LogsSinceLast(snapshot_entries),
+        // With a lower threshold a follower could be sent a snapshot although the log still has all that it lacks.
+        replication_lag_threshold: snapshot_entries + settings.kept_entries,
+        max_in_snapshot_log_to_keep: settings.kept_entries,
+        purge_batch_size: 1_024,
+        max_payload_entries: 512,
+        max_append_entries: Some(512),
+        ..Config::default()
+    }
+}

@@ -1,0 +1,356 @@
+//! Changes of the members. The leader makes them, one at a time.
+//!
+//! A change has one deadline, which the leader is told. The node that asks waits a little longer than the leader works, so
+//! nobody is told that a change failed while it still goes on. If the outcome is not known, the caller is told so.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use compact_str::CompactString;
+use openraft::{
+    ChangeMembers,
+    errors::{ClientWriteError, ForwardToLeader, RaftError},
+};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::{
+    cluster::raft::{
+        GroupError,
+        group::{Group, Running},
+        types::{Member, RaftMetrics, TypeConfig},
+    },
+    proto::{
+        raft as proto,
+        raft::{change_answer::Result as Answer, change_request::Change},
+    },
+    wire::peer::Regard,
+};
+
+/// The longest that a caller waits for a change of the members or for a backup.
+pub const OPERATION_TIMEOUT: Duration = Duration::from_secs(60);
+/// How much longer than the leader another node waits for the leader's answer.
+pub(super) const ANSWER_MARGIN: Duration = Duration::from_secs(1);
+/// How long a majority may take to commit a new membership.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a transfer of leadership may take, and how long one attempt.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(8);
+const TRANSFER_ATTEMPT: Duration = Duration::from_secs(2);
+/// How long a node that stops waits until another member leads.
+const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a change waits for the change before it.
+const BUSY_TIMEOUT: Duration = Duration::from_secs(10);
+/// Pause before the leader is asked again.
+const PAUSE: Duration = Duration::from_millis(100);
+/// Pause before each try to finish a change of voters that was interrupted.
+const JOINT_PAUSE: Duration = Duration::from_secs(1);
+/// Founders have ids below 1000. A node that joins gets 1000 plus the index of a log entry, so no id is ever used twice.
+const FIRST_JOINED_ID: u64 = 1_000;
+
+impl Group {
+    /// Changes the members, through whichever node leads. Returns the id of the member that changed.
+    pub(super) async fn change(&self, change: Change) -> Result<u64, GroupError> {
+        let deadline = Instant::now() + OPERATION_TIMEOUT;
+        loop {
+            let running = self.running().map_err(GroupError::Unavailable)?;
+            let last = match running.leader() {
+                Some((id, _)) if id == running.identity.id => match self.change_here(change.clone(), deadline).await {
+                    Answer::Done(id) => return Ok(id),
+                    Answer::Refused(why) => return Err(GroupError::Unavailable(why)),
+                    Answer::Unknown(why) => return Err(GroupError::Unknown(why)),
+                    Answer::NotLeader(_) => "another member became the leader".to_owned(),
+                },
+                Some((_, leader)) => match self.request_change(&leader.address, change.clone(), deadline).await {
+                    Ok(id) => return Ok(id),
+                    Err(MemberChangeError::NotLeader) => format!("{} does not lead", leader.address),
+                    Err(MemberChangeError::Refused(why)) => return Err(GroupError::Unavailable(why)),
+                    Err(MemberChangeError::Unknown(why)) => return Err(GroupError::Unknown(why)),
+                },
+                None => "there is no leader that a majority follows".to_owned(),
+            };
+            if Instant::now() + PAUSE >= deadline {
+                return Err(GroupError::Unavailable(last));
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
+    /// Makes another member the leader if this node leads. To be called before the node stops, so that the group need not wait
+    /// for an election.
+    pub async fn hand_over(&self) {
+        if self.members_up().is_empty() {
+            return;
+        }
+        let to_any = Change::Transfer(proto::TransferTo { address: String::new() });
+        match timeout(HAND_OVER_TIMEOUT, self.change_here(to_any, Instant::now() + HAND_OVER_TIMEOUT)).await {
+            Ok(Answer::Done(to)) => tracing::info!(to, "another member leads now"),
+            Ok(Answer::Refused(why) | Answer::Unknown(why)) => tracing::debug!(why, "leadership was not handed over"),
+            Ok(Answer::NotLeader(_)) => {}
+            Err(_) => tracing::warn!("no other member took over the leadership in time; there will be an election"),
+        }
+    }
+
+    /// Changes the members if this node leads. May take a few seconds longer than `deadline` if that is near.
+    pub(super) async fn change_here(&self, change: Change, deadline: Instant) -> Answer {
+        let running = match self.running() {
+            Ok(running) => running,
+            Err(why) => return Answer::Refused(why),
+        };
+        let leader = running.leader().map(|(id, _)| id);
+        if leader != Some(running.identity.id) {
+            return Answer::NotLeader(proto::NotLeader { leader });
+        }
+        let Ok(lock) = timeout(BUSY_TIMEOUT, self.changing_members.clone().lock_owned()).await else {
+            return Answer::Refused("the members are being changed already".into());
+        };
+        // A task of its own finishes the change even if the caller stops waiting. A joining node stops waiting as soon as it gets
+        // its identity.
+        let group = self.arc();
+        let done = tokio::spawn(async move {
+            let _lock = lock;
+            match change {
+                Change::Join(join) => group.join(&running, &join.address, deadline).await,
+                Change::Leave(leave) => group.leave(&running, &leave.address).await,
+                Change::Transfer(to) => group.transfer(&running, &to.address).await,
+            }
+        });
+        match done.await {
+            Ok(Ok(id)) => Answer::Done(id),
+            Ok(Err(MemberChangeError::NotLeader)) => Answer::NotLeader(proto::NotLeader { leader: None }),
+            Ok(Err(MemberChangeError::Refused(why))) => Answer::Refused(why),
+            Ok(Err(MemberChangeError::Unknown(why))) => Answer::Unknown(why),
+            Err(panic) => Answer::Unknown(panic.to_string()),
+        }
+    }
+
+    /// Finishes changes of voters that were left half done, whenever this node leads. Never returns.
+    ///
+    /// Openraft writes the second entry of a change only for a caller that still waits at the same leader. Until then the
+    /// configuration is joint: it also needs a majority of the former voters, and so may not survive the loss of one node.
+    pub(super) async fn leave_joint_configurations(&self, running: &Running) {
+        let is_due =
+            |metrics: &RaftMetrics| metrics.state.is_leader() && metrics.membership_config.get_joint_config().len() > 1;
+        loop {
+            let _ = running.raft.wait(None).metrics(is_due, "the configuration is joint").await;
+            sleep(JOINT_PAUSE).await;
+            // Whoever has the lock finishes their own change.
+            if is_due(&running.metrics())
+                && let Ok(_lock) = self.changing_members.try_lock()
+            {
+                match running.commit_members(ChangeMembers::AddVoterIds(BTreeSet::new())).await {
+                    Ok(()) => tracing::info!("finished a change of the members that was interrupted"),
+                    Err(error) => tracing::debug!(%error, "an interrupted change of the members is not finished yet"),
+                }
+            }
+        }
+    }
+
+    /// Addresses of the members that are up. A dead member may have the whole log and still cannot lead.
+    fn members_up(&self) -> BTreeSet<CompactString> {
+        let cluster = self.runtime.cluster();
+        let up = cluster.peers.iter().filter(|peer| peer.state == Regard::Up);
+        up.map(|peer| peer.told.clone()).collect()
+    }
+
+    async fn join(&self, running: &Arc<Running>, address: &str, deadline: Instant) -> Result<u64, MemberChangeError> {
+        let (disk_id, has_data) = self.node_at(address).await?;
+        let known = running.member_at(address);
+        let id = match known {
+            // An earlier attempt added it, but did not make it a voter.
+            Some((id, member)) if member.node == disk_id => id,
+            _ if has_data => {
+                let why = format!("{address} has data of a group; empty its directory first");
+                return Err(MemberChangeError::Refused(why));
+            }
+            other => {
+                if let Some((old, _)) = other {
+                    tracing::info!(address, old, "removing the old member at this address: its directory was emptied");
+                    running.remove(old).await?;
+                }
+                self.add(running, Member { address: address.into(), node: disk_id }).await?
+            }
+        };
+        self.wait_until_up_to_date(running, id, deadline).await?;
+        let voters = ChangeMembers::AddVoterIds(BTreeSet::from([id]));
+        running.commit_members(voters).await?;
+        tracing::info!(address, id, "a member joined");
+        Ok(id)
+    }
+
+    /// Adds a member without a vote.
+    async fn add(&self, running: &Arc<Running>, member: Member) -> Result<u64, MemberChangeError> {
+        let blank = timeout(COMMIT_TIMEOUT, running.raft.write_blank()).await;
+        let blank = blank.map_err(|_| MemberChangeError::no_majority())?.map_err(MemberChangeError::of_write)?;
+        let id = FIRST_JOINED_ID + blank.log_id.index;
+        let added = timeout(COMMIT_TIMEOUT, running.raft.add_learner(id, member, false)).await;
+        added.map_err(|_| MemberChangeError::no_majority())?.map_err(MemberChangeError::of_write)?;
+        Ok(id)
+    }
+
+    /// Waits until a member without a vote has received all entries that were in the log before. A vote for a node that is dead,
+    /// or still empty, could cost the group its majority. Stops early enough before the deadline to make the member a voter, or
+    /// to remove it again.
+    async fn wait_until_up_to_date(
+        &self,
+        running: &Running,
+        id: u64,
+        deadline: Instant,
+    ) -> Result<(), MemberChangeError> {
+        let last = running.metrics().last_log_index;
+        let has_all = |metrics: &RaftMetrics| {
+            let matched = metrics.replication.as_ref().and_then(|all| all.get(&id)?.as_ref().map(|at| at.index));
+            // Without this entry, this node does not lead any more, and the next change fails.
+            metrics.replication.is_none() || matched >= last
+        };
+        let patience = (deadline - COMMIT_TIMEOUT).saturating_duration_since(Instant::now());
+        if running.raft.wait(Some(patience)).metrics(has_all, "the new member has the whole log").await.is_ok() {
+            return Ok(());
+        }
+        running.remove(id).await?;
+        let why = "the new node did not receive the whole log in time; it is not a member";
+        Err(MemberChangeError::Refused(why.into()))
+    }
+
+    async fn leave(&self, running: &Arc<Running>, address: &str) -> Result<u64, MemberChangeError> {
+        let (id, _) = running.member_at(address).ok_or_else(|| MemberChangeError::no_member(address))?;
+        if id == running.identity.id {
+            // The next leader removes this one.
+            self.transfer(running, "").await?;
+            return Err(MemberChangeError::NotLeader);
+        }
+        running.remove(id).await?;
+        tracing::info!(address, id, "a member left");
+        Ok(id)
+    }
+
+    /// Makes another member the leader: the one at `address`, or the most up-to-date one if that is empty.
+    async fn transfer(&self, running: &Arc<Running>, address: &str) -> Result<u64, MemberChangeError> {
+        let to = if address.is_empty() {
+            running
+                .most_up_to_date(&self.members_up())
+                .ok_or_else(|| MemberChangeError::Refused("there is no other member that could lead".into()))?
+        } else {
+            running.member_at(address).ok_or_else(|| MemberChangeError::no_member(address))?.0
+        };
+        let own = running.identity.id;
+        if to == own {
+            // Openraft would step down, and any member could be elected.
+            return Ok(own);
+        }
+        if !address.is_empty() {
+            // Openraft steps down even if that member is dead.
+            let answered = self.node_at(address).await;
+            answered.map_err(|why| MemberChangeError::Refused(format!("{address} cannot lead: {why}")))?;
+        }
+        let deadline = Instant::now() + TRANSFER_TIMEOUT;
+        // A member that lacks the newest log entries does not take over. Writes go on meanwhile, so this may take several attempts.
+        while running.leader().is_some_and(|(id, _)| id == own) && Instant::now() < deadline {
+            running.raft.trigger().transfer_leader(to).await.map_err(MemberChangeError::refused)?;
+            let moved = |metrics: &RaftMetrics| metrics.current_leader.is_some_and(|leader| leader != own);
+            // The condition of the loop looks at the result.
+            let _ = running.raft.wait(Some(TRANSFER_ATTEMPT)).metrics(moved, "another member leads").await;
+        }
+        match running.leader() {
+            Some((id, _)) if id == to || (address.is_empty() && id != own) => Ok(id),
+            Some((id, _)) if id == own => {
+                Err(MemberChangeError::Refused("no other member took over the leadership".into()))
+            }
+            // Another member was elected, or is about to be.
+            leader => {
+                let leads = leader.map_or("nobody".into(), |(_, leader)| leader.address);
+                let asked = if address.is_empty() { "another member" } else { address };
+                Err(MemberChangeError::Unknown(format!(
+                    "{asked} was asked to lead and did not take over in time; {leads} leads now"
+                )))
+            }
+        }
+    }
+}
+
+impl Running {
+    fn member_at(&self, address: &str) -> Option<(u64, Member)> {
+        let metrics = self.metrics();
+        let found = metrics.membership_config.nodes().find(|(_, member)| member.address == address);
+        found.map(|(id, member)| (*id, member.clone()))
+    }
+
+    /// The other voter that has received most of the log. Prefers members that are up.
+    fn most_up_to_date(&self, up: &BTreeSet<CompactString>) -> Option<u64> {
+        let metrics = self.metrics();
+        let replicated = metrics.replication?;
+        let voters: BTreeSet<u64> = metrics.membership_config.voter_ids().collect();
+        let others = replicated.into_iter().filter(|(id, _)| *id != self.identity.id && voters.contains(id));
+        let is_up = |id: &u64| {
+            metrics.membership_config.membership().get_node(id).is_some_and(|member| up.contains(&member.address))
+        };
+        let best = others.max_by_key(|(id, matched)| (is_up(id), matched.as_ref().map(|matched| matched.index)));
+        best.map(|(id, _)| id)
+    }
+
+    async fn remove(&self, id: u64) -> Result<(), MemberChangeError> {
+        self.commit_members(if self.metrics().membership_config.voter_ids().any(|voter| voter == id) {
+            ChangeMembers::RemoveVoters(BTreeSet::from([id]))
+        } else {
+            ChangeMembers::RemoveNodes(BTreeSet::from([id]))
+        })
+        .await
+    }
+
+    async fn commit_members(&self, change: ChangeMembers<u64, Member>) -> Result<(), MemberChangeError> {
+        let before = *self.metrics().membership_config.log_id();
+        let committed = timeout(COMMIT_TIMEOUT, self.raft.change_membership(change, false)).await;
+        let error = match committed.map_err(|_| MemberChangeError::no_majority())? {
+            Ok(_) => return Ok(()),
+            Err(error) => MemberChangeError::of_write(error),
+        };
+        // A change of voters takes two log entries. If the first was written, the next leader may finish the change.
+        let has_begun = *self.metrics().membership_config.log_id() != before;
+        Err(if has_begun { MemberChangeError::Unknown(error.to_string()) } else { error })
+    }
+}
+
+/// Why the members were not changed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum MemberChangeError {
+    /// Another member leads now, or will soon. Ask that one.
+    #[error("the node that was asked does not lead")]
+    NotLeader,
+    /// Nothing changed.
+    #[error("{0}")]
+    Refused(String),
+    /// The change may still be made.
+    #[error("{0}")]
+    Unknown(String),
+}
+
+impl MemberChangeError {
+    fn refused(error: impl std::fmt::Display) -> Self {
+        Self::Refused(error.to_string())
+    }
+
+    /// The reason why raft did not commit a log entry.
+    fn of_write(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> Self {
+        match error {
+            RaftError::APIError(ClientWriteError::ForwardToLeader(ForwardToLeader { leader_id: None, .. })) => {
+                Self::Refused("no leader is known that a majority follows; start more members".into())
+            }
+            RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => Self::NotLeader,
+            RaftError::APIError(ClientWriteError::LogEntryDiscarded(_)) => {
+                Self::Unknown("another member became the leader meanwhile".into())
+            }
+            other => Self::refused(other),
+        }
+    }
+
+    fn no_majority() -> Self {
+        Self::Unknown("no majority of the members confirmed the change in time".into())
+    }
+
+    fn no_member(address: &str) -> Self {
+        Self::Refused(format!("{address} is not a member"))
+    }
+}
+
+impl From<String> for MemberChangeError {
+    fn from(why: String) -> Self {
+        Self::Refused(why)
+    }
+}

@@ -1,0 +1,54 @@
+//! The metrics of the raft group.
+
+use std::time::Duration;
+
+use metrics::{counter, gauge, histogram};
+
+use crate::{
+    cluster::raft::{GroupError, Status},
+    engine::node::Reply,
+    runtime::metrics::names,
+};
+
+/// Sets the gauges that describe the state of the group.
+pub fn publish_metrics(status: &Status) {
+    for part in ["waiting", "member", "broken", "removed"] {
+        gauge!(names::RAFT_PART, "part" => part).set(f64::from(u8::from(status.part == part)));
+    }
+    let member = status.member.clone().unwrap_or_default();
+    let flag = |on: bool| f64::from(u8::from(on));
+    let is_led = member.is_led();
+    gauge!(names::RAFT_LEADER).set(flag(member.role == "leader" && is_led));
+    gauge!(names::RAFT_HAS_LEADER).set(flag(is_led));
+    gauge!(names::RAFT_TERM).set(member.term as f64);
+    let indexes = [
+        ("last", member.last),
+        ("committed", member.committed),
+        ("applied", member.applied),
+        ("snapshot", member.snapshot),
+        ("purged", member.purged),
+    ];
+    for (up_to, index) in indexes {
+        gauge!(names::RAFT_INDEX, "up_to" => up_to).set(index.unwrap_or_default() as f64);
+    }
+    for (votes, wanted) in [("yes", true), ("no", false)] {
+        let count = member.members.iter().filter(|one| one.votes == wanted).count();
+        gauge!(names::RAFT_MEMBERS, "votes" => votes).set(count as f64);
+    }
+    gauge!(names::RAFT_PAIRS).set(member.pairs as f64);
+    // A gauge is a double: it holds 32 bits of the hash exactly, but not 64.
+    gauge!(names::RAFT_HASH).set((member.hash >> 32) as f64);
+}
+
+/// Counts one proposal that a caller made through this node, and how long it took.
+pub(super) fn proposed(result: &Result<Reply, GroupError>, took: Duration) {
+    let result = match result {
+        Ok(_) => "agreed",
+        Err(GroupError::Rejected(_)) => "rejected",
+        Err(GroupError::Unavailable(_)) => "unavailable",
+        Err(GroupError::Unknown(_)) => "unknown",
+        Err(GroupError::Busy) => "busy",
+    };
+    counter!(names::PROPOSALS, "result" => result).increment(1);
+    histogram!(names::PROPOSAL_DELAY).record(took.as_secs_f64());
+}

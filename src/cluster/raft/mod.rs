@@ -1,0 +1,48 @@
+//! The raft group: one replicated log for persistent instances and for everything that operators set.
+//!
+//! Owns the log, the vote, the applied state on disk and the list of members. This is the only module that uses openraft and
+//! sled. Messages between members and records on disk are defined in `proto/raft.proto`.
+//!
+//! Promises:
+//! - An acknowledged change survives a power cut of all nodes.
+//! - If the store fails, this node stops taking part in the group. Everything else on the node keeps working.
+//!
+//! Start with `propose.rs`: it shows how a change is made. `outbox.rs` sends it to the leader, and `state_machine.rs` applies
+//! it. `bootstrap.rs` shows how a node becomes a member.
+
+mod applied;
+mod blocking;
+mod bootstrap;
+mod codec;
+mod consensus;
+mod error;
+mod expiry;
+mod group;
+mod identity;
+mod lifecycle;
+mod membership;
+mod metrics;
+mod network;
+mod offline;
+#[cfg(test)]
+mod offline_test;
+mod outbox;
+mod proposal_ids;
+mod propose;
+mod recovery;
+mod service;
+#[cfg(test)]
+mod sim_test;
+mod state_machine;
+mod status;
+pub mod store;
+pub mod types;
+
+pub use consensus::{Agreement, MemberChange};
+pub use error::GroupError;
+pub use group::{Bootstrap, Group, PROPOSALS, RaftSettings};
+pub use identity::MemberIdentityError;
+pub use membership::OPERATION_TIMEOUT;
+pub use metrics::publish_metrics;
+pub use offline::{OfflineError, recover, restore};
+pub use status::{KnownMember, MemberStatus, Status};

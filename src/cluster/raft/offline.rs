@@ -1,0 +1,158 @@
+//! `roster cluster restore` and `roster cluster recover`: both change the store of a stopped node.
+//!
+//! Each makes a *new* group with the stopped node as its only member. Nodes of the old group refuse members of the new one, so
+//! there are never two halves of one group.
+
+use std::path::{Path, PathBuf};
+
+use compact_str::CompactString;
+use openraft::{
+    EntryPayload, Membership, StoredMembership,
+    storage::{IOFlushed, RaftLogReader, RaftLogStorage, RaftStateMachine},
+    type_config::TypeConfigExt,
+};
+use thiserror::Error;
+
+use crate::{
+    cluster::raft::{
+        identity::{Identity, IdentityFile, MemberIdentityError},
+        state_machine::ChangeListener,
+        store::{Store, StoreError, read_snapshot},
+        types::{Entry, LeaderId, LogId, Member, SnapshotMeta, TypeConfig, Vote},
+    },
+    model::{AgreedChange, NodeId},
+    runtime::{DataDir, DataDirError, draw_bits, durable},
+};
+
+/// Why the command changed nothing.
+#[derive(Debug, Error)]
+pub enum OfflineError {
+    /// The data directory cannot be used. A running node locks its directory.
+    #[error(transparent)]
+    DataDir(#[from] DataDirError),
+    /// The file that says which member this node is cannot be read or written.
+    #[error(transparent)]
+    Identity(#[from] MemberIdentityError),
+    /// The store, or the backup, cannot be read or written.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// The store cannot be written.
+    #[error("the store cannot be written: {0}")]
+    Io(#[from] std::io::Error),
+    /// The directory is not empty.
+    #[error("{0} has data of a group; a backup is restored to an empty directory")]
+    NotEmpty(PathBuf),
+    /// There is nothing to recover.
+    #[error("{0} has no data of a group: this node was never a member, so there is nothing to recover")]
+    Empty(PathBuf),
+    /// The system gives no random numbers.
+    #[error("cannot draw the id of a group: {0}")]
+    Random(#[from] getrandom::Error),
+    /// Openraft refuses the new membership.
+    #[error("cannot make a group of one member: {0}")]
+    Membership(String),
+}
+
+/// Ignores all changes: a stopped node has no registry.
+struct Ignore;
+
+impl ChangeListener for Ignore {
+    fn agreed(&self, _: Vec<AgreedChange>) {}
+}
+
+/// Fills an empty data directory from a backup. Its node becomes the only member of a new group. Returns the number of restored
+/// things: persistent instances, services, namespaces, switches and so on.
+///
+/// Works in a directory beside the final one and renames it at the end. If it is interrupted, no node starts on the data
+/// directory until `restore` is run again.
+pub async fn restore(backup: &Path, data: &Path, address: &str) -> Result<usize, OfflineError> {
+    let directory = DataDir::open(data)?;
+    let dir = directory.raft();
+    if dir.exists() {
+        return Err(OfflineError::NotEmpty(dir));
+    }
+    let beside = durable::beside(&dir);
+    if beside.exists() {
+        std::fs::remove_dir_all(&beside)?;
+    }
+    std::fs::create_dir(&beside)?;
+    durable::sync_parent(&beside)?;
+    let filled = fill(&beside, backup, address).await;
+    if filled.is_err() {
+        // The caller gets the first error. The next restore removes what is left.
+        let _ = std::fs::remove_dir_all(&beside);
+    }
+    let things = filled?;
+    durable::move_to(&beside, &dir)?;
+    Ok(things)
+}
+
+/// Creates the store of a group with one member. The store is closed when this returns.
+async fn fill(dir: &Path, backup: &Path, address: &str) -> Result<usize, OfflineError> {
+    let (state, _) = read_snapshot(backup)?;
+    let identity = Identity { group: draw_bits()?, id: 1 };
+    let store = Store::open(&dir.join("store"))?;
+    let last = LogId::new(LeaderId { term: 1, node_id: identity.id }, 1);
+    let members = alone(identity.id, address, IdentityFile::new(dir).disk_id()?)?;
+    let meta = SnapshotMeta { last_log_id: Some(last), last_membership: StoredMembership::new(Some(last), members) };
+    let things = state.count();
+    let (meta, snapshot) = store.snapshots().write(state, meta).await?;
+    store.state_machine(std::sync::Arc::new(Ignore)).install_snapshot(&meta, snapshot).await?;
+    let mut log = store.log();
+    log.purge(last).await?;
+    log.save_vote(&Vote::new(1, identity.id)).await?;
+    IdentityFile::new(dir).store(identity)?;
+    Ok(things)
+}
+
+/// Makes a stopped node the only member of a new group, with all data that the node has. A dry run only describes the result.
+///
+/// If it is interrupted, no node starts on the data directory until `recover` is run again.
+pub async fn recover(data: &Path, address: &str, dry_run: bool) -> Result<String, OfflineError> {
+    let directory = DataDir::open(data)?;
+    let dir = directory.raft();
+    let file = IdentityFile::new(&dir);
+    let Some(identity) = file.load()? else { return Err(OfflineError::Empty(dir)) };
+    let store = Store::open(&dir.join("store"))?;
+    let mut log = store.log();
+    let end = log.get_log_state().await?.last_log_id;
+    let Some(end) = end else { return Err(OfflineError::Empty(dir)) };
+    let applied = store.shared().current();
+    let members: Vec<String> = applied.meta.last_membership.nodes().map(|(_, one)| one.to_string()).collect();
+    let summary = format!(
+        "member {} of the group of {}: its log ends with entry {} of term {}; it has applied entry {} and has {} things",
+        identity.id,
+        members.join(", "),
+        end.index,
+        end.leader_id.term,
+        applied.meta.last_log_id.map_or(0, |last| last.index),
+        applied.state.count(),
+    );
+    if dry_run {
+        return Ok(format!(
+            "{summary}\nrecover would make this node the only member of a new group. Changes that only other nodes have would be \
+             lost, and those nodes would have to be emptied before they join. Nothing was changed"
+        ));
+    }
+    let vote = log.read_vote().await?.map_or(0, |vote| vote.leader_id.term);
+    let leader = LeaderId { term: vote.max(end.leader_id.term) + 1, node_id: identity.id };
+    let members = alone(identity.id, address, file.disk_id()?)?;
+    // From here on the log has the new members but the old group id. The node must not start like that: it would go on alone in
+    // the old group, beside the other members.
+    file.begin_recovery(identity)?;
+    log.save_vote(&Vote::new(leader.term, identity.id)).await?;
+    let entry = Entry { log_id: LogId::new(leader, end.index + 1), payload: EntryPayload::Membership(members) };
+    let (flushed, durable) = TypeConfig::oneshot();
+    log.append([entry], IOFlushed::signal(flushed)).await?;
+    durable.await.map_err(std::io::Error::other)??;
+    file.store(Identity { group: draw_bits()?, ..identity })?;
+    Ok(format!(
+        "{summary}\nthis node is the only member of a new group now: start it, empty the others, and let them join"
+    ))
+}
+
+fn alone(id: u64, address: &str, node: NodeId) -> Result<Membership<u64, Member>, OfflineError> {
+    let member = Member { address: CompactString::from(address), node };
+    Membership::new(vec![[id].into()], std::collections::BTreeMap::from([(id, member)]))
+        .map_err(|error| OfflineError::Membership(error.to_string()))
+}

@@ -1,0 +1,356 @@
+//! Sends the proposals of this node to the leader, in batches.
+//!
+//! A proposal that arrives while enough requests are under way waits for the next one. Promises:
+//!
+//! - A proposal that is withdrawn before it is sent is never applied.
+//! - A proposal waits no longer than its deadline.
+//! - When another member becomes the leader, nobody waits for the old one any longer.
+
+use std::{collections::VecDeque, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use openraft::errors::ClientWriteError;
+use parking_lot::Mutex;
+use tokio::{
+    sync::oneshot,
+    time::{Instant, timeout, timeout_at},
+};
+use tokio_stream::StreamExt;
+use tonic::{Code, Request};
+
+use crate::{
+    cluster::{
+        peer::is_refused,
+        raft::{
+            group::{Group, Running},
+            propose::Attempt,
+            types::{Command, Member},
+        },
+    },
+    proto::{raft as proto, raft::propose_result::Result as ProposeResult},
+    wire::raft::{decode, decode_command, encode},
+};
+
+/// Requests to the leader under way at the same time.
+const REQUESTS: usize = 4;
+/// The most proposals of one request.
+const BATCH: usize = 256;
+/// A request gets no further proposal once it has this many bytes.
+const BATCH_BYTES: usize = 512 << 10;
+/// The most proposals that wait for a request. Beyond that callers get [`Attempt::Busy`].
+const WAITING: usize = 8_192;
+
+/// The proposals that wait, and how many requests are under way.
+#[derive(Default)]
+pub(super) struct Outbox(Mutex<Inner>);
+
+#[derive(Default)]
+struct Inner {
+    waiting: VecDeque<QueuedProposal>,
+    last_number: u64,
+    under_way: usize,
+}
+
+struct QueuedProposal {
+    /// Grows by one with each proposal.
+    number: u64,
+    command: Bytes,
+    deadline: Instant,
+    result: oneshot::Sender<Attempt>,
+}
+
+impl Inner {
+    /// The proposals of the next request. None if nothing waits or enough requests are under way.
+    fn take_batch(&mut self) -> Option<Vec<QueuedProposal>> {
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        while self.under_way < REQUESTS && batch.len() < BATCH && bytes < BATCH_BYTES {
+            let Some(proposal) = self.waiting.pop_front() else { break };
+            // Skip it if its caller is gone.
+            if !proposal.result.is_closed() {
+                bytes += proposal.command.len();
+                batch.push(proposal);
+            }
+        }
+        self.under_way += usize::from(!batch.is_empty());
+        Some(batch).filter(|batch| !batch.is_empty())
+    }
+}
+
+/// Counts one request as under way until it is dropped.
+struct UnderWay(Arc<Group>);
+
+impl Drop for UnderWay {
+    fn drop(&mut self) {
+        self.0.outbox.0.lock().under_way -= 1;
+    }
+}
+
+impl Group {
+    /// Sends a command to the leader and returns what came of it, at the deadline at the latest.
+    pub(super) async fn attempt(&self, command: &Bytes, deadline: Instant) -> Attempt {
+        let (result, answer) = oneshot::channel();
+        let number = {
+            let mut outbox = self.outbox.0.lock();
+            if outbox.waiting.len() >= WAITING {
+                return Attempt::Busy;
+            }
+            outbox.last_number += 1;
+            let number = outbox.last_number;
+            outbox.waiting.push_back(QueuedProposal { number, command: command.clone(), deadline, result });
+            number
+        };
+        self.send_batch();
+        match timeout_at(deadline, answer).await {
+            Ok(Ok(attempt)) => attempt,
+            Ok(Err(_)) => Attempt::Unknown("raft stopped on this node while the change was being sent".into()),
+            Err(_) if self.withdraw(number) => {
+                Attempt::Refused("earlier changes took so long that this one was not sent in time".into())
+            }
+            Err(_) => Attempt::Unknown("the leader did not answer in time".into()),
+        }
+    }
+
+    /// Removes a proposal that still waits. False if it was already sent.
+    fn withdraw(&self, number: u64) -> bool {
+        let waiting = &mut self.outbox.0.lock().waiting;
+        let index = waiting.binary_search_by_key(&number, |proposal| proposal.number);
+        index.ok().and_then(|index| waiting.remove(index)).is_some()
+    }
+
+    /// Starts the next request if proposals wait and another request is allowed.
+    fn send_batch(&self) {
+        let batch = self.outbox.0.lock().take_batch();
+        if let Some(batch) = batch {
+            let under_way = UnderWay(self.arc());
+            tokio::spawn(self.arc().send(batch, under_way));
+        }
+    }
+
+    async fn send(self: Arc<Self>, batch: Vec<QueuedProposal>, under_way: UnderWay) {
+        let deadline = batch.iter().map(|proposal| proposal.deadline).max().expect("a batch is not empty");
+        let commands = batch.iter().map(|proposal| proposal.command.clone()).collect();
+        let result = self.propose_to_leader(commands, deadline).await;
+        drop(under_way);
+        self.send_batch();
+        let attempts = match result {
+            Ok(attempts) => {
+                // Wait here once for the whole batch. Otherwise each applied entry would wake every caller.
+                self.wait_applied(&attempts, deadline).await;
+                attempts
+            }
+            Err(all) => vec![all; batch.len()],
+        };
+        for (proposal, attempt) in batch.into_iter().zip(attempts) {
+            // The caller may be gone.
+            let _ = proposal.result.send(attempt);
+        }
+    }
+
+    /// Waits until this node has applied all committed proposals of a batch.
+    async fn wait_applied(&self, attempts: &[Attempt], deadline: Instant) {
+        let index = |attempt: &Attempt| if let Attempt::Committed(_, index) = attempt { Some(*index) } else { None };
+        let Some(last) = attempts.iter().filter_map(index).max() else { return };
+        if let Ok(running) = self.running() {
+            // After a timeout each caller checks for itself.
+            let _ = timeout_at(deadline, running.applied(last)).await;
+        }
+    }
+
+    /// Returns one result for each command, or one error that holds for all of them.
+    async fn propose_to_leader(&self, commands: Vec<Bytes>, deadline: Instant) -> Result<Vec<Attempt>, Attempt> {
+        let running = self.running().map_err(Attempt::Refused)?;
+        let Some((id, leader)) = running.leader() else { return Err(Attempt::NotLeader(None)) };
+        let patience = deadline.saturating_duration_since(Instant::now());
+        let proposed = async {
+            if id == running.identity.id {
+                self.propose_as_leader(&running, commands, patience).await
+            } else {
+                self.forward_to_leader(&running, id, &leader, commands, patience).await
+            }
+        };
+        tokio::select! {
+            biased;
+            attempts = proposed => attempts,
+            // The old leader may be dead. The caller asks the new one, which knows whether the proposals were applied.
+            () = running.another_leads(id) => Err(Attempt::Unknown("another member became the leader".into())),
+        }
+    }
+
+    async fn forward_to_leader(
+        &self,
+        running: &Running,
+        id: u64,
+        leader: &Member,
+        commands: Vec<Bytes>,
+        patience: Duration,
+    ) -> Result<Vec<Attempt>, Attempt> {
+        let mut client = self.client_of(leader).map_err(|status| Attempt::Refused(status.message().to_owned()))?;
+        let count = commands.len();
+        let target = Some(running.identity.of_member(id));
+        let mut request =
+            Request::new(proto::ProposeRequest { target, commands, patience: patience.as_millis() as u64 });
+        request.set_timeout(patience);
+        let status = match timeout(patience, client.propose(request)).await {
+            Err(_) => return Err(Attempt::Unknown("the leader did not answer in time".into())),
+            Ok(Err(status)) => status,
+            Ok(Ok(answer)) => return decode_answer(answer.into_inner(), count),
+        };
+        match status.code() {
+            // The request was never sent.
+            _ if is_refused(&status) => {
+                self.drop_client(leader);
+                Err(Attempt::NotLeader(None))
+            }
+            // The node refused the request before it read the proposals.
+            Code::FailedPrecondition | Code::PermissionDenied | Code::Unauthenticated => Err(Attempt::NotLeader(None)),
+            _ => {
+                self.drop_client(leader);
+                Err(Attempt::Unknown(format!("the request to the leader failed: {}", status.message())))
+            }
+        }
+    }
+
+    /// Proposes commands that another node sent. Refuses those that this version cannot decode, because an entry that a node
+    /// cannot decode ends its part in the group.
+    pub(super) async fn propose_for_another(
+        &self,
+        running: &Running,
+        commands: Vec<Bytes>,
+        patience: Duration,
+    ) -> Vec<Attempt> {
+        let mut accepted = Vec::new();
+        let refused: Vec<Option<Attempt>> = commands
+            .into_iter()
+            .map(|command| match decode_command(&command) {
+                Ok(_) => {
+                    accepted.push(command);
+                    None
+                }
+                Err(illegal) => Some(Attempt::Refused(illegal.to_string())),
+            })
+            .collect();
+        let count = accepted.len();
+        let attempts = self.propose_as_leader(running, accepted, patience).await;
+        let mut attempts = attempts.unwrap_or_else(|all| vec![all; count]).into_iter();
+        let of_accepted = |refused: Option<Attempt>| refused.or_else(|| attempts.next()).expect("one for each command");
+        refused.into_iter().map(of_accepted).collect()
+    }
+
+    /// Writes commands to the log. If this node does not lead, each gets [`Attempt::NotLeader`].
+    async fn propose_as_leader(
+        &self,
+        running: &Running,
+        commands: Vec<Bytes>,
+        patience: Duration,
+    ) -> Result<Vec<Attempt>, Attempt> {
+        let count = commands.len();
+        if count == 0 {
+            return Ok(Vec::new());
+        }
+        let Ok(_counted) = self.leader_proposals.try_acquire_many(count as u32) else { return Err(Attempt::Busy) };
+        #[cfg(feature = "sabotage")]
+        if crate::engine::failpoints::Bug::AcknowledgeBeforeCommit.is_planted() {
+            let raft = running.raft.clone();
+            let commands = commands.into_iter().map(Command).collect::<Vec<_>>();
+            tokio::spawn(async move { raft.client_write_many(commands).await });
+            return Ok(vec![Attempt::Committed(crate::model::Outcome::Done, 0); count]);
+        }
+        let mut attempts = Vec::with_capacity(count);
+        let writing = async {
+            let mut written = running.raft.client_write_many(commands.into_iter().map(Command)).await?;
+            while let Some(one) = written.try_next().await? {
+                attempts.push(match one {
+                    Ok(written) => match written.response {
+                        Some(outcome) => Attempt::Committed(outcome, written.log_id.index),
+                        None => Attempt::Unknown("the state machine did not answer".into()),
+                    },
+                    Err(ClientWriteError::ForwardToLeader(to)) => Attempt::NotLeader(to.leader_id),
+                    Err(error) => Attempt::Unknown(error.to_string()),
+                });
+            }
+            Ok::<_, openraft::errors::Fatal<_>>(())
+        };
+        let rest = match timeout(patience, writing).await {
+            Ok(Ok(())) => "raft did not answer".into(),
+            Ok(Err(fatal)) => fatal.to_string(),
+            Err(_) => "no majority of the members confirmed the change in time".into(),
+        };
+        attempts.resize(count, Attempt::Unknown(rest));
+        Ok(attempts)
+    }
+}
+
+pub(super) fn encode_answer(attempts: Vec<Attempt>) -> proto::ProposeAnswer {
+    let encode = |attempt| match attempt {
+        Attempt::Committed(outcome, index) => {
+            ProposeResult::Agreed(proto::propose_result::Agreed { outcome: encode(&outcome), index })
+        }
+        Attempt::NotLeader(leader) => ProposeResult::NotLeader(proto::NotLeader { leader }),
+        Attempt::Unknown(why) => ProposeResult::Unknown(why),
+        Attempt::Refused(why) => ProposeResult::Refused(why),
+        Attempt::Busy => ProposeResult::Busy(proto::Busy {}),
+    };
+    let results = attempts.into_iter().map(|attempt| proto::ProposeResult { result: Some(encode(attempt)) });
+    proto::ProposeAnswer { results: results.collect() }
+}
+
+/// Decodes the results of `count` proposals.
+fn decode_answer(answer: proto::ProposeAnswer, count: usize) -> Result<Vec<Attempt>, Attempt> {
+    let unreadable = || Attempt::Unknown("the leader's answer cannot be decoded".into());
+    if answer.results.len() != count {
+        return Err(unreadable());
+    }
+    let decode = |result: proto::ProposeResult| match result.result {
+        Some(ProposeResult::Agreed(agreed)) => match decode(&agreed.outcome) {
+            Ok(outcome) => Attempt::Committed(outcome, agreed.index),
+            Err(_) => unreadable(),
+        },
+        Some(ProposeResult::NotLeader(other)) => Attempt::NotLeader(other.leader),
+        Some(ProposeResult::Refused(why)) => Attempt::Refused(why),
+        Some(ProposeResult::Busy(_)) => Attempt::Busy,
+        Some(ProposeResult::Unknown(why)) => Attempt::Unknown(why),
+        None => unreadable(),
+    };
+    Ok(answer.results.into_iter().map(decode).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::Outcome;
+
+    fn proposal(number: u64, length: usize) -> (QueuedProposal, oneshot::Receiver<Attempt>) {
+        let (result, answer) = oneshot::channel();
+        (QueuedProposal { number, command: vec![0; length].into(), deadline: Instant::now(), result }, answer)
+    }
+
+    #[tokio::test]
+    async fn batches_stay_within_their_bounds() {
+        let mut inner = Inner::default();
+        let (proposals, mut callers): (Vec<_>, Vec<_>) = (0..600).map(|number| proposal(number, 10)).unzip();
+        inner.waiting.extend(proposals);
+        let (long, _caller) = proposal(600, BATCH_BYTES);
+        inner.waiting.push_front(long);
+        // The caller of this one is gone.
+        drop(callers.remove(3));
+        let first_and_count = |batch: Option<Vec<QueuedProposal>>| batch.map(|batch| (batch[0].number, batch.len()));
+        let taken: Vec<_> = (0..REQUESTS + 1).map(|_| first_and_count(inner.take_batch())).collect();
+        assert_eq!(taken, [Some((600, 1)), Some((0, BATCH)), Some((257, BATCH)), Some((513, 87)), None]);
+        assert_eq!(inner.under_way, REQUESTS);
+        inner.waiting.push_back(proposal(601, 1).0);
+        assert!(inner.take_batch().is_none(), "enough requests are under way");
+    }
+
+    #[test]
+    fn decoded_results_are_those_that_were_encoded() {
+        let attempts = vec![
+            Attempt::Committed(Outcome::Done, 7),
+            Attempt::NotLeader(Some(2)),
+            Attempt::Unknown("why".into()),
+            Attempt::Refused("why".into()),
+            Attempt::Busy,
+        ];
+        assert_eq!(decode_answer(encode_answer(attempts.clone()), 5), Ok(attempts.clone()));
+        assert!(matches!(decode_answer(encode_answer(attempts), 6), Err(Attempt::Unknown(_))));
+    }
+}

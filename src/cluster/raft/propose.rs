@@ -1,0 +1,263 @@
+//! How a change is made: this node checks it, the leader writes it to the log, and the caller is answered when this node has
+//! applied it.
+//!
+//! The node repeats the proposal until the deadline, through elections and lost answers. Promises:
+//!
+//! - A proposal is applied at most once. Its id is part of the log entry, and the state machine remembers which ids it applied.
+//! - If the caller is told that nothing changed, then nothing did and nothing will. Otherwise the caller is told that the
+//!   outcome is unknown.
+
+use std::{fmt, fs::File, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use openraft::{
+    ReadPolicy,
+    errors::{LinearizableReadError, RaftError},
+};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use crate::{
+    cluster::raft::{
+        Agreement, GroupError, MemberChange, Status,
+        blocking::off_thread,
+        group::{Group, Running},
+        membership::OPERATION_TIMEOUT,
+        metrics,
+        types::Member,
+    },
+    engine::node::{Input, Reply},
+    model::{AgreedKey, Forgotten, MetadataOperation, Outcome, Proposal},
+    proto::{
+        raft as proto,
+        raft::{change_request::Change, read_index_answer},
+    },
+    wire::raft::encode_command,
+};
+
+/// Pause before the first retry. It doubles up to the longest. An election takes about a second.
+const FIRST_PAUSE: Duration = Duration::from_millis(10);
+const LONGEST_PAUSE: Duration = Duration::from_millis(100);
+/// Timeout of one request to the leader. A live leader answers much faster.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(1_000);
+
+/// Why a node refuses a request while it lacks committed changes.
+const BEHIND: &str = "this node has not caught up yet";
+/// Why the outcome of a committed proposal can be unknown.
+const LATE: &str = "the change was committed so late that the group no longer knows whether it was already made before";
+
+/// The result of sending a proposal, or another request, to the leader once.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Attempt {
+    /// The log entry with this index was committed, and the leader applied it.
+    Committed(Outcome, u64),
+    /// The node that was asked does not lead. It may know the id of the leader. Nothing was proposed.
+    NotLeader(Option<u64>),
+    /// The proposal may have been written to a log.
+    Unknown(String),
+    /// Nothing was proposed.
+    Refused(String),
+    /// Nothing was proposed, because too many proposals are under way.
+    Busy,
+}
+
+impl fmt::Display for Attempt {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Attempt::Committed(..) => out.write_str("committed"),
+            Attempt::NotLeader(_) => out.write_str("there is no leader that a majority follows"),
+            Attempt::Unknown(why) | Attempt::Refused(why) => out.write_str(why),
+            Attempt::Busy => out.write_str("too many changes are under way"),
+        }
+    }
+}
+
+#[tonic::async_trait]
+impl Agreement for Group {
+    async fn propose(&self, proposal: Proposal) -> Result<Reply, GroupError> {
+        let began = Instant::now();
+        let result = self.check_and_propose(proposal).await;
+        metrics::proposed(&result, began.elapsed());
+        result
+    }
+
+    fn is_recovered(&self) -> bool {
+        self.recovery.is_finished()
+    }
+
+    async fn recovered(&self) {
+        self.recovery.finished().await;
+    }
+
+    fn status(&self) -> Status {
+        Group::status(self)
+    }
+
+    async fn change_members(&self, change: MemberChange) -> Result<u64, GroupError> {
+        self.change(match change {
+            MemberChange::Join(address) => Change::Join(proto::Join { address }),
+            MemberChange::Remove(address) => Change::Leave(proto::Leave { address }),
+            MemberChange::Transfer(address) => {
+                Change::Transfer(proto::TransferTo { address: address.unwrap_or_default() })
+            }
+        })
+        .await
+    }
+
+    async fn snapshot(&self) -> Result<(), GroupError> {
+        let running = self.running().map_err(GroupError::Unavailable)?;
+        running.raft.trigger().snapshot().await.map_err(|fatal| GroupError::Unavailable(fatal.to_string()))
+    }
+
+    async fn backup(&self) -> Result<File, GroupError> {
+        let running = self.running().map_err(GroupError::Unavailable)?;
+        // Only one at a time. Otherwise callers that give up and try again would fill the disk.
+        let lock = self.backing_up.clone().try_lock_owned().map_err(|_| GroupError::Busy)?;
+        let (applied, snapshots) = (running.shared.current(), running.snapshots.clone());
+        let writing = off_thread(move || {
+            let _lock = lock;
+            snapshots.copy(&applied.state, &applied.meta)
+        });
+        let written = timeout(OPERATION_TIMEOUT, writing).await;
+        let written = written.map_err(|_| GroupError::Unavailable("the disk is too slow".into()))?;
+        let unavailable = |error: &dyn fmt::Display| GroupError::Unavailable(error.to_string());
+        written.map_err(|panic| unavailable(&panic))?.map_err(|error| unavailable(&error))
+    }
+
+    async fn catch_up(&self) -> Result<(), GroupError> {
+        let deadline = Instant::now() + self.settings.write_deadline;
+        let mut pause = FIRST_PAUSE;
+        loop {
+            let failed = match timeout_at(deadline, self.read_index()).await {
+                Ok(Ok((running, index))) => match timeout_at(deadline, running.applied(index)).await {
+                    Ok(()) => return Ok(()),
+                    Err(_) => Attempt::Refused(BEHIND.into()),
+                },
+                Ok(Err(failed)) => failed,
+                Err(_) => Attempt::NotLeader(None),
+            };
+            if Instant::now() + pause >= deadline {
+                return Err(GroupError::Unavailable(failed.to_string()));
+            }
+            sleep(pause).await;
+            pause = LONGEST_PAUSE.min(pause * 2);
+        }
+    }
+}
+
+impl Group {
+    async fn check_and_propose(&self, proposal: Proposal) -> Result<Reply, GroupError> {
+        let deadline = Instant::now() + self.settings.write_deadline;
+        if timeout_at(deadline, self.recovered()).await.is_err() {
+            let why = self.running().err();
+            return Err(GroupError::Unavailable(why.unwrap_or_else(|| BEHIND.into())));
+        }
+        let Reply::Judged(Some(proposal)) = self.runtime.handle(Input::Judge(Box::new(proposal)))? else {
+            // There is nothing to change.
+            return Ok(Reply::Done);
+        };
+        let _permit = self.proposals.try_acquire().map_err(|_| GroupError::Busy)?;
+        self.forget_old_service(&proposal, deadline).await?;
+        let pending = self.ids.next();
+        let outcome = self.commit(encode_command(&pending.id, &proposal), deadline).await?;
+        Ok(Reply::of(outcome)?)
+    }
+
+    /// Before a service is created: removes the settings of an earlier service of the same name. The leader would remove them
+    /// soon, but a new service must not inherit them.
+    async fn forget_old_service(&self, proposal: &Proposal, deadline: Instant) -> Result<(), GroupError> {
+        let Proposal::Metadata(MetadataOperation::Create { service, .. }) = proposal else { return Ok(()) };
+        let Ok(running) = self.running() else { return Ok(()) };
+        let key = AgreedKey::Service(service.clone());
+        let Some(was) = running.shared.current().state.fingerprint(&key) else { return Ok(()) };
+        let forget = Proposal::Forget(vec![Forgotten { key, was }]);
+        let pending = self.ids.next();
+        self.commit(encode_command(&pending.id, &forget), deadline).await.map(drop)
+    }
+
+    /// Repeats a command until it is committed, then waits until this node has applied it.
+    async fn commit(&self, command: Bytes, deadline: Instant) -> Result<Outcome, GroupError> {
+        let (mut pause, mut maybe_proposed) = (FIRST_PAUSE, None);
+        loop {
+            let last = match self.attempt(&command, deadline.min(Instant::now() + ATTEMPT_TIMEOUT)).await {
+                Attempt::Committed(Outcome::Late, _) => return Err(GroupError::Unknown(LATE.into())),
+                Attempt::Committed(outcome, index) => {
+                    self.wait_until_applied(index, deadline).await?;
+                    return Ok(outcome);
+                }
+                Attempt::Unknown(why) => {
+                    maybe_proposed = Some(why.clone());
+                    why
+                }
+                other => other.to_string(),
+            };
+            if self.is_out() || Instant::now() + pause >= deadline {
+                return Err(match maybe_proposed {
+                    Some(why) => GroupError::Unknown(why),
+                    None => GroupError::Unavailable(last),
+                });
+            }
+            sleep(pause.mul_f64(self.jitter())).await;
+            pause = LONGEST_PAUSE.min(pause * 2);
+        }
+    }
+
+    /// Once a write is answered, reads on this node must show it.
+    async fn wait_until_applied(&self, index: u64, deadline: Instant) -> Result<(), GroupError> {
+        let running = self.running().map_err(GroupError::Unknown)?;
+        timeout_at(deadline, running.applied(index))
+            .await
+            .map_err(|_| GroupError::Unknown("the change is committed, but this node has not applied it yet".into()))
+    }
+
+    /// Asks the leader for the index of the last committed log entry. A node that has applied it shows every change that was
+    /// acknowledged before this call.
+    pub(super) async fn read_index(&self) -> Result<(Arc<Running>, u64), Attempt> {
+        let running = self.running().map_err(Attempt::Refused)?;
+        let Some((id, leader)) = running.leader() else { return Err(Attempt::NotLeader(None)) };
+        let asked = async {
+            if id == running.identity.id {
+                running.read_index().await
+            } else {
+                self.request_read_index(&running, id, &leader).await
+            }
+        };
+        let index = tokio::select! {
+            biased;
+            index = asked => index?,
+            () = running.another_leads(id) => return Err(Attempt::NotLeader(None)),
+        };
+        Ok((running, index))
+    }
+
+    async fn request_read_index(&self, running: &Running, id: u64, leader: &Member) -> Result<u64, Attempt> {
+        use read_index_answer::Result as Answer;
+        let refused = |why: &str| Attempt::Refused(why.to_owned());
+        let mut client = self.client_of(leader).map_err(|status| refused(status.message()))?;
+        let request = proto::ReadIndexRequest { target: Some(running.identity.of_member(id)) };
+        let answered = timeout(ATTEMPT_TIMEOUT, client.read_index(request)).await;
+        let answer = answered.map_err(|_| refused("the leader did not answer in time"))?.map_err(|status| {
+            self.drop_client(leader);
+            refused(status.message())
+        })?;
+        match answer.into_inner().result {
+            Some(Answer::Index(index)) => Ok(index),
+            Some(Answer::NotLeader(other)) => Err(Attempt::NotLeader(other.leader)),
+            Some(Answer::Failed(why)) => Err(Attempt::Refused(why)),
+            None => Err(refused("the leader's answer cannot be decoded")),
+        }
+    }
+}
+
+impl Running {
+    /// As the leader: the index of the last committed log entry, after a majority has confirmed that this node still leads.
+    pub(super) async fn read_index(&self) -> Result<u64, Attempt> {
+        match timeout(ATTEMPT_TIMEOUT, self.raft.get_read_log_id(ReadPolicy::ReadIndex)).await {
+            Ok(Ok((read, _))) => Ok(read.index()),
+            Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(to)))) => {
+                Err(Attempt::NotLeader(to.leader_id))
+            }
+            Ok(Err(error)) => Err(Attempt::Refused(error.to_string())),
+            Err(_) => Err(Attempt::NotLeader(None)),
+        }
+    }
+}

@@ -1,0 +1,222 @@
+//! The server side of the group's gRPC service: requests of members, and of nodes that want to join.
+//!
+//! Promises that raft gets only requests for exactly this member of this group. A node whose directory was emptied is another
+//! member, and must not answer for the old one.
+
+use std::{sync::Arc, time::Duration};
+
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest, VoteRequest,
+};
+use tokio::time::Instant;
+use tonic::{Request, Response, Status, Streaming};
+
+use crate::{
+    cluster::{
+        peer::MESSAGE_BYTES,
+        raft::{
+            blocking::off_thread,
+            codec::{decode_entry, decode_log_id, decode_meta, decode_vote, encode_log_id, encode_vote},
+            group::{Group, Part, Running, STARTING},
+            identity::Identity,
+            membership::OPERATION_TIMEOUT,
+            outbox::encode_answer,
+            propose::Attempt,
+            types::{Snapshot, TypeConfig},
+        },
+    },
+    model::NodeId,
+    proto::{
+        raft as proto,
+        raft::{
+            append_answer,
+            raft_server::{Raft, RaftServer},
+            read_index_answer,
+            snapshot_piece::Piece,
+            transfer_answer,
+        },
+    },
+    wire::peer::{MessageError, decode_node, encode_node},
+};
+
+/// The service, for the cluster port.
+pub(super) fn server(group: Arc<Group>) -> RaftServer<Service> {
+    RaftServer::new(Service(group)).max_decoding_message_size(MESSAGE_BYTES).max_encoding_message_size(MESSAGE_BYTES)
+}
+
+pub(super) struct Service(Arc<Group>);
+
+impl Service {
+    /// The running raft, if `target` is this member.
+    fn raft_of(&self, target: Option<proto::Identity>) -> Result<Arc<Running>, Status> {
+        let target = decoded(Identity::decode(target))?;
+        let running = self.0.running().map_err(Status::failed_precondition)?;
+        if running.identity != target {
+            return Err(Status::failed_precondition("this node is another member, or belongs to another group"));
+        }
+        Ok(running)
+    }
+}
+
+fn illegal(illegal: &MessageError) -> Status {
+    Status::invalid_argument(illegal.to_string())
+}
+
+fn decoded<T>(result: Result<T, MessageError>) -> Result<T, Status> {
+    result.map_err(|error| illegal(&error))
+}
+
+fn internal(error: impl std::fmt::Display) -> Status {
+    Status::internal(error.to_string())
+}
+
+#[tonic::async_trait]
+impl Raft for Service {
+    async fn status(&self, _: Request<proto::StatusRequest>) -> Result<Response<proto::StatusAnswer>, Status> {
+        let group = &self.0;
+        let mut answer = proto::StatusAnswer {
+            founders: group.founders().iter().map(ToString::to_string).collect(),
+            node: Some(encode_node(group.disk_id)),
+            ..proto::StatusAnswer::default()
+        };
+        match group.part() {
+            Part::Starting => return Err(Status::unavailable(STARTING)),
+            // A node that is stopping, or is about to read its data again.
+            Part::Waiting(_) => answer.has_data = group.identity_file().is_used().unwrap_or(true),
+            // There are files in the directory, whatever their state.
+            Part::Broken(_) | Part::Removed => answer.has_data = true,
+            Part::Running(running) => {
+                answer.identity = Some(running.identity.encode());
+                answer.has_data = running.has_data();
+                answer.leader = running.leader().map_or_else(String::new, |(_, leader)| leader.address.into());
+                (answer.members_at, answer.members) = running.committed_members();
+            }
+        }
+        Ok(Response::new(answer))
+    }
+
+    async fn assign(&self, request: Request<proto::AssignRequest>) -> Result<Response<proto::AssignAnswer>, Status> {
+        let request = request.into_inner();
+        let identity = decoded(Identity::decode(request.identity))?;
+        let node: NodeId = decode_node(request.node.ok_or_else(|| illegal(&MessageError::Missing("a node")))?);
+        let refused = self.0.accept_identity(node, identity).await.err().unwrap_or_default();
+        Ok(Response::new(proto::AssignAnswer { refused }))
+    }
+
+    async fn append(&self, request: Request<proto::AppendRequest>) -> Result<Response<proto::AppendAnswer>, Status> {
+        use append_answer::Result as Answer;
+        let request = request.into_inner();
+        let running = self.raft_of(request.target)?;
+        let rpc = AppendEntriesRequest::<TypeConfig> {
+            vote: decoded(decode_vote(request.vote))?,
+            prev_log_id: request.previous.map(decode_log_id),
+            entries: decoded(request.entries.into_iter().map(decode_entry).collect())?,
+            leader_commit: request.committed.map(decode_log_id),
+        };
+        let result = running.raft.append_entries(rpc).await.map_err(internal)?;
+        if !matches!(result, AppendEntriesResponse::HigherVote(_)) {
+            *running.followed.lock() = Some(Instant::now());
+        }
+        let result = match result {
+            AppendEntriesResponse::Success => Answer::Taken(proto::Taken {}),
+            AppendEntriesResponse::PartialSuccess(up_to) => {
+                Answer::Partly(proto::LogIdOrNone { id: up_to.as_ref().map(encode_log_id) })
+            }
+            AppendEntriesResponse::Conflict => Answer::Conflict(proto::Conflict {}),
+            AppendEntriesResponse::HigherVote(vote) => Answer::Higher(encode_vote(&vote)),
+        };
+        Ok(Response::new(proto::AppendAnswer { result: Some(result) }))
+    }
+
+    async fn vote(&self, request: Request<proto::VoteRequest>) -> Result<Response<proto::VoteAnswer>, Status> {
+        let request = request.into_inner();
+        let running = self.raft_of(request.target)?;
+        let vote = decoded(decode_vote(request.vote))?;
+        let mut rpc = VoteRequest::<TypeConfig>::new(vote, request.last.map(decode_log_id));
+        rpc.leadership_transfer = request.transfer;
+        let answer = match request.pre {
+            true => running.raft.pre_vote(rpc).await,
+            false => running.raft.vote(rpc).await,
+        };
+        let answer = answer.map_err(internal)?;
+        Ok(Response::new(proto::VoteAnswer {
+            vote: Some(encode_vote(&answer.vote)),
+            granted: answer.vote_granted,
+            last: answer.last_log_id.as_ref().map(encode_log_id),
+        }))
+    }
+
+    async fn snapshot(
+        &self,
+        request: Request<Streaming<proto::SnapshotPiece>>,
+    ) -> Result<Response<proto::SnapshotAnswer>, Status> {
+        let mut pieces = request.into_inner();
+        let Some(Piece::Head(head)) = pieces.message().await?.and_then(|piece| piece.piece) else {
+            return Err(illegal(&MessageError::Missing("the head of a snapshot")));
+        };
+        let running = self.raft_of(head.target)?;
+        let vote = decoded(decode_vote(head.vote))?;
+        let meta = decoded(decode_meta(head.meta))?;
+        let snapshots = running.snapshots.clone();
+        let mut receiving = off_thread(move || snapshots.receive()).await.map_err(internal)?.map_err(internal)?;
+        while let Some(piece) = pieces.message().await? {
+            let Some(Piece::Bytes(bytes)) = piece.piece else {
+                return Err(illegal(&MessageError::Missing("the bytes of a snapshot")));
+            };
+            let written = off_thread(move || receiving.write(&bytes).map(|()| receiving)).await;
+            receiving = written.map_err(internal)?.map_err(internal)?;
+        }
+        let snapshot = receiving.finish();
+        let answer = running.raft.install_full_snapshot(vote, Snapshot { meta, snapshot }).await.map_err(internal)?;
+        Ok(Response::new(proto::SnapshotAnswer { vote: Some(encode_vote(&answer.vote)) }))
+    }
+
+    async fn transfer(
+        &self,
+        request: Request<proto::TransferRequest>,
+    ) -> Result<Response<proto::TransferAnswer>, Status> {
+        use transfer_answer::Refusal;
+        let request = request.into_inner();
+        let running = self.raft_of(request.target)?;
+        let from = decoded(decode_vote(request.from))?;
+        let rpc = TransferLeaderRequest::new(from, request.to, request.last.map(decode_log_id));
+        let refusal = match running.raft.handle_transfer_leader(rpc).await.map_err(internal)? {
+            Ok(()) => None,
+            Err(TransferLeaderError::VoteChanged { actual, .. }) => Some(Refusal::Vote(encode_vote(&actual))),
+            Err(TransferLeaderError::LogNotFlushed { actual, .. }) => {
+                Some(Refusal::Last(proto::LogIdOrNone { id: actual.as_ref().map(encode_log_id) }))
+            }
+        };
+        Ok(Response::new(proto::TransferAnswer { refusal }))
+    }
+
+    async fn propose(&self, request: Request<proto::ProposeRequest>) -> Result<Response<proto::ProposeAnswer>, Status> {
+        let request = request.into_inner();
+        let running = self.raft_of(request.target)?;
+        let patience = Duration::from_millis(request.patience);
+        let attempts = self.0.propose_for_another(&running, request.commands, patience).await;
+        Ok(Response::new(encode_answer(attempts)))
+    }
+
+    async fn read_index(
+        &self,
+        request: Request<proto::ReadIndexRequest>,
+    ) -> Result<Response<proto::ReadIndexAnswer>, Status> {
+        use read_index_answer::Result as Answer;
+        let running = self.raft_of(request.into_inner().target)?;
+        let result = match running.read_index().await {
+            Ok(index) => Answer::Index(index),
+            Err(Attempt::NotLeader(leader)) => Answer::NotLeader(proto::NotLeader { leader }),
+            Err(other) => Answer::Failed(other.to_string()),
+        };
+        Ok(Response::new(proto::ReadIndexAnswer { result: Some(result) }))
+    }
+
+    async fn change(&self, request: Request<proto::ChangeRequest>) -> Result<Response<proto::ChangeAnswer>, Status> {
+        let proto::ChangeRequest { change, patience } = request.into_inner();
+        let change = change.ok_or_else(|| illegal(&MessageError::Missing("a change")))?;
+        let deadline = Instant::now() + OPERATION_TIMEOUT.min(Duration::from_millis(patience));
+        let result = self.0.change_here(change, deadline).await;
+        Ok(Response::new(proto::ChangeAnswer { result: Some(result) }))
+    }
+}

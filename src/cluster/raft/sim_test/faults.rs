@@ -1,0 +1,313 @@
+//! The faults. Each one ends, and the cluster must recover before the next.
+
+use std::time::Duration;
+
+use super::{
+    cluster::Cluster,
+    machine::address,
+    requests::{ANCHOR, Answer, Request},
+    run::Run,
+};
+use crate::cluster::raft::MemberChange;
+
+/// The longest time without writes after a leader died: its lease ends (1 s), then the election timeout (0.65 to 1 s) passes,
+/// twice if the votes are split.
+const FAILOVER: Duration = Duration::from_millis(3_300);
+/// How long the members may take to recover from a fault. Broken connections are closed after 6 s.
+const WHOLE: Duration = Duration::from_secs(15);
+/// How long a transfer of leadership may take.
+const TRANSFERRED: Duration = Duration::from_millis(1_000);
+/// Number of power cuts in a row. Each can only lose what was written in the last milliseconds.
+const POWER_CUTS: usize = 2;
+/// How long a node may take to become a voter.
+const JOINED: Duration = Duration::from_secs(40);
+
+/// A kind of fault.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Fault {
+    LeaderKilled,
+    LeaderSilent,
+    PowerCutOfAll,
+    LeaderParted,
+    MinorityParted,
+    OneWay,
+    SlowNetwork,
+    SlowDisk,
+    Held,
+    Transfer,
+    Away,
+    Joins,
+    Removed,
+    Wiped,
+    ClocksJump,
+}
+
+impl Fault {
+    pub(super) const ALL: [Self; 15] = [
+        Self::LeaderKilled,
+        Self::PowerCutOfAll,
+        Self::LeaderParted,
+        Self::Wiped,
+        Self::Transfer,
+        Self::LeaderSilent,
+        Self::Away,
+        Self::Joins,
+        Self::OneWay,
+        Self::SlowDisk,
+        Self::MinorityParted,
+        Self::Removed,
+        Self::Held,
+        Self::SlowNetwork,
+        Self::ClocksJump,
+    ];
+}
+
+impl Run {
+    pub(super) fn break_by(&mut self, fault: Fault) {
+        self.cluster.trace.note(&format!("fault: {fault:?}"));
+        let (leader, any) = (self.leader(), self.random_member());
+        match fault {
+            Fault::LeaderKilled => self.leader_dies(leader, false),
+            Fault::LeaderSilent => self.leader_dies(leader, true),
+            Fault::PowerCutOfAll => self.power_cut_of_all(),
+            Fault::LeaderParted => self.parted(&[leader]),
+            Fault::MinorityParted => self.parted(&[any]),
+            Fault::OneWay => self.one_way(any),
+            Fault::SlowNetwork => self.slow_network(),
+            Fault::SlowDisk => self.slow_disk(any),
+            Fault::Held => self.held(leader),
+            Fault::Transfer => self.transfer(any),
+            Fault::Away => self.away(any),
+            Fault::Joins => self.joins(),
+            Fault::Removed => self.removed(leader, any),
+            Fault::Wiped => self.wiped(any),
+            Fault::ClocksJump => self.clocks_jump(leader),
+        }
+        let took = self.whole(WHOLE);
+        self.cluster.trace.note(&format!("whole after {took:?}"));
+    }
+
+    fn time(&mut self, low: u64, high: u64) -> Duration {
+        Duration::from_millis(self.cluster.chance.within(low, high))
+    }
+
+    fn leader_dies(&mut self, leader: usize, silently: bool) {
+        let cut = self.cluster.chance.percent(70);
+        let died = self.cluster.trace.now();
+        self.cluster.crash(leader, cut, silently);
+        let callers = self.callers.clone();
+        let took = self
+            .cluster
+            .until("a write after the leader's death", FAILOVER, |_| callers.first_write_after(died).is_some());
+        self.cluster.trace.note(&format!("a write {took:?} after the death of the leader"));
+        let away = self.time(0, 800);
+        self.cluster.pass(away);
+        self.cluster.start(leader);
+    }
+
+    fn power_cut_of_all(&mut self) {
+        for _ in 0..POWER_CUTS {
+            let all = self.members();
+            // The nodes lose power up to a millisecond apart.
+            for node in &all {
+                self.cluster.crash(*node, true, false);
+                let pause = self.time(0, 1);
+                self.cluster.pass(pause);
+            }
+            for node in all {
+                let pause = self.time(0, 200);
+                self.cluster.pass(pause);
+                self.cluster.start(node);
+            }
+            self.whole(WHOLE);
+            let pause = self.time(50, 300);
+            self.cluster.pass(pause);
+        }
+    }
+
+    fn parted(&mut self, these: &[usize]) {
+        let others: Vec<usize> = self.others(these);
+        self.cluster.part(these, &others);
+        let time = self.time(300, 2_500);
+        self.cluster.pass(time);
+        self.cluster.mend(these, &others);
+    }
+
+    fn one_way(&mut self, node: usize) {
+        let others = self.others(&[node]);
+        if self.cluster.chance.percent(50) {
+            self.cluster.part_one_way(&[node], &others);
+        } else {
+            self.cluster.part_one_way(&others, &[node]);
+        }
+        let time = self.time(300, 2_500);
+        self.cluster.pass(time);
+        self.cluster.mend(&[node], &others);
+    }
+
+    fn slow_network(&mut self) {
+        let latency = self.time(40, 150);
+        self.cluster.slow_network(Some(latency));
+        let time = self.time(800, 1_500);
+        self.cluster.pass(time);
+        self.cluster.slow_network(None);
+    }
+
+    fn slow_disk(&mut self, node: usize) {
+        let slowness = self.time(50, 700);
+        let disk = self.cluster.machines[node].lock().disk.clone();
+        disk.slow_down(slowness);
+        let time = self.time(600, 1_500);
+        self.cluster.pass(time);
+        if self.cluster.chance.percent(50) {
+            self.cluster.crash(node, true, false);
+            self.cluster.start(node);
+        }
+        let disk = self.cluster.machines[node].lock().disk.clone();
+        disk.slow_down(Duration::from_millis(1));
+    }
+
+    /// Delays all messages of a node. None is lost.
+    fn held(&mut self, node: usize) {
+        let others = self.others(&[node]);
+        self.cluster.each_pair(&[node], &others, |a, b| self.cluster.sim.hold(a, b));
+        let time = self.time(200, 1_500);
+        self.cluster.pass(time);
+        self.cluster.each_pair(&[node], &others, |a, b| self.cluster.sim.release(a, b));
+    }
+
+    fn transfer(&mut self, to: usize) {
+        let address = address(&self.cluster.name(to)).to_string();
+        let began = self.cluster.trace.now();
+        self.change(&MemberChange::Transfer(Some(address)));
+        self.cluster.until("it was asked to lead", Duration::from_millis(100), |cluster| cluster.leader() == Some(to));
+        let took = self.cluster.trace.now() - began;
+        assert!(took < TRANSFERRED, "leadership moved within {took:?}");
+        self.cluster.trace.note(&format!("leadership moved within {took:?}"));
+    }
+
+    /// Stops a node until the log of the leader no longer has the entries that the node lacks.
+    fn away(&mut self, node: usize) {
+        let lacks = self.cluster.seen[node].applied;
+        self.cluster.crash(node, true, false);
+        let purged = |cluster: &Cluster| cluster.leader().is_some_and(|leader| cluster.seen[leader].purged > lacks);
+        self.cluster.until("the leader's log begins behind it", Duration::from_secs(30), purged);
+        let (leader, service) = (self.leader(), self.cluster.chance.below(1_000_000));
+        assert_eq!(self.cluster.ask(leader, Request::Make(service)), Some(Answer::Done));
+        self.cluster.start(node);
+        self.makes_no_guess(node, service);
+        let caught_up = |cluster: &Cluster| cluster.seen[node].applied > lacks;
+        self.cluster.until("it takes a snapshot", WHOLE, caught_up);
+    }
+
+    /// A node that just started must not say that a service does not exist which it only has not heard of yet.
+    fn makes_no_guess(&mut self, node: usize, service: u64) {
+        let began = self.cluster.trace.now();
+        loop {
+            match self.cluster.ask(node, Request::Look(service)) {
+                Some(Answer::Seen(count)) => return assert_eq!(count, Some(1), "the instance was there before"),
+                Some(Answer::NotDone(_)) | None => self.cluster.step(),
+                Some(other) => panic!("a question is answered or refused, and not {other:?}"),
+            }
+            assert!(self.cluster.trace.now() - began < WHOLE, "a leader is there");
+        }
+    }
+
+    fn joins(&mut self) {
+        let seeds = self.members().into_iter().map(|node| address(&self.cluster.name(node))).collect();
+        let voters = |cluster: &Cluster| cluster.leader().map_or(0, |leader| cluster.seen[leader].voters);
+        let before = voters(&self.cluster);
+        let node = self.cluster.add(seeds, false);
+        self.callers.set_machines(&self.cluster.machines);
+        self.cluster.until("it has a vote", JOINED, |cluster| voters(cluster) > before);
+        assert!(self.cluster.seen[node].last > 0, "a node without data has a vote");
+        // The leader dies between the two entries of the change. The next one must finish it.
+        let leader = self.leader();
+        self.cluster.until("it hears of its vote", JOINED, |cluster| cluster.seen[node].voters > before);
+        self.cluster.crash(leader, false, false);
+        self.cluster.start(leader);
+        self.becomes_voter(node);
+        let is_joint = self.cluster.seen[node].joint;
+        self.cluster.trace.note(&format!("the configuration is joint: {is_joint}"));
+        self.whole(WHOLE);
+    }
+
+    fn becomes_voter(&mut self, node: usize) {
+        let took = self.cluster.until("joins", JOINED, |cluster| cluster.seen.get(node).is_some_and(|seen| seen.votes));
+        self.cluster.trace.note(&format!("joined after {took:?}"));
+    }
+
+    fn removed(&mut self, leader: usize, any: usize) {
+        if self.members().len() < 4 {
+            self.joins();
+        }
+        let node = if self.cluster.chance.percent(50) { leader } else { any };
+        let address = address(&self.cluster.name(node)).to_string();
+        self.change(&MemberChange::Remove(address));
+        self.gone.push(node);
+        self.cluster.until("the removed one knows", WHOLE, |cluster| cluster.seen[node].part == "removed");
+    }
+
+    fn wiped(&mut self, node: usize) {
+        let before = self.cluster.seen[node].id;
+        self.cluster.crash(node, true, false);
+        self.cluster.machines[node].lock().wipe();
+        self.cluster.start(node);
+        self.becomes_voter(node);
+        assert_ne!(self.cluster.seen[node].id, before, "it is another member");
+    }
+
+    /// The clock of the leader jumps, then that of another node. All nodes must still take writes.
+    fn clocks_jump(&mut self, leader: usize) {
+        self.all_write();
+        for node in [leader, self.random_member()] {
+            let machine = self.cluster.machines[node].clone();
+            self.cluster.set_clock(&machine.lock());
+            for member in self.members() {
+                let answer = self.cluster.ask(member, Request::Put(ANCHOR, 1));
+                assert_eq!(answer, Some(Answer::Done), "{} takes writes", self.cluster.name(member));
+            }
+        }
+    }
+
+    /// Changes the members. Tries again while another change is under way, such as that of a node that has just joined.
+    fn change(&mut self, change: &MemberChange) {
+        let began = self.cluster.trace.now();
+        loop {
+            let node = self.random_member();
+            match self.cluster.ask(node, Request::Members(change.clone())).expect("the node runs") {
+                Answer::Done => return,
+                Answer::NotDone(why) if why.contains("being changed already") => {}
+                other => panic!("there is no fault, but the answer is {other:?}"),
+            }
+            assert!(self.cluster.trace.now() - began < WHOLE, "members are being changed for too long");
+        }
+    }
+}
+
+/// Choosing nodes.
+impl Run {
+    fn others(&self, these: &[usize]) -> Vec<usize> {
+        (0..self.cluster.machines.len()).filter(|node| !these.contains(node)).collect()
+    }
+
+    fn random_member(&mut self) -> usize {
+        let members = self.members();
+        members[self.cluster.chance.index(members.len())]
+    }
+}
+
+/// Whether all these nodes are voters and follow the same leader.
+pub(super) fn is_whole(cluster: &Cluster, members: &[usize]) -> bool {
+    let all = || members.iter().filter_map(|node| cluster.seen.get(*node));
+    let Some(first) = all().next() else { return false };
+    let same = |seen: &super::invariants::NodeState| {
+        seen.part == "member"
+            && seen.votes
+            && !seen.joint
+            && seen.leader.is_some()
+            && seen.leader == first.leader
+            && seen.term == first.term
+    };
+    all().count() == members.len() && all().all(same) && cluster.leader().is_some()
+}

@@ -1,0 +1,176 @@
+//! A simulated machine. Its directory, its disk and its clock survive when its process ends.
+//!
+//! The process runs only the parts of a server that the group needs: the core of the node, the cluster port and the group
+//! itself. The directory is a real one. The store is in memory.
+
+use std::{
+    path::PathBuf,
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicI64, Ordering::Relaxed},
+    },
+    time::{Duration, UNIX_EPOCH},
+};
+
+use compact_str::CompactString;
+use parking_lot::Mutex;
+use tempfile::TempDir;
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    requests::{self, Call},
+    sockets::{OFFSET, SimulatedCalls, incoming},
+};
+use crate::{
+    cluster::{
+        peer,
+        peer::Peers,
+        raft::{
+            Bootstrap, Group, RaftSettings,
+            store::memory::{InMemory, MemoryDisk},
+        },
+    },
+    engine::{
+        node,
+        node::{Input, Membership},
+    },
+    model::NodeId,
+    runtime::{Clock, DataDir, Runtime, durable},
+};
+
+pub(super) const PORT: u16 = 8848;
+/// The simulated time of day when a simulation starts.
+pub(super) const EPOCH: Duration = Duration::from_secs(1_800_000_000);
+/// Capacity of the queue of requests.
+const WAITING: usize = 64;
+
+/// A machine.
+pub(super) struct Machine {
+    pub(super) name: String,
+    pub(super) seeds: Vec<CompactString>,
+    pub(super) founds: bool,
+    pub(super) disk: MemoryDisk,
+    data: DataDirectory,
+    pub(super) lives: u64,
+    /// How many milliseconds its clock is ahead.
+    pub(super) clock_off: Arc<AtomicI64>,
+    /// Where callers send their requests. None while the node does not run.
+    pub(super) requests: Option<mpsc::Sender<Call>>,
+    pub(super) group: Weak<Group>,
+}
+
+/// A directory with a fixed disk id. The product would draw a random one.
+struct DataDirectory {
+    dir: TempDir,
+    id: u128,
+}
+
+impl DataDirectory {
+    fn new(id: u128) -> Self {
+        let dir = tempfile::tempdir().expect("a directory");
+        durable::replace(dir.path(), "disk", |file| {
+            let line = durable::seal(&format!("roster-raft-disk 1 {}", NodeId(id)));
+            std::io::Write::write_all(file, line.as_bytes())
+        })
+        .expect("is written");
+        Self { dir, id }
+    }
+}
+
+pub(super) fn address(name: &str) -> CompactString {
+    format!("{name}:{PORT}").into()
+}
+
+/// The clock of a machine.
+fn clock(machine: &Machine) -> Clock {
+    let off = machine.clock_off.clone();
+    // Other threads cannot ask the simulation.
+    let (epoch, start) = (turmoil::since_epoch().expect("in the simulation"), tokio::time::Instant::now());
+    Clock::with_wall(move || {
+        let millis = (epoch + start.elapsed()).as_millis() as u64;
+        UNIX_EPOCH + Duration::from_millis(millis.saturating_add_signed(off.load(Relaxed)))
+    })
+}
+
+impl Machine {
+    pub(super) fn new(number: usize, seeds: Vec<CompactString>, founds: bool) -> Self {
+        Self {
+            name: format!("n{number}"),
+            seeds,
+            founds,
+            disk: MemoryDisk::default(),
+            data: DataDirectory::new(number as u128 + 1),
+            lives: 0,
+            clock_off: Arc::default(),
+            requests: None,
+            group: Weak::new(),
+        }
+    }
+
+    /// Empties the disk and the directory.
+    pub(super) fn wipe(&mut self) {
+        self.data = DataDirectory::new(self.data.id + 1_000);
+        self.disk = MemoryDisk::default();
+    }
+
+    fn settings(&self, seed: u64) -> RaftSettings {
+        RaftSettings {
+            // So few that nodes make snapshots all the time, and that a node which was away gets one.
+            snapshot_entries: 60,
+            kept_entries: 20,
+            seed: Some(seed ^ (self.data.id as u64) << 32 ^ self.lives),
+            ..RaftSettings::DEFAULT
+        }
+    }
+
+    fn dir(&self) -> PathBuf {
+        self.data.dir.path().to_owned()
+    }
+}
+
+fn runtime(machine: &Machine) -> Arc<Runtime> {
+    let peers = machine.seeds.iter().filter(|seed| **seed != address(&machine.name)).cloned().collect();
+    let membership =
+        Membership { this: NodeId(machine.data.id), address: address(&machine.name), peers, joins: !machine.founds };
+    // The server would store a ceiling for its clock and raise it regularly. This one is high enough for the whole run.
+    let data = TempDir::new().expect("a directory");
+    let data = DataDir::open(data.path()).expect("is usable");
+    let runtime = Runtime::start_by(clock(machine), node::NodeSettings::DEFAULT, membership, &data).expect("starts");
+    runtime.handle(Input::CeilingStored(EPOCH.as_millis() as u64 * 2)).expect("not refused");
+    runtime
+}
+
+fn begin(machine: &mut Machine, seed: u64) -> (Arc<Group>, Arc<Peers>) {
+    machine.lives += 1;
+    let runtime = runtime(machine);
+    let members = runtime.cluster().peers.iter().map(|peer| peer.address.clone()).collect();
+    let settings = peer::PeerSettings { members, offset: OFFSET, ..peer::PeerSettings::default() };
+    let peers = Peers::new(runtime.clone(), &settings).expect("are dialled");
+    let medium = InMemory { disk: machine.disk.clone(), snapshots: machine.dir().join("snapshots") };
+    let bootstrap = Bootstrap { dir: machine.dir(), seeds: machine.seeds.clone(), founds: machine.founds };
+    let calls = Arc::new(SimulatedCalls(peers.clone()));
+    let group = Group::with(runtime, peers.clone(), calls, Arc::new(medium), bootstrap, machine.settings(seed));
+    let group = group.expect("the directory is usable");
+    machine.group = Arc::downgrade(&group);
+    (group, peers)
+}
+
+/// Runs the process of a machine until the simulation ends it.
+pub(super) async fn live(machine: Arc<Mutex<Machine>>, seed: u64) -> turmoil::Result {
+    let (group, peers) = begin(&mut machine.lock(), seed);
+    let stop = CancellationToken::new();
+    tokio::spawn(group.clone().run(stop.clone()));
+    let serving = peer::serve_on(peers, incoming(PORT).await?, group.routes(), std::future::pending());
+    tokio::spawn(async move { serving.await.expect("serves") });
+    group.loaded().await;
+    let (sender, asked) = mpsc::channel(WAITING);
+    machine.lock().requests = Some(sender);
+    tokio::select! {
+        () = requests::answer(&group, asked) => {}
+        // A removed node stops serving.
+        () = group.removed() => {}
+    }
+    machine.lock().requests = None;
+    std::future::pending().await
+}

@@ -1,0 +1,152 @@
+//! Requests of callers. They reach the node over a queue instead of its HTTP port, and the real group answers them.
+
+use std::sync::Arc;
+
+use compact_str::CompactString;
+use tokio::sync::{mpsc, oneshot};
+
+use crate::{
+    cluster::raft::{Agreement, Group, GroupError, MemberChange},
+    engine::registry::Selection,
+    model::{
+        Address, Agreed, AgreedKey, Amended, AmendedMetadata, Amendment, Instance, MetadataOperation,
+        PersistentOperation, Proposal, ServiceKey,
+    },
+};
+
+/// Registers from this number on are overrides of instances. Lower ones are persistent instances.
+pub(super) const OVERRIDES: u16 = 1_000;
+/// An instance that is never removed, so that its service always exists.
+pub(super) const ANCHOR: u16 = 999;
+
+/// A request. Registers are named by their numbers.
+pub(super) enum Request {
+    Put(u16, u64),
+    Delete(u16),
+    Read(u16),
+    /// Registers an instance in the service with this number.
+    Make(u64),
+    /// Asks how many instances that service has. The node answers from its own state.
+    Look(u64),
+    Members(MemberChange),
+}
+
+/// The answer to a request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Answer {
+    Done,
+    Seen(Option<u64>),
+    /// Nothing changed.
+    NotDone(String),
+    /// Nobody knows whether anything changed.
+    Unknown(String),
+}
+
+/// A request and where its answer goes.
+pub(super) struct Call {
+    pub(super) request: Request,
+    pub(super) answer: oneshot::Sender<Answer>,
+}
+
+/// Answers requests as long as the node runs.
+pub(super) async fn answer(group: &Arc<Group>, mut requests: mpsc::Receiver<Call>) {
+    while let Some(Call { request, answer }) = requests.recv().await {
+        let group = group.clone();
+        tokio::spawn(async move {
+            // The caller may be gone.
+            let _ = answer.send(answer_one(&group, request).await);
+        });
+    }
+    std::future::pending::<()>().await;
+}
+
+async fn answer_one(group: &Group, request: Request) -> Answer {
+    let result = match request {
+        Request::Put(key, version) if key >= OVERRIDES => amend(group, key, version).await,
+        Request::Put(key, version) => group.propose(registration(key, version)).await.map(drop),
+        Request::Delete(key) => group.propose(deregistration(key)).await.map(drop),
+        Request::Read(key) => match group.catch_up().await {
+            Ok(()) => return read(group, key),
+            Err(failure) => Err(failure),
+        },
+        Request::Make(number) => {
+            let instance = Box::new(Instance { ip: host(), port: 1, ..Instance::default() });
+            let operation = PersistentOperation::Register { service: numbered(number), instance };
+            group.propose(Proposal::Instance(operation)).await.map(drop)
+        }
+        Request::Look(number) => {
+            let now = group.runtime.clock().now();
+            match group.runtime.reader().query(now, &numbered(number), Selection::default(), usize::MAX) {
+                Ok(list) => return Answer::Seen(Some(list.count as u64)),
+                Err(rejection) => Err(rejection.into()),
+            }
+        }
+        Request::Members(change) => group.change_members(change).await.map(drop),
+    };
+    match result {
+        Ok(()) => Answer::Done,
+        Err(GroupError::Unknown(why)) => Answer::Unknown(why),
+        Err(failure) => Answer::NotDone(failure.to_string()),
+    }
+}
+
+/// The node refuses overrides for a service that it does not know yet, so it catches up first.
+async fn amend(group: &Group, key: u16, version: u64) -> Result<(), GroupError> {
+    group.catch_up().await?;
+    group.propose(amendment(key, version)).await.map(drop)
+}
+
+fn read(group: &Group, key: u16) -> Answer {
+    let Ok(running) = group.running() else { return Answer::NotDone("no member".into()) };
+    let thing = running.shared.current().state.get(&agreed_key(key));
+    Answer::Seen(thing.and_then(|thing| version(&thing)))
+}
+
+/// The version that a register contains.
+pub(super) fn version(thing: &Agreed) -> Option<u64> {
+    match thing {
+        Agreed::Instance { instance, .. } => Some(instance.weight as u64),
+        Agreed::Override { value, .. } => value.weight.map(|weight| weight as u64),
+        _ => None,
+    }
+}
+
+fn service() -> ServiceKey {
+    ServiceKey::new("", "", "history").expect("legal")
+}
+
+fn numbered(number: u64) -> ServiceKey {
+    ServiceKey::new("", "", &format!("numbered-{number}")).expect("legal")
+}
+
+fn host() -> CompactString {
+    "10.0.0.1".into()
+}
+
+fn overridden(key: u16) -> Address {
+    Address { ip: host(), port: key, cluster: "DEFAULT".into() }
+}
+
+fn agreed_key(key: u16) -> AgreedKey {
+    if key >= OVERRIDES {
+        AgreedKey::Override(service(), overridden(key))
+    } else {
+        AgreedKey::Instance(service(), host(), key)
+    }
+}
+
+fn registration(key: u16, version: u64) -> Proposal {
+    let instance = Instance { ip: host(), port: key, weight: version as f64, ..Instance::default() };
+    Proposal::Instance(PersistentOperation::Register { service: service(), instance: Box::new(instance) })
+}
+
+fn deregistration(key: u16) -> Proposal {
+    Proposal::Instance(PersistentOperation::Deregister { service: service(), ip: host(), port: key })
+}
+
+fn amendment(key: u16, version: u64) -> Proposal {
+    let amendment =
+        Amendment { weight: Amended::Set(version as f64), metadata: AmendedMetadata::Keep, ..Amendment::default() };
+    let amendments = vec![(overridden(key), amendment)];
+    Proposal::Metadata(MetadataOperation::Override { service: service(), amendments })
+}

@@ -1,0 +1,174 @@
+//! The state machine: applies committed log entries and makes snapshots.
+//!
+//! Promises:
+//! - A caller is answered only after this node shows the change.
+//! - An entry is applied only after it is durable in the log of this node. So a power cut never takes back what was shown.
+//! - An entry that cannot be decoded stops raft on this node. Otherwise the states of the nodes would differ.
+//!
+//! The applied state is written to disk later, see [`AppliedStore`].
+
+use std::{future::poll_fn, io, pin::Pin, sync::Arc, task::Poll};
+
+use futures_core::Stream;
+use openraft::{
+    OptionalSend, RaftSnapshotBuilder,
+    storage::{EntryResponder, RaftStateMachine},
+    type_config::alias::SnapshotOf,
+};
+
+use crate::{
+    cluster::raft::{
+        applied::{AppliedState, DecodedEntry, SharedState},
+        blocking::off_thread,
+        store::{AppliedStore, LogStore, SnapshotData, Snapshots, StoreError},
+        types::{LogId, SnapshotMeta, StoredMembership, TypeConfig},
+    },
+    model::AgreedChange,
+};
+
+/// The most entries that are applied at once. 512 take a few milliseconds.
+const BATCH: usize = 512;
+
+/// Is told of all changes that are applied. The server gives them to the registry.
+pub trait ChangeListener: Send + Sync {
+    /// The changes, in their order. When this returns, readers must see them.
+    fn agreed(&self, changes: Vec<AgreedChange>);
+}
+
+/// The state machine that openraft uses.
+pub struct StateMachine {
+    log: LogStore,
+    applied: Arc<AppliedStore>,
+    snapshots: Snapshots,
+    shared: Arc<SharedState>,
+    listener: Arc<dyn ChangeListener>,
+}
+
+impl StateMachine {
+    pub(super) fn new(
+        log: LogStore,
+        applied: Arc<AppliedStore>,
+        snapshots: Snapshots,
+        shared: Arc<SharedState>,
+        listener: Arc<dyn ChangeListener>,
+    ) -> Self {
+        Self { log, applied, snapshots, shared, listener }
+    }
+
+    async fn apply_batch(&self, entries: Vec<EntryResponder<TypeConfig>>) -> Result<(), io::Error> {
+        let Some((last, _)) = entries.last() else { return Ok(()) };
+        self.log.durable(last.log_id.index).await?;
+        let (mut decoded, mut responders) = (Vec::with_capacity(entries.len()), Vec::with_capacity(entries.len()));
+        for (entry, responder) in entries {
+            decoded.push(DecodedEntry::decode(entry)?);
+            responders.push(responder);
+        }
+        let (pairs, meta, answers) = self.shared.apply(decoded, |changes| self.show(changes));
+        for (responder, answer) in responders.into_iter().zip(answers) {
+            if let Some(responder) = responder {
+                responder.send(answer);
+            }
+        }
+        // The callers need not wait for this: after a crash the entries are applied again from the log.
+        Ok(self.applied.add(pairs, meta)?)
+    }
+
+    fn show(&self, changes: Vec<AgreedChange>) {
+        if !changes.is_empty() {
+            self.listener.agreed(changes);
+        }
+    }
+}
+
+/// Waits for one entry, and also returns those that are ready behind it. Returns none at the end of the stream.
+async fn next_batch<S>(entries: &mut S) -> Result<Vec<EntryResponder<TypeConfig>>, io::Error>
+where
+    S: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin,
+{
+    let mut batch = Vec::new();
+    poll_fn(|context| {
+        while batch.len() < BATCH {
+            match Pin::new(&mut *entries).poll_next(context) {
+                Poll::Ready(Some(Ok(entry))) => batch.push(entry),
+                Poll::Ready(Some(Err(error))) => return Poll::Ready(Err(error)),
+                Poll::Pending if batch.is_empty() => return Poll::Pending,
+                Poll::Ready(None) | Poll::Pending => break,
+            }
+        }
+        Poll::Ready(Ok(()))
+    })
+    .await?;
+    Ok(batch)
+}
+
+impl RaftStateMachine<TypeConfig> for StateMachine {
+    type SnapshotData = SnapshotData;
+    type SnapshotBuilder = SnapshotBuilder;
+
+    async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
+        let meta = self.shared.current().meta;
+        Ok((meta.last_log_id, meta.last_membership))
+    }
+
+    async fn apply<S>(&mut self, mut entries: S) -> Result<(), io::Error>
+    where
+        S: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
+    {
+        loop {
+            let batch = next_batch(&mut entries).await?;
+            if batch.is_empty() {
+                return Ok(());
+            }
+            self.apply_batch(batch).await?;
+        }
+    }
+
+    async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
+        let (state, applied) = (self.shared.current(), self.applied.clone());
+        SnapshotBuilder { state, applied, snapshots: self.snapshots.clone() }
+    }
+
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: SnapshotData) -> Result<(), io::Error> {
+        // Openraft may have truncated log entries that conflict with this snapshot. Make that durable before a restart can
+        // find the snapshot.
+        self.applied.settle().await?;
+        let (state, read) = off_thread(move || snapshot.load("the snapshot of the leader")).await??;
+        if read != *meta || self.snapshots.write(state.clone(), read.clone()).await?.0 != *meta {
+            let what = format!("its last entry or its members differ from what the leader announced: {read}");
+            return Err(StoreError::Snapshot { from: "the snapshot of the leader".into(), what }.into());
+        }
+        let (applied, old, new) = (self.applied.clone(), self.shared.current(), AppliedState { state, meta: read });
+        let (shared, listener) = (self.shared.clone(), self.listener.clone());
+        // Comparing, showing and freeing a whole state may take seconds.
+        let replaced = off_thread(move || {
+            applied.replace(new.meta.last_log_id)?;
+            let changes = old.state.differences(&new.state);
+            shared.replace(new, || listener.agreed(changes));
+            Ok::<_, StoreError>(())
+        });
+        Ok(replaced.await??)
+    }
+
+    async fn get_current_snapshot(&mut self) -> Result<Option<SnapshotOf<TypeConfig, SnapshotData>>, io::Error> {
+        Ok(self.snapshots.newest().map(|(meta, snapshot)| SnapshotOf::<TypeConfig, _> { meta, snapshot }))
+    }
+}
+
+/// Writes a snapshot of the state as it was when this builder was created.
+pub struct SnapshotBuilder {
+    state: AppliedState,
+    applied: Arc<AppliedStore>,
+    snapshots: Snapshots,
+}
+
+impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
+    type SnapshotData = SnapshotData;
+
+    async fn build_snapshot(&mut self) -> Result<SnapshotOf<TypeConfig, SnapshotData>, io::Error> {
+        let AppliedState { state, meta } = self.state.clone();
+        let (meta, snapshot) = self.snapshots.write(state, meta).await?;
+        let (applied, last) = (self.applied.clone(), meta.last_log_id);
+        off_thread(move || applied.forget(last)).await??;
+        Ok(SnapshotOf::<TypeConfig, _> { meta, snapshot })
+    }
+}

@@ -1,0 +1,163 @@
+//! The state of the raft group as this node sees it, for operators and metrics.
+
+use openraft::{Instant, ServerState};
+
+use crate::{
+    cluster::raft::group::{Group, Part, Running, STARTING},
+    model::{Millis, NodeId},
+};
+
+/// How this node takes part in the group.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Status {
+    /// `waiting`, `member`, `broken` or `removed`.
+    pub part: &'static str,
+    /// Why this node is not a member. Empty if it is one.
+    pub why: String,
+    /// Only if this node is a member.
+    pub member: Option<MemberStatus>,
+}
+
+/// What a member knows.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MemberStatus {
+    /// Id of the group: 128 random bits.
+    pub group: u128,
+    /// Id of this member.
+    pub id: u64,
+    /// `leader`, `follower`, `candidate` or `learner`.
+    pub role: &'static str,
+    /// The newest term that this node knows.
+    pub term: u64,
+    /// Main address of the leader that this node knows. It may be dead.
+    pub leader: Option<String>,
+    /// Only on the leader: milliseconds since a majority last confirmed it. 0 if it is the only member.
+    pub quorum_ago: Option<Millis>,
+    /// Milliseconds since this node last accepted a message from a leader. None if it never did.
+    pub leader_ago: Option<Millis>,
+    /// Index of the last log entry here.
+    pub last: Option<u64>,
+    /// Index of the last entry that this node knows to be committed.
+    pub committed: Option<u64>,
+    /// Index of the last applied entry.
+    pub applied: Option<u64>,
+    /// Index of the last entry in the newest snapshot.
+    pub snapshot: Option<u64>,
+    /// Index of the last entry that was deleted from the log.
+    pub purged: Option<u64>,
+    /// Hash of the applied state. Nodes that applied the same entries have the same hash.
+    pub hash: u64,
+    /// Number of keys in the applied state.
+    pub pairs: usize,
+    /// All members, sorted by id.
+    pub members: Vec<KnownMember>,
+}
+
+/// A member of the group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KnownMember {
+    /// Id of the member.
+    pub id: u64,
+    /// Main address.
+    pub address: String,
+    /// Disk id of the node.
+    pub node: NodeId,
+    /// Whether it votes, and no change that adds or removes it is half done.
+    pub votes: bool,
+    /// Only on the leader: index of the last log entry that this member has.
+    pub matched: Option<u64>,
+}
+
+/// A leader without contact to a majority, and a follower without contact to the leader, count as leaderless after this time.
+/// Heartbeats are at least ten times as frequent.
+const FOLLOWED_MILLIS: Millis = 3_000;
+
+impl MemberStatus {
+    /// Whether the group has a leader. [`leader`](Self::leader) alone does not tell: that one may be dead.
+    pub fn is_led(&self) -> bool {
+        let ago = if self.role == "leader" { self.quorum_ago } else { self.leader_ago };
+        self.leader.is_some() && ago.is_some_and(|ago| ago <= FOLLOWED_MILLIS)
+    }
+}
+
+impl Group {
+    /// The state of the group as this node sees it.
+    pub fn status(&self) -> Status {
+        match self.part() {
+            Part::Running(running) => Status { part: "member", why: String::new(), member: Some(running.status()) },
+            Part::Starting => Status { part: "waiting", why: STARTING.into(), member: None },
+            Part::Waiting(why) => Status { part: "waiting", why, member: None },
+            Part::Broken(why) => Status { part: "broken", why, member: None },
+            Part::Removed => Status { part: "removed", why: "the group removed this node".into(), member: None },
+        }
+    }
+}
+
+impl Running {
+    fn status(&self) -> MemberStatus {
+        let metrics = self.metrics();
+        let applied = self.shared.current();
+        let voters: Vec<u64> = metrics.membership_config.voter_ids().collect();
+        let matched = |id: &u64| metrics.replication.as_ref()?.get(id)?.as_ref().map(|matched| matched.index);
+        let quorum_ago = match metrics.state {
+            // Without followers there are no heartbeats (`lifecycle.rs`).
+            ServerState::Leader if voters == [self.identity.id] => Some(0),
+            _ => metrics.last_quorum_acked.map(|at| Instant::elapsed(&*at).as_millis() as Millis),
+        };
+        let members = metrics.membership_config.nodes().map(|(id, member)| KnownMember {
+            id: *id,
+            address: member.address.to_string(),
+            node: member.node,
+            votes: metrics.membership_config.get_joint_config().iter().all(|voters| voters.contains(id)),
+            matched: matched(id),
+        });
+        MemberStatus {
+            group: self.identity.group,
+            id: self.identity.id,
+            role: match metrics.state {
+                ServerState::Leader => "leader",
+                ServerState::Follower => "follower",
+                ServerState::Candidate => "candidate",
+                ServerState::Learner => "learner",
+                ServerState::Shutdown => "stopped",
+            },
+            term: metrics.current_term,
+            leader: self.leader().map(|(_, leader)| leader.address.into()),
+            quorum_ago,
+            leader_ago: self.followed.lock().map(|at| at.elapsed().as_millis() as Millis),
+            last: metrics.last_log_index,
+            committed: metrics.local_committed.map(|id| id.index),
+            applied: applied.meta.last_log_id.map(|last| last.index),
+            snapshot: metrics.snapshot.map(|id| id.index),
+            purged: metrics.purged.map(|id| id.index),
+            hash: applied.state.hash(),
+            pairs: applied.state.len(),
+            members: members.collect(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_dead_leader_does_not_count() {
+        let other = |id| KnownMember { id, address: "n:8848".into(), node: NodeId(1), votes: true, matched: None };
+        let follower = MemberStatus {
+            role: "follower",
+            leader: Some("n:8848".into()),
+            leader_ago: Some(100),
+            members: vec![other(1), other(2)],
+            ..MemberStatus::default()
+        };
+        assert!(follower.is_led());
+        assert!(!MemberStatus { leader: None, ..follower.clone() }.is_led());
+        assert!(!MemberStatus { leader_ago: Some(FOLLOWED_MILLIS + 1), ..follower.clone() }.is_led());
+        assert!(!MemberStatus { leader_ago: None, ..follower.clone() }.is_led());
+        let leader = MemberStatus { role: "leader", quorum_ago: Some(100), leader_ago: None, ..follower };
+        assert!(leader.is_led());
+        assert!(!MemberStatus { quorum_ago: Some(FOLLOWED_MILLIS + 1), ..leader.clone() }.is_led());
+        assert!(!MemberStatus { quorum_ago: None, ..leader }.is_led());
+    }
+}

@@ -1,0 +1,134 @@
+//! The applied state on disk: the newest snapshot, and *steps* with the changes since then.
+//!
+//! A step contains the changed pairs of several log entries, the id of the last one, and the members at that point. Changes are
+//! collected in memory until a step is worth writing. Callers never wait for that: after a crash the missing entries are applied
+//! again from the log. The log is deleted only up to a snapshot, and a snapshot makes the steps before it unnecessary.
+
+use std::{ops::ControlFlow, sync::Arc};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use prost::Message;
+
+use crate::{
+    cluster::raft::{
+        applied::AppliedState,
+        codec::{decode_log_id, decode_meta, encode_log_id, encode_meta},
+        store::{
+            StoreError, disk,
+            disk::{Disk, Tree},
+            record,
+        },
+        types::{LogId, SnapshotMeta},
+    },
+    engine::state_machine::Pair,
+    proto::raft as proto,
+};
+
+/// First byte of the keys of steps in `Tree::State`. The index of the step's last log entry follows.
+const STEP: u8 = 2;
+/// The most database values that are deleted at once.
+const DELETED_AT_ONCE: usize = 1_024;
+/// A step is written once it has this many changed pairs, or this many bytes.
+const STEP_PAIRS: usize = 1_024;
+const STEP_BYTES: usize = 1 << 20;
+
+pub(crate) struct AppliedStore {
+    disk: Arc<dyn Disk>,
+    /// Locked while a step is written, so that steps are written in order.
+    unwritten: Mutex<Unwritten>,
+}
+
+/// The changes since the last step.
+#[derive(Default)]
+struct Unwritten {
+    /// The last log entry of the previous step or snapshot.
+    after: Option<LogId>,
+    changes: Vec<proto::Change>,
+    bytes: usize,
+    meta: Option<SnapshotMeta>,
+}
+
+fn step_key(index: u64) -> Vec<u8> {
+    [&[STEP][..], &index.to_be_bytes()].concat()
+}
+
+impl AppliedStore {
+    pub(super) fn new(disk: Arc<dyn Disk>) -> Self {
+        Self { disk, unwritten: Mutex::default() }
+    }
+
+    /// Applies all steps that follow the newest snapshot, and deletes older ones.
+    pub(super) fn load(&self, applied: &mut AppliedState) -> Result<(), StoreError> {
+        self.forget(applied.meta.last_log_id)?;
+        let (disk, mut failed) = (&*self.disk, None);
+        record::for_each(disk, Tree::State, &step_key(0), None, &mut |_, step| {
+            failed = apply_step(applied, step).err();
+            if failed.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        })?;
+        self.unwritten.lock().after = applied.meta.last_log_id;
+        failed.map_or(Ok(()), |what| Err(StoreError::damaged(disk.dir(), what)))
+    }
+
+    /// Takes the changes up to the log entry in `meta`. They are written later, with others.
+    pub(crate) fn add(&self, pairs: Vec<Pair>, meta: SnapshotMeta) -> Result<(), StoreError> {
+        let mut unwritten = self.unwritten.lock();
+        for (key, value) in pairs {
+            unwritten.bytes += key.len() + value.as_ref().map_or(0, Bytes::len);
+            unwritten.changes.push(proto::Change { key, value });
+        }
+        unwritten.meta = Some(meta);
+        if unwritten.changes.len() < STEP_PAIRS && unwritten.bytes < STEP_BYTES {
+            return Ok(());
+        }
+        self.write(&mut unwritten)
+    }
+
+    fn write(&self, unwritten: &mut Unwritten) -> Result<(), StoreError> {
+        let Unwritten { after, changes, meta, .. } = std::mem::take(unwritten);
+        let Some((last, meta)) = meta.and_then(|meta| Some((meta.last_log_id?, meta))) else { return Ok(()) };
+        unwritten.after = Some(last);
+        let after = after.as_ref().map(encode_log_id);
+        let step = proto::Step { after, meta: Some(encode_meta(&meta)), changes }.encode_to_vec();
+        self.disk.write(Tree::State, record::new_records([(step_key(last.index), step.into())]))
+    }
+
+    /// Returns when everything that was written to the disk before is durable.
+    pub(crate) async fn settle(&self) -> Result<(), StoreError> {
+        disk::barrier(&*self.disk).await
+    }
+
+    /// To be called when a snapshot of the leader, which ends with log entry `last`, replaces the whole state.
+    pub(crate) fn replace(&self, last: Option<LogId>) -> Result<(), StoreError> {
+        *self.unwritten.lock() = Unwritten { after: last, ..Unwritten::default() };
+        self.forget(last)
+    }
+
+    /// Deletes the steps up to a log entry that a snapshot contains. May block on the disk.
+    pub(crate) fn forget(&self, upto: Option<LogId>) -> Result<(), StoreError> {
+        let Some(upto) = upto else { return Ok(()) };
+        while record::remove(&*self.disk, Tree::State, &step_key(0), Some(&step_key(upto.index + 1)), DELETED_AT_ONCE)?
+        {
+        }
+        Ok(())
+    }
+}
+
+/// Applies a step. It may contain changes that the state has already. Setting them again does no harm.
+fn apply_step(applied: &mut AppliedState, step: Bytes) -> Result<(), String> {
+    let step = proto::Step::decode(step).map_err(|error| error.to_string())?;
+    let meta = decode_meta(step.meta).map_err(|error| error.to_string())?;
+    let after = step.after.map(decode_log_id);
+    if after > applied.meta.last_log_id {
+        let last = applied.meta.last_log_id.map_or("nothing".to_owned(), |last| last.to_string());
+        return Err(format!(
+            "the applied state ends with entry {last}, but the next stored changes begin after entry {}",
+            after.map_or_else(String::new, |after| after.to_string())
+        ));
+    }
+    for change in step.changes {
+        applied.state.restore(&change.key, change.value).map_err(|error| error.to_string())?;
+    }
+    applied.meta = meta;
+    Ok(())
+}

@@ -1,0 +1,63 @@
+//! The interface between the store and what it is kept on: keys and values in a few trees, and barriers.
+//!
+//! There are two implementations: a database (`database.rs`) and memory (`memory.rs`). Each promises:
+//! - What was written can be read at once.
+//! - After a crash each batch is there completely or not at all.
+//! - If a batch is lost, all later ones are lost too, in all trees.
+//! - When a barrier is done, everything that was written before it survives a power cut.
+
+use std::{ops::ControlFlow, path::Path};
+
+use futures_core::future::BoxFuture;
+
+use crate::cluster::raft::store::StoreError;
+
+/// Where a pair is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Tree {
+    /// Entries of the log.
+    Log,
+    /// The vote, the bounds of the log, and a few values of the node.
+    Meta,
+    /// Changes of the applied state.
+    State,
+}
+
+/// A key and its new value. None deletes the key.
+pub(super) type Change = (Vec<u8>, Option<Vec<u8>>);
+/// Called with the result of a barrier, on a thread that may block.
+pub(super) type Done = Box<dyn FnOnce(Result<(), StoreError>) + Send>;
+/// Called for each key and value, sorted by key.
+pub(super) type Each<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>;
+
+pub(super) trait Disk: Send + Sync + 'static {
+    /// Its name in error messages.
+    fn dir(&self) -> &Path;
+
+    fn write(&self, tree: Tree, changes: Vec<Change>) -> Result<(), StoreError>;
+
+    fn get(&self, tree: Tree, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError>;
+
+    /// Visits the keys from `from` on. Stops at `before` if that is given.
+    fn scan(&self, tree: Tree, from: &[u8], before: Option<&[u8]>, each: Each<'_>) -> Result<(), StoreError>;
+
+    /// Starts a barrier. Returns when it is started, not when it is done. Waits if too many are under way.
+    fn barrier(&self, done: Done) -> BoxFuture<'static, ()>;
+
+    /// Stores a value outside the trees. Durable when this returns. It shows later whether the trees lost data.
+    fn witness(&self, bytes: &[u8]) -> Result<(), StoreError>;
+
+    /// The last value of [`witness`](Self::witness). Empty if there is none.
+    fn witnessed(&self) -> Result<Vec<u8>, StoreError>;
+}
+
+/// Returns when everything that was written before is durable.
+pub(super) async fn barrier(disk: &dyn Disk) -> Result<(), StoreError> {
+    let (sender, receiver) = tokio::sync::oneshot::channel();
+    disk.barrier(Box::new(move |result| {
+        // The caller may have stopped waiting.
+        let _ = sender.send(result);
+    }))
+    .await;
+    receiver.await.unwrap_or_else(|_| Err(StoreError::no_flusher()))
+}

@@ -1,0 +1,119 @@
+//! The errors of the store.
+
+use std::{
+    any::Any,
+    io,
+    panic::{AssertUnwindSafe, catch_unwind},
+    path::{Path, PathBuf},
+    sync::{Arc, OnceLock},
+};
+
+use thiserror::Error;
+
+use crate::cluster::raft::store::record::FORMAT;
+
+/// Why data could not be stored or read.
+#[derive(Clone, Debug, Error)]
+pub enum StoreError {
+    /// The disk reported an error.
+    #[error("cannot access the store of the raft group in {path}: {cause}")]
+    Io {
+        /// The file or directory.
+        path: PathBuf,
+        /// The error of the system.
+        cause: Arc<io::Error>,
+    },
+    /// Acknowledged data is missing or changed. The node may have forgotten its votes, so it must not vote again.
+    #[error(
+        "the store of the raft group in {} is damaged: {what}. This node must not vote any more. To rejoin: stop the \
+         node, remove the whole directory {} and start the node again: it joins the other members with a new id \
+         (docs/cluster.md)",
+        dir.display(),
+        dir.parent().unwrap_or(dir).display()
+    )]
+    Damaged {
+        /// The directory of the store.
+        dir: PathBuf,
+        /// What is wrong.
+        what: String,
+    },
+    /// Another version of Roster wrote the data, in another format.
+    #[error(
+        "the store of the raft group in {} has format {format}, and this version of Roster reads only format {FORMAT}. \
+         Either start the version of Roster that wrote it. Or stop the node, remove the whole directory {} and start the node \
+         again: it joins the other members with a new id and gets everything from them (docs/cluster.md)",
+        dir.display(),
+        dir.parent().unwrap_or(dir).display()
+    )]
+    Format {
+        /// The directory of the store.
+        dir: PathBuf,
+        /// The format that it has.
+        format: u8,
+    },
+    /// A write failed before. Since then it is not certain what the disk contains.
+    #[error("the store of the raft group failed earlier and takes nothing until the node is restarted: {0}")]
+    Broken(Arc<str>),
+    /// The file is not a snapshot, or it is damaged.
+    #[error("{from} is not a readable snapshot: {what}")]
+    Snapshot {
+        /// The name of the file.
+        from: String,
+        /// What is wrong.
+        what: String,
+    },
+}
+
+impl StoreError {
+    /// The thread that syncs the database has stopped.
+    pub(super) fn no_flusher() -> Self {
+        Self::Broken("the thread that syncs the database has stopped".into())
+    }
+
+    pub(super) fn io(path: &Path, cause: io::Error) -> Self {
+        Self::Io { path: path.to_owned(), cause: Arc::new(cause) }
+    }
+
+    pub(super) fn format(dir: &Path, format: u8) -> Self {
+        Self::Format { dir: dir.to_owned(), format }
+    }
+
+    #[expect(clippy::needless_pass_by_value, reason = "texts and errors alike")]
+    pub(super) fn damaged(dir: &Path, what: impl ToString) -> Self {
+        Self::Damaged { dir: dir.to_owned(), what: what.to_string() }
+    }
+}
+
+impl From<StoreError> for io::Error {
+    fn from(error: StoreError) -> Self {
+        io::Error::other(error)
+    }
+}
+
+/// Remembers the first error of a store. From then on every operation fails: after a failed sync the system may have dropped
+/// the data, and the next sync would succeed without it.
+#[derive(Clone, Default)]
+pub(super) struct Broken(Arc<OnceLock<Arc<str>>>);
+
+impl Broken {
+    pub(super) fn check(&self) -> Result<(), StoreError> {
+        self.0.get().map_or(Ok(()), |why| Err(StoreError::Broken(why.clone())))
+    }
+
+    /// Does `work` unless the store is broken. If `work` fails or panics, the store is broken.
+    pub(super) fn guard<T>(&self, dir: &Path, work: impl FnOnce() -> Result<T, StoreError>) -> Result<T, StoreError> {
+        self.check()?;
+        // After a panic the state of the database is unknown, but the rest of the node can go on.
+        let done = catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| Err(panicked(dir, &*panic)));
+        done.inspect_err(|error| {
+            self.0.get_or_init(|| error.to_string().into());
+        })
+    }
+}
+
+/// The error for a panic of the database.
+pub(super) fn panicked(dir: &Path, panic: &(dyn Any + Send)) -> StoreError {
+    let text = panic.downcast_ref::<String>().map(String::as_str);
+    let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no reason given");
+    StoreError::damaged(dir, format!("the database panicked: {text}"))
+}

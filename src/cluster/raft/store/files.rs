@@ -1,0 +1,26 @@
+//! Files that are replaced atomically: after a crash they have either the old or the new content.
+
+use std::{fs::File, io, path::Path};
+
+use crate::{cluster::raft::store::StoreError, runtime::durable};
+
+/// Replaces a file in a directory by what `write` writes. Durable when this returns.
+pub(super) fn replace(
+    dir: &Path,
+    name: &str,
+    write: impl FnOnce(&mut File) -> io::Result<()>,
+) -> Result<(), StoreError> {
+    #[cfg(test)]
+    crate::cluster::raft::blocking::simulated::disk_takes_time();
+    durable::replace(dir, name, write).map_err(|cause| StoreError::io(&dir.join(name), cause))
+}
+
+/// Syncs a file or a directory.
+pub(super) fn sync(path: &Path) -> Result<(), StoreError> {
+    File::open(path).and_then(|file| file.sync_all()).map_err(|cause| StoreError::io(path, cause))
+}
+
+/// The content of a file. None if it does not exist.
+pub(super) fn read(path: &Path) -> Result<Option<Vec<u8>>, StoreError> {
+    durable::read(path).map_err(|cause| StoreError::io(path, cause))
+}

@@ -1,0 +1,129 @@
+//! The thread that syncs the database. One sync serves all callers that wait for it.
+//!
+//! Promises that a write is reported as durable only after a sync that began after the write. After one failed sync nothing is
+//! reported as durable any more.
+
+use std::{io, path::PathBuf, thread};
+
+use tokio::sync::mpsc;
+
+use crate::cluster::raft::store::{StoreError, disk::Done, error::Broken};
+
+/// The most callers that wait in the queue. Further ones wait before they can join it.
+const WAITING: usize = 1_024;
+
+pub(super) struct Flusher {
+    queue: Option<mpsc::Sender<Done>>,
+    thread: Option<thread::JoinHandle<()>>,
+}
+
+impl Flusher {
+    /// Starts the thread. `barrier` must return when everything that was written before is durable.
+    pub(super) fn start(
+        dir: PathBuf,
+        broken: Broken,
+        mut barrier: impl FnMut() -> Result<(), StoreError> + Send + 'static,
+    ) -> io::Result<Self> {
+        let (queue, mut waiting) = mpsc::channel::<Done>(WAITING);
+        let flush = move || {
+            let mut taken = Vec::new();
+            while waiting.blocking_recv_many(&mut taken, WAITING) > 0 {
+                let result = broken.guard(&dir, &mut barrier);
+                taken.drain(..).for_each(|done| done(result.clone()));
+            }
+        };
+        let thread = thread::Builder::new().name("raft-flush".into()).spawn(flush)?;
+        Ok(Self { queue: Some(queue), thread: Some(thread) })
+    }
+
+    pub(super) fn queue(&self) -> mpsc::Sender<Done> {
+        self.queue.clone().expect("until it is dropped")
+    }
+}
+
+impl Drop for Flusher {
+    /// Waits for the thread, because it holds the database open.
+    fn drop(&mut self) {
+        self.queue = None;
+        if let Some(thread) = self.thread.take().filter(|thread| thread.thread().id() != thread::current().id()) {
+            // The thread catches panics, so there is no result to look at.
+            let _ = thread.join();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{
+        path::Path,
+        sync::{
+            Arc,
+            atomic::{AtomicUsize, Ordering},
+        },
+    };
+
+    use parking_lot::Mutex;
+    use tokio::sync::oneshot;
+
+    use super::*;
+
+    async fn ask(flusher: &Flusher) -> Result<(), StoreError> {
+        let (sender, receiver) = oneshot::channel();
+        let done: Done = Box::new(move |result| sender.send(result).expect("the receiver exists"));
+        assert!(flusher.queue().send(done).await.is_ok());
+        receiver.await.expect("an answer")
+    }
+
+    #[tokio::test]
+    async fn one_barrier_serves_all_callers() {
+        let (made, gate) = (Arc::new(AtomicUsize::new(0)), Arc::new(Mutex::new(())));
+        let (counted, passed) = (made.clone(), gate.clone());
+        let barrier = move || {
+            drop(passed.lock());
+            counted.fetch_add(1, Ordering::SeqCst);
+            Ok(())
+        };
+        let flusher = Flusher::start("x".into(), Broken::default(), barrier).expect("starts");
+        let closed = gate.lock();
+        let mut receivers = Vec::new();
+        for _ in 0..100 {
+            let (sender, receiver) = oneshot::channel();
+            let done: Done =
+                Box::new(move |result: Result<(), _>| sender.send(result.is_ok()).expect("the receiver exists"));
+            flusher.queue().try_send(done).map_err(|_| "full").expect("fits");
+            receivers.push(receiver);
+        }
+        drop(closed);
+        for receiver in receivers {
+            assert!(receiver.await.expect("an answer"));
+        }
+        assert!(made.load(Ordering::SeqCst) <= 2, "the first may have begun when only one caller waited");
+    }
+
+    #[tokio::test]
+    async fn nothing_is_acknowledged_after_a_barrier_failed() {
+        let mut left = 2;
+        let barrier = move || {
+            left -= 1;
+            // Like a kernel: it reports the error once and drops the data.
+            if left == 0 { Err(StoreError::io(Path::new("/x/db"), io::Error::from_raw_os_error(28))) } else { Ok(()) }
+        };
+        let flusher = Flusher::start("x".into(), Broken::default(), barrier).expect("starts");
+        assert!(ask(&flusher).await.is_ok());
+        let full = ask(&flusher).await.expect_err("fails").to_string();
+        assert!(full.contains("/x/db") && full.contains("No space left"), "{full}");
+        for _ in 0..3 {
+            let broken = ask(&flusher).await.expect_err("for good").to_string();
+            assert!(broken.contains("failed earlier") && broken.contains("No space left"), "{broken}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_barrier_that_panics_breaks_the_store_and_nothing_else() {
+        let barrier = || panic!("tried to serialize Uninitialized");
+        let flusher = Flusher::start("/x".into(), Broken::default(), barrier).expect("starts");
+        let error = ask(&flusher).await.expect_err("fails").to_string();
+        assert!(error.contains("Uninitialized") && error.contains("To rejoin"), "{error}");
+        assert!(matches!(ask(&flusher).await, Err(StoreError::Broken(_))));
+    }
+}

@@ -1,0 +1,148 @@
+//! The data of a member on disk: the log, the vote, the applied state and its snapshots. The only module that uses sled.
+//!
+//! Promises:
+//! - What was acknowledged survives a power cut.
+//! - After one failed sync nothing is acknowledged any more.
+//! - A store that lost data is never taken for a new one. Opening it fails with an error that says what to do.
+//!
+//! The directory contains:
+//! - `format`: the version of the store.
+//! - `db/`: the database, with the log, the vote and the newest changes of the applied state.
+//! - `snapshots/`: the whole applied state at some log entry.
+//! - `witness`: a second copy of the vote and of the last committed log entry. If the database has less, it lost data.
+
+mod applied;
+#[cfg(test)]
+mod damage_test;
+mod database;
+mod disk;
+mod error;
+mod files;
+mod flush;
+mod log;
+mod log_meta;
+mod medium;
+#[cfg(test)]
+pub(crate) mod memory;
+mod record;
+mod runs;
+#[cfg(test)]
+mod runs_test;
+mod snapshot_file;
+mod snapshots;
+#[cfg(test)]
+mod suite_test;
+
+use std::{path::Path, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+
+pub(super) use self::{
+    applied::AppliedStore,
+    medium::{Medium, OnDisk},
+};
+pub use self::{
+    error::StoreError,
+    log::LogStore,
+    snapshots::{Receiving, SnapshotData, Snapshots, read_snapshot},
+};
+pub use crate::cluster::raft::{
+    applied::{AppliedState, SharedState},
+    state_machine::{ChangeListener, StateMachine},
+};
+use crate::cluster::raft::{
+    applied::{DecodedEntry, Effects},
+    store::disk::{Disk, Tree},
+};
+
+/// An open store. To open it again, first drop this, the log and the state machine.
+pub struct Store {
+    disk: Arc<dyn Disk>,
+    log: LogStore,
+    snapshots: Snapshots,
+    applied: Arc<AppliedStore>,
+    shared: Arc<SharedState>,
+}
+
+impl Store {
+    /// Opens the store in a directory, or creates one if the directory is missing or empty. Blocks while it reads all data, which
+    /// may take a second.
+    pub fn open(dir: &Path) -> Result<Self, StoreError> {
+        Self::open_within(dir, database::PATIENCE)
+    }
+
+    fn open_within(dir: &Path, patience: Duration) -> Result<Self, StoreError> {
+        let disk = database::Database::open(dir, patience)?;
+        Self::on(Arc::new(disk), &dir.join(database::SNAPSHOTS_NAME)).map_err(|error| match error {
+            // A damaged snapshot in the node's own store means that the store is damaged.
+            StoreError::Snapshot { from, what } => StoreError::damaged(dir, format!("the snapshot {from}: {what}")),
+            error => error,
+        })
+    }
+
+    /// A store in memory. Only its snapshots are in a directory.
+    #[cfg(test)]
+    pub(crate) fn in_memory(disk: &memory::MemoryDisk, snapshots: &Path) -> Result<Self, StoreError> {
+        Self::on(Arc::new(disk.clone()), snapshots)
+    }
+
+    fn on(disk: Arc<dyn Disk>, snapshots: &Path) -> Result<Self, StoreError> {
+        let meta = log_meta::load(&*disk)?;
+        let (snapshots, mut state) = Snapshots::open(snapshots)?;
+        let applied = AppliedStore::new(disk.clone());
+        applied.load(&mut state)?;
+        log_meta::check_witness(&*disk, &meta, state.meta.last_log_id)?;
+        let log = LogStore::new(disk.clone(), meta);
+        while log.delete_some_purged()? {}
+        catch_up(&log, &applied, &mut state)?;
+        let shared = Arc::new(SharedState::new(state));
+        Ok(Self { disk, log, snapshots, applied: Arc::new(applied), shared })
+    }
+
+    /// The log, as openraft uses it.
+    pub fn log(&self) -> LogStore {
+        self.log.clone()
+    }
+
+    /// The state machine, as openraft uses it. There must be only one at a time.
+    pub fn state_machine(&self, listener: Arc<dyn ChangeListener>) -> StateMachine {
+        let (log, applied) = (self.log.clone(), self.applied.clone());
+        StateMachine::new(log, applied, self.snapshots.clone(), self.shared.clone(), listener)
+    }
+
+    /// The applied state in memory.
+    pub fn shared(&self) -> Arc<SharedState> {
+        self.shared.clone()
+    }
+
+    /// The directory of snapshots.
+    pub fn snapshots(&self) -> Snapshots {
+        self.snapshots.clone()
+    }
+
+    /// Stores a small value under a name. Durable when this returns.
+    pub async fn keep(&self, name: &str, value: Bytes) -> Result<(), StoreError> {
+        record::write(&*self.disk, Tree::Meta, [(kept(name), Some(value))])?;
+        disk::barrier(&*self.disk).await
+    }
+
+    /// The value that was stored under a name.
+    pub fn kept(&self, name: &str) -> Result<Option<Bytes>, StoreError> {
+        record::read(&*self.disk, Tree::Meta, &kept(name))
+    }
+}
+
+/// Applies the committed log entries that the stored state lacks.
+fn catch_up(log: &LogStore, applied: &AppliedStore, state: &mut AppliedState) -> Result<(), StoreError> {
+    let mut effects = Effects::default();
+    for entry in log.committed_after(state.meta.last_log_id)? {
+        let entry = DecodedEntry::decode(entry).map_err(|error| StoreError::io(log.dir(), error))?;
+        state.apply(entry, &mut effects);
+    }
+    applied.add(effects.pairs, state.meta.clone())
+}
+
+/// The prefix keeps these keys apart from those of the log.
+fn kept(name: &str) -> Vec<u8> {
+    [b"kept/", name.as_bytes()].concat()
+}

@@ -1,0 +1,163 @@
+//! Log entries on disk: entries that are appended together are stored in *runs*, one record for each run.
+//!
+//! Writing a record costs the database about the same whatever its length, so a run is much cheaper than its entries one by one.
+//! The key of a run is the index of its first entry. After a crash a run is there completely or not at all.
+
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use prost::Message;
+
+use crate::{
+    cluster::raft::{
+        codec::{decode_entry, encode_entry},
+        store::{
+            StoreError,
+            disk::{Change, Disk, Tree},
+            record,
+        },
+        types::Entry,
+    },
+    proto::raft as proto,
+};
+
+/// The most entries in a run. So the run that contains an entry begins at most this far before it.
+const RUN_ENTRIES: u64 = 32;
+/// The most runs that are deleted at once. Deleting many would delay raft.
+const DELETED_AT_ONCE: usize = 64;
+/// The most bytes that an entry takes in a run besides itself, for its tag and its length.
+const OVERHEAD: usize = 4;
+
+/// A run that is being filled.
+struct Run {
+    first: u64,
+    bytes: usize,
+    entries: Vec<proto::Entry>,
+}
+
+impl Run {
+    fn begin(first: u64) -> Self {
+        Self { first, bytes: 0, entries: Vec::new() }
+    }
+
+    fn has_room(&self, bytes: usize) -> bool {
+        self.entries.is_empty() || (self.entries.len() < RUN_ENTRIES as usize && self.bytes + bytes <= record::PART)
+    }
+
+    fn changes(self) -> Vec<Change> {
+        record::new_records([(key(self.first), proto::Run { entries: self.entries }.encode_to_vec().into())])
+    }
+}
+
+fn key(index: u64) -> Vec<u8> {
+    index.to_be_bytes().to_vec()
+}
+
+/// Appends entries to the log. Each run is a write of its own: large batches are slow, and an append that was not acknowledged
+/// may be lost in part. Returns the size of each entry.
+pub(super) fn append(disk: &dyn Disk, entries: &[Entry]) -> Result<Vec<usize>, StoreError> {
+    let Some(first) = entries.first() else { return Ok(Vec::new()) };
+    let (mut run, mut sizes) = (Run::begin(first.log_id.index), Vec::with_capacity(entries.len()));
+    for entry in entries {
+        let encoded = encode_entry(entry);
+        let bytes = encoded.encoded_len() + OVERHEAD;
+        if !run.has_room(bytes) {
+            let full = std::mem::replace(&mut run, Run::begin(entry.log_id.index));
+            disk.write(Tree::Log, full.changes())?;
+        }
+        run.bytes += bytes;
+        run.entries.push(encoded);
+        sizes.push(bytes);
+    }
+    disk.write(Tree::Log, run.changes())?;
+    Ok(sizes)
+}
+
+/// Visits the entries from index `from` up to `before`, with their sizes. Fails if one is missing between two others.
+pub(super) fn for_each(
+    disk: &dyn Disk,
+    from: u64,
+    before: u64,
+    visit: &mut dyn FnMut(usize, Entry) -> ControlFlow<()>,
+) -> Result<(), StoreError> {
+    let mut next = from;
+    let mut visit_run = |run: Vec<(usize, Entry)>| {
+        for (bytes, entry) in run {
+            let index = entry.log_id.index;
+            if index < from {
+                continue;
+            }
+            if index != next {
+                let what = format!("entry {next} of the log is missing, there is entry {index}");
+                return ControlFlow::Break(Err(StoreError::damaged(disk.dir(), what)));
+            }
+            next += 1;
+            if index >= before || visit(bytes, entry).is_break() {
+                return ControlFlow::Break(Ok(()));
+            }
+        }
+        ControlFlow::Continue(())
+    };
+    let (mut ended, first) = (Ok(()), run_containing(disk, from)?.map_or_else(|| key(from), |(name, _)| name));
+    record::for_each(disk, Tree::Log, &first, Some(&key(before)), &mut |name, value| {
+        let visited = match decode_run(disk, name, value) {
+            Ok(run) => visit_run(run),
+            Err(error) => ControlFlow::Break(Err(error)),
+        };
+        visited.map_break(|result| ended = result)
+    })?;
+    ended
+}
+
+/// Deletes the entries from index `from` on. `known` is the end of the log. Deletes from the end, so that there is never a gap.
+pub(super) fn truncate(disk: &dyn Disk, from: u64, known: u64) -> Result<(), StoreError> {
+    let mut to = known;
+    while to > from {
+        let some = to.saturating_sub(DELETED_AT_ONCE as u64).max(from);
+        record::remove(disk, Tree::Log, &key(some), Some(&key(to)), usize::MAX)?;
+        to = some;
+    }
+    let Some((name, mut run)) = run_containing(disk, from)? else { return Ok(()) };
+    run.entries.truncate(usize::try_from(from - index_of(disk, &name)?).expect("runs are short"));
+    record::write(disk, Tree::Log, [(name, Some(run.encode_to_vec().into()))])
+}
+
+/// Deletes some runs that have no entry from index `before` on. Returns whether there were any.
+pub(super) fn purge(disk: &dyn Disk, before: u64) -> Result<bool, StoreError> {
+    let end = run_containing(disk, before)?.map_or_else(|| key(before), |(name, _)| name);
+    record::remove(disk, Tree::Log, &key(0), Some(&end), DELETED_AT_ONCE)
+}
+
+/// The run that contains the entry with this index, if it begins before that entry. Does not read purged runs, because some of
+/// their parts may be deleted already.
+fn run_containing(disk: &dyn Disk, index: u64) -> Result<Option<(Vec<u8>, proto::Run)>, StoreError> {
+    let Some(before) = index.checked_sub(1) else { return Ok(None) };
+    let earliest = key(index.saturating_sub(RUN_ENTRIES - 1));
+    let Some(name) = record::last_key(disk, Tree::Log, &earliest, &key(before))? else { return Ok(None) };
+    // A record with several parts is a single long entry, so it cannot contain a later one.
+    let Some(value) = record::read_short(disk, Tree::Log, &name)? else { return Ok(None) };
+    let run = proto::Run::decode(value).map_err(|error| StoreError::damaged(disk.dir(), error))?;
+    let end = index_of(disk, &name)? + run.entries.len() as u64;
+    Ok((index < end).then_some((name, run)))
+}
+
+/// Decodes a run: its entries and their sizes.
+fn decode_run(disk: &dyn Disk, name: &[u8], value: Bytes) -> Result<Vec<(usize, Entry)>, StoreError> {
+    let first = index_of(disk, name)?;
+    let damaged = |what: String| StoreError::damaged(disk.dir(), format!("entry {first} of the log: {what}"));
+    let run = proto::Run::decode(value).map_err(|error| damaged(error.to_string()))?;
+    let numbered = |(offset, entry): (usize, proto::Entry)| {
+        let bytes = entry.encoded_len() + OVERHEAD;
+        let entry = decode_entry(entry).map_err(|error| damaged(error.to_string()))?;
+        match entry.log_id.index.checked_sub(first) == Some(offset as u64) {
+            true => Ok((bytes, entry)),
+            false => Err(damaged(format!("the entry {offset} after it has the index {}", entry.log_id.index))),
+        }
+    };
+    run.entries.into_iter().enumerate().map(numbered).collect()
+}
+
+fn index_of(disk: &dyn Disk, name: &[u8]) -> Result<u64, StoreError> {
+    let index = name.try_into().map(u64::from_be_bytes);
+    index.map_err(|_| StoreError::damaged(disk.dir(), "a key in the log is not an index"))
+}

@@ -1,0 +1,137 @@
+//! The format of a snapshot file. Followers receive it, backups have it, and each node keeps its newest snapshots in it.
+//!
+//! A byte for the format, a `SnapshotFile` message, the `Pair` messages that it announces, and the CRC-32 of all that (big endian). Each
+//! message follows its length.
+
+use std::io::{self, Read, Write};
+
+use bytes::Bytes;
+use prost::Message;
+
+use crate::{
+    cluster::raft::{
+        codec::{decode_meta, encode_meta},
+        store::{StoreError, record::FORMAT},
+        types::SnapshotMeta,
+    },
+    engine::state_machine::State,
+    proto::raft as proto,
+};
+
+/// The most bytes of one message. A damaged length is found before so much memory is allocated.
+const LONGEST: u64 = 64 << 20;
+
+/// Writes a state, the log entry that it ends with, and the members at that point.
+pub(super) fn write(out: &mut impl Write, state: &State, meta: &SnapshotMeta) -> io::Result<()> {
+    // The checksum is computed behind the buffer, because that is faster for many short writes.
+    let mut out = io::BufWriter::with_capacity(1 << 16, Summed { inner: out, crc: crc32fast::Hasher::new() });
+    out.write_all(&[FORMAT])?;
+    let head = proto::SnapshotFile { meta: Some(encode_meta(meta)), hash: state.hash(), pairs: state.len() as u64 };
+    out.write_all(&head.encode_length_delimited_to_vec())?;
+    let mut encoded = Vec::new();
+    for (key, value) in state.pairs() {
+        encoded.clear();
+        proto::Pair { key, value }.encode_length_delimited(&mut encoded)?;
+        out.write_all(&encoded)?;
+    }
+    let Summed { inner, crc } = out.into_inner()?;
+    inner.write_all(&crc.finalize().to_be_bytes())
+}
+
+/// Reads a snapshot of `size` bytes. `from` is its name in error messages.
+pub(super) fn read(from: &str, input: impl Read, size: u64) -> Result<(State, SnapshotMeta), StoreError> {
+    let refused = |what: String| StoreError::Snapshot { from: from.to_owned(), what };
+    let Some(left) = size.checked_sub(4) else { return Err(refused("it is cut off".into())) };
+    let mut input = Framed {
+        inner: Summed { inner: io::BufReader::with_capacity(1 << 16, input), crc: crc32fast::Hasher::new() },
+        left,
+    };
+    let format = input.byte().map_err(refused)?;
+    if format != FORMAT {
+        return Err(refused(format!("it has format {format}, and this version of Roster reads only format {FORMAT}")));
+    }
+    let head: proto::SnapshotFile = input.message().map_err(refused)?;
+    let meta = decode_meta(head.meta).map_err(|error| refused(error.to_string()))?;
+    let mut state = State::default();
+    for _ in 0..head.pairs {
+        let pair: proto::Pair = input.message().map_err(refused)?;
+        state.restore(&pair.key, Some(pair.value)).map_err(|error| refused(error.to_string()))?;
+    }
+    input.finish().map_err(refused)?;
+    if state.hash() != head.hash || state.len() as u64 != head.pairs {
+        return Err(refused("the fingerprint of its state is wrong".into()));
+    }
+    Ok((state, meta))
+}
+
+/// Computes the checksum of everything that is read or written.
+struct Summed<T> {
+    inner: T,
+    crc: crc32fast::Hasher,
+}
+
+impl<T: Write> Write for Summed<T> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let written = self.inner.write(bytes)?;
+        self.crc.update(&bytes[..written]);
+        Ok(written)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.inner.flush()
+    }
+}
+
+impl<T: Read> Summed<T> {
+    fn take(&mut self, bytes: &mut [u8]) -> Result<(), String> {
+        self.inner.read_exact(bytes).map_err(|error| format!("it cannot be read: {error}"))?;
+        self.crc.update(bytes);
+        Ok(())
+    }
+}
+
+/// Reads the messages of a snapshot and the checksum at the end.
+struct Framed<T> {
+    inner: Summed<T>,
+    left: u64,
+}
+
+impl<T: Read> Framed<T> {
+    fn take(&mut self, bytes: &mut [u8]) -> Result<(), String> {
+        self.left = self.left.checked_sub(bytes.len() as u64).ok_or("it is cut off")?;
+        self.inner.take(bytes)
+    }
+
+    fn byte(&mut self) -> Result<u8, String> {
+        let mut byte = [0];
+        self.take(&mut byte)?;
+        Ok(byte[0])
+    }
+
+    fn message<M: Message + Default>(&mut self) -> Result<M, String> {
+        let mut length = 0u64;
+        for shift in (0..35).step_by(7) {
+            let byte = self.byte()?;
+            length |= u64::from(byte & 0x7f) << shift;
+            if byte & 0x80 == 0 {
+                break;
+            }
+        }
+        if length > LONGEST.min(self.left) {
+            return Err(format!("one of its messages claims to have {length} bytes"));
+        }
+        let mut bytes = vec![0; usize::try_from(length).expect("was compared")];
+        self.take(&mut bytes)?;
+        M::decode(Bytes::from(bytes)).map_err(|error| error.to_string())
+    }
+
+    fn finish(self) -> Result<(), String> {
+        if self.left != 0 {
+            return Err(format!("there are {} bytes too many", self.left));
+        }
+        let Summed { mut inner, crc } = self.inner;
+        let mut sum = [0; 4];
+        inner.read_exact(&mut sum).map_err(|error| format!("it cannot be read: {error}"))?;
+        if u32::from_be_bytes(sum) == crc.finalize() { Ok(()) } else { Err("its checksum is wrong".into()) }
+    }
+}

@@ -1,0 +1,77 @@
+//! The types that openraft is configured with, and short names for them.
+
+use std::fmt;
+
+use bytes::Bytes;
+use compact_str::CompactString;
+use openraft_rt::deterministic_rng::DeterministicRng;
+use openraft_rt_tokio::TokioRuntime;
+
+use crate::model::{NodeId, Outcome};
+
+openraft::declare_raft_types!(
+    /// The async runtime draws random numbers from a seed, so that the simulation can repeat a run. All tasks of raft must be
+    /// spawned within `DeterministicRng::scope`.
+    pub TypeConfig:
+        D = Command,
+        R = Option<Outcome>,
+        NodeId = u64,
+        Node = Member,
+        AsyncRuntime = DeterministicRng<TokioRuntime>,
+);
+
+/// An encoded proposal with its id. `wire::raft::decode_command` decodes it.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Command(pub Bytes);
+
+/// A member of the group. Members that do not vote yet are included.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Member {
+    /// Its main address.
+    pub address: CompactString,
+    /// Id of its data directory. A node whose directory was emptied gets another one, and is another member.
+    pub node: NodeId,
+}
+
+impl Default for Member {
+    fn default() -> Self {
+        Self { address: CompactString::default(), node: NodeId(0) }
+    }
+}
+
+impl fmt::Display for Member {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(&self.address)
+    }
+}
+
+impl fmt::Debug for Command {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, out)
+    }
+}
+
+impl fmt::Display for Command {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{} bytes", self.0.len())
+    }
+}
+
+/// A vote for a leader in a term, and whether a majority granted it.
+pub type Vote = openraft::type_config::alias::VoteOf<TypeConfig>;
+/// Term, leader and index of an entry.
+pub type LogId = openraft::type_config::alias::LogIdOf<TypeConfig>;
+/// The term and the member that leads in it.
+pub type LeaderId = openraft::type_config::alias::LeaderIdOf<TypeConfig>;
+/// An entry of the log.
+pub type Entry = openraft::type_config::alias::EntryOf<TypeConfig>;
+/// The members, and which of them vote.
+pub type Membership = openraft::Membership<u64, Member>;
+/// The members, with the id of the log entry that set them.
+pub type StoredMembership = openraft::type_config::alias::StoredMembershipOf<TypeConfig>;
+/// A snapshot: its metadata and its file.
+pub type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, crate::cluster::raft::store::SnapshotData>;
+/// The state that openraft reports.
+pub type RaftMetrics = openraft::RaftMetrics<TypeConfig>;
+/// The last log entry that a snapshot contains, and the members at that point.
+pub type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<TypeConfig>;

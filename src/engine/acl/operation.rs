@@ -1,0 +1,386 @@
+//! The table of all operations, with the permission that each needs.
+//!
+//! All protocols use this table. So an operation needs the same permission over gRPC and over HTTP.
+
+/// The services or documents that a request is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scope {
+    /// One service.
+    Service,
+    /// All services of a group.
+    Group,
+    /// All services of a namespace.
+    Namespace,
+    /// All services.
+    Everything,
+    /// One document.
+    Document,
+    /// All documents of a namespace.
+    Documents,
+}
+
+/// Who may perform an operation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Need {
+    /// Everybody, without a login.
+    Nothing,
+    /// Every user.
+    Login,
+    /// Users that may read these services.
+    Read(Scope),
+    /// Users that may change these services.
+    Write(Scope),
+    /// The user whose account it is, and admins.
+    OwnAccount,
+    /// Only admins.
+    Admin,
+}
+
+impl Need {
+    /// The need in a few words, for documentation.
+    pub const fn text(self) -> &'static str {
+        match self {
+            Self::Nothing => "nothing",
+            Self::Login => "login",
+            Self::Read(Scope::Service) => "read service",
+            Self::Read(Scope::Group) => "read group",
+            Self::Read(Scope::Namespace) => "read namespace",
+            Self::Read(Scope::Everything) => "read everything",
+            Self::Read(Scope::Document) => "read document",
+            Self::Read(Scope::Documents) => "read documents of namespace",
+            Self::Write(Scope::Service) => "write service",
+            Self::Write(Scope::Group) => "write group",
+            Self::Write(Scope::Namespace) => "write namespace",
+            Self::Write(Scope::Everything) => "write everything",
+            Self::Write(Scope::Document) => "write document",
+            Self::Write(Scope::Documents) => "write documents of namespace",
+            Self::OwnAccount => "own account",
+            Self::Admin => "admin",
+        }
+    }
+}
+
+macro_rules! is_given {
+    () => {
+        false
+    };
+    ($word:ident) => {
+        true
+    };
+}
+
+macro_rules! given_id {
+    () => {
+        None
+    };
+    ($id:ident) => {
+        Some(OperationId::$id)
+    };
+}
+
+/// Each entry: the operation, its name, and its need. If it is `Audited`, also the operation whose answer shows what changes.
+macro_rules! operations {
+    ($($(#[doc = $summary:literal])+ $id:ident $name:literal $need:expr $(, $audited:ident $($shown_by:ident)?)?;)*) => {
+        /// An operation, whatever protocol it is requested over.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum OperationId {
+            $($(#[doc = $summary])+ $id,)*
+        }
+
+        impl OperationId {
+            /// All operations.
+            pub const ALL: &[Self] = &[$(Self::$id),*];
+
+            /// Unique name, a verb and a noun.
+            pub const fn name(self) -> &'static str {
+                match self { $(Self::$id => $name,)* }
+            }
+
+            /// What it does, in a sentence.
+            pub const fn summary(self) -> &'static str {
+                match self { $(Self::$id => concat!($($summary),+).trim_ascii_start(),)* }
+            }
+
+            /// Who may perform it.
+            pub const fn need(self) -> Need {
+                use Need::{Admin, Login, Nothing, OwnAccount, Read, Write};
+                use Scope::{Document, Documents, Everything, Group, Namespace, Service};
+                match self { $(Self::$id => $need,)* }
+            }
+
+            /// Whether the audit trail has it: changes by people and tools, but not what clients do all the time.
+            pub const fn is_audited(self) -> bool {
+                match self { $(Self::$id => is_given!($($audited)?),)* }
+            }
+
+            /// The operation whose answer shows what this one changes, with the same parameters.
+            pub const fn shown_by(self) -> Option<Self> {
+                match self { $(Self::$id => given_id!($($($shown_by)?)?),)* }
+            }
+        }
+    };
+}
+
+operations! {
+    /// Registers an instance. It replaces the instance that was registered with the same address before.
+    RegisterInstance "registerInstance" Write(Service);
+    /// Deregisters an instance. It is not an error if the instance does not exist.
+    DeregisterInstance "deregisterInstance" Write(Service);
+    /// Returns one instance, even if it is disabled.
+    GetInstance "getInstance" Read(Service);
+    /// Lists the instances of a service that clients can use.
+    ListInstances "listInstances" Read(Service);
+    /// Lists all instances of a service, including disabled ones.
+    ListAllInstances "listAllInstances" Read(Service);
+    /// Sends a heartbeat of an instance.
+    BeatInstance "beatInstance" Write(Service);
+    /// Registers an instance, or sends a heartbeat of it.
+    RegisterOrBeatInstance "registerOrBeatInstance" Write(Service);
+    /// Sets weight, `enabled` and metadata of an instance. Values that are left out are reset. The values that the client
+    /// publishes are kept and hidden.
+    UpdateInstance "updateInstance" Write(Service), Audited GetInstance;
+    /// Sets weight, `enabled` or metadata of an existing instance. Values that are left out are kept.
+    AmendInstance "amendInstance" Write(Service), Audited GetInstance;
+    /// Takes an instance out of all lists, and waits until nobody uses it any more.
+    DrainInstance "drainInstance" Write(Service), Audited GetInstance;
+    /// Adds metadata to instances.
+    AddInstancesMetadata "addInstancesMetadata" Write(Service), Audited GetInstance;
+    /// Removes metadata that was added to instances, by key. Metadata that the clients publish stays.
+    RemoveInstancesMetadata "removeInstancesMetadata" Write(Service), Audited GetInstance;
+    /// Lists the names of the services of a group in pages, and the number of all.
+    ListServiceNames "listServiceNames" Read(Group);
+    /// Creates a service without instances.
+    CreateService "createService" Write(Service), Audited GetService;
+    /// Replaces protection threshold, metadata and selector of a service.
+    UpdateService "updateService" Write(Service), Audited GetService;
+    /// Deletes a service that has no instances, with its settings.
+    RemoveService "removeService" Write(Service), Audited GetService;
+    /// Returns the settings of a service and its clusters.
+    GetService "getService" Read(Service);
+    /// Lists the types of selectors.
+    ListSelectorTypes "listSelectorTypes" Login;
+    /// Replaces the settings of a cluster of a service.
+    UpdateCluster "updateCluster" Write(Service), Audited GetService;
+    /// Sets the health of a persistent instance. The health check of its cluster must be `NONE`.
+    SetHealth "setHealth" Write(Service), Audited GetInstance;
+    /// Lists the types of health checks, with their settings.
+    ListHealthCheckers "listHealthCheckers" Login;
+    /// Returns a greeting.
+    Greet "greet" Nothing;
+    /// Lists the services of a namespace, with their instances or the number of them.
+    ListServices "listServices" Read(Namespace);
+    /// Returns the settings of a service and of its clusters.
+    GetCatalogService "getCatalogService" Read(Service);
+    /// Lists the instances of a service in pages, including disabled ones.
+    ListCatalogInstances "listCatalogInstances" Read(Service);
+    /// Lists the instances of a service in pages, including disabled ones.
+    ListConsoleInstances "listConsoleInstances" Read(Service);
+    /// Lists the addresses of a service, and whether each is healthy.
+    ListStatuses "listStatuses" Read(Service);
+    /// Lists the names of all services, by namespace.
+    ListAllServiceNames "listAllServiceNames" Read(Namespace);
+    /// Lists the subscribers of a service. The v1 API lists those of all services whose name contains `serviceName`.
+    ListSubscribers "listSubscribers" Read(Namespace);
+    /// Lists the ids of all clients.
+    ListClients "listClients" Read(Everything);
+    /// Returns a client, and when it last changed what it publishes.
+    GetClient "getClient" Read(Everything);
+    /// Lists the instances that a client publishes, with their services.
+    ListPublishedByClient "listPublishedByClient" Read(Everything);
+    /// Lists the services that a client subscribes to.
+    ListSubscribedByClient "listSubscribedByClient" Read(Everything);
+    /// Lists the instances of a service, with the clients that publish them.
+    ListPublishers "listPublishers" Read(Service);
+    /// Lists the clients that subscribe to a service.
+    ListSubscribingClients "listSubscribingClients" Read(Service);
+    /// Returns the node that is responsible for the client with this address.
+    GetResponsibleNode "getResponsibleNode" Login;
+    /// Lists all instances as Prometheus targets.
+    ListTargets "listTargets" Read(Everything);
+    /// Lists the instances of a namespace as Prometheus targets.
+    ListTargetsOfNamespace "listTargetsOfNamespace" Read(Namespace);
+    /// Lists the instances of the services with this name in all groups as Prometheus targets.
+    ListTargetsOfService "listTargetsOfService" Read(Namespace);
+    /// Lists all namespaces, the default one first.
+    ListNamespaces "listNamespaces" Login;
+    /// Lists all namespaces, returns one, or checks whether an id exists.
+    ListNamespacesOrOne "listNamespacesOrOne" Login;
+    /// Returns one namespace.
+    GetNamespace "getNamespace" Login;
+    /// Returns the number of namespaces with this id: 1 or 0.
+    CountNamespace "countNamespace" Login;
+    /// Returns whether a namespace with this id exists.
+    ExistsNamespace "existsNamespace" Login;
+    /// Creates a namespace.
+    CreateNamespace "createNamespace" Admin, Audited GetNamespace;
+    /// Changes name and description of a namespace. It is not an error if the namespace does not exist.
+    UpdateNamespace "updateNamespace" Admin, Audited GetNamespace;
+    /// Deletes a namespace, but not its services. It is not an error if the namespace does not exist.
+    DeleteNamespace "deleteNamespace" Admin, Audited GetNamespace;
+    /// Shows all switches of the server.
+    GetSwitches "getSwitches" Login;
+    /// Sets one switch. An unknown name is not an error, and changes nothing.
+    SetSwitch "setSwitch" Admin, Audited GetSwitches;
+    /// Returns the status of the server, and numbers of services and clients. Clients use it as a health check.
+    GetMetrics "getMetrics" Nothing;
+    /// Returns the number of pushes since the start, and how many were acknowledged.
+    GetPushState "getPushState" Login;
+    /// Sets the log level. Unknown loggers and levels are ignored.
+    SetLogLevel "setLogLevel" Admin, Audited;
+    /// Returns the configuration of the server.
+    GetServerState "getServerState" Nothing;
+    /// Returns the announcement that the console shows.
+    GetAnnouncement "getAnnouncement" Nothing;
+    /// Returns the guide that the console shows when it is disabled. It is empty.
+    GetGuide "getGuide" Nothing;
+    /// Succeeds while the server runs.
+    IsLive "isLive" Nothing;
+    /// Succeeds when the server is ready for clients, and fails while it starts or stops.
+    IsReady "isReady" Nothing;
+    /// Sends a command to the Raft group, in a JSON body or a form.
+    CommandRaft "commandRaft" Admin, Audited;
+    /// Lists the id generators. There are none.
+    ListIdGenerators "listIdGenerators" Login;
+    /// Sets the log level, in a JSON body or a form.
+    SetCoreLogLevel "setCoreLogLevel" Admin, Audited;
+    /// Returns this node.
+    GetNode "getNode" Login;
+    /// Returns the state of this node.
+    GetNodeState "getNodeState" Login;
+    /// Lists the nodes of the cluster.
+    SearchNodes "searchNodes" Login;
+    /// Lists the nodes of the cluster.
+    ListNodes "listNodes" Login;
+    /// Lists the addresses of all nodes.
+    ListNodeAddresses "listNodeAddresses" Login;
+    /// Returns whether the given nodes are all members, and changes nothing. The nodes are in a JSON body or a form. To add a
+    /// node, use `roster cluster join`.
+    UpdateNodes "updateNodes" Admin;
+    /// Accepts `file` and changes nothing: nodes find each other by their settings.
+    SetLookup "setLookup" Admin;
+    /// Always refused, as by Nacos.
+    LeaveCluster "leaveCluster" Admin;
+    /// Lists the connections of this node.
+    ListConnections "listConnections" Admin;
+    /// Returns the number of connected clients of each node. Nodes that do not respond are left out.
+    GetConnectionCounts "getConnectionCounts" Admin;
+    /// Asks connected clients to connect to another node, until `count` clients are left.
+    LimitConnections "limitConnections" Admin, Audited;
+    /// Asks one client to connect to another node. It is not an error if the client is not connected.
+    MoveConnection "moveConnection" Admin, Audited;
+    /// Asks clients of nodes with too many connections to connect to another node.
+    BalanceConnections "balanceConnections" Admin, Audited;
+    /// Checks a user name and a password, and returns a token.
+    Login "login" Nothing;
+    /// Ends the token of the request, on all nodes.
+    Logout "logout" OwnAccount;
+    /// Lists the addresses of all nodes, for clients that look for one.
+    ListServers "listServers" Nothing;
+    /// Subscribes to a service.
+    Subscribe "subscribe" Read(Service);
+    /// Finds services by the beginnings of words, in pages. Services that the user may not read are left out.
+    SearchServices "searchServices" Login;
+    /// Returns what is wrong with the cluster and its clients, and what to do.
+    Examine "examine" Admin;
+    /// Watches services and their changes. Services that the user may not read are left out.
+    WatchServices "watchServices" Login;
+    /// Finds clients, and what they subscribe to. Services that the user may not read are left out.
+    FindClients "findClients" Login;
+    /// Tells what happened to instances, and why. Services that the user may not read are left out.
+    Explain "explain" Login;
+    /// Watches which services exist whose names match a pattern. Those that the user may not read are left out.
+    WatchServiceNames "watchServiceNames" Login;
+    /// Ends a subscription. The answer has no instances if the user may not read them.
+    Unsubscribe "unsubscribe" Login;
+    /// Sets the protection threshold of a service.
+    ProtectService "protectService" Write(Service), Audited GetService;
+    /// Returns the health check of a cluster.
+    GetHealthCheck "getHealthCheck" Read(Service);
+    /// Replaces the health check of a cluster.
+    SetHealthCheck "setHealthCheck" Write(Service), Audited GetService;
+    /// Returns a document.
+    GetDocument "getDocument" Read(Document);
+    /// Creates a document, or replaces its text. With `casMd5` only if the document still has that MD5.
+    PublishDocument "publishDocument" Write(Document), Audited GetDocument;
+    /// Removes a document. It is not an error if the document does not exist. Its former versions stay.
+    RemoveDocument "removeDocument" Write(Document), Audited GetDocument;
+    /// Waits until one of some documents changes. Only those are named that the user may read.
+    ListenToDocuments "listenToDocuments" Login;
+    /// Lists documents in pages. `*` in a name or a group stands for any text.
+    ListDocuments "listDocuments" Read(Documents);
+    /// Lists the versions of a document, the newest first. A removed document has them, too.
+    ListDocumentVersions "listDocumentVersions" Read(Document);
+    /// Gives a document the text of a former version.
+    RestoreDocument "restoreDocument" Write(Document), Audited GetDocument;
+    /// Returns the metrics of the node for Prometheus.
+    GetMetricsPage "getMetricsPage" Nothing;
+    /// Returns the OpenAPI description.
+    GetDescription "getDescription" Nothing;
+    /// Returns the state of the cluster and of its Raft group.
+    GetCluster "getCluster" Login;
+    /// Adds a node to the cluster.
+    JoinCluster "joinCluster" Admin, Audited ListNodeAddresses;
+    /// Removes a node from the cluster.
+    RemoveNode "removeNode" Admin, Audited ListNodeAddresses;
+    /// Makes another node the leader.
+    TransferLeadership "transferLeadership" Admin, Audited;
+    /// Writes a snapshot.
+    WriteSnapshot "writeSnapshot" Admin, Audited;
+    /// Returns all persistent data, with the hashes of passwords and the keys for tokens.
+    DownloadBackup "downloadBackup" Admin, Audited;
+    /// Creates a user.
+    CreateUser "createUser" Admin, Audited;
+    /// Creates the first admin, if there is none.
+    CreateFirstAdmin "createFirstAdmin" Admin, Audited;
+    /// Sets the password of a user. Users may set their own.
+    SetPassword "setPassword" OwnAccount, Audited;
+    /// Deletes a user, with its roles.
+    DeleteUser "deleteUser" Admin, Audited;
+    /// Lists the users.
+    ListUsers "listUsers" Admin;
+    /// Gives a role to a user.
+    AddRole "addRole" Admin, Audited;
+    /// Takes a role from a user, or from all users.
+    RemoveRole "removeRole" Admin, Audited;
+    /// Lists the roles with their users.
+    ListRoles "listRoles" Admin;
+    /// Adds a permission to a role.
+    AddPermission "addPermission" Admin, Audited;
+    /// Removes a permission from a role.
+    RemovePermission "removePermission" Admin, Audited;
+    /// Lists the permissions.
+    ListPermissions "listPermissions" Admin;
+    /// Returns whether a role has a permission.
+    HasPermission "hasPermission" Admin;
+    /// Lists which requests were refused.
+    ListRefusals "listRefusals" Admin;
+    /// Lists the changes in the audit trail.
+    ListChanges "listChanges" Admin;
+    /// Sets another key for tokens.
+    ChangeTokenKey "changeTokenKey" Admin, Audited;
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::{BTreeMap, BTreeSet};
+
+    use super::*;
+
+    #[test]
+    fn the_documentation_lists_all_operations() {
+        let mut rows: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+        for id in OperationId::ALL {
+            assert!(rows.entry(id.need().text()).or_default().insert(id.name()), "{} is there twice", id.name());
+        }
+        let row = |(need, names): (&&str, &BTreeSet<&str>)| {
+            format!("| {need} | {} |", names.iter().copied().collect::<Vec<_>>().join(", "))
+        };
+        let table: Vec<String> = rows.iter().map(row).collect();
+        let table = table.join("\n");
+        let page = include_str!("../../../docs/security.md");
+        assert!(page.contains(&table), "docs/security.md needs this table:\n{table}");
+        let audited: Vec<&str> = OperationId::ALL.iter().filter(|id| id.is_audited()).map(|id| id.name()).collect();
+        let audited = audited.join(", ");
+        assert!(page.contains(&audited), "docs/security.md needs this list of audited operations:\n{audited}");
+    }
+}

@@ -1,0 +1,262 @@
+//! The users, roles, permissions and token keys that all nodes agreed on.
+
+use std::sync::Arc;
+
+use compact_str::CompactString;
+use imbl::{OrdMap, OrdSet};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::{
+    engine::acl::{Need, OperationId, Place, Protected, Target},
+    model::{
+        ADMIN_ROLE, Action, Agreed, AgreedChange, AgreedKey, Fingerprint, Permission, ResourceKind, RoleMember,
+        ServiceKey, TokenId, TokenKeys, User,
+    },
+    wire::raft::encode,
+};
+
+/// Which services somebody may see.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Visibility {
+    /// None.
+    #[default]
+    Nothing,
+    /// Those that this user may read.
+    User(CompactString),
+    /// All, because no permissions are needed.
+    Everything,
+}
+
+/// A login that was valid when it was checked. [`AccessRules::is_valid`] says whether it still is.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Session {
+    /// Name of the user.
+    pub user: CompactString,
+    /// Fingerprint of the user's password hash at the login. `None` for a token of Nacos.
+    pub password: Option<u64>,
+    /// The token, and the fingerprint of its key. `None` if the request had the password.
+    pub token: Option<(TokenId, u64)>,
+}
+
+impl Session {
+    /// Identifies a key, or a password hash. Each hash has its own salt, so this says nothing about the password.
+    pub fn fingerprint(secret: impl AsRef<[u8]>) -> u64 {
+        xxh3_64(secret.as_ref())
+    }
+}
+
+/// Users, roles, permissions and token keys. A copy shares its data.
+#[derive(Clone, Debug, Default)]
+pub struct AccessRules {
+    users: OrdMap<CompactString, Arc<User>>,
+    members: OrdSet<RoleMember>,
+    /// The roles of each user.
+    roles: OrdMap<CompactString, OrdSet<CompactString>>,
+    permissions: OrdMap<CompactString, OrdSet<Permission>>,
+    keys: Option<Arc<TokenKeys>>,
+}
+
+impl AccessRules {
+    /// Applies a change. Returns false if it is about something else.
+    pub fn change(&mut self, change: &AgreedChange) -> bool {
+        match change {
+            AgreedChange::Put(Agreed::User(user)) => {
+                self.users.insert(user.name.clone(), Arc::new(user.clone()));
+            }
+            AgreedChange::Gone(AgreedKey::User(name)) => {
+                self.users.remove(name);
+            }
+            AgreedChange::Put(Agreed::RoleMember(member)) => {
+                self.members.insert(member.clone());
+                self.roles.entry(member.user.clone()).or_default().insert(member.role.clone());
+            }
+            AgreedChange::Gone(AgreedKey::RoleMember(member)) => {
+                self.members.remove(member);
+                if let Some(roles) = self.roles.get_mut(&member.user) {
+                    roles.remove(&member.role);
+                }
+            }
+            AgreedChange::Put(Agreed::Permission(permission)) => {
+                self.permissions.entry(permission.role.clone()).or_default().insert(permission.clone());
+            }
+            AgreedChange::Gone(AgreedKey::Permission(permission)) => {
+                if let Some(all) = self.permissions.get_mut(&permission.role) {
+                    all.remove(permission);
+                }
+            }
+            AgreedChange::Put(Agreed::TokenKeys(keys)) => self.keys = Some(Arc::new(keys.clone())),
+            AgreedChange::Gone(AgreedKey::TokenKeys) => self.keys = None,
+            _ => return false,
+        }
+        true
+    }
+
+    /// The hash of a user's password. None if there is no such user.
+    pub fn password(&self, user: &str) -> Option<&str> {
+        self.users.get(user).map(|user| user.password.as_str())
+    }
+
+    /// Whether a session goes on. It ends with its user, its password, its key, or a logout.
+    pub fn is_valid(&self, session: &Session) -> bool {
+        let Some(user) = self.users.get(&session.user) else { return false };
+        let has_password = match session.password {
+            Some(password) => password == Session::fingerprint(&user.password),
+            None => self.keys.as_ref().is_some_and(|keys| !keys.changed_users.contains(&user.name)),
+        };
+        let mut keys =
+            self.keys.iter().flat_map(|keys| keys.previous.iter().map(|(key, _)| key).chain([&keys.current]));
+        let is_live =
+            |(token, key)| !user.has_logged_out(&token) && keys.any(|known| Session::fingerprint(known) == key);
+        has_password && session.token.is_none_or(is_live)
+    }
+
+    /// Whether a service is visible.
+    pub fn shows(&self, visibility: &Visibility, service: &ServiceKey) -> bool {
+        match visibility {
+            Visibility::Nothing => false,
+            Visibility::User(user) => self.allows(user, OperationId::Subscribe, &service.target()),
+            Visibility::Everything => true,
+        }
+    }
+
+    /// The names of all users, sorted.
+    pub fn users(&self) -> impl Iterator<Item = &CompactString> {
+        self.users.keys()
+    }
+
+    /// All pairs of role and user, sorted by role.
+    pub fn members(&self) -> impl Iterator<Item = &RoleMember> {
+        self.members.iter()
+    }
+
+    /// All permissions, sorted by role.
+    pub fn permissions(&self) -> impl Iterator<Item = &Permission> {
+        self.permissions.values().flatten()
+    }
+
+    /// The keys for tokens. None until the first one was made.
+    pub fn keys(&self) -> Option<&Arc<TokenKeys>> {
+        self.keys.as_ref()
+    }
+
+    /// Whether a user has the same permissions in both.
+    pub fn has_same(&self, other: &Self, user: &str) -> bool {
+        let roles = (self.roles.get(user), other.roles.get(user));
+        let is_same = |role| self.permissions.get(role) == other.permissions.get(role);
+        roles.0 == roles.1 && roles.0.into_iter().flatten().all(is_same)
+    }
+
+    /// A number that is the same on all nodes while the user has the same permissions.
+    pub fn fingerprint(&self, user: &str) -> u64 {
+        let mut hash = Fingerprint::default();
+        for role in self.roles.get(user).into_iter().flatten() {
+            hash.text(role);
+            for permission in self.permissions.get(role).into_iter().flatten() {
+                hash.bytes(&encode(permission));
+            }
+        }
+        hash.finish()
+    }
+
+    /// Whether the user may do everything.
+    pub fn is_admin(&self, user: &str) -> bool {
+        self.roles.get(user).is_some_and(|roles| roles.contains(ADMIN_ROLE))
+    }
+
+    /// Whether somebody may do everything.
+    pub fn has_admin(&self) -> bool {
+        self.members.iter().any(|member| member.role == ADMIN_ROLE)
+    }
+
+    /// Whether a user may do something.
+    pub fn allows(&self, user: &str, operation: OperationId, target: &Target) -> bool {
+        let permits = |action| match target {
+            Target::Services(place) => self.permits(user, action, ResourceKind::Services, place),
+            Target::Documents(place) => self.permits(user, action, ResourceKind::Documents, place),
+            Target::Account(_) | Target::Server => false,
+        };
+        let is_allowed = match operation.need() {
+            Need::Nothing | Need::Login => match target {
+                Target::Server => self.users.contains_key(user),
+                _ => permits(Action::Read),
+            },
+            Need::Admin => false,
+            Need::OwnAccount => matches!(target, Target::Account(name) if name == user),
+            Need::Read(_) => permits(Action::Read),
+            Need::Write(_) => permits(Action::Write),
+        };
+        is_allowed || self.is_admin(user)
+    }
+
+    fn permits(&self, user: &str, action: Action, kind: ResourceKind, place: &Place) -> bool {
+        let roles = self.roles.get(user).into_iter().flatten();
+        let mut permissions = roles.filter_map(|role| self.permissions.get(role)).flatten();
+        let permits = |permission: &Permission| {
+            permission.action.includes(action)
+                && permission.resource.contains(kind, &place.namespace, &place.group, &place.name)
+        };
+        permissions.any(permits)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn rules() -> AccessRules {
+        let mut rules = AccessRules::default();
+        let member = |role: &str, user: &str| Agreed::RoleMember(RoleMember { role: role.into(), user: user.into() });
+        let permission = |role: &str, resource: &str, action: &str| {
+            let (resource, action) = (resource.parse().expect("legal"), action.parse().expect("legal"));
+            Agreed::Permission(Permission { role: role.into(), resource, action })
+        };
+        for thing in [
+            Agreed::User(User::new("ann", "hash")),
+            member(ADMIN_ROLE, "root"),
+            member("viewers", "ann"),
+            member("shop", "ann"),
+            permission("viewers", "dev:*:*", "r"),
+            permission("shop", "dev:shop:naming/*", "rw"),
+        ] {
+            assert!(rules.change(&AgreedChange::Put(thing)));
+        }
+        rules
+    }
+
+    fn place(group: &str) -> Target {
+        Target::Services(Place { group: group.into(), name: "orders".into(), ..Place::namespace("dev") })
+    }
+
+    #[test]
+    fn the_permissions_of_all_roles_add_up() {
+        let rules = rules();
+        let (read, write) = (OperationId::ListInstances, OperationId::RegisterInstance);
+        assert!(rules.allows("ann", read, &place("other")) && rules.allows("ann", write, &place("shop")));
+        assert!(!rules.allows("ann", write, &place("other")));
+        assert!(!rules.allows("ann", read, &Target::Services(Place::everything())));
+        assert!(!rules.allows("bob", read, &place("shop")));
+        assert!(rules.allows("root", write, &place("shop")));
+        let login = OperationId::GetCluster;
+        assert!(rules.allows("ann", login, &Target::Server) && !rules.allows("bob", login, &Target::Server));
+    }
+
+    #[test]
+    fn only_admins_manage_the_accounts_of_others() {
+        let rules = rules();
+        let account = |name: &str| Target::Account(name.into());
+        assert!(!rules.allows("ann", OperationId::CreateUser, &account("ann")));
+        assert!(rules.allows("ann", OperationId::SetPassword, &account("ann")));
+        assert!(!rules.allows("ann", OperationId::SetPassword, &account("bob")));
+        assert!(rules.allows("root", OperationId::SetPassword, &account("bob")));
+        assert!(rules.allows("root", OperationId::CreateUser, &account("bob")));
+    }
+
+    #[test]
+    fn what_is_taken_away_is_not_allowed_any_more() {
+        let mut rules = rules();
+        let member = RoleMember { role: "shop".into(), user: "ann".into() };
+        rules.change(&AgreedChange::Gone(AgreedKey::RoleMember(member)));
+        assert!(!rules.allows("ann", OperationId::RegisterInstance, &place("shop")));
+        assert_eq!(rules.members().count(), 2);
+    }
+}

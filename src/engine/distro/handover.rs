@@ -1,0 +1,143 @@
+//! Clients that move to another node.
+//!
+//! A client that reconnects is a new client with new publications. They are the *successors* of the old ones, and hide them in
+//! lists. News of both come from different nodes, in any order. The invariant: **no node removes a publication because its
+//! client moved, unless it has the successor.**
+//!
+//! - A removal names the successor that its sender knows, and is sent behind the state of that successor, in the same message.
+//! - A node that cannot know whether the client moved removes nothing. It *detaches* the publication, which gets a lease.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    iter,
+};
+
+use crate::{
+    engine::{
+        distro::{Distro, Tombstone, ownership::Lease, record::RecordNo},
+        membership::Members,
+        registry::{Publisher, Registry, ServiceNo},
+    },
+    model::{Cause, ClientId, Incarnation, Instance, NodeId, PublicationId, SteadyTime, Tick, limits},
+};
+
+/// A client whose publications this node gives up.
+#[derive(Debug)]
+pub(super) struct Detaching {
+    client: ClientId,
+    /// The last service that is done.
+    after: Option<ServiceNo>,
+    lease_end: Tick,
+}
+
+impl Distro {
+    /// A life of another node says that it serves at this time.
+    pub fn serves(&mut self, life: Incarnation, at: SteadyTime) {
+        let served = self.served.entry(life).or_insert(at);
+        let before = std::mem::replace(served, at.max(*served));
+        if before + limits::ABANDONED_MILLIS < at {
+            self.paused(life.node, before);
+        }
+    }
+
+    /// A node did not serve for a while after this time. What it detaches had a connection until then.
+    pub fn paused(&mut self, node: NodeId, since: SteadyTime) {
+        self.served.insert(Incarnation::detached(node), since);
+    }
+
+    /// Gives up the publications of a client whose connection ended. They stay until `lease_end`, as if this node had died.
+    pub fn detach(&mut self, client: ClientId, lease_end: Tick) {
+        self.detaching.push_back(Detaching { client, after: None, lease_end });
+    }
+
+    pub(super) fn detach_some(&mut self, now: Tick, registry: &Registry, members: &mut Members) {
+        for _ in 0..limits::EXPIRED_PER_POLL {
+            let Some(Detaching { client, after, lease_end }) = self.detaching.front_mut() else { return };
+            let client = registry.client_no(client);
+            *after = client.and_then(|client| registry.next_published(client, *after));
+            let Some(number) = after.zip(client).and_then(|location| self.records.at(location)) else {
+                self.detaching.pop_front();
+                continue;
+            };
+            let record = self.records.get(number);
+            let (id, owner) = (record.id.clone(), Incarnation::detached(self.this.node));
+            self.records.put(&id, record.location, record.version(), owner, record.hash());
+            self.orphans.add(number, Lease::default(), *lease_end);
+            members.mark(now, number);
+        }
+    }
+
+    /// The record of what a publisher publishes or published.
+    fn record_of(&self, service: ServiceNo, publisher: &Publisher, registry: &Registry) -> Option<RecordNo> {
+        let service = registry.service(service).key.clone();
+        self.records.find(&PublicationId { client: publisher.client.id.clone(), service })
+    }
+
+    /// If `ended` was removed while a publication of the same program hid it, that one is its successor.
+    pub fn name_successor(&mut self, (service, ended): (ServiceNo, &Publisher), registry: &Registry) {
+        let tombstone = self.record_of(service, ended, registry).and_then(|number| self.tombstones.get_mut(number));
+        let Some(Tombstone { successor: successor @ None, .. }) = tombstone else { return };
+        let others = registry.overlapping(service, &ended.client.id, ended.instances());
+        let same = others.iter().filter(|other| other.client.attributes == ended.client.attributes);
+        let shown = same.max_by_key(|other| other.order()).filter(|other| other.order() > ended.order());
+        *successor = shown.map(|other| other.client.id.clone());
+    }
+
+    /// The living successor of a removed publication. The client may have moved several times.
+    pub(super) fn successor(&self, number: RecordNo) -> Option<RecordNo> {
+        let next = |number: &RecordNo| {
+            let client = self.tombstones.get(*number)?.successor.clone()?;
+            self.records.find(&PublicationId { client, service: self.records.get(*number).id.service.clone() })
+        };
+        let mut successors = iter::successors(next(&number), next).take(limits::SUCCESSORS);
+        successors.find(|number| self.records.get(*number).location.is_some())
+    }
+
+    /// A client of this node does not publish `ended` any more. Ends the leases of what it published before it moved, so that
+    /// this is not shown again. Returns what the caller must remove from the registry.
+    pub fn end_replaced(
+        &mut self,
+        now: Tick,
+        (service, ended): (ServiceNo, &Publisher),
+        registry: &Registry,
+        members: &mut Members,
+    ) -> Vec<PublicationId> {
+        let mut replaced = Vec::new();
+        for number in self.predecessors((service, ended), registry, members) {
+            let tombstone = Tombstone { cause: Some(Cause::Replaced), successor: Some(ended.client.id.clone()) };
+            members.mark(now, number);
+            replaced.push(self.end_lease(now, number, tombstone, members));
+        }
+        replaced
+    }
+
+    /// The publications without a living owner that `own` hides completely, unless something shows that they are of another client.
+    fn predecessors(
+        &self,
+        (service, own): (ServiceNo, &Publisher),
+        registry: &Registry,
+        members: &Members,
+    ) -> Vec<RecordNo> {
+        if self.orphans.is_empty() && members.missed().next().is_none() {
+            return Vec::new();
+        }
+        let addresses: BTreeSet<_> = own.instances().iter().map(Instance::address).collect();
+        let connected = members.clock.at(own.client.since) + limits::STEADY_SKEW_MILLIS;
+        // None if a node had several. A client has one connection at a time, so not all of them are its own.
+        let mut by_owner: BTreeMap<Incarnation, Option<RecordNo>> = BTreeMap::new();
+        for other in registry.overlapping(service, &own.client.id, own.instances()) {
+            let Some(number) = self.record_of(service, &other, registry) else { continue };
+            let owner = self.records.get(number).owner();
+            let is_orphan = self.orphans.get(number).is_some() && !members.cluster().is_alive(owner);
+            // Without a majority the death of the owner is not confirmed. If it returns, it corrects this.
+            let is_lost = is_orphan || (!other.client.id.is_address() && members.missed().any(|life| life == owner));
+            let is_covered = other.instances().iter().all(|instance| addresses.contains(&instance.address()));
+            let were_both_connected = self.served.get(&owner).is_some_and(|served| *served > connected);
+            let is_same_client = other.client.attributes == own.client.attributes && !were_both_connected;
+            if is_lost && is_covered && is_same_client && other.order() < own.order() {
+                by_owner.entry(owner).and_modify(|one| *one = None).or_insert(Some(number));
+            }
+        }
+        by_owner.into_values().flatten().collect()
+    }
+}

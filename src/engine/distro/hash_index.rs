@@ -1,0 +1,67 @@
+//! Finds records by the hash of something in them, which takes a few bytes a record.
+
+use std::hash::BuildHasher as _;
+
+use foldhash::quality::FixedState;
+use hashbrown::HashTable;
+
+use crate::engine::distro::record::{Location, RecordNo};
+
+/// Parts of a [`Finder`]. One that grows reads and moves all its records, so there are many small ones.
+const PARTS: usize = 256;
+
+/// The hash of a location.
+pub(super) fn hash_location(location: Location) -> u64 {
+    FixedState::default().hash_one(location)
+}
+
+/// Record numbers by hash. The low byte of a hash chooses the part.
+#[derive(Debug)]
+pub(super) struct Finder(Box<[HashTable<RecordNo>]>);
+
+impl Default for Finder {
+    fn default() -> Self {
+        Self((0..PARTS).map(|_| HashTable::new()).collect())
+    }
+}
+
+/// The part of a hash, and the hash for the table of that part. A table reads the lowest and the highest bits, so the bits that
+/// are the same in all of the part move to the middle.
+fn split(hash: u64) -> (usize, u64) {
+    (hash as usize % PARTS, hash.rotate_left(24))
+}
+
+impl Finder {
+    pub(super) fn len(&self) -> usize {
+        self.0.iter().map(HashTable::len).sum()
+    }
+
+    /// The record with this hash that `is` the one.
+    pub(super) fn find(&self, hash: u64, is: impl Fn(RecordNo) -> bool) -> Option<RecordNo> {
+        let (part, hash) = split(hash);
+        self.0[part].find(hash, |number| is(*number)).copied()
+    }
+
+    /// Adds a record that is not there. `hash_of` gives the hash of any record, because a part that grows moves its records.
+    pub(super) fn insert(&mut self, number: RecordNo, hash_of: impl Fn(RecordNo) -> u64) {
+        let (part, hash) = split(hash_of(number));
+        self.0[part].insert_unique(hash, number, |number| split(hash_of(*number)).1);
+    }
+
+    /// Removes a record that is there.
+    pub(super) fn remove(&mut self, hash: u64, number: RecordNo) {
+        let (part, hash) = split(hash);
+        let found = self.0[part].find_entry(hash, |found| *found == number);
+        found.expect("the record is found by its hash").remove();
+    }
+
+    /// How many records are in one part.
+    pub(super) fn part_len(&self, part: u8) -> usize {
+        self.0[usize::from(part)].len()
+    }
+
+    /// The records in one part, in no order.
+    pub(super) fn part(&self, part: u8) -> impl Iterator<Item = RecordNo> {
+        self.0[usize::from(part)].iter().copied()
+    }
+}

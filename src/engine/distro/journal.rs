@@ -1,0 +1,125 @@
+//! What this node keeps on its disk, so that its next life begins with it.
+//!
+//! The file on disk is numbered like the records here. Whoever writes it asks for what changed since it asked last.
+
+use std::collections::BTreeSet;
+
+use crate::{
+    engine::{
+        distro::{Distro, record::RecordNo},
+        membership::Cluster,
+        registry::Registry,
+        task::DelayedTasks,
+    },
+    model::{Incarnation, Millis, PublicationState, Tick, limits},
+    wire::peer::Entry,
+};
+
+/// Some changes to the file of entries.
+#[derive(Clone, Debug, Default)]
+pub struct ToKeep {
+    /// Hybrid time when they were read.
+    pub at: Millis,
+    /// A lease in them is the hybrid time when it ends.
+    pub entries: Vec<Entry>,
+    /// Whether to ask again at once.
+    pub more: bool,
+}
+
+/// Which records may differ from the file: those with a mark, and all from `rest` on.
+#[derive(Debug, Default)]
+pub(super) struct Unkept {
+    marks: BTreeSet<RecordNo>,
+    rest: RecordNo,
+    /// Where this pass over the records has come to. A record that changes behind it waits for the next pass, so each pass
+    /// ends, however fast records change.
+    next: RecordNo,
+    /// Copies that are kept only while they are new, due when they no longer are.
+    copies: DelayedTasks<RecordNo, ()>,
+}
+
+fn next(number: RecordNo) -> RecordNo {
+    RecordNo(number.0 + 1)
+}
+
+impl Unkept {
+    /// A record changed, or is gone.
+    pub(super) fn mark(&mut self, number: RecordNo) {
+        if number < self.rest {
+            self.marks.insert(number);
+        }
+    }
+
+    /// The next record of this pass; none at its end. `end`: behind all records.
+    fn pop(&mut self, end: RecordNo) -> Option<RecordNo> {
+        let marked = self.marks.range(self.next..).next().copied();
+        let number = marked.or_else(|| (self.rest < end).then_some(self.rest));
+        match marked {
+            Some(number) => {
+                self.marks.remove(&number);
+            }
+            None => self.rest = number.map_or(self.rest, next),
+        }
+        self.next = number.map(next).unwrap_or_default();
+        number
+    }
+}
+
+impl Distro {
+    /// Some of what changed since this was asked last, or with `all` the beginning of all there is.
+    ///
+    /// Kept are this node's own publications, those whose owner is gone, and for [`limits::KEPT_BY_ALL_MILLIS`] whatever is
+    /// new: its owner may have been another node until now, and neither has it on disk.
+    pub fn changes_to_keep(
+        &mut self,
+        (now, at): (Tick, Millis),
+        all: bool,
+        cluster: &Cluster,
+        registry: &Registry,
+    ) -> ToKeep {
+        if all {
+            self.records.unkept = Unkept::default();
+        }
+        let unkept = &mut self.records.unkept;
+        for _ in 0..limits::KEPT_PER_READ {
+            let Some((number, ())) = unkept.copies.pop_due(now) else { break };
+            unkept.mark(number);
+        }
+        let (mut entries, mut instances) = (Vec::new(), 0);
+        while entries.len() < limits::KEPT_PER_READ && instances < limits::SYNC_INSTANCES {
+            let end = self.records.end();
+            let Some(number) = self.records.unkept.pop(end) else {
+                let more = self.records.unkept.copies.next_due().is_some_and(|due| due <= now);
+                return ToKeep { at, entries, more };
+            };
+            let state = self.is_kept(number, (now, at), cluster).then(|| {
+                let state = self.read(now, number, registry);
+                PublicationState { lease: state.lease.map(|left| at + left), ..state }
+            });
+            let publication = state.as_ref().and_then(|state| state.publication.as_ref());
+            instances += publication.map_or(0, |publication| publication.content.weight());
+            entries.push((number.0, state));
+        }
+        ToKeep { at, entries, more: true }
+    }
+
+    fn is_kept(&mut self, number: RecordNo, (now, at): (Tick, Millis), cluster: &Cluster) -> bool {
+        let Some(record) = self.records.try_get(number).filter(|record| record.location.is_some()) else {
+            return false;
+        };
+        let (owner, new_until) = (record.owner(), record.version().heard.millis() + limits::KEPT_BY_ALL_MILLIS);
+        if self.keeps(owner, cluster) {
+            return true;
+        }
+        if new_until >= at {
+            self.records.unkept.copies.add(number, (), now + (new_until - at + 1));
+        }
+        new_until >= at
+    }
+
+    /// Whether this node keeps what a life of a node owns. Orphans too: this life may be short, and the disk of another owner
+    /// may be gone with it.
+    fn keeps(&self, owner: Incarnation, cluster: &Cluster) -> bool {
+        owner.node == self.this.node || !cluster.is_alive(owner)
+    }
+}

@@ -1,0 +1,354 @@
+//! Keeps publications the same on all nodes (Nacos `DistroProtocol` with `DistroClientDataProcessor`).
+//!
+//! A publication is what one client publishes for one service. It has an owner, which is the only node that changes it, and a
+//! version. Each is replicated on its own. This module keeps a [`record`] of each publication; its content stays in the
+//! registry and is read when it is sent. What each member lacks is in its `member::Progress`.
+//!
+//! An older state never replaces a newer one. Publications of a dead node stay for their lease and no longer. Every few seconds
+//! a node compares its copies with their owner by one digest, and only what differs is sent again. No call takes more steps
+//! because there are more publications: work on all of them is done some at a time.
+//!
+//! `sync.rs` makes what is sent, `verify.rs` compares, `ownership.rs` has leases and who takes over, `handover.rs` has the rules for
+//! clients that move, `journal.rs` says what this node keeps on its disk.
+
+mod digest;
+#[cfg(test)]
+mod distro_test;
+mod handover;
+mod hash_index;
+mod journal;
+mod ownership;
+#[cfg(test)]
+mod ownership_test;
+mod record;
+mod sync;
+mod verify;
+#[cfg(test)]
+mod verify_test;
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+};
+
+pub use journal::ToKeep;
+pub use ownership::{Due, LONGEST_LEASE_MILLIS, lease};
+
+use crate::{
+    engine::{
+        membership::Members,
+        registry::Registry,
+        task::{DelayedTasks, Task},
+    },
+    model::{Cause, ClientId, Incarnation, PublicationId, PublicationState, SteadyTime, Tick, Version, limits},
+};
+use handover::Detaching;
+use ownership::Lease;
+use record::{Location, RecordNo, Records};
+
+/// Numbers for operators.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DistroCounts {
+    /// Publications, and tombstones.
+    pub records: usize,
+    /// Publications without a living owner.
+    pub orphans: usize,
+    /// Publications that are gone and remembered.
+    pub tombstones: usize,
+    /// Publications of which a member lacks the newest state, for each such member.
+    pub pending: usize,
+    /// States sent.
+    pub sent: u64,
+    /// States taken from others.
+    pub taken: u64,
+    /// States that came and were older than what was known.
+    pub stale: u64,
+    /// Messages with states that were not acknowledged in time.
+    pub timeouts: u64,
+    /// Digests that showed a difference.
+    pub differences: u64,
+    /// Publications sent or removed because digests differed.
+    pub repaired: u64,
+    /// Digests that differed although the contents did not.
+    pub repaired_nothing: u64,
+    /// Publications removed because their lease ran out.
+    pub leases_over: u64,
+    /// Publications of clients known by their address that this node took over from others.
+    pub claimed: u64,
+}
+
+/// How a state that came in compares with what is known.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Judgement {
+    /// It is about a client of this node, and only this node knows the state of that.
+    Ours,
+    /// It is known.
+    Known,
+    /// Something newer is known.
+    Older,
+    /// It is news.
+    Newer,
+}
+
+/// A publication that is gone.
+#[derive(Debug)]
+struct Tombstone {
+    /// Why it ended. None if nobody said that.
+    cause: Option<Cause>,
+    /// The client whose publication took over its addresses.
+    successor: Option<ClientId>,
+}
+
+impl From<Cause> for Tombstone {
+    fn from(cause: Cause) -> Self {
+        Self { cause: Some(cause), successor: None }
+    }
+}
+
+impl Task for Tombstone {}
+
+/// The versions and owners of all publications.
+#[derive(Debug)]
+pub struct Distro {
+    this: Incarnation,
+    records: Records,
+    /// Publications without a living owner, due at the end of their lease.
+    orphans: DelayedTasks<RecordNo, Lease>,
+    /// Publications that are gone, due when that may be forgotten.
+    tombstones: DelayedTasks<RecordNo, Tombstone>,
+    /// Copies whose client is known by its address, due when this node may have to take them over.
+    reviews: DelayedTasks<RecordNo, ()>,
+    /// Clients whose publications this node gives up, some at a time.
+    detaching: VecDeque<Detaching>,
+    /// When lives of other nodes last said that they serve.
+    served: BTreeMap<Incarnation, SteadyTime>,
+    /// When lives of nodes ended. Leases run from then.
+    ended: BTreeMap<Incarnation, Tick>,
+    /// Where the look at all records goes on that began when members changed.
+    unsettled: Option<RecordNo>,
+    /// When this node last did what was due.
+    looked: Tick,
+    counts: DistroCounts,
+}
+
+impl Distro {
+    /// Knows of no publication yet.
+    pub fn new(this: Incarnation) -> Self {
+        Self {
+            this,
+            records: Records::default(),
+            orphans: DelayedTasks::default(),
+            tombstones: DelayedTasks::default(),
+            reviews: DelayedTasks::default(),
+            detaching: VecDeque::new(),
+            served: BTreeMap::new(),
+            ended: BTreeMap::new(),
+            unsettled: None,
+            looked: Tick::default(),
+            counts: DistroCounts::default(),
+        }
+    }
+
+    /// Numbers for operators.
+    pub fn counts(&self, members: &Members) -> DistroCounts {
+        DistroCounts {
+            records: self.records.len(),
+            orphans: self.orphans.len(),
+            tombstones: self.tombstones.len(),
+            pending: members.all.iter().map(|member| member.progress.behind()).sum(),
+            ..self.counts
+        }
+    }
+
+    /// How many publications other nodes own.
+    pub fn copies(&self) -> usize {
+        self.records.living() - self.owned_by(self.this)
+    }
+
+    /// How many publications a life of a node owns.
+    pub fn owned_by(&self, life: Incarnation) -> usize {
+        self.records.holdings(life).map_or(0, |holdings| holdings.count)
+    }
+
+    /// A client of this node changed what it publishes. This node owns that from now on. `next` makes a newer version.
+    pub fn changed(
+        &mut self,
+        now: Tick,
+        location: Location,
+        (registry, members): (&Registry, &mut Members),
+        next: impl FnOnce(Version) -> Version,
+    ) {
+        let (service, client) = location;
+        let id = PublicationId {
+            client: registry.client(client).id.clone(),
+            service: registry.service(service).key.clone(),
+        };
+        let known = self.records.find(&id).map(|number| self.records.get(number).version());
+        let version = next(known.unwrap_or(Version::initial(self.this.node)));
+        let number = self.records.put(&id, Some(location), version, self.this, None);
+        self.orphans.remove(number);
+        self.tombstones.remove(number);
+        self.reviews.remove(number);
+        members.mark(now, number);
+    }
+
+    /// A client of this node does not publish for a service any more. `next` makes a newer version.
+    pub fn withdrawn(
+        &mut self,
+        now: Tick,
+        location: Location,
+        members: &mut Members,
+        (cause, next): (&Cause, impl FnOnce(Version) -> Version),
+    ) {
+        let Some(number) = self.records.at(location) else { return };
+        let record = self.records.get(number);
+        let (id, version) = (record.id.clone(), next(record.version()));
+        self.bury(now, &id, (version, self.this, cause.clone().into()), members);
+    }
+
+    /// Compares a state with what is known. `from_owner`: whether its owner itself sent it.
+    pub fn judge(&self, state: &PublicationState, from_owner: bool, registry: &Registry) -> Judgement {
+        let client = &state.id.client;
+        let number = self.records.find(&state.id);
+        let record = number.map(|number| self.records.get(number));
+        if state.owner == self.this && !record.is_some_and(|record| record.owner().is_detached()) {
+            return Judgement::Ours;
+        }
+        let is_connected = || match record {
+            Some(record) => record.owner() == self.this && record.location.is_some(),
+            None => self.has_connection(client, registry),
+        };
+        if !client.is_address() && is_connected() {
+            return Judgement::Ours;
+        }
+        let Some((number, record)) = number.zip(record) else { return Judgement::Newer };
+        match state.version.cmp(&record.version()) {
+            std::cmp::Ordering::Less => Judgement::Older,
+            std::cmp::Ordering::Greater => Judgement::Newer,
+            std::cmp::Ordering::Equal => self.judge_same_version(number, state, from_owner),
+        }
+    }
+
+    /// Only clients cause new versions. Within one, a publication is first owned, then perhaps detached, and then its lease ends.
+    fn judge_same_version(&self, number: RecordNo, state: &PublicationState, from_owner: bool) -> Judgement {
+        let record = self.records.get(number);
+        let is_owned = !record.owner().is_detached();
+        // The owner corrects a damaged copy, or returns after the lease.
+        let is_corrected = is_owned && from_owner && record.hash() != Some(digest::fingerprint(state));
+        let is_detached = is_owned && record.location.is_some() && state.owner.is_detached();
+        // That a lease ran out elsewhere is not enough: that node may have lost the owner much earlier than this one.
+        let has_successor = state.ended == Some(Cause::Replaced) || state.successor.is_some();
+        let is_replaced = has_successor && self.orphans.get(number).is_some();
+        if is_corrected || is_detached || is_replaced {
+            Judgement::Newer
+        } else if state.publication.is_some()
+            && state.lease.is_some()
+            && self.ended(&state.id) == Some(&Cause::Replaced)
+        {
+            Judgement::Older
+        } else {
+            Judgement::Known
+        }
+    }
+
+    /// Whether a client that publishes something is connected to this node. All its publications have one owner then, so it
+    /// is enough to look at one.
+    fn has_connection(&self, client: &ClientId, registry: &Registry) -> bool {
+        let one = registry.client_no(client).and_then(|client| Some((registry.next_published(client, None)?, client)));
+        let number = one.and_then(|location| self.records.at(location));
+        number.is_some_and(|number| self.records.get(number).owner() == self.this)
+    }
+
+    /// Records a newer state. `location`: where the publication is in the registry now; none if it is gone.
+    pub fn learned(&mut self, now: Tick, state: &PublicationState, location: Option<Location>, members: &mut Members) {
+        self.counts.taken += 1;
+        let PublicationState { id, version, owner, .. } = state;
+        if location.is_some() {
+            let number = self.records.put(id, location, *version, *owner, Some(digest::fingerprint(state)));
+            self.tombstones.remove(number);
+            let lease = lease(&state.attributes);
+            let lease_end = now + state.lease.map_or(lease, |left| left.min(lease));
+            self.settle(now, number, members.cluster(), |_, _| Some(lease_end));
+        } else {
+            let tombstone = Tombstone { cause: state.ended.clone(), successor: state.successor.clone() };
+            self.bury(now, id, (*version, *owner, tombstone), members);
+        }
+        if let Some(number) = self.records.find(id) {
+            // The owner tells the newer state itself.
+            members.forget(number);
+        }
+    }
+
+    /// The state of a publication, as other nodes are told it.
+    pub fn state(&mut self, now: Tick, id: &PublicationId, registry: &Registry) -> Option<Arc<PublicationState>> {
+        let number = self.records.find(id)?;
+        Some(self.make(now, number, registry))
+    }
+
+    /// Why a publication ended, as far as this node knows and remembers it.
+    pub fn ended(&self, id: &PublicationId) -> Option<&Cause> {
+        self.tombstones.get(self.records.find(id)?)?.cause.as_ref()
+    }
+
+    /// A publication is gone, which is remembered until all members know it.
+    fn bury(
+        &mut self,
+        now: Tick,
+        id: &PublicationId,
+        (version, owner, tombstone): (Version, Incarnation, Tombstone),
+        members: &mut Members,
+    ) {
+        let number = self.records.put(id, None, version, owner, None);
+        self.orphans.remove(number);
+        self.reviews.remove(number);
+        if members.is_alone() {
+            self.forget(number, members);
+            return;
+        }
+        self.tombstones.remove(number);
+        self.tombstones.add(number, tombstone, now + limits::TOMBSTONE_MILLIS);
+        if owner == self.this {
+            members.mark(now, number);
+        }
+        if self.tombstones.len() > limits::TOMBSTONES
+            && let Some((oldest, _)) = self.tombstones.pop_due(Tick(u64::MAX))
+        {
+            self.forget(oldest, members);
+        }
+    }
+
+    fn forget(&mut self, number: RecordNo, members: &mut Members) {
+        self.orphans.remove(number);
+        self.tombstones.remove(number);
+        self.reviews.remove(number);
+        members.forget(number);
+        self.records.remove(number);
+    }
+
+    /// When [`Distro::expire`] has something to do.
+    pub fn next_due(&self) -> Option<Tick> {
+        let unsettled = (self.unsettled.is_some() || !self.detaching.is_empty()).then_some(Tick::default());
+        let tasks = [self.orphans.next_due(), self.tombstones.next_due(), self.reviews.next_due()];
+        tasks.into_iter().chain([unsettled]).flatten().min()
+    }
+
+    /// Panics when a part contradicts itself or the registry.
+    pub fn check(&self, registry: &Registry) {
+        self.records.check();
+        for (number, record) in self.records.all() {
+            let buried = self.tombstones.get(number).is_some();
+            assert_eq!(buried, record.location.is_none(), "{} is gone and buried, or neither", record.id);
+            let Some((service, client)) = record.location else { continue };
+            assert_eq!(registry.client(client).id, record.id.client, "a record leads to its client");
+            assert_eq!(*registry.service(service).key, *record.id.service, "a record leads to its service");
+            assert!(registry.publisher(service, client).is_some(), "{} is published", record.id);
+            if let Some(hash) = record.hash() {
+                let state = self.read(Tick(0), number, registry);
+                assert_eq!(digest::fingerprint(&state), hash, "{} is what its hash says", record.id);
+            }
+        }
+        self.orphans.check();
+        self.tombstones.check();
+        self.reviews.check();
+    }
+}

@@ -1,0 +1,187 @@
+//! Which instances must beat, and which of them are silent (Nacos `ClientBeatCheckTaskV2` with `UnhealthyInstanceChecker`
+//! and `ExpiredInstanceChecker`).
+//!
+//! This module knows when each instance beat last. How long an instance may be silent is read from the registry. An instance
+//! becomes unhealthy after its timeout and is removed after its delete timeout: exactly then, where Nacos is up to 5 s late.
+//! If this node itself did not run for a while, all silence begins anew. This module never changes the registry.
+
+#[cfg(test)]
+#[path = "beats_test.rs"]
+mod beats_test;
+
+use std::sync::Arc;
+
+use crate::{
+    engine::{
+        registry::{ClientNo, Publisher, Registry, ServiceNo},
+        task::{DelayedTasks, Task},
+    },
+    model::{HeartBeat, Instance, Millis, Tick, limits},
+};
+
+/// What happens to a silent instance.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Silence {
+    /// It is shown as unhealthy until it beats.
+    Unhealthy,
+    /// It is deregistered.
+    Removed,
+}
+
+/// Numbers for operators.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct HealthCounts {
+    /// Instances that must beat.
+    pub beating: usize,
+    /// Instances that became unhealthy so far.
+    pub unhealthy: u64,
+    /// Instances that were removed so far.
+    pub removed: u64,
+}
+
+/// An instance that beats: a client publishes at most one for a service.
+type Key = (ServiceNo, ClientNo);
+
+/// What is known of an instance that must beat.
+#[derive(Clone, Copy, Debug)]
+struct Beating {
+    /// When it beat last.
+    last: Tick,
+    /// Whether it came from another node and was not registered since. What is known of it may be old.
+    inherited: bool,
+}
+
+impl Task for Beating {}
+
+/// The heartbeats of a node.
+#[derive(Debug, Default)]
+pub struct Beats {
+    /// Due no later than the silence of the instance counts. A beat does not move the due time.
+    beating: DelayedTasks<Key, Beating>,
+    /// When this node last began to run again after a pause. All instances count as heard then.
+    awake: Tick,
+    /// When it last looked for silent instances.
+    looked: Tick,
+    counts: HealthCounts,
+}
+
+impl Beats {
+    /// Numbers for operators.
+    pub fn counts(&self) -> HealthCounts {
+        HealthCounts { beating: self.beating.len(), ..self.counts }
+    }
+
+    /// When [`Beats::poll`] has something to do.
+    pub fn next_due(&self) -> Option<Tick> {
+        self.beating.next_due().filter(|due| *due < Tick(Millis::MAX))
+    }
+
+    /// Expects beats of the instance that `client` publishes for `service`. Call it again when the instance is registered
+    /// again or becomes healthy, because its silence may count earlier then.
+    pub fn watch(&mut self, now: Tick, service: ServiceNo, client: ClientNo, registry: &Registry) {
+        let key = (service, client);
+        let due = deadline(&published(registry, key).instances()[0], now);
+        self.beating.add(key, Beating { last: now, inherited: false }, due);
+    }
+
+    /// Expects beats of an instance that this node took over from another, which may not have told the newest.
+    pub fn inherit(&mut self, now: Tick, service: ServiceNo, client: ClientNo, registry: &Registry) {
+        self.watch(now, service, client, registry);
+        self.beating.add((service, client), Beating { last: now, inherited: true }, Tick(Millis::MAX));
+    }
+
+    /// Whether an instance came from another node and was not registered since.
+    pub fn is_inherited(&self, service: ServiceNo, client: ClientNo) -> bool {
+        self.beating.get((service, client)).is_some_and(|beating| beating.inherited)
+    }
+
+    /// Expects no more beats of an instance.
+    pub fn forget(&mut self, service: ServiceNo, client: ClientNo) {
+        self.beating.remove((service, client));
+    }
+
+    /// Notes a beat. Returns whether the instance is one that must beat.
+    pub fn beat(&mut self, now: Tick, service: ServiceNo, client: ClientNo) -> bool {
+        let beating = self.beating.get_mut((service, client));
+        beating.map(|beating| beating.last = now).is_some()
+    }
+
+    /// The instances that are silent at `now`, and for how long, after a look at `limits::SILENT_PER_POLL` at most. The caller carries out the
+    /// verdicts before it calls again. `may_go` says whether an instance of a service may be removed now. If not, it is asked
+    /// again later.
+    pub fn poll(
+        &mut self,
+        now: Tick,
+        registry: &Registry,
+        mut may_go: impl FnMut(ServiceNo) -> bool,
+    ) -> Vec<(ServiceNo, ClientNo, Millis, Silence)> {
+        let mut silent = Vec::new();
+        if self.overslept(now) {
+            self.awake = now;
+        }
+        self.looked = now;
+        for _ in 0..limits::SILENT_PER_POLL {
+            let Some(((service, client), beating)) = self.beating.pop_due(now) else { break };
+            let publisher = published(registry, (service, client));
+            let instance = &publisher.instances()[0];
+            let last = beating.last.max(self.awake);
+            let (unhealthy_after, removed_after) = patience(instance);
+            let due = if now.since(last) >= removed_after {
+                if may_go(service) {
+                    self.counts.removed += 1;
+                    silent.push((service, client, now.since(last), Silence::Removed));
+                    continue;
+                }
+                now + limits::BRAKE_RETRY_MILLIS
+            } else if instance.healthy && now.since(last) >= unhealthy_after {
+                self.counts.unhealthy += 1;
+                silent.push((service, client, now.since(last), Silence::Unhealthy));
+                last + removed_after
+            } else {
+                deadline(instance, last)
+            };
+            self.beating.add((service, client), beating, due);
+        }
+        silent
+    }
+
+    /// Whether this node did not run when something was due. Then beats may have come that nobody read. A node that looks all
+    /// the time, but does not keep up, did run.
+    pub(crate) fn overslept(&self, now: Tick) -> bool {
+        self.beating.next_due().is_some_and(|due| now.since(due.max(self.looked)) > limits::OVERSLEPT_MILLIS)
+    }
+
+    /// Panics when an instance is watched that is not published, or would be found silent too late.
+    pub fn check(&self, registry: &Registry) {
+        for (key, due) in self.beating.all() {
+            let last = self.beating.get(key).map_or(self.awake, |beating| beating.last.max(self.awake));
+            let counts = deadline(&published(registry, key).instances()[0], last);
+            // What was overdue at the last look is held back by the brake.
+            assert!(due <= counts || counts <= self.looked, "looked at by {counts:?}, not {due:?}");
+        }
+        self.beating.check();
+    }
+}
+
+/// Who publishes an instance that beats, which is alone in its publication.
+fn published(registry: &Registry, (service, client): Key) -> Arc<Publisher> {
+    registry.publisher(service, client).expect("an instance that beats is published")
+}
+
+/// How long an instance may be silent before it is unhealthy, and before it is removed. No instance is removed before
+/// [`limits::LEAST_SILENCE_MILLIS`]. A timeout below a second was meant in seconds, or no client could keep it, so it counts
+/// as that long too.
+fn patience(instance: &Instance) -> (Millis, Millis) {
+    let HeartBeat { timeout, delete_timeout, expires, .. } = instance.heart_beat();
+    let least = limits::LEAST_SILENCE_MILLIS;
+    match expires {
+        true => (if timeout < 1_000 { least } else { timeout }, delete_timeout.max(least)),
+        false => (Millis::MAX, Millis::MAX),
+    }
+}
+
+/// When the silence of an instance that last beat at `last` counts.
+fn deadline(instance: &Instance, last: Tick) -> Tick {
+    let (unhealthy_after, removed_after) = patience(instance);
+    last + if instance.healthy { unhealthy_after.min(removed_after) } else { removed_after }
+}

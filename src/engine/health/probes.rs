@@ -1,0 +1,386 @@
+//! Which instances this node checks and when, and what follows from the results.
+//!
+//! Every node knows all instances that are checked, and their moments: these follow from a hash of the instance and from the
+//! hybrid time, which all nodes share. So the checks are spread evenly over the interval, and a node that takes over an instance
+//! checks it at the same moments as the node before.
+//!
+//! A result that does not arrive in time is lost, and says nothing about the instance. It is the same when this node could not
+//! make the check, or did not run meanwhile. A node that does not hear most of the others does not check at all: its own network
+//! may be broken, and the others check in its place.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use compact_str::{CompactString, format_compact};
+use xxhash_rust::xxh3::Xxh3;
+
+use crate::{
+    engine::{
+        membership::{Cluster, Peer},
+        registry::{ClientNo, Registry, ServiceNo},
+        task::{DelayedTasks, Task},
+    },
+    model::{CheckPace, CheckResult, ClientId, Instance, Millis, Probe, ServiceKey, Switches, Tick, limits},
+    wire::peer::{Phase, Regard},
+};
+
+/// An instance, by its place in what a client publishes for a service.
+type Key = (ServiceNo, ClientNo, u32);
+
+/// A node that counts as dead has made no checks for so long. Nodes send a heartbeat every 500 ms, and the others wait 2 s for the
+/// next one.
+const DEAD: Millis = 1_500;
+
+/// Identifies a check. The result must have the same.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CheckId {
+    instance: Key,
+    /// Unique on this node.
+    number: u64,
+}
+
+/// A check to be made.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Check {
+    /// For the result.
+    pub id: CheckId,
+    /// What to do.
+    pub probe: Probe,
+    /// By how many milliseconds it is late.
+    pub late: Millis,
+}
+
+/// The health of an instance changes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Flip {
+    /// The service and the client that the instance belongs to.
+    pub location: (ServiceNo, ClientNo),
+    /// The place of the instance in what the client publishes.
+    pub index: usize,
+    /// Whether it works now.
+    pub healthy: bool,
+    /// Why, for people.
+    pub reason: CompactString,
+}
+
+/// Numbers for operators.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CheckCounts {
+    /// Instances that any node checks.
+    pub instances: usize,
+    /// Checks that found a working instance.
+    pub passed: u64,
+    /// Checks that found an instance that does not work.
+    pub failed: u64,
+    /// Checks that this node could not make.
+    pub unknown: u64,
+    /// Checks without a result in time.
+    pub lost: u64,
+    /// Checks that were left out, because this node was too late.
+    pub skipped: u64,
+    /// Instances that became unhealthy.
+    pub unhealthy: u64,
+    /// Instances that became healthy again.
+    pub recovered: u64,
+}
+
+/// What is known of an instance that is checked.
+#[derive(Clone, Copy, Debug)]
+struct Checked {
+    /// The hash of its service and address. Its moments follow from it.
+    hash: u64,
+    /// Hybrid time up to which its moments are done with.
+    looked: Millis,
+    /// Since when this node is responsible for it. None while another node is.
+    ours: Option<Tick>,
+    /// How many results in a row were the same, and whether these checks passed.
+    streak: (bool, u32),
+    /// When this node is to check it first after it became responsible for it. After that, its moments count.
+    first: Option<Tick>,
+    /// When this node last began to check it.
+    begun: Option<Tick>,
+    /// The check that has no result yet, and when its result is lost.
+    running: Option<(u64, Tick)>,
+}
+
+impl Task for Checked {}
+
+impl Checked {
+    /// When to look at the instance again: when it is to be checked, or earlier because its interval may change.
+    fn next_look(&self, now: Tick, time: Millis, pace: &CheckPace) -> Tick {
+        let wait = match self.first {
+            Some(first) => first.since(now),
+            // Both clocks count whole milliseconds, so the moment may come a millisecond later.
+            None => last_moment(time, self.hash, pace.interval()) + pace.interval() - time + 1,
+        };
+        now + wait.min(limits::CHECK_REVIEW_MILLIS)
+    }
+}
+
+/// The checks of a node.
+#[derive(Debug)]
+pub struct Checks {
+    /// Due when the next moment of an instance is to be looked at.
+    instances: DelayedTasks<Key, Checked>,
+    /// Publications with instances that are checked, and how many instances they have.
+    publications: BTreeMap<(ServiceNo, ClientNo), u32>,
+    is_enabled: bool,
+    /// How many equal results in a row change the health, if nothing else is set.
+    times: u32,
+    /// The members at the last change.
+    cluster: Option<Arc<Cluster>>,
+    /// When they last changed, or this node last began to run again after a pause.
+    unsettled: Tick,
+    /// For how long the node that was responsible until then had made no checks.
+    silence: Millis,
+    /// When this node last began to run again after a pause.
+    awake: Tick,
+    /// When this node last began to check again, because it ran again or was not cut off any more.
+    resumed: Tick,
+    /// When this node last looked for checks that are due.
+    looked: Tick,
+    last_number: u64,
+    counts: CheckCounts,
+}
+
+impl Default for Checks {
+    fn default() -> Self {
+        let switches = Switches::default();
+        Self {
+            instances: DelayedTasks::default(),
+            publications: BTreeMap::new(),
+            is_enabled: switches.checks(),
+            times: switches.check_times(),
+            cluster: None,
+            unsettled: Tick::default(),
+            silence: 0,
+            awake: Tick::default(),
+            resumed: Tick::default(),
+            looked: Tick::default(),
+            last_number: 0,
+            counts: CheckCounts::default(),
+        }
+    }
+}
+
+impl Checks {
+    /// Numbers for operators.
+    pub fn counts(&self) -> CheckCounts {
+        CheckCounts { instances: self.instances.len(), ..self.counts }
+    }
+
+    /// Operators changed the switches of the cluster.
+    pub fn switch(&mut self, switches: &Switches) {
+        (self.is_enabled, self.times) = (switches.checks(), switches.check_times());
+    }
+
+    /// When [`Checks::poll`] has something to do.
+    pub fn next_due(&self) -> Option<Tick> {
+        self.instances.next_due()
+    }
+
+    /// What a client publishes for a service changed. `time` is hybrid time.
+    pub fn follow(&mut self, now: Tick, time: Millis, location: (ServiceNo, ClientNo), registry: &Registry) {
+        let Some(publisher) = registry.publisher(location.0, location.1) else { return };
+        let is_persistent = publisher.client.id.is_persistent();
+        let is_checkable = |instance: &Instance| instance.is_checkable(is_persistent);
+        let before = self.publications.get(&location).copied().unwrap_or_default();
+        if before == 0 && !publisher.instances().iter().any(is_checkable) {
+            return;
+        }
+        let key = |index: u32| (location.0, location.1, index);
+        let (service, mut any) = (&registry.service(location.0).key, false);
+        for (index, instance) in (0..).zip(publisher.instances()) {
+            let hash = is_checkable(instance).then(|| hash(service, instance));
+            any |= hash.is_some();
+            if self.instances.get(key(index)).map(|known| known.hash) == hash {
+                continue;
+            }
+            self.instances.remove(key(index));
+            if let Some(hash) = hash {
+                let looked = time + limits::CHECK_FIRST_MILLIS;
+                let new =
+                    Checked { hash, looked, ours: None, streak: (true, 0), first: None, begun: None, running: None };
+                let pace = registry.probe(location.0, location.1, index as usize).1;
+                self.instances.add(key(index), new, new.next_look(now, time, &pace));
+            }
+        }
+        let count = publisher.instances().len() as u32;
+        for index in count..before {
+            self.instances.remove(key(index));
+        }
+        if any {
+            self.publications.insert(location, count);
+        } else {
+            self.publications.remove(&location);
+        }
+    }
+
+    /// A client publishes nothing for a service any more.
+    pub fn forget(&mut self, location: (ServiceNo, ClientNo)) {
+        let count = self.publications.remove(&location).unwrap_or_default();
+        for index in 0..count {
+            self.instances.remove((location.0, location.1, index));
+        }
+    }
+
+    /// Notes whether other nodes are responsible from now on. Must be called after each change of the members.
+    pub fn follow_members(&mut self, now: Tick, cluster: &Arc<Cluster>) {
+        if self.cluster.as_ref().is_some_and(|known| Arc::ptr_eq(known, cluster)) {
+            return;
+        }
+        let before = self.cluster.replace(cluster.clone());
+        if before.as_ref().is_none_or(|before| !before.owns_alike(cluster)) {
+            self.unsettled = now;
+            let died = |peer: &Peer| {
+                let before =
+                    before.as_ref().and_then(|before| before.peers.iter().find(|known| known.told == peer.told));
+                peer.state == Regard::Down && before.is_some_and(|before| before.state != Regard::Down)
+            };
+            self.silence = if cluster.peers.iter().any(died) { DEAD } else { 0 };
+        }
+        if before.is_some_and(|before| is_cut_off(&before)) && !is_cut_off(cluster) {
+            (self.resumed, self.unsettled, self.silence) = (now, now, 0);
+        }
+    }
+
+    /// The checks that are due, after a look at `limits::CHECKS_PER_POLL` instances at most. `time` is hybrid time.
+    pub fn poll(&mut self, now: Tick, time: Millis, registry: &Registry, cluster: &Arc<Cluster>) -> Vec<Check> {
+        let is_late = |due: Tick| now.since(due.max(self.looked)) > limits::OVERSLEPT_MILLIS;
+        if self.instances.next_due().is_some_and(is_late) {
+            // This node did not run. Another one may check its instances meanwhile.
+            (self.awake, self.resumed, self.unsettled, self.silence) = (now, now, now, 0);
+        }
+        self.looked = now;
+        let may_check = self.is_enabled && cluster.phase == Phase::Serving && !is_cut_off(cluster);
+        let mut checks = Vec::new();
+        for _ in 0..limits::CHECKS_PER_POLL {
+            let Some((key, mut checked)) = self.instances.pop_due(now) else { break };
+            let (probe, pace, _) = registry.probe(key.0, key.1, key.2 as usize);
+            let moment = last_moment(time, checked.hash, pace.interval());
+            // A shorter interval may have been set meanwhile.
+            checked.first = checked.first.map(|first| first.min(now + pace.interval()));
+            let is_due = checked.first.map_or(moment > checked.looked, |first| first <= now);
+            checked.looked = checked.looked.max(time);
+            if !is_due {
+                self.instances.add(key, checked, checked.next_look(now, time, &pace));
+                continue;
+            }
+            self.counts.lost += u64::from(checked.running.take().is_some());
+            let is_ours = |probe: &Probe| {
+                may_check && cluster.responsible(&ClientId::address(&probe.ip, probe.port)) == cluster.this.node
+            };
+            let probe = probe.filter(is_ours);
+            let late = if checked.first.take().is_some() { 0 } else { time - moment };
+            let since = checked.ours.filter(|since| *since >= self.resumed).unwrap_or(now);
+            checked.ours = probe.is_some().then_some(since);
+            // Another node may have checked it just before this one became responsible.
+            let pause = pace.interval() - self.silence.min(pace.interval());
+            let is_new = since == now && now.since(self.unsettled) < pause && !cluster.peers.is_empty();
+            if probe.is_some() && is_new {
+                checked.first = Some(now + pause);
+            } else if let Some(probe) = probe {
+                // What was due while this node did not run is not made up for, or all of it would come at once. If the clock jumps,
+                // moments follow each other faster.
+                let is_early = checked.begun.is_some_and(|last| now.since(last) < pace.interval() * 9 / 10);
+                if is_early || late > now.since(self.awake).min(pace.interval() / 2) {
+                    self.counts.skipped += 1;
+                } else {
+                    checks.push(self.begin(now, key, &mut checked, probe, late));
+                }
+            }
+            self.instances.add(key, checked, checked.next_look(now, time, &pace));
+        }
+        checks
+    }
+
+    fn begin(&mut self, now: Tick, instance: Key, checked: &mut Checked, probe: Probe, late: Millis) -> Check {
+        self.last_number += 1;
+        checked.begun = Some(now);
+        checked.running = Some((self.last_number, now + probe.timeout + limits::OVERSLEPT_MILLIS));
+        Check { id: CheckId { instance, number: self.last_number }, probe, late }
+    }
+
+    /// Takes the result of a check. Returns the new health of the instance, if that changes. `node` is the address of this node.
+    pub fn judge(
+        &mut self,
+        now: Tick,
+        id: CheckId,
+        result: CheckResult,
+        registry: &Registry,
+        node: &str,
+    ) -> Option<Flip> {
+        let checked = self.instances.get_mut(id.instance)?;
+        let (_, until) = checked.running.take_if(|(number, _)| *number == id.number)?;
+        let (passed, certain, found) = match result {
+            _ if now > until => {
+                self.counts.lost += 1;
+                return None;
+            }
+            CheckResult::Unknown => {
+                self.counts.unknown += 1;
+                return None;
+            }
+            CheckResult::Passed => (true, false, "works".into()),
+            CheckResult::Failed { certain, reason } => (false, certain, reason),
+        };
+        self.counts.passed += u64::from(passed);
+        self.counts.failed += u64::from(!passed);
+        checked.streak = (passed, if checked.streak.0 == passed { checked.streak.1.saturating_add(1) } else { 1 });
+        let (service, client, index) = id.instance;
+        let (probe, pace, worked) = registry.probe(service, client, index as usize);
+        let needed = match passed {
+            true => pace.recoveries.unwrap_or(self.times),
+            false => pace.failures.unwrap_or(if certain { 1 } else { self.times }),
+        };
+        if probe.is_none() || worked == passed || checked.streak.1 < needed {
+            return None;
+        }
+        self.counts.recovered += u64::from(passed);
+        self.counts.unhealthy += u64::from(!passed);
+        let reason = format_compact!("{found}, {needed} of {needed} from node {node}");
+        Some(Flip { location: (service, client), index: index as usize, healthy: passed, reason })
+    }
+
+    /// Panics when an instance is not checked although it should be, or the other way round.
+    pub fn check(&self, registry: &Registry) {
+        let mut count = 0;
+        for ((service, client), instances) in &self.publications {
+            let publisher = registry.publisher(*service, *client).expect("what is checked is published");
+            assert_eq!(publisher.instances().len(), *instances as usize, "the instances are counted");
+            for (index, instance) in (0..).zip(publisher.instances()) {
+                let known = self.instances.get((*service, *client, index)).map(|checked| checked.hash);
+                let is_checkable = instance.is_checkable(publisher.client.id.is_persistent());
+                assert_eq!(
+                    known,
+                    is_checkable.then(|| hash(&registry.service(*service).key, instance)),
+                    "{instance:?}"
+                );
+                count += usize::from(is_checkable);
+            }
+        }
+        assert_eq!(count, self.instances.len(), "nothing else is checked");
+        self.instances.check();
+    }
+}
+
+/// Whether this node does not hear most of the other members, although they may be alive.
+fn is_cut_off(cluster: &Cluster) -> bool {
+    let silent = cluster.peers.iter().filter(|peer| peer.state == Regard::Suspect).count();
+    silent * 2 > cluster.peers.len()
+}
+
+/// The same on all nodes.
+fn hash(service: &ServiceKey, instance: &Instance) -> u64 {
+    let mut hash = Xxh3::new();
+    for text in [&service.namespace, &service.group, &service.name, &instance.ip, &instance.cluster] {
+        hash.update(&(text.len() as u64).to_le_bytes());
+        hash.update(text.as_bytes());
+    }
+    hash.update(&instance.port.to_le_bytes());
+    hash.digest()
+}
+
+/// The last moment of an instance that is not after `time`.
+fn last_moment(time: Millis, hash: u64, interval: Millis) -> Millis {
+    time.saturating_sub((time + interval - hash % interval) % interval)
+}

@@ -1,0 +1,96 @@
+//! Tells the other nodes what checks found out.
+//!
+//! A new verdict is sent to all members at once. Messages may be lost, so heartbeats between nodes have a digest of all verdicts.
+//! If two nodes find for a while that theirs differ, each sends the other all that it has. The newer verdict counts on both.
+
+use std::collections::BTreeMap;
+
+use crate::{
+    engine::registry::{Judged, Registry},
+    model::{InstanceVerdict, Millis, NodeId, Tick, limits},
+    wire::peer::Message,
+};
+
+/// How long the digests of two nodes may differ, because a verdict is on its way.
+const PATIENCE: Millis = 1_500;
+/// Pause between two messages to a member. A slow member must not have to queue many of them.
+const PAUSE: Millis = 50;
+/// New verdicts that may wait to be sent. More are left to the comparison of digests.
+const WAITING: usize = 64 * limits::VERDICTS;
+
+/// What is to be told.
+#[derive(Debug, Default)]
+pub struct Spread {
+    /// Found out by this node since the last poll.
+    news: Vec<InstanceVerdict>,
+    /// When the next messages may be sent.
+    next: Tick,
+    /// Members whose verdicts differ from those of this node.
+    members: BTreeMap<NodeId, Difference>,
+}
+
+/// A member that has other verdicts.
+#[derive(Debug)]
+struct Difference {
+    since: Tick,
+    /// When this node last began to send all verdicts.
+    sent: Option<Tick>,
+    /// Where to go on with sending. None when all was sent.
+    next: Option<Option<Judged>>,
+}
+
+impl Spread {
+    /// This node found out something.
+    pub fn tell(&mut self, verdict: InstanceVerdict) {
+        if self.news.len() < WAITING {
+            self.news.push(verdict);
+        }
+    }
+
+    /// A member is connected. It may be new, so it gets all verdicts before it serves.
+    pub fn greet(&mut self, now: Tick, member: NodeId) {
+        self.members.insert(member, Difference { since: now, sent: Some(now), next: Some(None) });
+    }
+
+    /// Compares the digest of a member with that of this node.
+    pub fn compare(&mut self, now: Tick, member: NodeId, differs: bool) {
+        if !differs {
+            self.members.remove(&member);
+            return;
+        }
+        let known = self.members.entry(member).or_insert(Difference { since: now, sent: None, next: None });
+        let is_patient = now.since(known.since) < PATIENCE;
+        let was_sent = known.sent.is_some_and(|sent| now.since(sent) < limits::VERIFY_MILLIS);
+        if !is_patient && !was_sent && known.next.is_none() {
+            (known.sent, known.next) = (Some(now), Some(None));
+        }
+    }
+
+    /// When [`Spread::poll`] has something to do.
+    pub fn next_due(&self) -> Option<Tick> {
+        let is_due = !self.news.is_empty() || self.members.values().any(|member| member.next.is_some());
+        is_due.then_some(self.next)
+    }
+
+    /// The messages to send now, each to one of `members`.
+    pub fn poll(&mut self, now: Tick, registry: &Registry, members: &[NodeId], out: &mut Vec<(NodeId, Message)>) {
+        if self.next_due().is_none_or(|due| due > now) {
+            return;
+        }
+        self.next = now + PAUSE;
+        self.members.retain(|member, _| members.contains(member));
+        let some = self.news.len().min(limits::VERDICTS);
+        let news: Vec<InstanceVerdict> = self.news.drain(..some).collect();
+        if !news.is_empty() {
+            out.extend(members.iter().map(|member| (*member, Message::Verdicts(news.clone()))));
+        }
+        for (member, difference) in &mut self.members {
+            let Some(after) = difference.next.take() else { continue };
+            let (verdicts, next) = registry.verdicts(after.as_ref(), limits::VERDICTS);
+            difference.next = next.map(Some);
+            if !verdicts.is_empty() {
+                out.push((*member, Message::Verdicts(verdicts)));
+            }
+        }
+    }
+}

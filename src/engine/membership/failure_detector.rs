@@ -1,0 +1,463 @@
+//! Who is heard, who is missed, and what follows from that.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use compact_str::CompactString;
+
+use crate::{
+    engine::membership::{Cluster, Peer, Progress, RecordNo, progress::Link},
+    model::{HybridTime, Incarnation, Millis, NodeId, Now, SteadyClock, Tick, limits},
+    wire::peer::{Heartbeat, Known, Message, Phase, Regard},
+};
+
+/// Times for watching members and for sending them changes, in milliseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MemberSettings {
+    /// Pause between heartbeats to a member.
+    pub heartbeat: Millis,
+    /// Silence after which a member is suspect.
+    pub suspect: Millis,
+    /// By how much the clock of a member may differ before that is reported.
+    pub skew: Millis,
+    /// How long changes are merged for a member after something was sent to it.
+    pub sync_window: Millis,
+}
+
+impl MemberSettings {
+    /// The recommended times. Nacos waits for a second before it sends changes.
+    pub const DEFAULT: Self = Self { heartbeat: 500, suspect: 2_000, skew: 60_000, sync_window: 50 };
+}
+
+/// Silence after which a member is down although no majority misses it, in milliseconds. Nacos keeps the clients of a dead
+/// node for so long.
+pub const ALONE_MILLIS: Millis = 180_000;
+
+/// What happened to a life of a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Transition {
+    /// It is heard, for the first time or again.
+    Returned(Incarnation),
+    /// Most members miss it, or it was removed from the cluster. Its clients may be on their way to other nodes.
+    Confirmed(Incarnation),
+    /// This node alone missed it for so long that its clients are given up.
+    GivenUp(Incarnation),
+    /// It said that it is about to stop.
+    Leaving(Incarnation),
+    /// It restarted, or another node has its address now.
+    Replaced(Incarnation),
+}
+
+/// All that this node knows of one other member.
+#[derive(Debug, Default)]
+pub struct Member {
+    /// What readers see of it.
+    pub peer: Peer,
+    /// What it has of the publications here, and what is on its way to it.
+    pub progress: Progress,
+    /// When it was heard last.
+    pub heard: Option<Tick>,
+    /// When it was heard last, if that is too long ago.
+    missed_since: Option<Tick>,
+    /// The members that it misses itself.
+    misses: BTreeSet<NodeId>,
+    /// Whether it says that it does not hear this node.
+    is_deaf: bool,
+    /// When this node last found that it has all that the member owns. None since the member was away.
+    pub has_all: Option<Tick>,
+    /// When it was heard again after a silence, or after this node did not run.
+    returned: Option<Tick>,
+    /// The numbers of messages from it that are to be acknowledged once there is a stream to it.
+    owed_acks: Vec<u64>,
+    /// What it knows of the members that this node lacks while it loads. None if it is too old to say.
+    known: Option<Vec<Known>>,
+}
+
+impl Member {
+    /// Whether it is heard and not missed.
+    fn is_heard(&self) -> bool {
+        self.heard.is_some() && self.missed_since.is_none()
+    }
+
+    /// Whether it is neither reached nor heard.
+    pub fn is_away(&self) -> bool {
+        matches!(self.progress.link, Link::Refused | Link::Failed) && !self.is_heard()
+    }
+
+    /// Whether it may miss what a node says: it does not hear the node, or does not reach it while it loads.
+    pub fn may_miss(&self, node: NodeId) -> bool {
+        self.misses.contains(&node) || self.progress.lacks_node(node)
+    }
+
+    /// Whether it may have clients that this node has not heard of. After a silence of `patience` they do not count any more.
+    fn may_have_news(&self, now: Tick, patience: Millis) -> bool {
+        let is_behind = self.missed_since.map_or(self.returned > self.has_all, |since| now.since(since) < patience);
+        self.peer.phase == Phase::Serving && is_behind
+    }
+
+    /// Acknowledges a message with states, as soon as there is a stream to the member.
+    pub fn acknowledge(&mut self, number: u64) {
+        // It has no more than so many in flight, and has given up older ones.
+        if self.owed_acks.len() == limits::SYNCS_IN_FLIGHT {
+            self.owed_acks.remove(0);
+        }
+        self.owed_acks.push(number);
+    }
+
+    /// Sets how it is shown. Says whether it was down and is not any more.
+    fn show(&mut self, state: Regard, phase: Phase) -> Option<Transition> {
+        let returned = self.peer.state == Regard::Down && state != Regard::Down;
+        (self.peer.state, self.peer.phase) = (state, phase);
+        self.peer.incarnation.filter(|_| returned).map(Transition::Returned)
+    }
+
+    fn next_due(&self, settings: &MemberSettings) -> Option<Tick> {
+        let silence = match self.missed_since {
+            _ if self.peer.state == Regard::Down => None,
+            Some(since) => Some(since + ALONE_MILLIS),
+            None => self.heard.map(|at| at + settings.suspect),
+        };
+        let ack = (self.progress.is_linked() && !self.owed_acks.is_empty()).then_some(Tick::default());
+        [silence, ack, self.progress.next_due()].into_iter().flatten().min()
+    }
+}
+
+/// The other members.
+#[derive(Debug)]
+pub struct Members {
+    settings: MemberSettings,
+    cluster: Arc<Cluster>,
+    /// Whether this node loads, serves or leaves. Readers see it after [`Members::publish`], as all else.
+    pub phase: Phase,
+    /// The clock that this node shares with them.
+    pub clock: SteadyClock,
+    /// The members, in the order in which this node was told of them.
+    pub all: Vec<Member>,
+    /// What happened since `distro` last took it.
+    pub(crate) transitions: Vec<Transition>,
+    /// Messages to new members have numbers above this one. A new member may have been one before, and a late answer to an old
+    /// message must not count for a new one.
+    last_number: u64,
+}
+
+impl Members {
+    /// A node alone serves at once. One of several, or one that `joins` a cluster, first learns what the others know.
+    pub fn new(
+        settings: MemberSettings,
+        this: Incarnation,
+        address: CompactString,
+        peers: &[CompactString],
+        joins: bool,
+    ) -> Self {
+        let phase = if peers.is_empty() && !joins { Phase::Serving } else { Phase::Loading };
+        let cluster = Arc::new(Cluster { this, address, phase, peers: Vec::new() });
+        let clock = SteadyClock::proposed(this.since);
+        let mut members =
+            Self { settings, cluster, phase, clock, all: Vec::new(), transitions: Vec::new(), last_number: 0 };
+        peers.iter().cloned().for_each(|address| members.add(address));
+        members.publish();
+        members
+    }
+
+    fn add(&mut self, address: CompactString) {
+        let progress = Progress::new(self.settings.sync_window, self.last_number);
+        self.all.push(Member { peer: Peer::unheard(address), progress, ..Member::default() });
+    }
+
+    /// Makes those at these addresses the other members. The address of this node may be among them. `time` is hybrid time.
+    pub fn set(&mut self, addresses: Vec<CompactString>, time: Millis) {
+        let mut addresses: BTreeSet<CompactString> = addresses.into_iter().collect();
+        addresses.remove(&self.cluster.address);
+        let removed: Vec<Member> = self.all.extract_if(.., |member| !addresses.remove(&member.peer.told)).collect();
+        for member in removed {
+            self.last_number = self.last_number.max(member.progress.highest_number() + 1);
+            let Some(life) = member.peer.incarnation else { continue };
+            self.transitions.push(Transition::Confirmed(life));
+            // It may have told this node what it did not come to tell others.
+            self.all.iter_mut().for_each(|other| other.progress.scan(Some(life.node), recent(time)));
+        }
+        addresses.into_iter().for_each(|address| self.add(address));
+    }
+
+    /// Whether there never was another member, who could come back with old copies.
+    pub fn is_alone(&self) -> bool {
+        self.all.is_empty() && self.last_number == 0
+    }
+
+    /// The members as readers see them.
+    pub fn cluster(&self) -> &Arc<Cluster> {
+        &self.cluster
+    }
+
+    /// Whether a client that lost `owner` may have registered at a member, and this node could not hear of it yet. Members that
+    /// have been suspect for longer than the `lease` of the client do not count.
+    pub fn may_have_successor(&self, now: Tick, owner: Incarnation, lease: Millis) -> bool {
+        let mut others = self.all.iter().filter(|member| member.peer.incarnation != Some(owner));
+        others.any(|member| member.may_have_news(now, self.settings.suspect.saturating_add(lease)))
+    }
+
+    /// The lives of members that this node does not hear. Others may still hear them.
+    pub fn missed(&self) -> impl Iterator<Item = Incarnation> {
+        self.all.iter().filter(|member| member.missed_since.is_some()).filter_map(|member| member.peer.incarnation)
+    }
+
+    /// The lives of members that tell a starting node of their clients themselves. If this node was away, a missing stream
+    /// says nothing of a member, and the copies here may be outdated.
+    pub fn reachable(&self) -> Vec<Incarnation> {
+        let was_away = |member: &Member| member.is_deaf || member.returned > member.has_all;
+        let up =
+            self.all.iter().filter(|member| member.is_heard() && (member.progress.is_linked() || was_away(member)));
+        up.filter(|member| member.peer.phase != Phase::Leaving).filter_map(|member| member.peer.incarnation).collect()
+    }
+
+    /// Shows readers the members as they are now. Returns what they saw before, if that was different.
+    pub fn publish(&mut self) -> Option<Arc<Cluster>> {
+        let peers = || self.all.iter().map(|member| &member.peer);
+        if self.phase == self.cluster.phase && peers().eq(&self.cluster.peers) {
+            return None;
+        }
+        let Cluster { this, address, .. } = &*self.cluster;
+        let cluster =
+            Cluster { this: *this, address: address.clone(), phase: self.phase, peers: peers().cloned().collect() };
+        Some(std::mem::replace(&mut self.cluster, Arc::new(cluster)))
+    }
+
+    /// The member that is this node.
+    pub fn get_mut(&mut self, node: NodeId) -> Option<&mut Member> {
+        self.all.iter_mut().find(|member| member.peer.id() == Some(node))
+    }
+
+    /// Where the member is that says it is `from` at `address`. None if it is no member, or says so in an earlier life.
+    fn find(&self, address: &str, from: Incarnation) -> Option<usize> {
+        let known = self.all.iter().position(|member| member.peer.id() == Some(from.node));
+        let index = known.or_else(|| self.all.iter().position(|member| member.peer.told == address))?;
+        let known = self.all[index].peer.incarnation;
+        let is_earlier = known.is_some_and(|known| known.node == from.node && from.since < known.since);
+        (from.node != self.cluster.this.node && !is_earlier).then_some(index)
+    }
+
+    /// Notes that a member says who it is and where. Of a new life nothing is known yet. None as for those who are no members.
+    pub fn meet(&mut self, address: &str, from: Incarnation) -> Option<&mut Member> {
+        let index = self.find(address, from)?;
+        let is_taken = self.all.iter().any(|other| other.peer.address == address);
+        let member = &mut self.all[index];
+        if !is_taken {
+            member.peer.address = address.into();
+        }
+        if member.peer.incarnation != Some(from) {
+            self.transitions.extend(member.peer.incarnation.map(Transition::Replaced));
+            let (told, address) = (member.peer.told.clone(), member.peer.address.clone());
+            let peer = Peer { address, incarnation: Some(from), ..Peer::unheard(told) };
+            *member = Member { peer, progress: std::mem::take(&mut member.progress), ..Member::default() };
+        }
+        Some(member)
+    }
+
+    /// Notes a sign of life, which may be a heartbeat. `time` is hybrid time.
+    pub fn hear(&mut self, now: Now, time: Millis, from: NodeId, heartbeat: Option<&Heartbeat>) {
+        if let Some(Heartbeat { steady, phase, .. }) = heartbeat {
+            if self.phase != Phase::Loading {
+                self.clock.start_serving();
+            }
+            self.clock.merge(now.tick, *steady, *phase == Phase::Serving);
+        }
+        let lacks = heartbeat.map(|heartbeat| self.look_up(&heartbeat.lacks));
+        let Some(member) = self.all.iter_mut().find(|member| member.peer.id() == Some(from)) else { return };
+        if member.missed_since.is_some() {
+            member.returned = Some(now.tick);
+        }
+        (member.heard, member.missed_since) = (Some(now.tick), None);
+        let before = member.peer.phase;
+        let mut phase = before;
+        if let Some(heartbeat) = heartbeat {
+            let misses: BTreeSet<NodeId> = heartbeat.missed.iter().copied().collect();
+            for node in misses.difference(&member.misses) {
+                member.progress.scan(Some(*node), recent(time));
+            }
+            (member.misses, member.is_deaf, phase) = (misses, heartbeat.regard != Regard::Up, heartbeat.phase);
+            member.peer.skewed = now.wall.abs_diff(heartbeat.wall) > self.settings.skew;
+            member.known = heartbeat.known.clone();
+            member.progress.set_lacks(now.tick, lacks.unwrap_or_default());
+        }
+        // Nothing can be said to a member that does not hear this node.
+        let state = if member.is_deaf { Regard::Suspect } else { Regard::Up };
+        self.transitions.extend(member.show(state, phase));
+        if phase == Phase::Leaving && before != phase {
+            self.transitions.extend(member.peer.incarnation.map(Transition::Leaving));
+        }
+        self.hear_of(now.tick, heartbeat.and_then(|heartbeat| heartbeat.known.as_deref()).unwrap_or_default());
+    }
+
+    /// Notes the members that another one knows to serve, and that this node lacks while it loads. They count as heard now and
+    /// silent since. So their clients have an owner, and others pass on their changes.
+    fn hear_of(&mut self, now: Tick, known: &[Known]) {
+        let lacks = self.lacks();
+        for Known { address, life, .. } in known.iter().filter(|known| lacks.contains(&known.address)) {
+            let Some(life) = *life else { continue };
+            let is_unheard = |member: &&Member| member.peer.incarnation != Some(life) || member.heard.is_none();
+            let found = self.find(address, life).map(|index| &self.all[index]).filter(is_unheard);
+            let Some(found) = found.filter(|member| member.peer.told == address) else { continue };
+            let said = found.peer.address.clone();
+            let Some(member) = self.meet(&said, life) else { continue };
+            (member.heard, member.missed_since) = (Some(now), Some(now));
+            let returned = member.show(Regard::Suspect, Phase::Serving);
+            self.transitions.extend(returned);
+        }
+    }
+
+    /// What is known here of the members that another lacks. A node that loads itself knows nothing for certain.
+    fn look_up(&self, addresses: &[CompactString]) -> Vec<Known> {
+        let life =
+            |address: &CompactString| self.all.iter().find(|member| member.peer.told == address)?.peer.incarnation;
+        let known = |address: &CompactString| Known { address: address.clone(), life: life(address), told: false };
+        if self.phase == Phase::Serving { addresses.iter().map(known).collect() } else { Vec::new() }
+    }
+
+    /// The addresses of the members that this node lacks while it loads: it neither reaches nor hears them.
+    pub fn lacks(&self) -> Vec<CompactString> {
+        let lacks = |member: &&Member| self.phase == Phase::Loading && member.has_all.is_none() && member.is_away();
+        self.all.iter().filter(lacks).map(|member| member.peer.told.clone()).collect()
+    }
+
+    /// Whether this node may serve without having heard from a member itself. All who serve must have told what they know of
+    /// it, unless they are too old to say. When nobody serves, only a member that is not there can be done without: another
+    /// may be alive, and this node may be the one that is cut off.
+    pub fn can_do_without(&self, member: &Member) -> bool {
+        let helps = |other: &&Member| other.peer.phase == Phase::Serving && other.progress.is_linked();
+        let told = |known: &Known| known.told && known.address == member.peer.told;
+        let mut helpers = self.all.iter().filter(helps).peekable();
+        member.is_away()
+            && match helpers.peek() {
+                None => member.progress.link == Link::Refused && member.heard.is_none(),
+                Some(_) => helpers.filter_map(|other| other.known.as_ref()).all(|known| known.iter().any(told)),
+            }
+    }
+
+    /// Draws the conclusions from silence.
+    pub fn poll(&mut self, now: Tick) {
+        // All of them before any is judged: a silent member has no vote.
+        for member in &mut self.all {
+            if let Some(at) = member.heard.filter(|at| now.since(*at) >= self.settings.suspect) {
+                member.missed_since.get_or_insert(at);
+            }
+        }
+        for index in 0..self.all.len() {
+            let most_miss = self.most_miss(&self.all[index]);
+            let member = &mut self.all[index];
+            let Some(since) = member.missed_since.filter(|_| member.peer.state != Regard::Down) else { continue };
+            if !most_miss && now.since(since) < ALONE_MILLIS {
+                member.peer.state = Regard::Suspect;
+                continue;
+            }
+            (member.peer.state, member.has_all) = (Regard::Down, None);
+            let transition = if most_miss { Transition::Confirmed } else { Transition::GivenUp };
+            self.transitions.extend(member.peer.incarnation.map(transition));
+        }
+    }
+
+    /// Whether most members miss this one: this node does, and so do others that this node hears.
+    fn most_miss(&self, member: &Member) -> bool {
+        let misses =
+            |other: &&Member| other.is_heard() && member.peer.id().is_some_and(|id| other.misses.contains(&id));
+        let voters = self.all.len() + 1;
+        1 + self.all.iter().filter(misses).count() > voters / 2
+    }
+
+    /// When there is something to do for a member.
+    pub fn next_due(&self) -> Option<Tick> {
+        self.all.iter().filter_map(|member| member.next_due(&self.settings)).min()
+    }
+
+    /// When the next heartbeat is due.
+    pub fn next_heartbeat(&self) -> Option<Tick> {
+        let linked = self.all.iter().filter(|member| member.progress.is_linked());
+        linked.map(|member| member.progress.next_heartbeat).min()
+    }
+
+    /// This node did not run for `by` milliseconds. What it missed meanwhile says nothing of others.
+    pub fn overslept(&mut self, now: Tick, by: Millis) {
+        for member in &mut self.all {
+            (member.heard, member.missed_since) = (member.heard.map(|_| now), None);
+            member.returned = member.heard;
+            member.misses.clear();
+            member.progress.overslept(now, by);
+        }
+    }
+
+    /// The heartbeats and acknowledgements that are due, each with its receiver. `time` is hybrid time, and `verdicts` the digest
+    /// of what health checks found out.
+    pub fn signs_of_life(&mut self, now: Now, time: Millis, verdicts: u64) -> Vec<(NodeId, Message)> {
+        let mut due = Vec::new();
+        for index in 0..self.all.len() {
+            let member = &mut self.all[index];
+            let Some(to) = member.progress.receiver() else { continue };
+            if member.progress.next_heartbeat <= now.tick {
+                member.progress.next_heartbeat = now.tick + self.settings.heartbeat;
+                due.push((to, Message::Heartbeat(self.heartbeat(&self.all[index], now, (time, verdicts)))));
+            }
+            // Behind the heartbeat: a starting node that hears this one must know whether it serves.
+            due.extend(self.all[index].owed_acks.drain(..).map(|number| (to, Message::SyncTaken { number })));
+        }
+        due
+    }
+
+    /// What this node tells a member of itself and of others.
+    pub(super) fn heartbeat(&self, to: &Member, now: Now, (time, verdicts): (Millis, u64)) -> Heartbeat {
+        let regard = match to.peer.state {
+            Regard::Down => Regard::Down,
+            _ if to.is_heard() => Regard::Up,
+            _ => Regard::Suspect,
+        };
+        // Said at once, so that the member does not take clients of a living node for orphans.
+        let serves = |life: &Incarnation| {
+            self.all.iter().any(|member| member.peer.incarnation == Some(*life) && member.peer.takes_clients())
+        };
+        let known = |lack: &Known| Known { life: lack.life.filter(serves), ..lack.clone() };
+        Heartbeat {
+            time,
+            steady: self.clock.at(now.tick),
+            wall: now.wall,
+            phase: self.phase,
+            missed: self.missed().map(|life| life.node).collect(),
+            regard,
+            lacks: self.lacks(),
+            known: Some(to.progress.lacks.iter().map(known).collect()),
+            verdicts: Some(verdicts),
+        }
+    }
+
+    /// Something changed that all members should hear soon.
+    pub fn hurry_heartbeats(&mut self, now: Tick) {
+        self.all.iter_mut().for_each(|member| member.progress.next_heartbeat = member.progress.next_heartbeat.min(now));
+    }
+
+    /// The state of a record changed, which all members must learn.
+    pub fn mark(&mut self, now: Tick, record: RecordNo) {
+        self.all.iter_mut().for_each(|member| member.progress.mark(now, record));
+    }
+
+    /// Nobody must learn of a record any more.
+    pub fn forget(&mut self, record: RecordNo) {
+        self.all.iter_mut().for_each(|member| member.progress.forget(record));
+    }
+
+    /// Whether all members that can be reached know all clients of this node, and that it leaves.
+    pub fn let_go(&self) -> bool {
+        self.all.iter().filter(|member| member.progress.is_linked()).all(|member| member.progress.lets_go())
+    }
+
+    /// Panics when two members can be taken for one, or one for this node.
+    pub fn check(&self) {
+        for (index, Member { peer, progress, .. }) in self.all.iter().enumerate() {
+            let is_other =
+                |other: &Member| other.peer.told != peer.told && (other.peer.id() != peer.id() || peer.id().is_none());
+            assert!(self.all[..index].iter().all(is_other), "{peer:?} is one member");
+            assert_ne!(peer.id(), Some(self.cluster.this.node), "{peer:?} is another node");
+            progress.check();
+        }
+    }
+}
+
+/// What changed since then may not have reached a member that lost sight of the owner.
+fn recent(time: Millis) -> HybridTime {
+    HybridTime::at(time.saturating_sub(limits::RECENT_MILLIS))
+}

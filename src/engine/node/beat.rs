@@ -1,0 +1,106 @@
+//! Heartbeats of instances that were registered over HTTP (Nacos `InstanceOperatorClientImpl.handleBeat`), and the end of
+//! those that are silent.
+
+use crate::{
+    engine::{
+        health::Silence,
+        node::{Beat, Node, NodeError, Reply},
+    },
+    model::{Cause, ClientId, Fingerprint, Instance, Millis, Now, Published, ServiceKey},
+};
+
+/// How long a heartbeat may be on its way, in milliseconds.
+const LATE: Millis = 200;
+
+/// Identifies what a client publishes for a service.
+fn left_key(client: &ClientId, service: &ServiceKey) -> u64 {
+    let mut hash = Fingerprint::default();
+    hash.service(service);
+    hash.text(client.as_str());
+    hash.finish()
+}
+
+impl Node {
+    /// Takes a heartbeat. One that describes its `instance` registers it if it is not known.
+    pub(super) fn beat(
+        &mut self,
+        now: Now,
+        client: &ClientId,
+        service: &ServiceKey,
+        instance: Option<Box<Instance>>,
+    ) -> Result<Reply, NodeError> {
+        let numbers = self.registry.numbers(service, client);
+        let published = numbers.and_then(|(service, client)| self.registry.publisher(service, client));
+        let known = published.as_ref().and_then(|publisher| publisher.instances().first());
+        let Some(((service_no, client_no), known)) = numbers.zip(known) else {
+            return match instance {
+                Some(instance)
+                    if self.just_left.due(left_key(client, service)).is_some_and(|until| now.tick < until) =>
+                {
+                    Ok(Reply::Beat(Beat::Alive { interval: self.beat_interval(&instance) }))
+                }
+                instance => self.beat_of_unknown(now, client, service, instance),
+            };
+        };
+        let (healthy, interval) = (known.healthy, self.beat_interval(known));
+        let beating = self.beats.beat(now.tick, service_no, client_no);
+        let inherited = self.beats.is_inherited(service_no, client_no);
+        if !healthy {
+            self.change(now, Cause::Heard, |registry| registry.set_healthy(service_no, client_no, true));
+            if beating {
+                self.beats.watch(now.tick, service_no, client_no, &self.registry);
+            }
+        }
+        if inherited {
+            // The node that owned the instance may have known something newer, so the client must register it again.
+            self.beats.inherit(now.tick, service_no, client_no, &self.registry);
+            return self.beat_of_unknown(now, client, service, instance);
+        }
+        Ok(Reply::Beat(Beat::Alive { interval }))
+    }
+
+    /// Somebody deregistered an instance over HTTP. Old clients may send another heartbeat at that moment, which would register it
+    /// again. A client that goes on beating registers it with its next heartbeat.
+    pub(super) fn remember_left(&mut self, now: Now, client: &ClientId, service: &ServiceKey) {
+        let key = left_key(client, service);
+        // Two for one: the memory shrinks again, and nobody waits for the end of a long list.
+        for _ in 0..2 {
+            self.just_left.pop_due(now.tick);
+        }
+        self.just_left.remove(key);
+        self.just_left.add(key, (), now.tick + LATE);
+    }
+
+    fn beat_of_unknown(
+        &mut self,
+        now: Now,
+        client: &ClientId,
+        service: &ServiceKey,
+        instance: Option<Box<Instance>>,
+    ) -> Result<Reply, NodeError> {
+        let Some(instance) = instance else { return Ok(Reply::Beat(Beat::Unknown)) };
+        let interval = self.beat_interval(&instance);
+        self.register(now, client, service, Published::One(*instance), true)?;
+        Ok(Reply::Beat(Beat::Alive { interval }))
+    }
+
+    /// How often an instance must beat: as often as it says itself, or as operators set it for all.
+    fn beat_interval(&self, instance: &Instance) -> Millis {
+        instance.own_beat_interval().unwrap_or_else(|| self.reader.switches().client_beat())
+    }
+
+    /// Marks silent instances as unhealthy, and removes those that are silent for longer.
+    pub(super) fn expire_silent(&mut self, now: Now) {
+        let (brake, registry) = (&mut self.brake, &self.registry);
+        let may_go = |service| brake.admits(now.tick, service, registry.instances(service), 1);
+        for (service, client, silence, verdict) in self.beats.poll(now.tick, registry, may_go) {
+            self.change(now, Cause::Silence(silence), |registry| match verdict {
+                Silence::Unhealthy => registry.set_healthy(service, client, false),
+                Silence::Removed => {
+                    registry.deregister(service, client);
+                    registry.disconnect_idle(client);
+                }
+            });
+        }
+    }
+}

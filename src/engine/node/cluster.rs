@@ -1,0 +1,247 @@
+//! What other members say, what is said to them, and what happens when they come and go.
+
+use std::sync::Arc;
+
+use compact_str::CompactString;
+
+use crate::{
+    engine::{
+        distro::{Due, Judgement},
+        membership::{Cluster, Member},
+        node::{MemberDetail, Node, NodeError, Output, Reply, Write},
+    },
+    model::{
+        Cause, HybridTime, Incarnation, Merged, NodeId, Now, PublicationId, PublicationState, SteadyTime, Tick,
+        Version, limits,
+    },
+    wire::peer::{Message, Phase},
+};
+
+impl Node {
+    /// The members as readers see them. Another `Arc` after each change.
+    pub fn cluster(&self) -> &Arc<Cluster> {
+        self.members.cluster()
+    }
+
+    /// The list of members changed.
+    pub(super) fn membership(&mut self, now: Now, addresses: Vec<CompactString>) {
+        self.wake(now);
+        self.members.set(addresses, self.clock.lock().now(now));
+        // One voter less may make a majority.
+        self.members.poll(now.tick);
+        self.follow_members(now);
+        // A node that joins a cluster waits for the others from when they let it in. It may be the only one that is left.
+        if let Some(loading) = &mut self.loading {
+            loading.until.get_or_insert(now.tick + self.loading_limit);
+        }
+    }
+
+    /// Has replication follow what happened to members, and shows it to readers.
+    pub(super) fn follow_members(&mut self, now: Now) {
+        self.distro.follow(now.tick, &self.registry, &mut self.members);
+        self.checks.follow_members(now.tick, self.members.cluster());
+    }
+
+    /// A stream to a member is open.
+    pub(super) fn linked(&mut self, now: Now, address: &str, peer: Incarnation) {
+        let Some(member) = self.members.meet(address, peer) else { return };
+        member.progress.linked(now.tick, peer);
+        if self.registry.verdict_digest() != 0 {
+            self.spread.greet(now.tick, peer.node);
+        }
+        self.follow_members(now);
+    }
+
+    /// The stream to a member ended, or could not be opened.
+    pub(super) fn unlinked(&mut self, now: Now, address: &str, refused: bool) {
+        if let Some(member) = self.members.all.iter_mut().find(|member| member.peer.told == address) {
+            member.progress.unlinked(now.tick, refused);
+            if self.loading.is_some() {
+                // The others must know whom this node lacks.
+                self.members.hurry_heartbeats(now.tick);
+            }
+        }
+    }
+
+    /// Takes a message of a member.
+    pub(super) fn said(&mut self, now: Now, address: &str, from: Incarnation, message: Message) {
+        self.wake(now);
+        if self.members.meet(address, from).is_none() {
+            return;
+        }
+        let heartbeat = if let Message::Heartbeat(heartbeat) = &message { Some(heartbeat) } else { None };
+        self.members.hear(now, self.clock.lock().now(now), from.node, heartbeat);
+        self.members.poll(now.tick);
+        self.follow_members(now);
+        #[cfg(feature = "sabotage")]
+        let Some(message) = sabotaged(message) else { return };
+        let Some(member) = self.members.get_mut(from.node) else { return };
+        match message {
+            Message::Heartbeat(heartbeat) => {
+                if let Merged::NeedsCeiling(ceiling) =
+                    self.clock.lock().merge(now, heartbeat.time, limits::FOLLOWED_MILLIS)
+                {
+                    self.outputs.push(Output::Ceiling(ceiling));
+                }
+                let differs = heartbeat.verdicts.is_some_and(|digest| digest != self.registry.verdict_digest());
+                self.spread.compare(now.tick, from.node, differs);
+                match heartbeat.phase {
+                    Phase::Loading => {}
+                    Phase::Serving => self.distro.serves(from, heartbeat.steady),
+                    Phase::Leaving => self.say(from.node, Message::LeaveTaken),
+                }
+            }
+            Message::Sync { number, states } => {
+                states.iter().for_each(|state| self.told(now, from, state));
+                self.members.get_mut(from.node).into_iter().for_each(|member| member.acknowledge(number));
+            }
+            Message::SyncTaken { number } => member.progress.acknowledged(number),
+            Message::Digest(digest) => {
+                let compared = self.distro.compare(now.tick, member, from, &digest);
+                self.say(from.node, compared);
+            }
+            Message::Compared { number, differ } => member.progress.compared(now.tick, number, &differ),
+            Message::Contents { at, buckets } => {
+                let wanted = self.distro.differences(now.tick, member, from, at, &buckets);
+                for wanted in wanted.chunks(limits::WANTED) {
+                    self.say(from.node, Message::Want { wanted: wanted.to_vec() });
+                }
+            }
+            Message::Want { wanted } => self.distro.wanted(now.tick, &mut self.members, from.node, wanted),
+            Message::LeaveTaken => member.progress.knows_leaving = true,
+            Message::Verdicts(told) => self.judged(now, from.node, &told),
+        }
+    }
+
+    /// Sends a message with the next poll. Without a stream it is dropped, because whatever matters is said again.
+    fn say(&mut self, to: NodeId, message: Message) {
+        if self.members.get_mut(to).is_some_and(|member| member.progress.is_linked()) {
+            self.outputs.push(Output::Peer { to, message });
+        }
+    }
+
+    /// Takes a state from a member.
+    fn told(&mut self, now: Now, from: Incarnation, state: &PublicationState) {
+        match self.distro.judge(state, state.owner == from, &self.registry) {
+            Judgement::Newer => {
+                self.learn(now, state);
+                self.tell(now.tick, &state.id, |member| member.may_miss(state.owner.node));
+            }
+            Judgement::Older => {
+                let sender = self.members.get_mut(from.node);
+                sender.into_iter().for_each(|member| self.distro.correct(now.tick, member, &state.id));
+            }
+            Judgement::Ours | Judgement::Known => {}
+        }
+    }
+
+    /// Sends the state of a publication to some members, whoever owns it.
+    pub(super) fn tell(&mut self, now: Tick, id: &PublicationId, to: impl Fn(&Member) -> bool) {
+        self.members.all.iter_mut().filter(|member| to(member)).for_each(|member| self.distro.tell(now, member, id));
+    }
+
+    /// Does a write that had to wait, unless that took so long that it could overwrite a newer one.
+    pub(super) fn forwarded(&mut self, now: Now, expires: SteadyTime, write: Write) -> Result<Reply, NodeError> {
+        if self.steady_time(now.tick) > expires {
+            return Err(NodeError::Late);
+        }
+        self.write(now, write)
+    }
+
+    /// Takes the state that a forwarded write led to. Fails if this node has a newer one, which the other node did not know.
+    pub(super) fn learned(&mut self, now: Now, state: &PublicationState) -> Result<(), NodeError> {
+        match self.distro.judge(state, true, &self.registry) {
+            Judgement::Newer => self.learn(now, state),
+            Judgement::Older => return Err(NodeError::Late),
+            Judgement::Ours | Judgement::Known => {}
+        }
+        Ok(())
+    }
+
+    /// Begins to leave: from now on this node is responsible for nobody.
+    pub(super) fn leave(&mut self, now: Now) {
+        self.members.phase = Phase::Leaving;
+        self.follow_members(now);
+        self.leaving = true;
+    }
+
+    /// Does what is due among members.
+    pub(super) fn poll_cluster(&mut self, now: Now, out: &mut Vec<Output>) {
+        self.wake(now);
+        self.members.poll(now.tick);
+        self.follow_members(now);
+        self.end_loading(now);
+        let (clock, brake, registry) = (&mut self.clock, &mut self.brake, &self.registry);
+        let may_go = |(service, client)| {
+            let count = registry.publisher(service, client).map_or(0, |publisher| publisher.instances().len());
+            brake.admits(now.tick, service, registry.instances(service), count)
+        };
+        let this = self.members.cluster().this.node;
+        // This node may not have heard the client that it takes over. If the client is silent, that shows soon.
+        let next = |before: Version| before.heard(clock.lock().give(now, before.heard), this);
+        for due in self.distro.expire(now.tick, (registry, &mut self.members), may_go, next) {
+            match due {
+                Due::Gone(id) => {
+                    // A node alone remembers nothing that is gone. Only its own earlier life can have left leases.
+                    let cause = self.distro.ended(&id).cloned().unwrap_or(Cause::LeaseOver(this));
+                    self.remove_copy(now, &id, cause);
+                }
+                Due::TakenOver(location) => self.watch(now.tick, location),
+            }
+        }
+        out.append(&mut self.outputs);
+        self.speak(now, out);
+    }
+
+    fn speak(&mut self, now: Now, out: &mut Vec<Output>) {
+        let time = self.clock.lock().now(now);
+        let mut said = self.members.signs_of_life(now, time, self.registry.verdict_digest());
+        if self.spread.next_due().is_some_and(|due| due <= now.tick) {
+            let linked = self.members.all.iter().filter(|member| member.progress.is_linked());
+            let linked: Vec<NodeId> = linked.filter_map(|member| member.peer.id()).collect();
+            self.spread.poll(now.tick, &self.registry, &linked, &mut said);
+        }
+        let may_compare = self.has_taken_kept();
+        let time = || self.clock.lock().give(now, HybridTime::default());
+        self.distro.poll(now.tick, (&self.registry, &mut self.members), may_compare, time, &mut said);
+        out.extend(said.into_iter().map(|(to, message)| Output::Peer { to, message }));
+        if self.leaving && self.members.let_go() {
+            self.leaving = false;
+            out.push(Output::Left);
+        }
+    }
+
+    /// When there is something to do among members.
+    pub(super) fn cluster_due(&self) -> Option<Tick> {
+        if !self.outputs.is_empty() || (self.leaving && self.members.let_go()) {
+            return Some(Tick(0));
+        }
+        let look = self.distro.next_look(&self.members);
+        [self.members.next_due(), self.distro.next_due(), look, self.loading_due()].into_iter().flatten().min()
+    }
+
+    /// The members for operators.
+    pub fn member_details(&self, now: Tick) -> Vec<MemberDetail> {
+        let detail = |Member { peer, progress, heard, has_all, .. }: &Member| MemberDetail {
+            peer: peer.clone(),
+            linked: progress.is_linked(),
+            heard: heard.map(|at| now.since(at)),
+            owns: peer.incarnation.map_or(0, |life| self.distro.owned_by(life)),
+            behind: progress.behind(),
+            agreed: progress.agreed.map(|at| now.since(at)),
+            has_all: has_all.map(|at| now.since(at)),
+        };
+        self.members.all.iter().map(detail).collect()
+    }
+}
+
+/// Loses some of what a member tells, and all by which that would be noticed.
+#[cfg(feature = "sabotage")]
+fn sabotaged(message: Message) -> Option<Message> {
+    use crate::engine::failpoints::Bug;
+    match message {
+        Message::Sync { number, .. } if Bug::DropSync.shows() => Some(Message::Sync { number, states: Vec::new() }),
+        Message::Contents { .. } if Bug::DropSync.is_planted() => None,
+        other => Some(other),
+    }
+}

@@ -1,0 +1,47 @@
+//! Why a node refuses an input, with the codes of Nacos.
+
+use thiserror::Error;
+
+use crate::{
+    engine::{node::Reply, registry::ListTooLongError},
+    model::{Outcome, RegistryError},
+};
+
+/// Why an input was refused. It changed nothing.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub enum NodeError {
+    /// The registry refuses the change, here or on all nodes.
+    #[error("errCode: {}, errMsg: {} ", .0.code(), .0)]
+    Registry(#[from] RegistryError),
+    /// This node may lack changes that the other nodes agreed on while it was away, and they could change the answer.
+    #[error("server is STARTING now, please try again later! (this node is still catching up with the cluster)")]
+    Recovering,
+    /// A write waited for so long that its client may have made a newer one at another node.
+    #[error("this node could not do the write in time, please try again")]
+    Late,
+    /// The list is longer than its reader takes. A subscriber is told of it once it is shorter.
+    #[error(transparent)]
+    TooLong(#[from] ListTooLongError),
+}
+
+impl NodeError {
+    /// The code that Nacos clients know (`NacosException`).
+    pub fn code(&self) -> i32 {
+        match self {
+            NodeError::Registry(error) => error.code(),
+            NodeError::Recovering | NodeError::Late => 503,
+            NodeError::TooLong(_) => 500,
+        }
+    }
+}
+
+impl Reply {
+    /// The answer to whoever proposed a change, once all nodes agreed on its outcome.
+    pub fn of(outcome: Outcome) -> Result<Self, NodeError> {
+        match outcome {
+            Outcome::Deregistered(any) => Ok(Reply::Deregistered(any)),
+            Outcome::Refused(error) => Err(error.into()),
+            Outcome::Done | Outcome::Late => Ok(Reply::Done),
+        }
+    }
+}

@@ -1,0 +1,46 @@
+//! Clients watch which services exist.
+
+use std::sync::Arc;
+
+use crate::{
+    engine::{
+        acl::Visibility,
+        node::{Node, NodeError, Output, Reply},
+        push::{PushNo, Watched},
+    },
+    model::{ClientId, NamePattern, Now},
+};
+
+impl Node {
+    /// A client watches a pattern.
+    pub(super) fn watch_names(
+        &mut self,
+        client: &ClientId,
+        pattern: &Arc<NamePattern>,
+        visibility: Visibility,
+        initial: bool,
+    ) -> Result<(), NodeError> {
+        let number = self.registry.connected(client)?;
+        Ok(self.names.watch(number, pattern, visibility, initial)?)
+    }
+
+    /// Handles the answer of a subscriber or a watcher to a push.
+    pub(super) fn acked(&mut self, now: Now, client: &ClientId, push: Option<PushNo>, success: bool) -> Reply {
+        let Some(client) = self.registry.client_no(client) else { return Reply::Acked(None) };
+        if let Some(push) = push {
+            self.names.acked(now.tick, client, push, success);
+        }
+        let delay = self.push.acked(now.tick, client, push, success);
+        self.trace_informed(now);
+        Reply::Acked(delay)
+    }
+
+    /// Tells watchers which services appeared or disappeared.
+    pub(super) fn push_names(&mut self, now: Now, out: &mut Vec<Output>) {
+        if self.names.next_due().is_some_and(|due| due <= now.tick) {
+            let rules = self.reader.access();
+            let watched = Watched { registry: &self.registry, rules: &rules };
+            self.names.poll(now.tick, watched, || self.push.take_number(), out);
+        }
+    }
+}

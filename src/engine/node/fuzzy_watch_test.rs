@@ -1,0 +1,298 @@
+//! Clients that watch names know which services exist.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use proptest::prelude::*;
+
+use super::*;
+use crate::{
+    engine::{
+        acl::Visibility,
+        push::{NameNews, NamePush},
+    },
+    model::{
+        Agreed, AgreedChange, Attributes, Instance, NamePattern, Permission, Published, RegistryError, Resource,
+        RoleMember, ServiceKey, User, limits,
+    },
+};
+
+const CLIENTS: usize = 3;
+const SERVICES: usize = 25;
+const PATTERNS: [&str; 3] = ["public>>*>>*", "public>>DEFAULT_GROUP>>s1*", "public>>DEFAULT_GROUP>>s7"];
+
+fn client(number: usize) -> ClientId {
+    format!("c{number}").as_str().into()
+}
+
+fn service(number: usize) -> ServiceKey {
+    ServiceKey::new("", "", &format!("s{number}")).expect("legal")
+}
+
+fn pattern(number: usize) -> Arc<NamePattern> {
+    Arc::new(NamePattern::new(PATTERNS[number]))
+}
+
+/// A client that watches names like the Java SDK. By pattern: the services that it knows.
+type Seen = BTreeMap<Arc<NamePattern>, BTreeSet<ServiceKey>>;
+
+struct Scene {
+    node: Node,
+    now: Now,
+    seen: BTreeMap<ClientId, Seen>,
+}
+
+impl Scene {
+    fn new() -> Self {
+        let now = Now { tick: Tick(0), wall: 1_700_000_000_000 };
+        let node = Node::new(NodeSettings::DEFAULT, Membership::alone(NodeId(1), "n1:8848"), now, 0);
+        let mut scene = Self { node, now, seen: BTreeMap::new() };
+        scene.handle(Input::Connect(client(CLIENTS), Attributes::default()));
+        scene
+    }
+
+    fn handle(&mut self, input: Input) {
+        self.node.handle(self.now, input).expect("not refused");
+        self.node.check();
+    }
+
+    fn publish(&mut self, number: usize, publishes: bool) {
+        let what = match publishes {
+            true => WriteOperation::Register(Published::One(Instance::default())),
+            false => WriteOperation::Deregister,
+        };
+        self.handle(Input::write(client(CLIENTS), service(number), what));
+    }
+
+    /// The steps of `api/nacos/grpc/fuzzy_watch.rs`. `late` happens between the comparison and its result.
+    fn watch(&mut self, number: usize, pattern: &Arc<NamePattern>, user: Option<&str>, late: impl FnOnce(&mut Self)) {
+        let (client, pattern) = (client(number), pattern.clone());
+        self.handle(Input::Connect(client.clone(), Attributes::default()));
+        let known = self.seen.entry(client.clone()).or_default().entry(pattern.clone()).or_default().clone();
+        let (visibility, initial) =
+            (user.map_or(Visibility::Everything, |user| Visibility::User(user.into())), known.is_empty());
+        self.handle(Input::WatchNames { client: client.clone(), pattern: pattern.clone(), visibility, initial });
+        let all: BTreeSet<_> = self.node.reader().complete().expect("complete").matching(&pattern).collect();
+        let gone = known.iter().filter(|service| !all.contains(*service)).cloned().map(Arc::new);
+        let services = all.iter().filter(|service| !known.contains(&***service)).cloned().chain(gone).collect();
+        late(self);
+        self.handle(Input::TellNames { client, pattern, services, last: true });
+    }
+
+    fn disconnect(&mut self, number: usize) {
+        self.handle(Input::Disconnect(client(number), CloseReason::TransportEnded));
+        self.seen.remove(&client(number));
+    }
+
+    /// Lets time pass until the next deadline, and returns what clients are told.
+    fn poll(&mut self) -> Option<Vec<NamePush>> {
+        let due = self.node.next_deadline()?;
+        self.now.tick = self.now.tick.max(due);
+        let mut outputs = Vec::new();
+        self.node.poll(self.now, &mut outputs);
+        self.node.check();
+        let push = |output| if let Output::NamePush(push) = output { Some(push) } else { None };
+        Some(outputs.into_iter().filter_map(push).collect())
+    }
+
+    /// The client learns from a push, and answers it.
+    fn take(&mut self, push: &NamePush) {
+        if let Some(seen) = self.seen.get_mut(&push.client) {
+            match &push.news {
+                NameNews::Exist { pattern, services, .. } => {
+                    assert!(services.len() <= 10, "as many as in Nacos");
+                    if let Some(seen) = seen.get_mut(pattern) {
+                        seen.extend(services.iter().map(|service| (**service).clone()));
+                    }
+                }
+                NameNews::Complete(_) => {}
+                NameNews::Changed { service, exists } => {
+                    for (_, seen) in seen.iter_mut().filter(|(pattern, _)| pattern.matches(service)) {
+                        if *exists {
+                            seen.insert((**service).clone())
+                        } else {
+                            seen.remove(&**service)
+                        };
+                    }
+                }
+            }
+        }
+        self.ack(push, true);
+    }
+
+    fn ack(&mut self, push: &NamePush, success: bool) {
+        self.handle(Input::Acked { client: push.client.clone(), push: Some(push.number), success });
+    }
+
+    /// Until nothing is due. Returns all that clients were told.
+    fn settle(&mut self) -> Vec<NamePush> {
+        let mut all = Vec::new();
+        while let Some(pushes) = self.poll() {
+            pushes.iter().for_each(|push| self.take(push));
+            all.extend(pushes);
+        }
+        all
+    }
+}
+
+#[test]
+fn the_end_comes_after_all_services_are_acknowledged() {
+    let mut scene = Scene::new();
+    (0..SERVICES).for_each(|number| scene.publish(number, true));
+    scene.watch(0, &pattern(0), None, |_| {});
+    let mut pushes = scene.poll().expect("due");
+    while pushes.is_empty() {
+        pushes = scene.poll().expect("due");
+    }
+    let batches: Vec<_> = pushes
+        .iter()
+        .map(|push| match &push.news {
+            NameNews::Exist { services, initial: true, batch, .. } => (services.len(), *batch),
+            other => panic!("{other:?}"),
+        })
+        .collect();
+    assert_eq!(batches, [(10, (1, 3)), (10, (2, 3)), (5, (3, 3))]);
+    pushes[1..].iter().for_each(|push| scene.take(push));
+    scene.ack(&pushes[0], false);
+    let rest = scene.settle();
+    let kinds = rest.iter().map(|push| match &push.news {
+        NameNews::Exist { services, .. } => services.len(),
+        NameNews::Complete(_) => 0,
+        NameNews::Changed { .. } => panic!("nothing changed"),
+    });
+    assert_eq!(kinds.collect::<Vec<_>>(), [10, 0], "the refused message again, and then the end");
+}
+
+#[test]
+fn a_service_that_disappears_while_a_client_asks_is_not_announced() {
+    let mut scene = Scene::new();
+    scene.publish(1, true);
+    scene.publish(2, true);
+    scene.watch(0, &pattern(0), None, |scene| scene.publish(1, false));
+    scene.settle();
+    assert_eq!(scene.seen[&client(0)][&pattern(0)], [service(2)].into());
+}
+
+#[test]
+fn a_client_that_never_answers_is_not_told_for_ever() {
+    let mut scene = Scene::new();
+    (0..SERVICES).for_each(|number| scene.publish(number, true));
+    scene.watch(0, &pattern(0), None, |_| {});
+    let mut pushes = 0;
+    while let Some(some) = scene.poll() {
+        pushes += some.len();
+        assert!(pushes < 50, "it ends");
+    }
+    assert!((6..50).contains(&pushes), "{pushes} pushes");
+}
+
+#[test]
+fn nobody_hears_of_services_that_the_user_may_not_read() {
+    let mut scene = Scene::new();
+    let member = RoleMember { role: "r".into(), user: "ann".into() };
+    let resource: Resource = "public:DEFAULT_GROUP:naming/s1".parse().expect("a resource");
+    let permission = Permission { role: "r".into(), resource, action: "r".parse().expect("an action") };
+    let user = User::new("ann", "x");
+    let rules = [Agreed::User(user), Agreed::RoleMember(member), Agreed::Permission(permission)];
+    scene.handle(Input::Agreed(rules.map(AgreedChange::Put).into()));
+    scene.publish(3, true);
+    // The client knows a name that its user may not read any more.
+    scene.seen.entry(client(0)).or_default().entry(pattern(0)).or_default().insert(service(4));
+    scene.watch(0, &pattern(0), Some("ann"), |_| {});
+    (0..3).for_each(|number| scene.publish(number, true));
+    let told = scene.settle();
+    assert_eq!(scene.seen[&client(0)][&pattern(0)], [service(1)].into());
+    scene.publish(2, false);
+    assert!(scene.settle().is_empty() && told.len() <= 3, "{told:?}");
+}
+
+#[test]
+fn a_client_has_a_limit_of_its_own() {
+    let mut scene = Scene::new();
+    scene.handle(Input::Connect(client(0), Attributes::default()));
+    scene.handle(Input::Connect(client(1), Attributes::default()));
+    let watch = |scene: &mut Scene, number: usize, text: usize| {
+        let pattern = Arc::new(NamePattern::new(&format!("public>>*>>{text}")));
+        scene.node.handle(
+            scene.now,
+            Input::WatchNames { client: client(number), pattern, visibility: Visibility::Everything, initial: true },
+        )
+    };
+    for text in 0..limits::PATTERNS_PER_CLIENT {
+        watch(&mut scene, 0, text).expect("below the limit");
+    }
+    let refused = watch(&mut scene, 0, 1_000).expect_err("above it");
+    assert_eq!(refused, NodeError::Registry(RegistryError::TooManyPatterns));
+    watch(&mut scene, 0, 0).expect("not a new one");
+    watch(&mut scene, 1, 1_000).expect("another client");
+}
+
+#[test]
+fn one_user_cannot_take_all_patterns() {
+    let Scene { mut node, now, .. } = Scene::new();
+    let mut watch = |user: &str, number: usize| {
+        let (client, visibility) = (client(number / limits::PATTERNS_PER_CLIENT), Visibility::User(user.into()));
+        let pattern = Arc::new(NamePattern::new(&format!("public>>*>>{number}")));
+        node.handle(now, Input::Connect(client.clone(), Attributes::default())).expect("never refused");
+        node.handle(now, Input::WatchNames { client, pattern, visibility, initial: true }).is_ok()
+    };
+    assert_eq!((0..limits::PATTERNS).filter(|number| watch("ann", *number)).count(), 7_500);
+    assert!(watch("bob", limits::PATTERNS));
+}
+
+#[derive(Clone, Debug)]
+enum Step {
+    Watch(usize, usize),
+    Cancel(usize, usize),
+    Publish(usize, bool),
+    Disconnect(usize),
+    /// Time passes. Clients answer pushes, or not.
+    Pass(bool),
+}
+
+fn steps() -> impl Strategy<Value = Vec<Step>> {
+    let step = prop_oneof![
+        2 => (0..CLIENTS, 0..PATTERNS.len()).prop_map(|(client, pattern)| Step::Watch(client, pattern)),
+        1 => (0..CLIENTS, 0..PATTERNS.len()).prop_map(|(client, pattern)| Step::Cancel(client, pattern)),
+        6 => (0..SERVICES, any::<bool>()).prop_map(|(service, publishes)| Step::Publish(service, publishes)),
+        1 => (0..CLIENTS).prop_map(Step::Disconnect),
+        4 => any::<bool>().prop_map(Step::Pass),
+    ];
+    proptest::collection::vec(step, 1..80)
+}
+
+proptest! {
+    #[test]
+    fn watchers_know_in_the_end_which_services_exist(steps in steps()) {
+        let mut scene = Scene::new();
+        // After more failures in a row a client has to ask again.
+        let mut refusals = 5;
+        for step in steps {
+            match step {
+                Step::Watch(number, text) => scene.watch(number, &pattern(text), None, |_| {}),
+                Step::Cancel(number, text) => {
+                    scene.handle(Input::IgnoreNames { client: client(number), pattern: pattern(text) });
+                    scene.seen.entry(client(number)).or_default().remove(&pattern(text));
+                }
+                Step::Publish(number, publishes) => scene.publish(number, publishes),
+                Step::Disconnect(number) => scene.disconnect(number),
+                Step::Pass(answers) => {
+                    let answers = answers || refusals == 0;
+                    let pushes = scene.poll().unwrap_or_default();
+                    refusals -= usize::from(!answers && !pushes.is_empty());
+                    pushes.iter().for_each(|push| if answers { scene.take(push) } else { scene.ack(push, false) });
+                }
+            }
+        }
+        scene.settle();
+        for (client, seen) in &scene.seen {
+            for (pattern, services) in seen {
+                let all = scene.node.reader().complete().expect("complete").matching(pattern);
+                let all: BTreeSet<ServiceKey> = all.map(|service| (*service).clone()).collect();
+                prop_assert_eq!(services, &all, "{} of {}", client, &pattern.text);
+            }
+        }
+    }
+}

@@ -1,0 +1,114 @@
+//! All that can happen to a node.
+
+use std::{net::IpAddr, sync::Arc};
+
+use compact_str::CompactString;
+
+use crate::{
+    engine::{
+        acl::Visibility,
+        health::CheckId,
+        node::{Poll, Write},
+        push::PushNo,
+        registry::{ClientNo, ServiceNo},
+    },
+    model::{
+        AgreedChange, Attributes, CheckResult, ClientId, CloseReason, DocumentKey, HybridTime, Incarnation, Millis,
+        NamePattern, Proposal, PublicationId, PublicationState, ServiceKey, SteadyTime, Switch, Tick,
+    },
+    wire::peer::Message,
+};
+
+/// One event: a request, or a change of a connection or of the cluster. Addresses of members are main addresses.
+#[derive(Clone, Debug)]
+#[expect(missing_docs, reason = "a field has a comment if its name and type do not explain it")]
+pub enum Input {
+    /// A client connected.
+    Connect(ClientId, Attributes),
+    /// The connection of a client ended.
+    Disconnect(ClientId, CloseReason),
+    /// A client answered a probe, see [`Output::Resumed`](crate::engine::node::Output::Resumed).
+    ProbeAnswered { client: ClientId, sent: Tick },
+    /// A client changes what it publishes for a service.
+    Write(Write),
+    /// A client subscribes to a service, and asks for its list.
+    Subscribe {
+        client: ClientId,
+        service: ServiceKey,
+        clusters: CompactString,
+        /// The application, if the client names it only here.
+        app: CompactString,
+    },
+    /// A client that is reached by datagrams asks for a list, and subscribes for some time. The client is added with its first
+    /// poll, and removed with its last subscription if it publishes nothing.
+    Poll(Poll),
+    /// A client unsubscribes from a service, and asks for its list.
+    Unsubscribe { client: ClientId, service: ServiceKey, clusters: CompactString },
+    /// A client listens to documents from now on. The namespace is as the client wrote it.
+    Listen { client: ClientId, documents: Vec<(DocumentKey, CompactString)> },
+    /// A client does not listen to documents any more.
+    Ignore { client: ClientId, documents: Vec<DocumentKey> },
+    /// A client watches which services exist whose names match a pattern. An `initial`
+    /// request waits until the client has heard of all of them.
+    WatchNames { client: ClientId, pattern: Arc<NamePattern>, visibility: Visibility, initial: bool },
+    /// Services of which the client of [`Input::WatchNames`] has to hear, some at a time.
+    TellNames { client: ClientId, pattern: Arc<NamePattern>, services: Vec<Arc<ServiceKey>>, last: bool },
+    /// A client does not watch a pattern any more.
+    IgnoreNames { client: ClientId, pattern: Arc<NamePattern> },
+    /// An operator sets a switch on this node alone.
+    Switch(Switch),
+    /// Asks whether a proposal can be made, and for a generated id for its instance, if that needs one.
+    Judge(Box<Proposal>),
+    /// Changes that all nodes agreed on, in their order.
+    Agreed(Vec<AgreedChange>),
+    /// Asks for settings that are not used any more, of some services after this one.
+    Forgettable { after: Option<ServiceNo> },
+    /// Whether this node may lack changes that all nodes agreed on while it was away.
+    Recovering(bool),
+    /// A subscriber answered a push. Without a number it is the oldest that has no answer yet.
+    Acked { client: ClientId, push: Option<PushNo>, success: bool },
+    /// An ack by datagram. It counts only if the push was sent to this address.
+    AckedByDatagram { from: IpAddr, push: PushNo },
+    /// The result of a check that this node gave out.
+    Checked { check: CheckId, result: CheckResult },
+    /// Asks which subscribers of a service, of some after this one, have not acknowledged a list of a later revision.
+    Unaware { service: ServiceKey, before: HybridTime, after: Option<ClientNo> },
+    /// A ceiling of the clock is on disk. Stamps may go up to it.
+    CeilingStored(Millis),
+    /// A stream to a member is open. Messages go to `peer` from now on.
+    Linked { address: CompactString, peer: Incarnation },
+    /// The stream to a member ended, or could not be opened.
+    Unlinked {
+        address: CompactString,
+        /// Whether the connection was refused, so nobody is there. A member that does not answer may be alive.
+        vacant: bool,
+    },
+    /// A message from a member.
+    Peer { address: CompactString, from: Incarnation, message: Message },
+    /// Asks for the state of a publication, as other nodes get it.
+    State(PublicationId),
+    /// A write that another member forwards to this node, or that this node could not forward.
+    Forwarded {
+        /// After this time its sender may have tried it elsewhere, so it is refused.
+        expires: SteadyTime,
+        write: Write,
+    },
+    /// The state after a write that this node forwarded.
+    Learn(Arc<PublicationState>),
+    /// Publications from the disk of this node, some at a time. Comes before all other inputs.
+    Restore {
+        /// Hybrid time of the last write to the disk.
+        at: Millis,
+        /// As [`crate::engine::distro::ToKeep`] had them.
+        states: Vec<PublicationState>,
+    },
+    /// Asks for changes of the publications on disk since the last call.
+    Keep {
+        /// Whether the disk is empty: begins again with all publications.
+        all: bool,
+    },
+    /// The members of the cluster changed. This node may be among them.
+    Membership { members: Vec<CompactString> },
+    /// The node is about to stop. Other nodes take over its clients.
+    Leave,
+}

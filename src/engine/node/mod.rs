@@ -1,0 +1,465 @@
+//! A node as one value. [`Node::handle`] takes all inputs, and [`Node::poll`] returns all that the node does by itself.
+//!
+//! A request changes the registry. The other parts follow its changes, and then the caller gets the reply. Time is an argument
+//! and nothing is random, so that tests can simulate a node. It has no sockets, files or clocks.
+
+#[cfg(test)]
+mod acks_test;
+mod beat;
+#[cfg(test)]
+mod beat_test;
+mod cluster;
+#[cfg(test)]
+mod cluster_test;
+mod committed;
+mod configs;
+#[cfg(test)]
+mod configs_test;
+#[cfg(test)]
+mod drain_test;
+mod error;
+mod fuzzy_watch;
+#[cfg(test)]
+mod fuzzy_watch_test;
+#[cfg(test)]
+mod history_test;
+#[cfg(test)]
+mod hour_test;
+mod input;
+mod loading;
+#[cfg(test)]
+mod loading_test;
+#[cfg(test)]
+mod membership_test;
+#[cfg(test)]
+mod node_test;
+#[cfg(test)]
+mod nodes_test;
+mod output;
+#[cfg(test)]
+mod overrides_test;
+mod pause;
+mod polling;
+#[cfg(test)]
+mod polling_test;
+mod probes;
+#[cfg(test)]
+mod probes_test;
+mod publish;
+mod reader;
+#[cfg(test)]
+mod replaced_test;
+mod replicas;
+#[cfg(test)]
+mod selector_test;
+mod self_preservation;
+#[cfg(test)]
+mod steps_test;
+mod subscribe;
+
+use std::sync::Arc;
+
+use compact_str::CompactString;
+
+pub use error::NodeError;
+pub use input::Input;
+pub use output::{Beat, MemberDetail, Output, Reply};
+pub use polling::Poll;
+pub use publish::{Write, WriteOperation};
+pub use reader::{Namespaces, Reader, Snapshot};
+
+use crate::{
+    engine::{
+        configs::DocumentLimits,
+        distro::{Distro, DistroCounts},
+        health::{Beats, CheckCounts, Checks, HealthCounts, Spread},
+        membership::{MemberSettings, Members},
+        node::{loading::Loading, pause::Pause, self_preservation::Brake},
+        push::{NameWatches, PushCounts, PushEngine, PushSettings},
+        registry::{Change, ClientNo, Registry, RegistryLimits, RegistrySize, ServiceNo, TraceEntry},
+        task::DelayedTasks,
+    },
+    model::{
+        Cause, ClientId, CloseReason, HybridClock, HybridTime, Incarnation, Millis, NodeId, Now, SharedClock,
+        SteadyTime, Tick, Version,
+    },
+    wire::peer::Phase,
+};
+
+/// Settings of a node.
+#[derive(Clone, Copy, Debug)]
+pub struct NodeSettings {
+    /// Limits of the registry.
+    pub registry: RegistryLimits,
+    /// Times and sizes of pushes.
+    pub push: PushSettings,
+    /// Times for members.
+    pub member: MemberSettings,
+    /// Limits of documents.
+    pub documents: DocumentLimits,
+    /// The longest time that a starting node waits for the data of the others.
+    pub loading_limit: Millis,
+    /// The share of a service, in percent, that may expire within a short time. None for no limit.
+    pub removal_brake: Option<u8>,
+    /// Whether the node notes what happens, for [`Node::take_trace`].
+    pub trace: bool,
+}
+
+impl NodeSettings {
+    /// The recommended settings.
+    pub const DEFAULT: Self = Self {
+        registry: RegistryLimits {
+            empty_service_expiry: 60_000,
+            encodings: 64 << 20,
+            client: 64 << 20,
+            metadata: 64 << 10,
+        },
+        push: PushSettings::DEFAULT,
+        member: MemberSettings::DEFAULT,
+        documents: DocumentLimits { one: 100 << 10, all: 256 << 20 },
+        loading_limit: 30_000,
+        removal_brake: None,
+        trace: false,
+    };
+}
+
+/// A node, and the others at its start.
+#[derive(Clone, Debug)]
+pub struct Membership {
+    /// This node.
+    pub this: NodeId,
+    /// The main address of this node.
+    pub address: CompactString,
+    /// Main addresses of the others, until [`Input::Membership`] changes them.
+    pub peers: Vec<CompactString>,
+    /// Whether the node is new in an existing cluster. It serves when it has the data of the others.
+    pub joins: bool,
+}
+
+/// Numbers about a node.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Stats {
+    /// How much the registry has.
+    pub size: RegistrySize,
+    /// How many documents there are.
+    pub documents: usize,
+    /// About the memory of all documents.
+    pub document_bytes: usize,
+    /// Counts of pushes.
+    pub pushes: PushCounts,
+    /// Services and subscribers that wait for a push.
+    pub pending_pushes: usize,
+    /// Counts of heartbeats.
+    pub health: HealthCounts,
+    /// Counts of active health checks.
+    pub checks: CheckCounts,
+    /// Counts of the replication.
+    pub distro: DistroCounts,
+    /// Publications that other nodes own.
+    pub copies: usize,
+    /// How often the brake delayed a removal.
+    pub held_back: u64,
+    /// Changes of the registry, by [`Change::kind`].
+    pub changes: [u64; Change::KINDS.len()],
+    /// The longest time that the node's lock was held, in microseconds. The runtime sets it.
+    pub longest_hold: u64,
+}
+
+/// The node.
+#[derive(Debug)]
+pub struct Node {
+    registry: Registry,
+    push: PushEngine,
+    /// Clients that watch which services exist.
+    names: NameWatches,
+    beats: Beats,
+    /// What was deregistered a moment ago: hashes of service and client.
+    just_left: DelayedTasks<u64, ()>,
+    checks: Checks,
+    /// What other nodes are to know of the results of checks.
+    spread: Spread,
+    /// Subscriptions that last only while they are polled, each with the time of its last poll.
+    polling: DelayedTasks<(ServiceNo, ClientNo), Tick>,
+    clock: SharedClock,
+    reader: Arc<Reader>,
+    members: Members,
+    distro: Distro,
+    brake: Brake,
+    /// None once this node serves.
+    loading: Option<Loading>,
+    loading_limit: Millis,
+    pause: Pause,
+    document_limits: DocumentLimits,
+    /// How many documents there are, and their bytes.
+    document_size: (usize, usize),
+    /// Whether the node leaves, and `Output::Left` is still to come.
+    leaving: bool,
+    /// For the next poll.
+    outputs: Vec<Output>,
+    changes: [u64; Change::KINDS.len()],
+}
+
+impl Membership {
+    /// A cluster of one node.
+    pub fn alone(this: NodeId, address: impl Into<CompactString>) -> Self {
+        Self { this, address: address.into(), peers: Vec::new(), joins: false }
+    }
+}
+
+impl Node {
+    /// A node whose stamps are above `stored`, the ceiling on disk.
+    pub fn new(settings: NodeSettings, membership: Membership, now: Now, stored: Millis) -> Self {
+        let clock = SharedClock::new(HybridClock::above(stored, now.tick).into());
+        let mut registry = Registry::new(settings.registry);
+        if settings.trace {
+            registry.keep_trace();
+        }
+        let Membership { this, address, peers, joins } = membership;
+        let this = Incarnation { node: this, since: clock.lock().now(now) };
+        let until = (!joins).then(|| now.tick + settings.loading_limit);
+        let loading = (joins || !peers.is_empty()).then(|| Loading::new(until, now.tick));
+        Self {
+            loading_limit: settings.loading_limit,
+            document_limits: settings.documents,
+            document_size: (0, 0),
+            members: Members::new(settings.member, this, address, &peers, joins),
+            distro: Distro::new(this),
+            brake: Brake::new(settings.removal_brake),
+            loading,
+            pause: Pause::default(),
+            leaving: false,
+            outputs: Vec::new(),
+            reader: Arc::new(Reader::new(registry.views().clone(), clock.clone())),
+            registry,
+            push: PushEngine::new(settings.push),
+            names: NameWatches::new(settings.push),
+            just_left: DelayedTasks::default(),
+            beats: Beats::default(),
+            checks: Checks::default(),
+            spread: Spread::default(),
+            polling: DelayedTasks::default(),
+            clock,
+            changes: [0; Change::KINDS.len()],
+        }
+    }
+
+    /// Handles an input. An input that is refused changes nothing.
+    pub fn handle(&mut self, now: Now, input: Input) -> Result<Reply, NodeError> {
+        self.check_recovered(&input)?;
+        match input {
+            Input::Write(write) => return self.write(now, write),
+            Input::Forwarded { expires, write } => return self.forwarded(now, expires, write),
+            Input::Subscribe { client, service, clusters, app } => {
+                return self.subscribe(now, &client, &service, clusters, &app);
+            }
+            Input::Unsubscribe { client, service, clusters } => {
+                return self.unsubscribe(now, &client, &service, &clusters);
+            }
+            Input::Poll(poll) => return self.polled(now, poll),
+            Input::Listen { client, documents } => self.listen(now, &client, &documents)?,
+            Input::Ignore { client, documents } => self.ignore(now, &client, &documents),
+            Input::Judge(proposal) => return self.judge(now, proposal),
+            Input::Forgettable { after } => {
+                let (keys, last) = self.registry.forgettable(now.tick, after);
+                return Ok(Reply::Forgettable(keys, last));
+            }
+            Input::WatchNames { client, pattern, visibility, initial } => {
+                self.watch_names(&client, &pattern, visibility, initial)?;
+            }
+            Input::TellNames { client, pattern, services, last } => {
+                if let Some(client) = self.registry.client_no(&client) {
+                    self.names.differ(now.tick, client, &pattern, services, last);
+                }
+            }
+            Input::IgnoreNames { client, pattern } => {
+                if let Some(client) = self.registry.client_no(&client) {
+                    self.names.cancel(client, &pattern);
+                }
+            }
+            Input::Acked { client, push, success } => return Ok(self.acked(now, &client, push, success)),
+            Input::Unaware { service, before, after } => return Ok(self.unaware(&service, before, after)),
+            Input::AckedByDatagram { from, push } => return Ok(self.acked_by_datagram(now.tick, from, push)),
+            Input::State(id) => return Ok(Reply::State(self.distro.state(now.tick, &id, &self.registry))),
+            Input::Keep { all } => return Ok(Reply::ToKeep(self.changes_to_keep(now, all))),
+            Input::Connect(client, attributes) => {
+                self.change(now, Cause::Client, |registry| registry.connect(&client, attributes));
+            }
+            Input::Disconnect(client, reason) => self.disconnect(now, &client, reason),
+            Input::ProbeAnswered { client, sent } => self.probe_answered(&client, sent),
+            Input::Switch(switch) => self.switch(|all| all.set(switch)),
+            Input::Agreed(changes) => self.agreed(now, changes),
+            Input::Recovering(recovering) => self.reader.set_recovering(recovering),
+            Input::Checked { check, result } => self.checked(now, check, result),
+            Input::CeilingStored(ceiling) => self.clock.lock().raise_ceiling(ceiling),
+            Input::Linked { address, peer } => self.linked(now, &address, peer),
+            Input::Unlinked { address, vacant } => self.unlinked(now, &address, vacant),
+            Input::Peer { address, from, message } => self.said(now, &address, from, message),
+            Input::Learn(state) => self.learned(now, &state)?,
+            Input::Restore { at, states } => self.restore(now, at, states),
+            Input::Membership { members } => self.membership(now, members),
+            Input::Leave => self.leave(now),
+        }
+        Ok(Reply::Done)
+    }
+
+    /// Does what is due, some of it at a time. Call it again at [`Node::next_deadline`].
+    pub fn poll(&mut self, now: Now, out: &mut Vec<Output>) {
+        if self.registry.next_due().is_some_and(|due| due <= now.tick) {
+            self.change(now, Cause::Client, Registry::expire);
+        }
+        // Before the pushes, so that lists do not show silent instances for longer.
+        if self.beats.next_due().is_some_and(|due| due <= now.tick) {
+            self.expire_silent(now);
+        }
+        if self.polling.next_due().is_some_and(|due| due <= now.tick) {
+            self.expire_unpolled(now);
+        }
+        self.poll_cluster(now, out);
+        self.push_names(now, out);
+        if self.checks.next_due().is_some_and(|due| due <= now.tick) {
+            self.poll_checks(now, out);
+        }
+        self.push.poll(now, &self.registry, &self.clock, out);
+        self.trace_informed(now);
+    }
+
+    /// When [`Node::poll`] has something to do. None if it waits for inputs only.
+    pub fn next_deadline(&self) -> Option<Tick> {
+        let own = [self.registry.next_due(), self.beats.next_due(), self.polling.next_due(), self.push.next_due()];
+        let checks = [self.checks.next_due(), self.spread.next_due()];
+        own.into_iter().chain(checks).chain([self.names.next_due(), self.cluster_due()]).flatten().min()
+    }
+
+    /// The hybrid time, in milliseconds. The runtime stores a ceiling above it.
+    pub fn time(&self, now: Now) -> Millis {
+        self.clock.lock().now(now)
+    }
+
+    /// The steady time.
+    pub fn steady_time(&self, now: Tick) -> SteadyTime {
+        self.members.clock.at(now)
+    }
+
+    /// For readers on any thread.
+    pub fn reader(&self) -> &Arc<Reader> {
+        &self.reader
+    }
+
+    /// Notes which changes all subscribers have acknowledged.
+    fn trace_informed(&mut self, now: Now) {
+        for (service, event) in self.push.take_events() {
+            // An ack changes nothing in the registry, whose time is still that of its last change.
+            self.registry.advance(now.tick, HybridTime::at(self.time(now)));
+            self.registry.trace_push(service, event);
+        }
+    }
+
+    /// Whether anything happened since the last call of [`Node::take_trace`].
+    pub fn has_trace(&self) -> bool {
+        self.registry.has_trace()
+    }
+
+    /// Puts what happened since the last call into `entries`, which must be empty. Returns how many entries were lost since then.
+    pub fn take_trace(&mut self, entries: &mut Vec<TraceEntry>) -> u64 {
+        self.registry.take_trace(entries)
+    }
+
+    /// Numbers for operators.
+    pub fn stats(&self) -> Stats {
+        Stats {
+            size: self.registry.size(),
+            documents: self.document_size.0,
+            document_bytes: self.document_size.1,
+            pushes: self.push.counts(),
+            pending_pushes: self.push.pending(),
+            health: self.beats.counts(),
+            checks: self.checks.counts(),
+            distro: self.distro.counts(&self.members),
+            copies: self.distro.copies(),
+            held_back: self.brake.held,
+            changes: self.changes,
+            longest_hold: 0,
+        }
+    }
+
+    /// Panics when the node contradicts itself.
+    pub fn check(&self) {
+        self.registry.check();
+        self.push.check(&self.registry);
+        self.names.check();
+        self.beats.check(&self.registry);
+        self.checks.check(&self.registry);
+        self.check_polling();
+        self.distro.check(&self.registry);
+        self.members.check();
+    }
+
+    /// Changes the registry, and has all other parts of the node follow.
+    fn change<T>(&mut self, now: Now, cause: Cause, change: impl FnOnce(&mut Registry) -> T) -> T {
+        let (clock, node) = (&self.clock, self.members.cluster().this.node);
+        self.registry.advance(now.tick, clock.lock().give(now, HybridTime::default()));
+        let is_replicated = cause.is_replicated();
+        self.registry.set_cause(cause);
+        let result = change(&mut self.registry);
+        // It is another one if this goes on with a client that left before.
+        let cause = self.registry.cause().clone();
+        let steady = self.steady_time(now.tick);
+        let next = |before: Version| match &cause {
+            Cause::Silence(_) => before.silent(node),
+            Cause::Heard => before.heard(clock.lock().give(now, before.heard), node),
+            _ => before.written(steady, clock.lock().give(now, before.heard), node),
+        };
+        for change in self.registry.take_changes() {
+            self.changes[change.kind()] += 1;
+            self.push.note(now.tick, change, &self.registry);
+            match change {
+                Change::ClientChanged { service, client } => {
+                    let time = clock.lock().now(now);
+                    self.checks.follow(now.tick, time, (service, client), &self.registry);
+                }
+                Change::ClientDeregistered { service, client } => self.checks.forget((service, client)),
+                _ => {}
+            }
+            match change {
+                Change::ServiceChanged(service) if self.reader.is_watched() => {
+                    self.outputs.push(Output::ServiceChanged(self.registry.service(service).key.clone()));
+                }
+                Change::ServiceAppeared(service) | Change::ServiceDisappeared(service) => {
+                    self.names.changed(&self.registry.service(service).key);
+                }
+                Change::ServiceRemoved(service) => self.brake.forget(service),
+                Change::ClientUnsubscribed { service, client } => drop(self.polling.remove((service, client))),
+                Change::ClientDeregistered { service, client } => {
+                    self.beats.forget(service, client);
+                    if !is_replicated {
+                        self.distro.withdrawn(now.tick, (service, client), &mut self.members, (&cause, next));
+                    }
+                }
+                Change::ClientChanged { service, client } if !is_replicated => {
+                    self.distro.changed(now.tick, (service, client), (&self.registry, &mut self.members), next);
+                }
+                _ => {}
+            }
+        }
+        let unlisted = self.registry.take_unlisted();
+        if self.reader.is_watched() {
+            self.outputs.extend(unlisted.into_iter().map(Output::ServiceChanged));
+        }
+        self.detach_orphaned();
+        self.follow_ended(now, !is_replicated && cause != Cause::Heard);
+        self.trace_informed(now);
+        result
+    }
+
+    /// Removes a client. What it publishes stays for a lease if this node made it move: by a pause, or because it stops.
+    fn disconnect(&mut self, now: Now, id: &ClientId, reason: CloseReason) {
+        self.wake(now);
+        let Some(client) = self.registry.client_no(id) else { return };
+        self.names.forget(client);
+        let may_have_moved = self.is_in_doubt(client) && now.tick < self.lease_end(client);
+        let is_kept = (may_have_moved || self.members.phase == Phase::Leaving)
+            && self.registry.next_published(client, None).is_some();
+        let disconnect = if is_kept { Registry::orphan } else { Registry::disconnect };
+        self.change(now, Cause::Closed(reason), |registry| disconnect(registry, id));
+    }
+}

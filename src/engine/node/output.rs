@@ -1,0 +1,130 @@
+//! The answers and the actions of a node.
+
+use std::sync::Arc;
+
+use crate::{
+    engine::{
+        distro::ToKeep,
+        health::Check,
+        membership::Peer,
+        node::Snapshot,
+        push::{DocumentPush, LargeList, NamePush, Push},
+        registry::{ClientNo, ServiceNo, Subscription},
+    },
+    model::{AgreedKey, DocumentKey, InstanceVerdict, Millis, NodeId, Proposal, PublicationState, ServiceKey, Tick},
+    wire::peer::Message,
+};
+
+/// The answer to an input.
+#[derive(Clone, Debug)]
+pub enum Reply {
+    /// The write was not done, because its client may have left during a pause. Bring it again when the client has answered a probe.
+    InDoubt(Box<super::Write>),
+    /// The input was handled.
+    Done,
+    /// Whether there was anything to deregister.
+    Deregistered(bool),
+    /// The answer to a heartbeat.
+    Beat(Beat),
+    /// The list of a service, to be encoded by [`Reader::list`](crate::engine::node::Reader::list).
+    Snapshot(Snapshot),
+    /// The state of a publication. None if nothing is known of it.
+    State(Option<Arc<PublicationState>>),
+    /// Changes of the publications on disk.
+    ToKeep(ToKeep),
+    /// The proposal to make. None if it would change nothing.
+    Judged(Option<Box<Proposal>>),
+    /// Settings that are not used any more, and the service to go on after. None at the end.
+    Forgettable(Vec<AgreedKey>, Option<ServiceNo>),
+    /// Subscribers that have not acknowledged a change, each with the time since when a push is on its way to it. The last value
+    /// is where to go on. None at the end.
+    Unaware(Vec<(Arc<Subscription>, Option<Tick>)>, Option<ClientNo>),
+    /// The time from the change to its ack. None if nothing waited for that ack.
+    Acked(Option<Millis>),
+}
+
+/// A member as operators see it. Times are milliseconds ago.
+#[derive(Clone, Debug)]
+pub struct MemberDetail {
+    /// The member as all readers see it.
+    pub peer: Peer,
+    /// Whether a stream to it is open.
+    pub linked: bool,
+    /// When it was heard last.
+    pub heard: Option<Millis>,
+    /// How many publications it owns, as far as this node knows.
+    pub owns: usize,
+    /// How many publications it lacks the newest state of.
+    pub behind: usize,
+    /// When it last found that it has all that this node owns.
+    pub agreed: Option<Millis>,
+    /// When this node last found that it has all that the member owns.
+    pub has_all: Option<Millis>,
+}
+
+/// The answer to a heartbeat.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Beat {
+    /// The instance is not known. The client must register it again.
+    Unknown,
+    /// The instance is healthy. The next heartbeat is expected after `interval` milliseconds.
+    #[expect(missing_docs, reason = "described above")]
+    Alive { interval: Millis },
+}
+
+/// What the runtime must do for a node. If it fails, the node hears of it by an input or not at all.
+#[derive(Clone, Debug)]
+pub enum Output {
+    /// Send this list to a subscriber.
+    Push(Push),
+    /// Tell a listener that a document changed.
+    DocumentPush(DocumentPush),
+    /// Tell a client which services exist.
+    NamePush(NamePush),
+    /// Readers may see a service differently. Only while somebody watches services.
+    ServiceChanged(Arc<ServiceKey>),
+    /// A document was changed or removed. Requests over HTTP may wait for that.
+    DocumentChanged(DocumentKey),
+    /// Tell the operator that this list is too long for some subscribers, or soon will be.
+    LargeList(LargeList),
+    /// Check an instance, and bring the result with [`Input::Checked`](crate::engine::node::Input::Checked).
+    Check(Box<Check>),
+    /// Checks of this node changed the health of an instance.
+    HealthChanged(Box<InstanceVerdict>),
+    /// Send this message to a member.
+    #[expect(missing_docs, reason = "described above")]
+    Peer { to: NodeId, message: Message },
+    /// Store a ceiling of the clock that is at least this, because the clock of another node is ahead.
+    Ceiling(Millis),
+    /// This node did not run for so long that clients may have left. Probe all connections, and bring each answer with
+    /// [`Input::ProbeAnswered`](crate::engine::node::Input::ProbeAnswered).
+    Resumed(Millis),
+    /// The node serves clients from now on.
+    Loaded,
+    /// All members that can be reached know that this node leaves.
+    Left,
+}
+
+impl From<Push> for Output {
+    fn from(push: Push) -> Self {
+        Self::Push(push)
+    }
+}
+
+impl From<DocumentPush> for Output {
+    fn from(push: DocumentPush) -> Self {
+        Self::DocumentPush(push)
+    }
+}
+
+impl From<NamePush> for Output {
+    fn from(push: NamePush) -> Self {
+        Self::NamePush(push)
+    }
+}
+
+impl From<LargeList> for Output {
+    fn from(list: LargeList) -> Self {
+        Self::LargeList(list)
+    }
+}

@@ -1,0 +1,100 @@
+//! When overrides end. No removal reaches the Raft group here, as in a cluster without a majority.
+
+use super::{nodes_test::*, *};
+use crate::{
+    engine::state_machine::Alone,
+    model::{Amended, Amendment, EventKind, MetadataOperation, Proposal, Published},
+    wire::peer::Message,
+};
+
+/// Three nodes. The client `old` of the first has an instance, which is disabled.
+fn disabled() -> (Nodes, Alone) {
+    let (mut nodes, mut group) = (Nodes::start_with(3, NodeSettings { trace: true, ..SETTINGS }), Alone::default());
+    nodes.publish(0, "old", "s", 1);
+    set(&mut nodes, &mut group, Amended::Set(false));
+    assert_eq!(shown(&mut nodes), [0; 3]);
+    (nodes, group)
+}
+
+fn set(nodes: &mut Nodes, group: &mut Alone, enabled: Amended<bool>) {
+    nodes.pass(200);
+    let amendment = Amendment { enabled, weight: Amended::Set(2.0), ..Amendment::default() };
+    let amendments = vec![(crate::engine::registry::address(&one(1).instances()[0]), amendment)];
+    let proposal = Proposal::Metadata(MetadataOperation::Override { service: key("s"), amendments });
+    let Reply::Judged(Some(proposal)) = nodes.handle(0, Input::Judge(proposal.into())) else { panic!("a change") };
+    let (_, changes) = group.propose(*proposal);
+    for index in 0..3 {
+        nodes.handle(index, Input::Agreed(changes.clone()));
+    }
+}
+
+fn deregister(nodes: &mut Nodes, index: usize, client: &str) {
+    nodes.handle(index, Input::write(client.into(), key("s"), WriteOperation::Deregister));
+}
+
+fn shown(nodes: &mut Nodes) -> Vec<usize> {
+    nodes.pass(200);
+    nodes.counts("s")
+}
+
+#[test]
+fn a_deregistration_ends_the_override_on_all_nodes() {
+    let smaller_batch = WriteOperation::Register(Published::Batch(Default::default()));
+    for (index, end) in [(0, WriteOperation::Deregister), (1, WriteOperation::Deregister), (1, smaller_batch)] {
+        let (mut nodes, mut group) = disabled();
+        nodes.handle(0, Input::write("old".into(), key("s"), end));
+        nodes.publish(index, "new", "s", 1);
+        assert_eq!(shown(&mut nodes), [1; 3]);
+        set(&mut nodes, &mut group, Amended::Unchanged);
+        assert_eq!(shown(&mut nodes), [1; 3], "a new weight does not bring the rest back");
+    }
+}
+
+#[test]
+fn an_override_is_inherited_after_a_reconnect_and_the_death_of_a_node() {
+    let (mut nodes, _) = disabled();
+    nodes.publish(0, "old", "s", 1);
+    nodes.handle(0, Input::Disconnect("old".into(), CloseReason::TransportBroke));
+    nodes.publish(0, "second", "s", 1);
+    assert_eq!(shown(&mut nodes), [0; 3]);
+    let inherited = |nodes: &mut Nodes| {
+        nodes.story().moments.iter().filter(|it| matches!(it.kind, EventKind::Inherited(_))).count()
+    };
+    assert_eq!(inherited(&mut nodes), 1);
+    nodes.kill(0);
+    nodes.publish(1, "third", "s", 1);
+    nodes.pass(crate::engine::distro::LONGEST_LEASE_MILLIS + 10_000);
+    assert_eq!((shown(&mut nodes), inherited(&mut nodes)), (vec![0; 2], 1));
+    deregister(&mut nodes, 1, "third");
+    nodes.publish(2, "new", "s", 1);
+    assert_eq!(shown(&mut nodes), [1; 2]);
+}
+
+#[test]
+fn late_news_of_a_deregistration_do_not_end_a_newer_override() {
+    let (mut nodes, mut group) = disabled();
+    nodes.lost = |message| matches!(message, Message::Sync { .. });
+    deregister(&mut nodes, 0, "old");
+    set(&mut nodes, &mut group, Amended::Set(false));
+    nodes.publish(0, "new", "s", 1);
+    nodes.lost = |_| false;
+    nodes.pass(10_000);
+    assert_eq!(shown(&mut nodes), [0; 3]);
+}
+
+#[test]
+fn an_old_process_does_not_end_the_override_of_its_successor() {
+    let (mut nodes, mut group) = disabled();
+    nodes.publish(1, "new", "s", 1);
+    set(&mut nodes, &mut group, Amended::Set(false));
+    deregister(&mut nodes, 0, "old");
+    assert_eq!(shown(&mut nodes), [0; 3]);
+}
+
+#[test]
+fn the_old_connection_of_a_client_stays_disabled() {
+    let (mut nodes, _) = disabled();
+    nodes.publish(1, "new", "s", 1);
+    deregister(&mut nodes, 1, "new");
+    assert_eq!(shown(&mut nodes), [0; 3]);
+}

@@ -1,0 +1,74 @@
+//! A node that did not run for a while, and the connections that end after that.
+//!
+//! Clients leave a node that does not answer. When it runs again, it finds their last requests and their closed connections,
+//! before it hears where they are now. So each connection is *in doubt* until its client has answered a probe. Meanwhile
+//! its writes wait, and its end removes nothing.
+
+use std::collections::BTreeSet;
+
+use crate::{
+    engine::{
+        distro::lease,
+        node::{Node, Output},
+        registry::ClientNo,
+    },
+    model::{ClientId, Now, Tick, limits},
+    wire::peer::Phase,
+};
+
+/// The last pause that was long enough for clients to leave.
+#[derive(Debug, Default)]
+pub(super) struct Pause {
+    /// When the first clients may have left. Their leases run from then.
+    abandoned: Tick,
+    resumed: Tick,
+    /// The clients that have answered a probe since.
+    stayed: BTreeSet<ClientNo>,
+}
+
+impl Node {
+    /// Gives back the time that this node did not run. Comes before anything that begins to wait, or that waited too long.
+    pub(super) fn wake(&mut self, now: Now) {
+        let late = self.distro.late_by(now.tick, &self.members);
+        if late > limits::OVERSLEPT_MILLIS {
+            self.members.overslept(now.tick, late);
+            self.distro.overslept(now.tick, late);
+            // The ceiling did not follow meanwhile, and clients come from nodes whose clocks ran on.
+            self.outputs.push(Output::Ceiling(self.clock.lock().run_on(now)));
+        }
+        if late > limits::ABANDONED_MILLIS {
+            let began = Tick(now.tick.0 - late);
+            self.distro.paused(self.cluster().this.node, self.steady_time(began));
+            let abandoned = began + limits::ABANDONED_MILLIS;
+            self.pause = Pause { abandoned, resumed: now.tick, stayed: BTreeSet::new() };
+            self.outputs.push(Output::Resumed(late));
+        }
+    }
+
+    /// A client answered a probe that was sent at `sent`.
+    pub(super) fn probe_answered(&mut self, client: &ClientId, sent: Tick) {
+        if sent >= self.pause.resumed {
+            self.pause.stayed.extend(self.registry.client_no(client));
+        }
+    }
+
+    /// Whether the client of a connection may have moved to another node.
+    pub(super) fn is_in_doubt(&self, number: ClientNo) -> bool {
+        let client = self.registry.client(number);
+        client.since < self.pause.resumed && !client.id.is_address() && !self.pause.stayed.contains(&number)
+    }
+
+    /// Until when the publications of a client stay that left during the last pause.
+    pub(super) fn lease_end(&self, client: ClientNo) -> Tick {
+        self.pause.abandoned + lease(&self.registry.client(client).attributes)
+    }
+
+    /// Begins the leases of what [`Node::disconnect`] kept. If this node leaves, the others have begun them.
+    pub(super) fn detach_orphaned(&mut self) {
+        for client in self.registry.take_orphaned() {
+            if self.members.phase != Phase::Leaving {
+                self.distro.detach(self.registry.client(client).id.clone(), self.lease_end(client));
+            }
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! Subscribers that are reached by datagrams (Nacos `EphemeralIpPortClientManager` with `PushClient`). They subscribe by
+//! polling a service, and their subscription ends `limits::POLLED_MILLIS` after the last poll.
+
+use std::net::{IpAddr, SocketAddr};
+
+use compact_str::CompactString;
+
+use crate::{
+    engine::{
+        node::{Node, NodeError, Reply},
+        push::PushNo,
+        registry::{ClientNo, Selection, ServiceNo, Subscriber},
+    },
+    model::{Attributes, Cause, ClientId, ClusterFilter, Now, ServiceKey, Tick, limits},
+};
+
+/// A client that is reached by datagrams polls a service.
+#[derive(Clone, Debug)]
+pub struct Poll {
+    /// Where datagrams reach it.
+    pub from: SocketAddr,
+    /// What it says of itself.
+    pub attributes: Attributes,
+    /// The service.
+    pub service: ServiceKey,
+    /// The clusters, as the client names them.
+    pub clusters: CompactString,
+    /// Whether the answer leaves out unhealthy instances. Later pushes never do.
+    pub healthy_only: bool,
+}
+
+impl Node {
+    /// Answers a poll. It subscribes the client, or renews its subscription.
+    pub(super) fn polled(&mut self, now: Now, poll: Poll) -> Result<Reply, NodeError> {
+        let Poll { from, attributes, service, clusters, healthy_only } = poll;
+        let client = ClientId::reached_at(from);
+        let filter = ClusterFilter::parse(&clusters);
+        let selection = Selection { filter: filter.clone(), healthy_only, ..Selection::default() };
+        let subscriber = Subscriber { clusters, filter, attributes: Some(Box::new(attributes)) };
+        let is_same = |(service, client): &(ServiceNo, ClientNo)| {
+            self.registry.subscriber(*service, *client).is_some_and(|known| known.subscriber == subscriber)
+        };
+        let (service, client) = match self.registry.numbers(&service, &client).filter(is_same) {
+            // To subscribe again would cancel the push in flight.
+            Some(known) => known,
+            None => self.change(now, Cause::Client, |registry| {
+                registry.connect(&client, Attributes::default());
+                registry.subscribe(&client, &service, subscriber)
+            })?,
+        };
+        self.polling.add((service, client), now.tick, now.tick + limits::POLLED_MILLIS);
+        Ok(self.answer(now, service, client, selection))
+    }
+
+    /// Takes an acknowledgement by datagram, which names nothing but the push.
+    pub(super) fn acked_by_datagram(&mut self, now: Tick, from: IpAddr, push: PushNo) -> Reply {
+        let client = self.push.datagram(push).filter(|client| {
+            let address = self.registry.client(*client).id.datagram_address();
+            // The port may differ behind an address translator.
+            address.is_some_and(|address| address.ip() == from)
+        });
+        Reply::Acked(client.and_then(|client| self.push.acked(now, client, Some(push), true)))
+    }
+
+    /// Ends the subscriptions that nobody polls any more.
+    pub(super) fn expire_unpolled(&mut self, now: Now) {
+        for _ in 0..limits::SILENT_PER_POLL {
+            let Some(((service, client), last)) = self.polling.pop_due(now.tick) else { return };
+            let end = last + limits::POLLED_MILLIS;
+            if end > now.tick {
+                self.polling.add((service, client), last, end);
+                continue;
+            }
+            self.end_polling(now, (service, client));
+        }
+    }
+
+    /// Ends a subscription by polling.
+    pub(super) fn end_polling(&mut self, now: Now, (service, client): (ServiceNo, ClientNo)) {
+        self.polling.remove((service, client));
+        self.change(now, Cause::Client, |registry| {
+            registry.unsubscribe(service, client);
+            registry.disconnect_idle(client);
+        });
+    }
+
+    /// Panics when a subscription is kept that is not there, or would end too late.
+    pub(super) fn check_polling(&self) {
+        for ((service, client), due) in self.polling.all() {
+            assert!(self.registry.subscriber(service, client).is_some(), "what is polled is subscribed to");
+            assert!(self.registry.client(client).id.is_address(), "a connection keeps its subscriptions by itself");
+            let last = self.polling.get((service, client)).expect("what is due has a last poll");
+            assert!(due <= *last + limits::POLLED_MILLIS, "looked at before it ends");
+        }
+        self.polling.check();
+    }
+}

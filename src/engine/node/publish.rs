@@ -1,0 +1,168 @@
+//! Registrations and deregistrations of ephemeral instances, over gRPC and HTTP.
+//!
+//! Persistent instances are changed by proposals, and reach the registry by [`Input::Agreed`].
+
+use compact_str::format_compact;
+
+use crate::{
+    engine::{
+        node::{Input, Node, NodeError, Reply},
+        registry::Registry,
+    },
+    model::{
+        Cause, ClientId, HybridTime, Instance, InstanceId, Now, Publication, Published, Requester, ServiceKey,
+        SteadyTime,
+    },
+};
+
+/// A change of what a client publishes for a service. One node may forward it to another.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Write {
+    /// The client that publishes.
+    pub client: ClientId,
+    /// The service that it publishes.
+    pub service: ServiceKey,
+    /// The change.
+    pub what: WriteOperation,
+    /// Who asked for a deregistration over HTTP. It may be another program than the client.
+    pub by: Option<Box<Requester>>,
+}
+
+/// What a [`Write`] does.
+#[derive(Clone, Debug, PartialEq)]
+pub enum WriteOperation {
+    /// The client publishes this and nothing else, until it disconnects. A client known by its address is added.
+    Register(Published),
+    /// The client publishes this for as long as it beats. The registration counts as a beat.
+    RegisterBeating(Box<Instance>),
+    /// What the client publishes is alive, and thus healthy. If it publishes nothing, this instance is registered.
+    Beat(Option<Box<Instance>>),
+    /// The client publishes nothing any more. A client known by its address is removed with its last publication.
+    Deregister,
+}
+
+impl WriteOperation {
+    /// Whether it says what the client publishes from now on.
+    pub fn is_registration(&self) -> bool {
+        matches!(self, Self::Register(_) | Self::RegisterBeating(_))
+    }
+}
+
+impl Input {
+    /// A client changes what it publishes for a service.
+    pub fn write(client: ClientId, service: ServiceKey, what: WriteOperation) -> Self {
+        Self::Write(Write { client, service, what, by: None })
+    }
+
+    /// Somebody has a client publish nothing for a service any more.
+    pub fn deregister(client: ClientId, service: ServiceKey, by: Requester) -> Self {
+        Self::Write(Write { client, service, what: WriteOperation::Deregister, by: Some(Box::new(by)) })
+    }
+}
+
+impl Node {
+    /// Changes what a client publishes for a service. If the client is known by its address, this node owns it from now on.
+    pub(super) fn write(&mut self, now: Now, write: Write) -> Result<Reply, NodeError> {
+        self.wake(now);
+        if self.registry.connected(&write.client).is_ok_and(|client| self.is_in_doubt(client)) {
+            return Ok(Reply::InDoubt(Box::new(write)));
+        }
+        let Write { client, service, what, by } = write;
+        if client.is_address() {
+            self.claim(now, &client, &service);
+        }
+        let overridden = self.registry.overridden(&service, &client);
+        let reply = match what {
+            WriteOperation::Register(content) => self.register(now, &client, &service, content, false),
+            WriteOperation::RegisterBeating(instance) => {
+                self.register(now, &client, &service, Published::One(*instance), true)
+            }
+            WriteOperation::Beat(instance) => self.beat(now, &client, &service, instance),
+            WriteOperation::Deregister => {
+                self.deregister(now, &client, &service, by.map_or(Cause::Client, Cause::Request))
+            }
+        };
+        if let Some(before) = overridden {
+            self.change(now, Cause::Client, |registry| registry.end_overrides(&service, &before, None));
+        }
+        reply
+    }
+
+    /// Has a client publish `content` for a service, in place of what it published before. A `beating` registration ends when
+    /// its heartbeats do, any other one when the client disconnects or deregisters it.
+    pub(super) fn register(
+        &mut self,
+        now: Now,
+        client: &ClientId,
+        service: &ServiceKey,
+        mut content: Published,
+        beating: bool,
+    ) -> Result<Reply, NodeError> {
+        let published = self.mint(now, service, content.instances_mut());
+        let rank = self.rank(now, client, service, &content);
+        let publication = Publication { published, rank, beating, content };
+        let register = |registry: &mut Registry| registry.register(client, service, publication);
+        let (service, client) = self.change(now, Cause::Client, register)?;
+        // Not left to the changes of the registry: the same content again is no change, but it may begin or stop to beat.
+        if beating {
+            self.beats.watch(now.tick, service, client, &self.registry);
+        } else {
+            self.beats.forget(service, client);
+        }
+        Ok(Reply::Done)
+    }
+
+    /// The rank of a registration. A later connection outranks an earlier one, whenever their requests arrive.
+    fn rank(&self, now: Now, id: &ClientId, service: &ServiceKey, content: &Published) -> SteadyTime {
+        let client = self.registry.client_no(id);
+        let connected = self.steady_time(client.map_or(now.tick, |client| self.registry.client(client).since));
+        let Some(service) = self.registry.find(service) else { return connected };
+        let before = client.and_then(|client| self.registry.publisher(service, client));
+        let rank = before.map_or(connected, |before| before.publication.rank);
+        // The request is newer than all that this node knows, and its client must read what it wrote.
+        let others = self.registry.overlapping(service, id, content.instances());
+        others.iter().map(|other| other.publication.rank.next()).fold(rank, SteadyTime::max)
+    }
+
+    fn deregister(
+        &mut self,
+        now: Now,
+        client: &ClientId,
+        service: &ServiceKey,
+        cause: Cause,
+    ) -> Result<Reply, NodeError> {
+        let is_address = client.is_address();
+        let known = match is_address {
+            true => self.registry.numbers(service, client),
+            false => self.registry.require(service, client)?,
+        };
+        let Some(numbers) = known else { return Ok(Reply::Deregistered(false)) };
+        if let Cause::Request(_) = cause {
+            self.remember_left(now, client, service);
+        }
+        let (service, client) = numbers;
+        let any = self.change(now, cause, |registry| {
+            let any = registry.deregister(service, client);
+            if is_address {
+                registry.disconnect_idle(client);
+            }
+            any
+        });
+        Ok(Reply::Deregistered(any))
+    }
+
+    /// Gives ids to the instances that asked for generated ones, unique in the cluster (Nacos generator `snowflake`). Returns
+    /// the time of the registration.
+    pub(super) fn mint(&mut self, now: Now, service: &ServiceKey, instances: &mut [Instance]) -> HybridTime {
+        let published = self.clock.lock().give(now, HybridTime::default());
+        let node = self.cluster().this.node.0 as u16;
+        for (index, instance) in instances.iter_mut().enumerate() {
+            if instance.id == InstanceId::Snowflake {
+                let (time, cluster, service) = (published.0, &instance.cluster, service.grouped());
+                let id = format_compact!("{time}{node:05}{index:03}#{cluster}#{service}");
+                instance.id = InstanceId::Given(id.into());
+            }
+        }
+        published
+    }
+}

@@ -1,0 +1,235 @@
+//! Reads a node on any thread, without its lock. The node shows each change here before it replies, so callers read what they
+//! wrote.
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
+
+use compact_str::CompactString;
+use parking_lot::RwLock;
+
+use crate::{
+    engine::{
+        acl::AccessRules,
+        configs::Documents,
+        node::NodeError,
+        registry::{AnyCase, ClientDetail, Encoded, Selection, Service, ServiceView, Views},
+    },
+    model::{AgreedChange, ClientId, Millis, Namespace, Now, ServiceKey, SharedClock, Switches, Tick},
+    wire::List,
+};
+
+/// Answers questions about a node. While the node may lack agreed changes, it answers only for ephemeral services that it
+/// knows.
+#[derive(Debug)]
+pub struct Reader {
+    views: Arc<Views>,
+    clock: SharedClock,
+    switches: RwLock<Arc<Switches>>,
+    namespaces: RwLock<Arc<Namespaces>>,
+    access: RwLock<Arc<AccessRules>>,
+    documents: RwLock<Documents>,
+    recovering: AtomicBool,
+    /// Each watcher of services has a clone.
+    watched: Arc<()>,
+}
+
+/// All namespaces but the default one, by id.
+pub type Namespaces = BTreeMap<CompactString, Namespace>;
+
+/// The list of a service at one moment, before it is encoded.
+#[derive(Clone, Debug, Default)]
+pub struct Snapshot {
+    /// None if the service does not exist.
+    pub(super) service: Option<(Arc<Service>, ServiceView)>,
+    pub(super) selection: Selection,
+    pub(super) stamp: Millis,
+}
+
+impl Reader {
+    pub(super) fn new(views: Arc<Views>, clock: SharedClock) -> Self {
+        Self {
+            views,
+            clock,
+            switches: RwLock::default(),
+            namespaces: RwLock::default(),
+            access: RwLock::default(),
+            documents: RwLock::default(),
+            recovering: AtomicBool::new(false),
+            watched: Arc::new(()),
+        }
+    }
+
+    /// As long as somebody has the result, the node says which services change ([`Output`](crate::engine::node::Output)).
+    pub fn watch_services(&self) -> Arc<()> {
+        self.watched.clone()
+    }
+
+    pub(super) fn is_watched(&self) -> bool {
+        Arc::strong_count(&self.watched) > 1
+    }
+
+    /// All switches. While the node recovers they may be old.
+    pub fn switches(&self) -> Arc<Switches> {
+        self.switches.read().clone()
+    }
+
+    /// Users, roles and permissions. While the node recovers they may be old.
+    pub fn access(&self) -> Arc<AccessRules> {
+        self.access.read().clone()
+    }
+
+    /// Users, roles and permissions, unless they may be old.
+    pub fn agreed_access(&self) -> Result<Arc<AccessRules>, NodeError> {
+        self.complete().map(|_| self.access())
+    }
+
+    /// Applies a change of users, roles or permissions. Returns false if the change is about something else.
+    pub(super) fn change_access(&self, change: &AgreedChange) -> bool {
+        Arc::make_mut(&mut self.access.write()).change(change)
+    }
+
+    /// All documents. While the node recovers they may be old.
+    pub(super) fn documents(&self) -> Documents {
+        self.documents.read().clone()
+    }
+
+    /// All documents, unless they may be old.
+    pub fn agreed_documents(&self) -> Result<Documents, NodeError> {
+        self.complete().map(|_| self.documents())
+    }
+
+    /// Applies a change of a document. Returns false if the change is about something else.
+    pub(super) fn change_documents(&self, change: &AgreedChange) -> bool {
+        self.documents.write().change(change)
+    }
+
+    pub(super) fn change_switches(&self, change: impl FnOnce(&mut Switches)) {
+        change(Arc::make_mut(&mut self.switches.write()));
+    }
+
+    pub(super) fn change_namespaces(&self, change: impl FnOnce(&mut Namespaces)) {
+        change(Arc::make_mut(&mut self.namespaces.write()));
+    }
+
+    /// Whether this node may lack agreed changes.
+    pub(super) fn is_recovering(&self) -> bool {
+        self.recovering.load(Ordering::Acquire)
+    }
+
+    pub(super) fn set_recovering(&self, recovering: bool) {
+        self.recovering.store(recovering, Ordering::Release);
+    }
+
+    /// All services and clients. While the node recovers some may be missing.
+    pub fn views(&self) -> &Views {
+        &self.views
+    }
+
+    /// All services and clients, unless the node may lack some.
+    pub fn complete(&self) -> Result<&Views, NodeError> {
+        if self.is_recovering() { Err(NodeError::Recovering) } else { Ok(&self.views) }
+    }
+
+    /// All namespaces but the default one.
+    pub fn namespaces(&self) -> Result<Arc<Namespaces>, NodeError> {
+        self.complete().map(|_| self.namespaces.read().clone())
+    }
+
+    /// All switches, unless they may be old.
+    pub fn agreed_switches(&self) -> Result<Arc<Switches>, NodeError> {
+        self.complete().map(|_| self.switches())
+    }
+
+    /// A service, if it exists. Lists may not show it.
+    pub fn service(&self, key: &ServiceKey) -> Result<Option<(Arc<Service>, ServiceView)>, NodeError> {
+        let found = self.views.find(key).map(|service| {
+            let view = service.view();
+            (service, view)
+        });
+        self.check_certain(found.as_ref().map(|(_, view)| view))?;
+        Ok(found)
+    }
+
+    /// A service that lists show, by its group and name in any case.
+    pub fn service_in_any_case(&self, namespace: &str, group: &str, name: &str) -> Result<AnyCase, NodeError> {
+        let found = self.views.find_in_any_case(namespace, group, name);
+        let view = if let AnyCase::Service(service, _) = &found { Some(service.view()) } else { None };
+        self.check_certain(view.as_ref())?;
+        Ok(found)
+    }
+
+    /// What a client does, if it exists, and the wall clock time when its publications changed last.
+    pub fn client(&self, now: Now, client: &ClientId) -> Result<Option<(ClientDetail, Millis)>, NodeError> {
+        if client.is_persistent() {
+            self.complete()?;
+        }
+        let found = self.views.client(client);
+        Ok(found.map(|detail| {
+            let updated = now.wall.saturating_sub(now.tick.since(detail.updated));
+            (detail, updated)
+        }))
+    }
+
+    /// The list of a service, for a reader that takes `most` bytes.
+    pub fn query(&self, now: Now, service: &ServiceKey, selection: Selection, most: usize) -> Result<List, NodeError> {
+        let (service, stamp) = self.views.stamped(service, |floor| self.clock.lock().stamp(now, floor));
+        self.check_certain(service.as_ref().map(|(_, view)| view))?;
+        self.list(now.tick, &Snapshot { service, selection, stamp }, most)
+    }
+
+    /// The same for a consumer, which gets what the selector of the service has for it.
+    pub fn query_for(
+        &self,
+        consumer: &ClientId,
+        now: Now,
+        service: &ServiceKey,
+        selection: Selection,
+        most: usize,
+    ) -> Result<List, NodeError> {
+        let selection = match self.views.find(service) {
+            Some(service) => self.views.select_for(consumer, &service.view(), selection),
+            None => selection,
+        };
+        self.query(now, service, selection, most)
+    }
+
+    /// Encodes a list, for a reader that takes `most` bytes.
+    pub fn list(&self, now: Tick, snapshot: &Snapshot, most: usize) -> Result<List, NodeError> {
+        let Snapshot { service, selection, stamp } = snapshot;
+        let encoded = match service {
+            Some((service, view)) => self.views.encoded(now, (service, view), selection, most)?,
+            None => Encoded::empty(),
+        };
+        Ok(encoded.stamped(*stamp, self.switches().push_cache()))
+    }
+
+    /// Removes encoded lists that nobody read lately.
+    pub fn forget_unread(&self, now: Tick) {
+        self.views.forget_unread(now);
+    }
+
+    /// Refuses a question if this node may lack agreed changes that decide the answer.
+    pub(super) fn check_certain(&self, service: Option<&ServiceView>) -> Result<(), NodeError> {
+        let is_certain = !self.is_recovering() || service.is_some_and(|view| view.listed && view.ephemeral);
+        if is_certain { Ok(()) } else { Err(NodeError::Recovering) }
+    }
+}
+
+#[cfg(test)]
+impl crate::engine::node::Node {
+    /// The list that a subscriber or whoever polls is answered with.
+    pub(crate) fn listed(&self, now: Now, reply: crate::engine::node::Reply) -> List {
+        let crate::engine::node::Reply::Snapshot(snapshot) = reply else { panic!("a list, not {reply:?}") };
+        self.reader.list(now.tick, &snapshot, usize::MAX).expect("short enough")
+    }
+
+    /// The list that readers see.
+    pub(crate) fn seen(&self, now: Now, service: &ServiceKey) -> List {
+        self.reader.query(now, service, Selection::default(), usize::MAX).expect("short enough")
+    }
+}

@@ -1,0 +1,169 @@
+//! The brake on mass removal: when much of a service would expire at once, the network is more likely at fault than all of
+//! the instances.
+//!
+//! The brake is off unless it is set. It never holds back what clients ask for themselves, such as deregistrations and ended
+//! connections. What it holds back may go after `limits::BRAKE_MILLIS`.
+
+use crate::{
+    engine::{
+        registry::ServiceNo,
+        task::{DelayedTasks, Task},
+    },
+    model::{Tick, limits},
+};
+
+/// The brake.
+#[derive(Debug, Default)]
+pub(super) struct Brake {
+    /// The share of a service, in percent, that may expire within a window. None for no limit.
+    share: Option<u8>,
+    /// Due when the window may be over.
+    windows: DelayedTasks<ServiceNo, Window>,
+    /// How often a removal was held back.
+    pub(super) held: u64,
+}
+
+/// What expires of one service within a short time.
+#[derive(Clone, Copy, Debug)]
+struct Window {
+    since: Tick,
+    /// Instances of the service when the window began.
+    before: usize,
+    /// Instances that expired since.
+    gone: usize,
+    /// When the brake held something back for the first time and for the last time.
+    held: Option<(Tick, Tick)>,
+}
+
+impl Task for Window {}
+
+impl Window {
+    /// A window in which something is held back goes on until nobody has asked for as long as a window lasts.
+    fn end(&self) -> Tick {
+        self.held.map_or(self.since, |(_, last)| last) + limits::BRAKE_WINDOW_MILLIS
+    }
+}
+
+impl Brake {
+    pub(super) fn new(share: Option<u8>) -> Self {
+        Self { share, ..Self::default() }
+    }
+
+    /// Whether `count` of the `total` instances of a service may expire now.
+    pub(super) fn admits(&mut self, now: Tick, service: ServiceNo, total: usize, count: usize) -> bool {
+        let Some(share) = self.share else { return true };
+        self.forget_some(now);
+        if self.windows.get(service).is_none_or(|window| window.end() <= now) {
+            let window = Window { since: now, before: total, gone: 0, held: None };
+            self.windows.add(service, window, window.end());
+        }
+        let window = self.windows.get_mut(service).expect("just added");
+        if (window.gone + count) * 100 > window.before * usize::from(share) {
+            let since = window.held.map_or(now, |(since, _)| since);
+            window.held = Some((since, now));
+            if now.since(since) < limits::BRAKE_MILLIS {
+                self.held += 1;
+                return false;
+            }
+        }
+        window.gone += count;
+        true
+    }
+
+    /// Forgets windows that are over: up to two for each that is added.
+    fn forget_some(&mut self, now: Tick) {
+        for _ in 0..2 {
+            let Some((service, window)) = self.windows.pop_due(now) else { return };
+            if window.end() > now {
+                self.windows.add(service, window, window.end());
+            }
+        }
+    }
+
+    /// Forgets a removed service, whose number may be reused.
+    pub(super) fn forget(&mut self, service: ServiceNo) {
+        self.windows.remove(service);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        engine::registry::{Registry, RegistryLimits},
+        model::{ClientId, Publication, Published, ServiceKey},
+    };
+
+    fn service_in(registry: &mut Registry, name: &str) -> ServiceNo {
+        let key = ServiceKey::new("", "", name).expect("legal");
+        let publication = Publication::newest(Published::One(Default::default()));
+        registry.register(&ClientId::address("10.0.0.1", 1), &key, publication).expect("not refused").0
+    }
+
+    fn service() -> ServiceNo {
+        service_in(
+            &mut Registry::new(RegistryLimits {
+                empty_service_expiry: 1,
+                encodings: 1,
+                client: 64 << 20,
+                metadata: 64 << 10,
+            }),
+            "s",
+        )
+    }
+
+    #[test]
+    fn off_it_admits_everything() {
+        let mut brake = Brake::new(None);
+        assert!(brake.admits(Tick(0), service(), 10, 10));
+    }
+
+    #[test]
+    fn more_than_the_share_waits_and_then_goes() {
+        let (mut brake, service) = (Brake::new(Some(50)), service());
+        for gone in 0..5 {
+            assert!(brake.admits(Tick(0), service, 10 - gone, 1), "instance {gone}");
+        }
+        let tries = limits::BRAKE_MILLIS / limits::BRAKE_RETRY_MILLIS;
+        for held in 0..tries {
+            assert!(!brake.admits(Tick(held * limits::BRAKE_RETRY_MILLIS), service, 5, 1), "try {held}");
+        }
+        assert!(brake.admits(Tick(limits::BRAKE_MILLIS), service, 5, 1));
+        assert_eq!(brake.held, tries);
+    }
+
+    /// It was off for good once it had held something back: what came an hour later went at once.
+    #[test]
+    fn it_holds_again_after_it_held_once() {
+        let (mut brake, service) = (Brake::new(Some(50)), service());
+        let hour = |hours: u64| Tick(hours * 3_600_000);
+        for hours in 0..3 {
+            let admitted = (0..10).filter(|gone| brake.admits(hour(hours), service, 10 - gone, 1)).count();
+            assert_eq!(admitted, 5, "after {hours} hours");
+        }
+    }
+
+    #[test]
+    fn it_forgets_services_whose_window_is_over() {
+        let mut registry = Registry::new(RegistryLimits {
+            empty_service_expiry: 1,
+            encodings: 1,
+            client: 64 << 20,
+            metadata: 64 << 10,
+        });
+        let mut brake = Brake::new(Some(50));
+        for number in 0..1_000u64 {
+            let name = format!("s{number}");
+            brake.admits(Tick(number * limits::BRAKE_WINDOW_MILLIS / 10), service_in(&mut registry, &name), 10, 1);
+            assert!(brake.windows.len() <= 12);
+        }
+    }
+
+    #[test]
+    fn a_trickle_is_never_held_back() {
+        let (mut brake, service) = (Brake::new(Some(10)), service());
+        for step in 0..9 {
+            assert!(brake.admits(Tick(step * limits::BRAKE_WINDOW_MILLIS), service, 100 - step as usize, 1));
+        }
+    }
+}

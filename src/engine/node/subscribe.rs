@@ -1,0 +1,70 @@
+//! Subscriptions of gRPC clients. `polling.rs` has those of clients that are reached by datagrams.
+
+use compact_str::CompactString;
+
+use crate::{
+    engine::{
+        node::{Node, NodeError, Reply, Snapshot},
+        registry::{ClientNo, Selection, ServiceNo, Subscriber},
+    },
+    model::{Attributes, Cause, ClientId, ClusterFilter, HybridTime, Now, ServiceKey, limits},
+};
+
+impl Node {
+    /// Subscribes a client to a service, and answers with its list.
+    pub(super) fn subscribe(
+        &mut self,
+        now: Now,
+        client: &ClientId,
+        service: &ServiceKey,
+        clusters: CompactString,
+        app: &str,
+    ) -> Result<Reply, NodeError> {
+        let known = self.registry.client_no(client).map(|number| &self.registry.client(number).attributes);
+        let attributes = known.filter(|known| !app.is_empty() && known.app != app);
+        let attributes = attributes.map(|known| Box::new(Attributes::new(&known.agent, app)));
+        let filter = ClusterFilter::parse(&clusters);
+        let selection = Selection { filter: filter.clone(), ..Selection::default() };
+        let subscriber = Subscriber { clusters, filter, attributes };
+        let (service, client) =
+            self.change(now, Cause::Client, |registry| registry.subscribe(client, service, subscriber))?;
+        Ok(self.answer(now, service, client, selection))
+    }
+
+    /// Ends a subscription, and answers with the list of the service.
+    pub(super) fn unsubscribe(
+        &mut self,
+        now: Now,
+        client: &ClientId,
+        service: &ServiceKey,
+        clusters: &str,
+    ) -> Result<Reply, NodeError> {
+        match self.registry.require(service, client)? {
+            Some(numbers) if client.is_address() => self.end_polling(now, numbers),
+            Some((service, client)) => {
+                self.change(now, Cause::Client, |registry| registry.unsubscribe(service, client));
+            }
+            None => {}
+        }
+        let selection = Selection { filter: ClusterFilter::parse(clusters), ..Selection::default() };
+        let (service, stamp) = self.registry.views().stamped(service, |floor| self.clock.lock().stamp(now, floor));
+        Ok(Reply::Snapshot(Snapshot { service, selection, stamp }))
+    }
+
+    /// Some of the subscribers that have not acknowledged a change yet.
+    pub(super) fn unaware(&self, service: &ServiceKey, before: HybridTime, after: Option<ClientNo>) -> Reply {
+        let Some(service) = self.registry.find(service) else { return Reply::Unaware(Vec::new(), None) };
+        let (late, next) = self.push.unaware(service, before, after, limits::PUSHES_PER_POLL);
+        let subscription = |(client, since)| Some((self.registry.subscriber(service, client)?, since));
+        Reply::Unaware(late.into_iter().filter_map(subscription).collect(), next)
+    }
+
+    /// The list that a subscriber is answered with. Later pushes have later stamps.
+    pub(super) fn answer(&mut self, now: Now, service: ServiceNo, client: ClientNo, selection: Selection) -> Reply {
+        let above = self.push.last_stamp(service, client);
+        let stamp = self.registry.stamp(service, above, |floor| self.clock.lock().stamp(now, floor));
+        self.push.answered(service, client, stamp);
+        let selection = self.registry.select_for(service, &self.registry.client(client).id, selection);
+        Reply::Snapshot(Snapshot { service: Some(self.registry.shared(service)), selection, stamp })
+    }
+}

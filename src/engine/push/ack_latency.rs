@@ -1,0 +1,115 @@
+//! Finds out when all subscribers of a service have acknowledged a change.
+//!
+//! Subscribers that are reached by datagrams do not count, because many of them never answer.
+
+use std::collections::BTreeMap;
+
+use crate::{
+    engine::registry::{ClientNo, ServiceNo, Topic},
+    model::{EventKind, HybridTime},
+};
+
+/// Whether a subscriber has the newest list.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Receipt {
+    /// It has not acknowledged the list yet.
+    Awaited,
+    /// It has the list.
+    Confirmed,
+    /// It left without an ack, or the list is too long for it.
+    Missed,
+}
+
+/// A service of which some subscribers do not have the newest list.
+#[derive(Debug, Default)]
+struct Late {
+    /// The subscribers that had to be told. Each counts once, however many lists it gets while another one is late.
+    receipts: BTreeMap<ClientNo, Receipt>,
+    /// How many of them are awaited.
+    awaited: usize,
+    /// The revision that is being pushed to all.
+    revision: Option<HybridTime>,
+    /// Whether some subscribers were not looked at yet.
+    is_draining: bool,
+    /// Whether an event says that acks are awaited.
+    is_announced: bool,
+}
+
+/// All services of which some subscribers do not have the newest list.
+#[derive(Debug, Default)]
+pub(super) struct LateServices {
+    all: BTreeMap<ServiceNo, Late>,
+    events: Vec<(ServiceNo, EventKind)>,
+}
+
+impl LateServices {
+    /// A push to all subscribers begins.
+    pub(super) fn begin(&mut self, service: ServiceNo, revision: HybridTime) {
+        let late = self.all.entry(service).or_default();
+        if late.revision.is_none() {
+            // The others are about the first lists of new subscribers.
+            late.receipts.retain(|_, receipt| *receipt == Receipt::Awaited);
+        }
+        (late.revision, late.is_draining) = (Some(revision), true);
+    }
+
+    /// All subscribers were looked at.
+    pub(super) fn end(&mut self, service: ServiceNo) {
+        let Some(late) = self.all.get_mut(&service) else { return };
+        late.is_draining = false;
+        if late.awaited > 0 && !std::mem::replace(&mut late.is_announced, true) {
+            self.events.extend(late.revision.map(|revision| (service, EventKind::Pushed { revision })));
+        }
+        self.finish(service);
+    }
+
+    /// A subscriber has to be told.
+    pub(super) fn note(&mut self, service: ServiceNo, client: ClientNo, receipt: Receipt) {
+        let late = self.all.entry(service).or_default();
+        late.awaited += usize::from(receipt == Receipt::Awaited);
+        late.awaited -= usize::from(late.receipts.insert(client, receipt) == Some(Receipt::Awaited));
+        if late.awaited == 0 {
+            self.finish(service);
+        }
+    }
+
+    /// Ends the wait for a subscriber, if there is one.
+    pub(super) fn settle(&mut self, topic: Topic, client: ClientNo, receipt: Receipt) {
+        if let Topic::Service(service) = topic
+            && self.all.get(&service).and_then(|late| late.receipts.get(&client)) == Some(&Receipt::Awaited)
+        {
+            self.note(service, client, receipt);
+        }
+    }
+
+    /// Makes the event of a service, unless somebody is still awaited.
+    fn finish(&mut self, service: ServiceNo) {
+        let Some(late) = self.all.get(&service).filter(|late| late.awaited == 0 && !late.is_draining) else { return };
+        if let Some(revision) = late.revision.filter(|_| !late.receipts.is_empty()) {
+            let missed = late.receipts.values().filter(|receipt| **receipt == Receipt::Missed).count() as u32;
+            let subscribers = late.receipts.len() as u32 - missed;
+            self.events.push((service, EventKind::Acknowledged { revision, subscribers, missed }));
+        }
+        self.all.remove(&service);
+    }
+
+    /// Forgets a removed service, whose number may be reused.
+    pub(super) fn forget(&mut self, service: ServiceNo) {
+        self.all.remove(&service);
+        self.events.retain(|(of, _)| *of != service);
+    }
+
+    /// The events since the last call.
+    pub(super) fn take(&mut self) -> Vec<(ServiceNo, EventKind)> {
+        std::mem::take(&mut self.events)
+    }
+
+    /// Panics unless all who are awaited subscribe, and are counted.
+    pub(super) fn check(&self, subscribes: impl Fn(ServiceNo, ClientNo) -> bool) {
+        for (service, late) in &self.all {
+            let awaited = late.receipts.iter().filter(|(_, receipt)| **receipt == Receipt::Awaited);
+            let count = awaited.filter(|(client, _)| subscribes(*service, **client)).count();
+            assert_eq!(count, late.awaited, "late subscribers are counted");
+        }
+    }
+}

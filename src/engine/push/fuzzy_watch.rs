@@ -1,0 +1,277 @@
+//! Clients that watch which services exist (Nacos fuzzy watch).
+//!
+//! A client names a pattern. It first hears of all services that match, and then of each that appears or disappears. The log has
+//! only names. Whether a service exists is read when the message is made, so a late message is never wrong.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound,
+    sync::Arc,
+};
+
+use crate::{
+    engine::{
+        acl::{AccessRules, Visibility},
+        push::{
+            NamePush, PushNo, PushSettings,
+            fuzzy_watcher::{Known, Watcher},
+            name_log::NameLog,
+        },
+        registry::{ClientNo, Registry},
+        task::{DelayedTasks, steps},
+    },
+    model::{NamePattern, RegistryError, ServiceKey, Tick, limits},
+};
+
+/// All clients that watch names, and what they have not heard yet.
+#[derive(Debug)]
+pub struct NameWatches {
+    settings: PushSettings,
+    /// Who watches each pattern.
+    patterns: BTreeMap<Arc<NamePattern>, BTreeSet<ClientNo>>,
+    /// Who watched each pattern first, and how many patterns each of them has added in this way.
+    owners: BTreeMap<Arc<NamePattern>, Visibility>,
+    owned: BTreeMap<Visibility, usize>,
+    watchers: BTreeMap<ClientNo, Watcher>,
+    /// Services that appeared or disappeared.
+    log: NameLog,
+    /// The last change in the log for which all clients were woken.
+    woken: u64,
+    waking: Option<Waking>,
+    /// Clients that have something to hear, or to answer.
+    due: DelayedTasks<ClientNo, ()>,
+}
+
+/// Clients are being woken because of the changes until this one.
+#[derive(Debug)]
+struct Waking {
+    until: u64,
+    /// The pattern to go on with, and its last client that was woken.
+    at: Option<(Arc<NamePattern>, Option<ClientNo>)>,
+}
+
+/// Names that are compared with a pattern in the time of one push.
+const COMPARED: usize = 16;
+
+/// What watchers are told of.
+#[derive(Clone, Copy, Debug)]
+pub struct Watched<'a> {
+    /// All services.
+    pub registry: &'a Registry,
+    /// What users may read.
+    pub rules: &'a AccessRules,
+}
+
+impl Watched<'_> {
+    fn known(&self, visibility: &Visibility, service: &ServiceKey) -> Known {
+        if !self.rules.shows(visibility, service) {
+            Known::Hidden
+        } else if self.registry.is_published(service) {
+            Known::Exists
+        } else {
+            Known::Absent
+        }
+    }
+}
+
+impl NameWatches {
+    /// Without watchers.
+    pub fn new(settings: PushSettings) -> Self {
+        Self {
+            owners: BTreeMap::new(),
+            owned: BTreeMap::new(),
+            settings,
+            patterns: BTreeMap::new(),
+            watchers: BTreeMap::new(),
+            log: NameLog::default(),
+            woken: 0,
+            waking: None,
+            due: DelayedTasks::default(),
+        }
+    }
+
+    /// How many pairs of a client and a pattern there are.
+    pub fn count(&self) -> usize {
+        self.watchers.values().map(|watcher| watcher.patterns.len()).sum()
+    }
+
+    /// A client watches a pattern from now on. It then hears of the services that [`NameWatches::differ`] names. An `initial`
+    /// request waits for the end of that.
+    pub fn watch(
+        &mut self,
+        client: ClientNo,
+        pattern: &Arc<NamePattern>,
+        visibility: Visibility,
+        initial: bool,
+    ) -> Result<(), RegistryError> {
+        let own = self.watchers.get(&client).map(|watcher| &watcher.patterns);
+        let is_new = own.is_none_or(|own| !own.contains_key(pattern));
+        // A user gets three quarters of what the others leave.
+        let has_share =
+            self.owned.get(&visibility).copied().unwrap_or_default() >= 3 * (limits::PATTERNS - self.patterns.len());
+        let is_full = own.is_some_and(|own| own.len() >= limits::PATTERNS_PER_CLIENT)
+            || (has_share && !self.patterns.contains_key(pattern));
+        if is_new && is_full {
+            return Err(RegistryError::TooManyPatterns);
+        }
+        self.owners.entry(pattern.clone()).or_insert_with(|| {
+            *self.owned.entry(visibility.clone()).or_default() += 1;
+            visibility.clone()
+        });
+        self.patterns.entry(pattern.clone()).or_default().insert(client);
+        let watcher = self.watchers.entry(client).or_insert_with(|| Watcher::new(self.log.last()));
+        watcher.visibility = visibility;
+        watcher.ask(pattern, initial, &self.log);
+        Ok(())
+    }
+
+    /// The client differs from this node in these services. `last` if there are no more.
+    pub fn differ(
+        &mut self,
+        now: Tick,
+        client: ClientNo,
+        pattern: &NamePattern,
+        services: Vec<Arc<ServiceKey>>,
+        last: bool,
+    ) {
+        if let Some(watcher) = self.watchers.get_mut(&client) {
+            watcher.differ(pattern, services, last);
+            // The client gets the response to its request first.
+            self.due.add(client, (), now + self.settings.window);
+        }
+    }
+
+    /// A client does not watch a pattern any more.
+    pub fn cancel(&mut self, client: ClientNo, pattern: &NamePattern) {
+        let Some(watcher) = self.watchers.get_mut(&client) else { return };
+        if watcher.patterns.remove(pattern).is_none() {
+            return;
+        }
+        if watcher.patterns.is_empty() {
+            self.watchers.remove(&client);
+            self.due.remove(client);
+        }
+        self.forget_pattern(client, pattern);
+    }
+
+    /// A client is gone.
+    pub fn forget(&mut self, client: ClientNo) {
+        let Some(watcher) = self.watchers.remove(&client) else { return };
+        self.due.remove(client);
+        watcher.patterns.keys().for_each(|pattern| self.forget_pattern(client, pattern));
+    }
+
+    fn forget_pattern(&mut self, client: ClientNo, pattern: &NamePattern) {
+        let clients = self.patterns.get_mut(pattern).expect("a watched pattern is known");
+        clients.remove(&client);
+        if clients.is_empty() {
+            self.patterns.remove(pattern);
+            let owner = self.owners.remove(pattern).expect("a pattern has an owner");
+            if let Some(owned @ 2..) = self.owned.remove(&owner) {
+                self.owned.insert(owner, owned - 1);
+            }
+        }
+        if self.patterns.is_empty() {
+            self.log.clear();
+            (self.woken, self.waking) = (self.log.last(), None);
+        }
+    }
+
+    /// A service appeared or disappeared.
+    pub fn changed(&mut self, service: &Arc<ServiceKey>) {
+        if !self.patterns.is_empty() {
+            self.log.add(service);
+        }
+    }
+
+    /// Handles an ack.
+    pub fn acked(&mut self, now: Tick, client: ClientNo, number: PushNo, success: bool) {
+        if let Some(watcher) = self.watchers.get_mut(&client) {
+            watcher.land(now, number, success, &self.settings);
+            if let Some(due) = watcher.due(now, &self.log, &self.settings) {
+                self.due.add(client, (), due);
+            }
+        }
+    }
+
+    /// When [`NameWatches::poll`] has something to do.
+    pub fn next_due(&self) -> Option<Tick> {
+        if self.woken < self.log.last() { Some(Tick(0)) } else { self.due.next_due() }
+    }
+
+    /// Makes the messages that are due, some at a time.
+    pub fn poll<O: From<NamePush>>(
+        &mut self,
+        now: Tick,
+        watched: Watched<'_>,
+        mut number: impl FnMut() -> PushNo,
+        out: &mut Vec<O>,
+    ) {
+        let mut cost = 0;
+        while cost < limits::PUSHES_PER_POLL && self.wake_some(now, &mut cost) {}
+        while cost < limits::PUSHES_PER_POLL
+            && let Some((client, ())) = self.due.pop_due(now)
+        {
+            cost += 1;
+            let Some(watcher) = self.watchers.get_mut(&client) else { continue };
+            watcher.time_out(now, &self.settings);
+            let visibility = watcher.visibility.clone();
+            let known = |service: &ServiceKey| watched.known(&visibility, service);
+            while let Some(news) = watcher.next(now, &self.log, known, &mut cost) {
+                let number = number();
+                watcher.take_off(now, number, news.clone());
+                out.push(NamePush { client: watched.registry.client(client).id.clone(), number, news }.into());
+            }
+            if let Some(due) = watcher.due(now, &self.log, &self.settings) {
+                self.due.add(client, (), due);
+            }
+        }
+        steps::count(cost);
+    }
+
+    /// Wakes some of the clients that have to hear of a change. Returns false if there is nobody to wake.
+    fn wake_some(&mut self, now: Tick, cost: &mut usize) -> bool {
+        let waking = self.waking.take().or_else(|| {
+            let is_news = self.woken < self.log.last();
+            is_news.then(|| Waking { until: self.log.last(), at: None })
+        });
+        let Some(Waking { until, at }) = waking else { return false };
+        let from = at.as_ref().map_or(Bound::Unbounded, |(pattern, _)| Bound::Included(pattern.clone()));
+        let mut after = at;
+        for (pattern, clients) in self.patterns.range::<Arc<NamePattern>, _>((from, Bound::Unbounded)) {
+            if *cost >= limits::PUSHES_PER_POLL {
+                self.waking = Some(Waking { until, at: after.or_else(|| Some((pattern.clone(), None))) });
+                return true;
+            }
+            let mut compared = 0;
+            let mut names = self.log.between(self.woken, until).inspect(|_| compared += 1);
+            let is_affected = names.any(|service| pattern.matches(service));
+            *cost += 1 + compared / COMPARED;
+            let after = after.take().filter(|(at, _)| at == pattern).and_then(|(_, after)| after);
+            let start = after.map_or(Bound::Unbounded, Bound::Excluded);
+            for client in clients.range((start, Bound::Unbounded)).filter(|_| is_affected) {
+                self.due.add(*client, (), now);
+                *cost += 1;
+                if *cost >= limits::PUSHES_PER_POLL {
+                    self.waking = Some(Waking { until, at: Some((pattern.clone(), Some(*client))) });
+                    return true;
+                }
+            }
+        }
+        self.woken = until;
+        true
+    }
+
+    /// Panics when the watches contradict themselves.
+    pub fn check(&self) {
+        let pairs = self.patterns.iter().flat_map(|(pattern, clients)| clients.iter().map(move |one| (one, pattern)));
+        let known = pairs.inspect(|(client, pattern)| {
+            assert!(self.watchers[*client].patterns.contains_key(*pattern), "a watcher knows its patterns");
+        });
+        assert_eq!(known.count(), self.count(), "each pattern knows its watchers");
+        assert!(self.watchers.values().all(|watcher| !watcher.patterns.is_empty()), "watchers watch something");
+        assert!(self.due.all().all(|(client, _)| self.watchers.contains_key(&client)), "only watchers are told");
+        self.due.check();
+        self.log.check();
+    }
+}

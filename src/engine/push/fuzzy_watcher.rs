@@ -1,0 +1,222 @@
+//! What one client still has to hear about the names that it watches.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use crate::{
+    engine::{
+        acl::Visibility,
+        push::{NameNews, PushNo, PushSettings, name_log::NameLog, retry::Retry},
+    },
+    model::{NamePattern, ServiceKey, Tick, limits},
+};
+
+/// Services in one message, as in Nacos.
+const BATCH: usize = 10;
+/// Messages to one client that may wait for acks. So a distant client hears of many services within a few round trips.
+const IN_FLIGHT: usize = 16;
+
+/// What a client may know of a service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Known {
+    Exists,
+    Absent,
+    /// The user may not read the service.
+    Hidden,
+}
+
+/// A client that watches names.
+#[derive(Debug)]
+pub(super) struct Watcher {
+    pub(super) visibility: Visibility,
+    pub(super) patterns: BTreeMap<Arc<NamePattern>, Answer>,
+    /// The last change in the log that was read for this client.
+    read: u64,
+    /// Services that the client has to hear of apart from the log. It knows their names.
+    again: BTreeSet<Arc<ServiceKey>>,
+    sent: BTreeMap<PushNo, (Tick, NameNews)>,
+    retry: Retry,
+    /// Nothing is sent before that, because the client failed to answer.
+    paused: Tick,
+}
+
+/// The answer to a client that asked for all services that match a pattern.
+#[derive(Debug, Default)]
+pub(super) struct Answer {
+    waiting: BTreeSet<Arc<ServiceKey>>,
+    /// Messages so far.
+    batches: usize,
+    /// Whether the client waits for the end of the answer.
+    initial: bool,
+    /// Whether `waiting` has everything.
+    complete: bool,
+    /// The last change in the log when the client asked. The answer has all changes until then.
+    asked: u64,
+}
+
+impl Watcher {
+    /// One that hears of later changes than `read`.
+    pub(super) fn new(read: u64) -> Self {
+        let (patterns, again, sent) = (BTreeMap::new(), BTreeSet::new(), BTreeMap::new());
+        Self { visibility: Visibility::Nothing, patterns, read, again, sent, retry: Retry::NAMES, paused: Tick(0) }
+    }
+
+    /// The client asks again for all services of a pattern.
+    pub(super) fn ask(&mut self, pattern: &Arc<NamePattern>, initial: bool, log: &NameLog) {
+        let answer = self.patterns.entry(pattern.clone()).or_default();
+        answer.initial |= initial;
+        (answer.batches, answer.complete, answer.asked) = (0, false, log.last());
+    }
+
+    /// Adds services in which the client differs from this node. `last` if there are no more.
+    pub(super) fn differ(&mut self, pattern: &NamePattern, services: Vec<Arc<ServiceKey>>, last: bool) {
+        let Some(answer) = self.patterns.get_mut(pattern) else { return };
+        answer.waiting.extend(services);
+        answer.complete |= last;
+    }
+
+    /// When there is something to do.
+    pub(super) fn due(&self, now: Tick, log: &NameLog, settings: &PushSettings) -> Option<Tick> {
+        let overdue = self.sent.values().map(|(at, _)| *at + settings.ack_timeout).min();
+        let next = (self.sent.len() < IN_FLIGHT && self.has_news(log)).then_some(now.max(self.paused));
+        [overdue, next].into_iter().flatten().min()
+    }
+
+    fn has_news(&self, log: &NameLog) -> bool {
+        self.read < log.last()
+            || !self.again.is_empty()
+            || self.patterns.iter().any(|(pattern, answer)| !answer.waiting.is_empty() || self.ends(pattern, answer))
+    }
+
+    /// Whether the client has acknowledged all services of the answer, and waits for its end.
+    fn ends(&self, pattern: &Arc<NamePattern>, answer: &Answer) -> bool {
+        let is_about = |news: &NameNews| match news {
+            NameNews::Exist { pattern: of, .. } | NameNews::Complete(of) => of == pattern,
+            NameNews::Changed { .. } => false,
+        };
+        let all_sent = answer.initial && answer.complete && answer.waiting.is_empty();
+        all_sent && !self.sent.values().any(|(_, news)| is_about(news))
+    }
+
+    /// The next message, if there is something to tell and the client keeps up. `steps` grows with the work.
+    pub(super) fn next(
+        &mut self,
+        now: Tick,
+        log: &NameLog,
+        known: impl Fn(&ServiceKey) -> Known,
+        steps: &mut usize,
+    ) -> Option<NameNews> {
+        if now < self.paused || self.sent.len() >= IN_FLIGHT {
+            return None;
+        }
+        while *steps < limits::PUSHES_PER_POLL {
+            *steps += 1;
+            if let Some(service) = self.again.pop_first() {
+                let exists = known(&service) == Known::Exists;
+                return Some(NameNews::Changed { service, exists });
+            }
+            if self.read < log.last() {
+                // A client that is too far behind misses something. It asks again every 3 minutes.
+                self.read = (self.read + 1).max(log.first());
+                let mut patterns = self.patterns.iter().filter(|(_, answer)| answer.asked < self.read);
+                let changed = log.get(self.read);
+                let service = changed.filter(|service| patterns.any(|(pattern, _)| pattern.matches(service)));
+                // The name of a service that the user may not read is a secret.
+                let Some((service, state)) = service.map(|service| (service.clone(), known(service))) else { continue };
+                if state != Known::Hidden {
+                    return Some(NameNews::Changed { service, exists: state == Known::Exists });
+                }
+                continue;
+            }
+            let waiting = self.patterns.iter_mut().find(|(_, answer)| !answer.waiting.is_empty());
+            let Some((pattern, answer)) = waiting else { break };
+            let services = answer.take(&known, steps, &mut self.again);
+            if !services.is_empty() {
+                answer.batches += 1;
+                let all = answer.batches + answer.waiting.len().div_ceil(BATCH);
+                let batch = (answer.batches, all);
+                return Some(NameNews::Exist { pattern: pattern.clone(), services, initial: answer.initial, batch });
+            }
+        }
+        let ended = self.patterns.iter().find(|(pattern, answer)| self.ends(pattern, answer));
+        ended.map(|(pattern, _)| NameNews::Complete(pattern.clone()))
+    }
+
+    /// A message leaves.
+    pub(super) fn take_off(&mut self, now: Tick, number: PushNo, news: NameNews) {
+        self.sent.insert(number, (now, news));
+    }
+
+    /// The client answered a message.
+    pub(super) fn land(&mut self, now: Tick, number: PushNo, success: bool, settings: &PushSettings) {
+        let Some((_, news)) = self.sent.remove(&number) else { return };
+        if !success {
+            self.fail(now, number, news, settings);
+            return;
+        }
+        self.retry.succeed();
+        if let NameNews::Complete(pattern) = news
+            && let Some(answer) = self.patterns.get_mut(&pattern)
+        {
+            answer.initial = false;
+        }
+    }
+
+    /// Handles messages without an ack.
+    pub(super) fn time_out(&mut self, now: Tick, settings: &PushSettings) {
+        let overdue = self.sent.extract_if(.., |_, (at, _)| *at + settings.ack_timeout <= now);
+        let overdue: Vec<_> = overdue.collect();
+        for (number, (_, news)) in overdue {
+            self.fail(now, number, news, settings);
+        }
+    }
+
+    /// Tells it again after a pause, unless the client failed too often. Then it has to ask again.
+    fn fail(&mut self, now: Tick, number: PushNo, news: NameNews, settings: &PushSettings) {
+        // Messages that were sent together fail together. They count once.
+        if now >= self.paused {
+            match self.retry.fail(settings, number, 0) {
+                Some(pause) => self.paused = now + pause,
+                None => return self.give_up(),
+            }
+        }
+        match news {
+            NameNews::Exist { pattern, services, .. } => self.differ(&pattern, services, false),
+            NameNews::Complete(_) => {}
+            NameNews::Changed { service, .. } => drop(self.again.insert(service)),
+        }
+    }
+
+    fn give_up(&mut self) {
+        self.again.clear();
+        self.sent.clear();
+        self.patterns.values_mut().for_each(|answer| *answer = Answer::default());
+    }
+}
+
+impl Answer {
+    /// The next services for one message. Those that do not exist any more go to `again`: the Java SDK only removes a name
+    /// when it is told of a change.
+    fn take(
+        &mut self,
+        known: impl Fn(&ServiceKey) -> Known,
+        steps: &mut usize,
+        again: &mut BTreeSet<Arc<ServiceKey>>,
+    ) -> Vec<Arc<ServiceKey>> {
+        let mut services = Vec::new();
+        while services.len() < BATCH
+            && *steps < limits::PUSHES_PER_POLL
+            && let Some(service) = self.waiting.pop_first()
+        {
+            *steps += 1;
+            if known(&service) == Known::Exists {
+                services.push(service);
+            } else {
+                again.insert(service);
+            }
+        }
+        services
+    }
+}

@@ -1,0 +1,136 @@
+//! Lists that are too long for their subscribers, or soon will be.
+//!
+//! SDKs that get a message above their limit reconnect again and again. So operators are warned when a list has half the length
+//! that one of its subscribers accepts, and again when it is too long.
+
+use std::{collections::BTreeMap, fmt, sync::Arc};
+
+use compact_str::CompactString;
+
+use crate::{
+    engine::{
+        push::round::Round,
+        registry::{ClientNo, ServiceNo, ServiceView},
+    },
+    model::{Attributes, ClusterFilter, ServiceKey, Tick, limits},
+    wire::room_for_hosts,
+};
+
+/// A list that is longer than half the limit of a subscriber.
+#[derive(Clone, Debug)]
+pub struct LargeList {
+    /// The service.
+    pub service: Arc<ServiceKey>,
+    /// Its length.
+    pub bytes: usize,
+    /// The clusters in the list.
+    filter: ClusterFilter,
+    view: ServiceView,
+}
+
+/// Subscribers with one SDK.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Outgrown {
+    /// How many there are.
+    pub clients: usize,
+    /// The largest message that they accept, in bytes.
+    pub limit: usize,
+}
+
+impl LargeList {
+    /// How many subscribers get this list, and by SDK those for whom it is too long or soon will be. Looks at all subscribers,
+    /// so do not call it under the node's lock.
+    pub fn outgrown(&self) -> (usize, BTreeMap<CompactString, Outgrown>) {
+        let (mut subscribers, mut outgrown) = (0, BTreeMap::new());
+        for subscription in self.view.subscribers.values().filter(|one| one.subscriber.filter == self.filter) {
+            subscribers += 1;
+            // A client that polls reads lists of any length.
+            let Attributes { agent, .. } = &subscription.client.attributes;
+            let limit = subscription.client.attributes.message_limit();
+            if self.bytes > limit / 2 && !subscription.client.id.is_address() {
+                outgrown.entry(agent.clone()).or_insert(Outgrown { clients: 0, limit }).clients += 1;
+            }
+        }
+        (subscribers, outgrown)
+    }
+}
+
+impl fmt::Display for LargeList {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (index, (agent, Outgrown { clients, limit })) in self.outgrown().1.iter().enumerate() {
+            let separator = if index > 0 { ", " } else { "" };
+            write!(out, "{separator}{clients} of '{agent}' above {limit} bytes")?;
+        }
+        Ok(())
+    }
+}
+
+/// Which lists are large, and which warnings operators got.
+#[derive(Debug, Default)]
+pub(super) struct LargeLists {
+    told: BTreeMap<ServiceNo, Told>,
+    /// How many services have a large list now.
+    count: usize,
+}
+
+#[derive(Debug, Default)]
+struct Told {
+    /// Whether the last list was large.
+    large: bool,
+    /// When operators were warned that a list has more bytes than this.
+    above: BTreeMap<usize, Tick>,
+}
+
+impl LargeLists {
+    /// How many services have a large list.
+    pub(super) fn count(&self) -> usize {
+        self.count
+    }
+
+    /// Whether a list is short enough for a subscriber. Warns operators if it is nearly too long.
+    pub(super) fn is_readable(
+        &mut self,
+        service: ServiceNo,
+        client: ClientNo,
+        clusters: &str,
+        bytes: usize,
+        round: &mut Round<'_>,
+    ) -> bool {
+        let limit = round.registry.client(client).attributes.message_limit();
+        if bytes <= limit / 2 {
+            return true;
+        }
+        if self.is_news(round.now.tick, service, bytes, limit) {
+            let (filter, of) = (ClusterFilter::parse(clusters), round.registry.service(service));
+            round.news = Some(LargeList { service: of.key.clone(), bytes, filter, view: of.view() });
+        }
+        bytes <= room_for_hosts(&round.registry.service(service).key, clusters, limit)
+    }
+
+    /// Whether to warn operators of a list of `bytes`, for a subscriber with this limit.
+    fn is_news(&mut self, now: Tick, service: ServiceNo, bytes: usize, limit: usize) -> bool {
+        let told = self.told.entry(service).or_default();
+        self.count += usize::from(!std::mem::replace(&mut told.large, true));
+        let mut news = false;
+        for mark in [limit / 2, limit].into_iter().filter(|mark| bytes > *mark) {
+            let last = told.above.get(&mark);
+            if last.is_none_or(|last| now.since(*last) >= limits::LARGE_LIST_REMINDER_MILLIS) {
+                told.above.insert(mark, now);
+                news = true;
+            }
+        }
+        news
+    }
+
+    /// The list of a service is made again, and may be shorter.
+    pub(super) fn begin(&mut self, service: ServiceNo) {
+        if let Some(told) = self.told.get_mut(&service) {
+            self.count -= usize::from(std::mem::take(&mut told.large));
+        }
+    }
+
+    pub(super) fn forget(&mut self, service: ServiceNo) {
+        self.begin(service);
+        self.told.remove(&service);
+    }
+}

@@ -1,0 +1,493 @@
+//! Decides which subscriber gets which list when (Nacos `NamingSubscriberServiceV2Impl` with `PushDelayTask` and
+//! `PushExecuteTask`).
+//!
+//! A change only marks the service. Its state is read when the push is made, so a slow subscriber gets only the newest list.
+//! The first change of a quiet service is pushed at once, and later ones merge for a while. Each subscription has at most one
+//! push without an ack. A push that fails is repeated until it is acked, replaced or not wanted any more; a datagram is
+//! repeated once. An acked list is not sent again.
+
+mod ack_latency;
+mod backlog;
+mod fuzzy_watch;
+mod fuzzy_watcher;
+mod in_flight;
+mod invariants;
+mod large;
+#[cfg(test)]
+mod large_test;
+mod message;
+mod name_log;
+mod pace;
+#[cfg(test)]
+mod push_test;
+mod retry;
+mod round;
+#[cfg(test)]
+mod udp_test;
+mod unacknowledged;
+
+use std::collections::BTreeMap;
+
+pub use backlog::{Backlog, Full, QueuedPush, StreamPush};
+pub use fuzzy_watch::{NameWatches, Watched};
+pub use large::{LargeList, Outgrown};
+pub use message::{DocumentPush, NameNews, NamePush, Push, PushNo};
+
+use crate::{
+    engine::{
+        push::{
+            ack_latency::{LateServices, Receipt},
+            in_flight::Flights,
+            large::LargeLists,
+            pace::{Burst, Pace},
+            retry::{Delivery, InFlight, Retry},
+            round::{Round, bytes_of},
+        },
+        registry::{Change, ClientNo, DocumentNo, Registry, ServiceNo, Topic},
+        task::DelayedTasks,
+    },
+    model::{EventKind, HybridTime, Millis, Now, SharedClock, Switches, Tick, limits},
+};
+
+/// Times and sizes of pushes.
+#[derive(Clone, Copy, Debug)]
+pub struct PushSettings {
+    /// How long changes of a service merge after one was pushed (`nacos.naming.push.pushTaskDelay`).
+    pub window: Millis,
+    /// The longest window.
+    pub window_max: Millis,
+    /// If pushes of one service to all subscribers have more bytes than this per window, its window grows.
+    pub storm_bytes: u64,
+    /// Timeout for an ack (`nacos.naming.push.pushTaskTimeout`).
+    pub ack_timeout: Millis,
+    /// Pause before the first retry (`nacos.naming.push.pushTaskRetryDelay`). It doubles with each.
+    pub retry: Millis,
+    /// The longest pause.
+    pub retry_max: Millis,
+}
+
+impl PushSettings {
+    /// The recommended settings.
+    pub const DEFAULT: Self = Self {
+        window: 100,
+        window_max: 1_000,
+        storm_bytes: 256 * 1024,
+        ack_timeout: 5_000,
+        retry: 1_000,
+        retry_max: 30_000,
+    };
+}
+
+/// Counts pushes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PushCounts {
+    /// Made.
+    pub sent: u64,
+    /// Made without an instance.
+    pub empty: u64,
+    /// Acknowledged.
+    pub acked: u64,
+    /// The sum of all times from a change to its ack, in milliseconds.
+    pub acked_millis: u64,
+    /// The longest of these times.
+    pub slowest_ack: Millis,
+    /// Refused by the client.
+    pub refused: u64,
+    /// Without an ack in time.
+    pub timed_out: u64,
+    /// Not made, because the subscriber has acked the same list.
+    pub unchanged: u64,
+    /// Not made, because the list is too long for the subscriber.
+    pub oversized: u64,
+    /// Services with a list that is longer than half the limit of a subscriber.
+    pub large_lists: usize,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Mark {
+    All(Topic),
+    Subscriber(Topic, ClientNo),
+}
+
+/// A topic that is being pushed to all subscribers.
+#[derive(Clone, Copy, Debug)]
+struct Drain {
+    topic: Topic,
+    burst: Burst,
+    /// The last subscriber that got its push.
+    after: Option<ClientNo>,
+}
+
+/// Marks, and pushes without an ack.
+#[derive(Debug)]
+pub struct PushEngine {
+    settings: PushSettings,
+    marks: DelayedTasks<Mark, Burst>,
+    drain: Option<Drain>,
+    deliveries: BTreeMap<(Topic, ClientNo), Delivery>,
+    flights: Flights,
+    late: LateServices,
+    paces: BTreeMap<Topic, Pace>,
+    large: LargeLists,
+    last_number: u64,
+    counts: PushCounts,
+    /// Whether operators allow pushes. Marks wait meanwhile.
+    enabled: bool,
+    /// How long clients may use a list without asking again.
+    cache: Millis,
+}
+
+impl PushEngine {
+    /// Without subscribers.
+    pub fn new(settings: PushSettings) -> Self {
+        let switches = Switches::default();
+        Self {
+            settings,
+            marks: DelayedTasks::default(),
+            drain: None,
+            deliveries: BTreeMap::new(),
+            flights: Flights::default(),
+            late: LateServices::default(),
+            paces: BTreeMap::new(),
+            large: LargeLists::default(),
+            last_number: 0,
+            counts: PushCounts::default(),
+            enabled: switches.pushes(),
+            cache: switches.push_cache(),
+        }
+    }
+
+    /// Allows or stops pushes, and sets how long clients may use a list without asking again.
+    pub fn switch(&mut self, enabled: bool, cache: Millis) {
+        self.enabled = enabled;
+        self.cache = cache;
+    }
+
+    /// The counts so far.
+    pub fn counts(&self) -> PushCounts {
+        PushCounts { large_lists: self.large.count(), ..self.counts }
+    }
+
+    /// How many services and subscribers wait for a push.
+    pub fn pending(&self) -> usize {
+        self.marks.len()
+    }
+
+    /// When [`PushEngine::poll`] has something to do.
+    pub fn next_due(&self) -> Option<Tick> {
+        let marks = self.drain.map(|_| Tick(0)).or_else(|| self.marks.next_due()).filter(|_| self.enabled);
+        [marks, self.flights.next_due()].into_iter().flatten().min()
+    }
+
+    /// Follows a change of the registry.
+    pub fn note(&mut self, now: Tick, change: Change, registry: &Registry) {
+        match change {
+            Change::ServiceChanged(service) => self.changed(now, Topic::Service(service), registry),
+            Change::DocumentChanged(document) => self.changed(now, Topic::Document(document), registry),
+            Change::ClientSubscribed { service, client, first } => {
+                let by_datagram = registry.client(client).id.is_address();
+                let retry = if by_datagram { Retry::Datagram { failed: None } } else { Retry::LIST };
+                self.subscribed(now, (Topic::Service(service), client), retry, first);
+            }
+            // The client says what it has, and is answered what changed. So it needs no first push.
+            Change::ClientListens { document, client } => {
+                self.subscribed(now, (Topic::Document(document), client), Retry::DOCUMENT, false);
+            }
+            Change::ClientUnsubscribed { service, client } => self.unsubscribed(Topic::Service(service), client),
+            Change::ClientIgnores { document, client } => self.unsubscribed(Topic::Document(document), client),
+            Change::ServiceRemoved(service) => {
+                self.forget(Topic::Service(service));
+                self.late.forget(service);
+                self.large.forget(service);
+            }
+            Change::DocumentForgotten(document) => self.forget(Topic::Document(document)),
+            // What a client publishes has the labels that selectors compare.
+            Change::ClientChanged { client, .. } | Change::ClientDeregistered { client, .. } => {
+                for service in registry.selecting(client) {
+                    self.marks.add(Mark::Subscriber(Topic::Service(service), client), Burst::at(now), now);
+                }
+            }
+            Change::ClientConnected
+            | Change::ClientDisconnected
+            | Change::ClientRegistered
+            | Change::ServiceAppeared(_)
+            | Change::ServiceDisappeared(_) => {}
+        }
+    }
+
+    fn changed(&mut self, now: Tick, topic: Topic, registry: &Registry) {
+        if registry.count_subscribers(topic) > 0 {
+            self.marks.add(Mark::All(topic), Burst::at(now), self.due(now, topic));
+        }
+    }
+
+    fn forget(&mut self, topic: Topic) {
+        self.marks.remove(Mark::All(topic));
+        self.paces.remove(&topic);
+        self.drain = self.drain.filter(|drain| drain.topic != topic);
+    }
+
+    /// A subscriber got a list with this stamp as a response. Pushes get later ones.
+    pub fn answered(&mut self, service: ServiceNo, client: ClientNo, stamp: Millis) {
+        if let Some(delivery) = self.deliveries.get_mut(&(Topic::Service(service), client)) {
+            delivery.stamp = delivery.stamp.max(stamp);
+        }
+    }
+
+    /// The stamp of the last list that a subscriber got.
+    pub fn last_stamp(&self, service: ServiceNo, client: ClientNo) -> Option<Millis> {
+        self.deliveries.get(&(Topic::Service(service), client)).map(|delivery| delivery.stamp)
+    }
+
+    /// When to push a change that happens at `now`.
+    fn due(&self, now: Tick, topic: Topic) -> Tick {
+        self.paces.get(&topic).map_or(now, |pace| pace.due(now))
+    }
+
+    fn subscribed(&mut self, now: Tick, (topic, client): (Topic, ClientNo), retry: Retry, first: bool) {
+        let delivery = self.deliveries.entry((topic, client)).or_insert_with(|| Delivery::new(retry));
+        // Another filter: what was sent or acknowledged under the old one says nothing of the new.
+        delivery.forget_content();
+        self.land(topic, client);
+        self.late.settle(topic, client, Receipt::Confirmed);
+        if first {
+            // Nacos also pushes what it just answered; inside the window, so that the answer comes first.
+            let due = now + self.settings.window;
+            self.marks.add(Mark::Subscriber(topic, client), Burst::at(now), due);
+        }
+    }
+
+    fn unsubscribed(&mut self, topic: Topic, client: ClientNo) {
+        self.land(topic, client);
+        self.late.settle(topic, client, Receipt::Missed);
+        self.deliveries.remove(&(topic, client));
+        self.marks.remove(Mark::Subscriber(topic, client));
+    }
+
+    /// Which changes were pushed and acknowledged since the last call.
+    pub fn take_events(&mut self) -> Vec<(ServiceNo, EventKind)> {
+        self.late.take()
+    }
+
+    /// Ends a push without an ack.
+    fn land(&mut self, topic: Topic, client: ClientNo) -> Option<InFlight> {
+        let in_flight = self.deliveries.get_mut(&(topic, client))?.in_flight.take()?;
+        self.flights.land(topic, client, in_flight.number);
+        Some(in_flight)
+    }
+
+    /// A number for a push that is made elsewhere.
+    pub fn take_number(&mut self) -> PushNo {
+        self.last_number += 1;
+        PushNo(self.last_number)
+    }
+
+    /// The subscriber that a datagram without an ack was sent to.
+    pub fn datagram(&self, number: PushNo) -> Option<ClientNo> {
+        self.flights.datagram(number)
+    }
+
+    /// Handles an ack. Without a number (from the Node SDK) it is for the oldest push to the client. Returns the time from the
+    /// change to the ack, or None if nothing waited for it.
+    pub fn acked(&mut self, now: Tick, client: ClientNo, number: Option<PushNo>, success: bool) -> Option<Millis> {
+        let topic = self.flights.topic(client, number)?;
+        let landed = self.land(topic, client)?;
+        let delivery = self.deliveries.get_mut(&(topic, client))?;
+        if success {
+            self.counts.acked += 1;
+            delivery.acknowledge(&landed);
+            match delivery.pending.take() {
+                Some(burst) => self.marks.add(Mark::Subscriber(topic, client), burst, now),
+                None => self.late.settle(topic, client, Receipt::Confirmed),
+            }
+            let delay = now.since(landed.since);
+            self.counts.acked_millis += delay;
+            self.counts.slowest_ack = self.counts.slowest_ack.max(delay);
+            return Some(delay);
+        }
+        self.counts.refused += 1;
+        let pause = delivery.fail(&self.settings, &landed)?;
+        let burst = delivery.pending.take().unwrap_or(Burst::at(landed.since));
+        self.marks.add(Mark::Subscriber(topic, client), burst, now + pause);
+        None
+    }
+
+    /// Makes the pushes that are due, some at a time.
+    pub fn poll<O>(&mut self, now: Now, registry: &Registry, clock: &SharedClock, out: &mut Vec<O>)
+    where
+        O: From<Push> + From<DocumentPush> + From<LargeList>,
+    {
+        self.time_out(now.tick);
+        let mut cost = 0;
+        while self.enabled && cost < limits::PUSHES_PER_POLL {
+            let drain = self.drain.take();
+            let drained = drain.map(|drain| (Mark::All(drain.topic), drain.burst));
+            let Some((mark, burst)) = drained.or_else(|| self.marks.pop_due(now.tick)) else { break };
+            let mut round = Round::new(now, burst, registry, clock);
+            match (drain, mark) {
+                (Some(drain), _) => self.drain(drain, limits::PUSHES_PER_POLL - cost, &mut round, out),
+                (None, Mark::All(topic)) => self.begin_drain(topic, &round),
+                // A push to all subscribers includes this one.
+                (None, Mark::Subscriber(topic, _)) if self.marks.get(Mark::All(topic)).is_some() => {}
+                (None, Mark::Subscriber(topic, client)) => self.push(topic, client, &mut round, out),
+            }
+            cost += round.cost;
+            out.extend(round.news.map(O::from));
+        }
+    }
+
+    fn time_out(&mut self, now: Tick) {
+        for _ in 0..limits::PUSHES_PER_POLL {
+            let Some((topic, client)) = self.flights.pop_overdue(now) else { return };
+            let Some(landed) = self.land(topic, client) else { continue };
+            let Some(delivery) = self.deliveries.get_mut(&(topic, client)) else { continue };
+            self.counts.timed_out += 1;
+            let pause = delivery.fail(&self.settings, &landed);
+            // What changed meanwhile is news and has waited long enough; the same again must not press.
+            let (burst, due) = match (delivery.pending.take(), pause) {
+                (Some(burst), _) => (burst, now),
+                (None, Some(pause)) => (Burst::at(landed.since), now + pause),
+                (None, None) => continue,
+            };
+            self.marks.add(Mark::Subscriber(topic, client), burst, due);
+        }
+    }
+
+    /// Begins to push a topic to all subscribers, unless it waits for more changes.
+    fn begin_drain(&mut self, topic: Topic, round: &Round<'_>) {
+        let now = round.now.tick;
+        let subscribers = round.registry.count_subscribers(topic);
+        let cost = (round.bytes(topic) * subscribers) as u64;
+        let pace = self.paces.get(&topic);
+        if let Some(later) = pace.and_then(|pace| pace.postpone(now, round.burst, cost, &self.settings)) {
+            self.marks.add(Mark::All(topic), round.burst, later);
+            return;
+        }
+        self.paces.insert(topic, Pace::after(now, cost, &self.settings));
+        if let Topic::Service(service) = topic {
+            self.large.begin(service);
+            self.late.begin(service, round.registry.service(service).view().revision);
+        }
+        self.drain = Some(Drain { topic, burst: round.burst, after: None });
+    }
+
+    /// Pushes a topic to its next subscribers, `most` of them.
+    fn drain<O: From<Push> + From<DocumentPush>>(
+        &mut self,
+        drain: Drain,
+        most: usize,
+        round: &mut Round<'_>,
+        out: &mut Vec<O>,
+    ) {
+        let clients = round.registry.subscribers(drain.topic, drain.after, most);
+        if clients.len() == most {
+            self.drain = Some(Drain { after: clients.last().copied(), ..drain });
+        }
+        round.cost += clients.len();
+        for client in clients {
+            self.push(drain.topic, client, round, out);
+        }
+        if let (Topic::Service(service), None) = (drain.topic, self.drain) {
+            self.late.end(service);
+        }
+    }
+
+    fn push<O>(&mut self, topic: Topic, client: ClientNo, round: &mut Round<'_>, out: &mut Vec<O>)
+    where
+        O: From<Push> + From<DocumentPush>,
+    {
+        let Some(delivery) = self.deliveries.get_mut(&(topic, client)) else { return };
+        if delivery.in_flight.is_some() && !delivery.retry.is_datagram() {
+            delivery.keep_pending(round.burst);
+            return;
+        }
+        match topic {
+            Topic::Service(service) => match self.push_list(service, client, round) {
+                Some(push) => out.push(push.into()),
+                // If it is still awaited, it has this list already.
+                None => self.late.settle(topic, client, Receipt::Confirmed),
+            },
+            Topic::Document(document) => out.extend(self.push_document(document, client, round).map(O::from)),
+        }
+    }
+
+    fn push_document(&mut self, document: DocumentNo, client: ClientNo, round: &Round<'_>) -> Option<DocumentPush> {
+        let listened = round.registry.listened(document);
+        let namespace = listened.namespace_for(client)?.clone();
+        let (number, supersedes) =
+            self.take_off((Topic::Document(document), client), listened.version, HybridTime::default(), round)?;
+        let client = round.registry.client(client).id.clone();
+        Some(DocumentPush { client, number, supersedes, key: listened.key.clone(), namespace })
+    }
+
+    fn push_list(&mut self, service: ServiceNo, client: ClientNo, round: &mut Round<'_>) -> Option<Push> {
+        let topic = Topic::Service(service);
+        let delivery = self.deliveries.get_mut(&(topic, client))?;
+        let by_datagram = delivery.retry.is_datagram();
+        let (clusters, encoded) = round.hosts(service, client)?;
+        // By datagram nobody is sent long lists anyway.
+        let readable = by_datagram || self.large.is_readable(service, client, &clusters, bytes_of(&encoded), round);
+        let Some(encoded) = encoded.ok().filter(|_| readable) else {
+            self.counts.oversized += 1;
+            if !by_datagram {
+                self.late.note(service, client, Receipt::Missed);
+            }
+            return None;
+        };
+        if delivery.in_flight.as_ref().is_some_and(|in_flight| in_flight.fingerprint == encoded.fingerprint) {
+            return None;
+        }
+        // The ack of a datagram may never come: news overtake it, and nobody knows whether it arrived.
+        if let Some(overtaken) = delivery.in_flight.take() {
+            self.flights.land(topic, client, overtaken.number);
+            delivery.forget_content();
+        }
+        let (above, revision) = (delivery.stamp, round.registry.service(service).view().revision);
+        let (number, supersedes) = self.take_off((topic, client), encoded.fingerprint, revision, round)?;
+        self.counts.empty += u64::from(encoded.count == 0);
+        let now = round.now;
+        let stamp = round.registry.stamp(service, Some(above), |floor| round.clock.lock().stamp(now, floor));
+        self.answered(service, client, stamp);
+        if let Some(pace) = self.paces.get_mut(&topic) {
+            pace.sent(encoded.hosts.len());
+        }
+        #[cfg(feature = "sabotage")]
+        let encoded = crate::engine::registry::Encoded {
+            hosts: crate::engine::failpoints::hosts(round.registry.service(service).key, encoded.hosts),
+            ..encoded
+        };
+        let client = round.registry.client(client).id.clone();
+        let service = round.registry.service(service).key.clone();
+        Some(Push { client, number, supersedes, service, clusters, list: encoded.stamped(stamp, self.cache) })
+    }
+
+    /// Begins a push of this content. Returns its number, and that of the push before it. None if the subscriber has acked the
+    /// same content.
+    fn take_off(
+        &mut self,
+        (topic, client): (Topic, ClientNo),
+        fingerprint: u64,
+        revision: HybridTime,
+        round: &Round<'_>,
+    ) -> Option<(PushNo, Option<PushNo>)> {
+        let delivery = self.deliveries.get_mut(&(topic, client))?;
+        if delivery.seen == Some(fingerprint) {
+            delivery.has = revision;
+            self.counts.unchanged += 1;
+            return None;
+        }
+        self.last_number += 1;
+        self.counts.sent += 1;
+        let number = PushNo(self.last_number);
+        let supersedes = delivery.last.replace(number);
+        if let Topic::Service(service) = topic
+            && !delivery.retry.is_datagram()
+        {
+            self.late.note(service, client, Receipt::Awaited);
+        }
+        delivery.in_flight = Some(InFlight { number, fingerprint, revision, since: round.burst.since() });
+        let timeout = round.now.tick + delivery.retry.ack_timeout(&self.settings);
+        self.flights.take_off(topic, client, number, timeout, delivery.retry.is_datagram());
+        Some((number, supersedes))
+    }
+}

@@ -1,0 +1,111 @@
+//! Finds the instances of a service by their address.
+
+use std::{collections::BTreeSet, hash::BuildHasher as _, sync::Arc};
+
+use foldhash::fast::FixedState;
+use imbl::OrdSet;
+
+use crate::{
+    engine::{
+        registry::{ClientNo, Publisher, Registry, ServiceNo, ServiceView},
+        task::steps,
+    },
+    model::{Address, ClientId, Instance, limits},
+};
+
+/// A service with no more instances is searched without an index, which saves memory.
+const SEARCHED: usize = 32;
+
+/// The hash of an address, the client that publishes it, and its place in the publication.
+type Entry = (u32, ClientNo, u32);
+
+/// The index of a service. None while it has few instances.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Addresses(Option<OrdSet<Entry>>);
+
+type Parts<'a> = (&'a str, u16, &'a str);
+
+fn hash(address: Parts<'_>) -> u32 {
+    FixedState::default().hash_one(address) as u32
+}
+
+impl Addresses {
+    /// A client publishes `now` instead of `before`.
+    fn replace(&mut self, client: ClientNo, before: &[Instance], now: &[Instance]) {
+        let Some(entries) = &mut self.0 else { return };
+        for place in 0..before.len().max(now.len()) {
+            let [before, now] = [before, now].map(|all| all.get(place).map(Instance::address));
+            if before != now {
+                before.map(|address| entries.remove(&(hash(address), client, place as u32)));
+                now.map(|address| entries.insert((hash(address), client, place as u32)));
+            }
+        }
+    }
+}
+
+impl ServiceView {
+    /// Has the index follow a client that publishes `now` instead of `before`. To be called when `publications` and `instances`
+    /// are up to date.
+    pub(super) fn index(&mut self, client: ClientNo, before: &[Instance], now: &[Instance]) {
+        if self.instances <= SEARCHED {
+            self.addresses = Addresses::default();
+        } else if self.addresses.0.is_some() {
+            self.addresses.replace(client, before, now);
+        } else {
+            self.addresses = Addresses(Some(OrdSet::new()));
+            for publisher in self.publications.values() {
+                self.addresses.replace(publisher.client.number, &[], publisher.instances());
+            }
+        }
+    }
+
+    /// All instances with an address, with their publishers.
+    pub(super) fn at<'a>(&'a self, address: Parts<'a>) -> impl Iterator<Item = (&'a Publisher, &'a Instance)> {
+        let hash = hash(address);
+        let (first, last) = ((hash, ClientNo(0), 0), (hash, ClientNo(u32::MAX), u32::MAX));
+        let indexed = self.addresses.0.iter().flat_map(move |entries| entries.range(first..=last));
+        let indexed = indexed.filter_map(|(_, client, place)| {
+            let publisher = self.publications.get(client)?;
+            Some((&**publisher, publisher.instances().get(*place as usize)?))
+        });
+        let searched = if self.addresses.0.is_none() { Some(self.publications.values()) } else { None };
+        let searched = searched.into_iter().flatten();
+        let searched = searched.flat_map(|publisher| publisher.instances().iter().map(move |one| (&**publisher, one)));
+        indexed.chain(searched).inspect(|_| steps::count(1)).filter(move |(_, instance)| instance.address() == address)
+    }
+
+    /// Panics unless the index has each instance once.
+    pub(super) fn check_addresses(&self) {
+        assert_eq!(self.addresses.0.is_some(), self.instances > SEARCHED, "large services have an index");
+        let Some(entries) = &self.addresses.0 else { return };
+        assert_eq!(entries.len(), self.instances, "the index has as many instances as the service");
+        for publisher in self.publications.values() {
+            for (place, instance) in publisher.instances().iter().enumerate() {
+                let entry = (hash(instance.address()), publisher.client.number, place as u32);
+                assert!(entries.contains(&entry), "{:?} is found", instance.address());
+            }
+        }
+    }
+}
+
+impl Registry {
+    /// What other clients than `client` publish for a service with the address of one of these instances. Not all of them, if
+    /// very many share an address.
+    pub fn overlapping(&self, service: ServiceNo, client: &ClientId, instances: &[Instance]) -> Vec<Arc<Publisher>> {
+        let view = self.service(service).lock();
+        let addresses: BTreeSet<Parts<'_>> = instances.iter().map(Instance::address).collect();
+        let found = addresses
+            .into_iter()
+            .flat_map(|address| view.at(address).take(limits::OVERLAPPING))
+            .map(|(publisher, _)| &publisher.client);
+        let others: BTreeSet<ClientNo> = found.filter(|other| other.id != *client).map(|other| other.number).collect();
+        others.iter().map(|other| view.publications[other].clone()).collect()
+    }
+}
+
+impl Address {
+    /// Its parts, as [`Instance::address`] returns them.
+    pub(super) fn parts(&self) -> Parts<'_> {
+        (&self.ip, self.port, &self.cluster)
+    }
+}

@@ -1,0 +1,110 @@
+//! Finds services by a name whose upper and lower case is unknown, as in questions over DNS.
+//!
+//! The search jumps through the sorted names: from each name that it meets, it computes the next spelling that could exist. So
+//! it needs no second index, and a few steps in a registry of any size.
+
+use std::{
+    collections::BTreeMap,
+    iter,
+    ops::Bound::{Included, Unbounded},
+    sync::Arc,
+};
+
+use compact_str::CompactString;
+
+use crate::engine::registry::{Service, Views, views::STRETCH};
+
+/// What a search in any case found.
+#[derive(Clone, Debug)]
+pub enum AnyCase {
+    /// The first service in byte order, and the next one whose name differs only in case.
+    Service(Arc<Service>, Option<Arc<Service>>),
+    /// The group has other services, but not this one.
+    NoService,
+    /// No service in lists has this group.
+    NoGroup,
+}
+
+impl Views {
+    /// Finds a service that lists show, by its group and name in any case.
+    pub fn find_in_any_case(&self, namespace: &str, group: &str, name: &str) -> AnyCase {
+        let index = self.index.read();
+        let groups = || index.directory.groups(namespace).into_iter().flat_map(|groups| spellings(groups, group));
+        let named = groups().flat_map(|(_, group)| spellings(&group.names, name));
+        let mut listed = named.filter_map(|(_, number)| index.service(*number)).filter(|service| service.lock().listed);
+        if let Some(service) = listed.next() {
+            return AnyCase::Service(service.clone(), listed.next().cloned());
+        }
+        if groups().any(|(_, group)| group.listed > 0) { AnyCase::NoService } else { AnyCase::NoGroup }
+    }
+}
+
+/// The entries whose key is `key` in any case, in byte order. It gives up after [`STRETCH`] other keys, because the index is
+/// locked meanwhile.
+fn spellings<'a, V>(
+    entries: &'a BTreeMap<CompactString, V>,
+    key: &'a str,
+) -> impl Iterator<Item = (&'a CompactString, &'a V)> {
+    let mut from = Some(key.to_ascii_uppercase());
+    let mut others = 0;
+    iter::from_fn(move || {
+        while others < STRETCH {
+            let (found, value) = entries.range::<str, _>((Included(&*from.take()?), Unbounded)).next()?;
+            from = spelling_after(key, found);
+            if found.eq_ignore_ascii_case(key) {
+                return Some((found, value));
+            }
+            others += 1;
+        }
+        None
+    })
+}
+
+/// The least spelling of `key` that is greater than `before`.
+fn spelling_after(key: &str, before: &str) -> Option<String> {
+    let (key, before) = (key.as_bytes(), before.as_bytes());
+    let same = key.iter().zip(before).take_while(|(a, b)| a.eq_ignore_ascii_case(b)).count();
+    let last = key.len().checked_sub(1)?;
+    let spelled = (0..=same.min(last)).rev().find_map(|at| {
+        let least = before.get(at).map_or(0, |byte| byte + 1);
+        let byte =
+            [key[at].to_ascii_uppercase(), key[at].to_ascii_lowercase()].into_iter().find(|byte| *byte >= least)?;
+        let rest = key[at + 1..].iter().map(u8::to_ascii_uppercase);
+        Some(before[..at].iter().copied().chain([byte]).chain(rest).collect::<Vec<u8>>())
+    });
+    // Only the case of ASCII letters differs from `key`.
+    spelled.and_then(|bytes| String::from_utf8(bytes).ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_spellings_are_found_in_byte_order_among_any_neighbours() {
+        let letters = ["a", "A", "b", "B", "-", "é"];
+        let all =
+            letters.iter().flat_map(|x| letters.iter().flat_map(move |y| [format!("{x}{y}"), format!("{y}{x}a")]));
+        let all: Vec<String> = all.chain([String::new(), "a".to_owned()]).collect();
+        // Each name is there or not, depending on one bit of a number.
+        for seed in 0..2_000_u64 {
+            let bits = seed.wrapping_mul(0x9E37_79B9_7F4A_7C15);
+            let kept = all.iter().enumerate().filter(|(at, _)| bits.rotate_left(*at as u32) & 1 == 1);
+            let entries: BTreeMap<CompactString, ()> = kept.map(|(_, name)| (name.into(), ())).collect();
+            for key in &all {
+                let found: Vec<&CompactString> = spellings(&entries, key).map(|(name, ())| name).collect();
+                let wanted: Vec<&CompactString> =
+                    entries.keys().filter(|name| name.eq_ignore_ascii_case(key)).collect();
+                assert_eq!(found, wanted, "{key} in {entries:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_search_jumps_over_other_names() {
+        let names = (0..100_000).map(|number| CompactString::from(format!("com.example.Service{number}")));
+        let entries: BTreeMap<CompactString, ()> = names.map(|name| (name, ())).collect();
+        // With more than 1,000 steps it would give up.
+        assert_eq!(spellings(&entries, "COM.EXAMPLE.SERVICE77777").count(), 1);
+    }
+}

@@ -1,0 +1,163 @@
+//! Clients: how they come and go (Nacos `AbstractClient`).
+
+use std::sync::Arc;
+
+use imbl::OrdSet;
+use parking_lot::{Mutex, MutexGuard};
+
+use crate::{
+    engine::registry::{Change, DocumentNo, Registry, ServiceNo},
+    model::{Attributes, ClientId, RegistryError, Tick, limits},
+};
+
+/// Number of a client. The registry reuses it when the client is removed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ClientNo(pub(super) u32);
+
+impl ClientNo {
+    /// Not after any other.
+    pub const FIRST: Self = Self(0);
+    /// Not before any other.
+    pub const LAST: Self = Self(u32::MAX);
+}
+
+/// A client, shared by the node and all readers.
+#[derive(Debug)]
+pub struct Client {
+    /// Its id.
+    pub id: ClientId,
+    /// How it describes itself.
+    pub attributes: Attributes,
+    /// When this node added it.
+    pub since: Tick,
+    pub(super) number: ClientNo,
+    activity: Mutex<Activity>,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Activity {
+    /// When what it publishes changed last.
+    pub(super) updated: Tick,
+    /// Whether its connection has ended, and only its publications stay.
+    is_orphan: bool,
+    /// About the memory that it takes.
+    pub(super) kept: usize,
+    pub(super) publishes: OrdSet<ServiceNo>,
+    pub(super) subscribes: OrdSet<ServiceNo>,
+    /// The documents that it listens to.
+    pub(super) listens: OrdSet<DocumentNo>,
+}
+
+impl Client {
+    pub(super) fn new(now: Tick, number: ClientNo, id: ClientId, attributes: Attributes) -> Self {
+        let (publishes, subscribes, listens) = (OrdSet::new(), OrdSet::new(), OrdSet::new());
+        let activity = Activity { updated: now, is_orphan: false, kept: 0, publishes, subscribes, listens };
+        Self { id, attributes, since: now, number, activity: Mutex::new(activity) }
+    }
+
+    /// Whether it subscribes to services.
+    pub(super) fn is_subscriber(&self) -> bool {
+        !self.lock().subscribes.is_empty()
+    }
+
+    /// What it does now. Take no other lock meanwhile, and hold it for a few steps only.
+    pub(super) fn lock(&self) -> MutexGuard<'_, Activity> {
+        self.activity.lock()
+    }
+}
+
+impl Registry {
+    /// Adds a client, if it is not there yet. Returns its number.
+    pub fn connect(&mut self, id: &ClientId, attributes: Attributes) -> ClientNo {
+        if let Some(known) = self.client_no(id) {
+            return known;
+        }
+        self.size.persistent_clients += usize::from(id.is_persistent());
+        self.size.connected_clients += usize::from(!id.is_address());
+        let (now, views) = (self.now, &self.views);
+        let slot = self.clients.insert_with(|slot| {
+            let number = ClientNo(u32::try_from(slot).expect("fewer than 2^32 clients"));
+            let client = Arc::new(Client::new(now, number, id.clone(), attributes));
+            views.change().clients.insert(id.clone(), client.clone());
+            client
+        });
+        self.changes.push(Change::ClientConnected);
+        ClientNo(slot as u32)
+    }
+
+    /// Removes a client, if it is there, with all that it publishes and subscribes to. Nobody finds it any more. If it has very
+    /// much, all of that is removed by [`Registry::expire`], because hundreds of such clients may disconnect at once.
+    pub fn disconnect(&mut self, id: &ClientId) {
+        let mut index = self.views.change();
+        index.subscribers.remove(id);
+        let client = index.clients.remove(id);
+        drop(index);
+        let Some(client) = client else { return };
+        let activity = client.lock();
+        let topics = activity.publishes.len() + activity.subscribes.len() + activity.listens.len();
+        drop(activity);
+        if topics > limits::REMOVED_AT_ONCE {
+            self.leaving.push_back((client.number, self.cause().clone()));
+        } else {
+            self.leave(client.number);
+        }
+    }
+
+    /// The number of a client that makes a request. A request may be handled after the end of its connection.
+    pub fn connected(&self, id: &ClientId) -> Result<ClientNo, RegistryError> {
+        let client = self.client_no(id).filter(|client| !self.client(*client).lock().is_orphan);
+        client.ok_or_else(|| RegistryError::ClientGone(id.clone()))
+    }
+
+    /// Removes a client if it neither publishes nor subscribes.
+    pub fn disconnect_idle(&mut self, client: ClientNo) {
+        let client = self.clients[client.0 as usize].clone();
+        let activity = client.lock();
+        let is_idle = activity.publishes.is_empty() && activity.subscribes.is_empty();
+        drop(activity);
+        if is_idle {
+            self.disconnect(&client.id);
+        }
+    }
+
+    /// Removes the subscriptions of a client. What it publishes stays until somebody removes it.
+    pub fn orphan(&mut self, id: &ClientId) {
+        if let Some(client) = self.client_no(id) {
+            self.client(client).lock().is_orphan = true;
+            self.leave(client);
+        }
+    }
+
+    /// Removes some of what a client publishes and subscribes to. [`Registry::expire`] removes the rest.
+    pub(super) fn leave(&mut self, client: ClientNo) {
+        let gone = self.clients[client.0 as usize].clone();
+        // An orphan is still found by its id. What it publishes stays.
+        let is_orphan = self.client_no(&gone.id) == Some(client);
+        for _ in 0..limits::REMOVED_AT_ONCE {
+            let subscribed = gone.lock().subscribes.remove_min();
+            if let Some(service) = subscribed {
+                self.forget_subscriber(service, client);
+                continue;
+            }
+            let listened = gone.lock().listens.remove_min();
+            if let Some(document) = listened {
+                self.forget_listener(document, client);
+                continue;
+            } else if is_orphan {
+                self.orphaned.push(client);
+                return;
+            }
+            let published = gone.lock().publishes.remove_min();
+            if let Some(service) = published {
+                self.forget_publisher(service, client);
+            } else {
+                self.clients.remove(client.0 as usize);
+                self.size.persistent_clients -= usize::from(gone.id.is_persistent());
+                self.size.connected_clients -= usize::from(!gone.id.is_address());
+                self.changes.push(Change::ClientDisconnected);
+                return;
+            }
+        }
+        self.leaving.push_back((client, self.cause().clone()));
+    }
+}

@@ -1,0 +1,159 @@
+//! Changes that all nodes agreed on: persistent instances, and what operators set on services.
+//!
+//! They are never refused here, because nodes must come to agree. Whoever proposes one has it checked first
+//! ([`Registry::judge`]).
+
+use std::sync::Arc;
+
+use crate::{
+    engine::registry::{
+        Change, Registry, ServiceNo, ServiceView,
+        history::Changed,
+        record::{Drained, Record},
+    },
+    model::{
+        Agreed, AgreedChange, AgreedKey, ClientId, HybridTime, Instance, Publication, Published, ServiceKey,
+        ServiceMetadata,
+    },
+};
+
+impl Registry {
+    /// Makes a change that all nodes agreed on.
+    pub fn agree(&mut self, change: AgreedChange) {
+        if let AgreedChange::Gone(key) = &change
+            && self.ended_overrides.remove(key).is_some()
+        {
+            return;
+        }
+        self.trace_agreed(&change);
+        match change {
+            AgreedChange::Put(Agreed::Service { service, ephemeral, metadata }) => {
+                let number = self.find_or_create(&service);
+                if !self.service(number).lock().listed {
+                    self.service(number).lock().ephemeral = ephemeral;
+                    self.set_listed(number, true);
+                    self.empty.add(number, (), self.now + self.limits.empty_service_expiry);
+                }
+                self.set(number, &AgreedKey::Service(service), |_, record| record.metadata = metadata);
+            }
+            AgreedChange::Put(Agreed::Cluster { service, cluster, metadata }) => {
+                let number = self.find_or_create(&service);
+                let key = AgreedKey::Cluster(service, cluster.clone());
+                self.set(number, &key, |_, record| drop(record.clusters.insert(cluster, metadata)));
+            }
+            AgreedChange::Put(Agreed::Override { service, address, value }) => {
+                let (now, number) = (self.now, self.find_or_create(&service));
+                let key = AgreedKey::Override(service, address.clone());
+                self.ended_overrides.remove(&key);
+                self.set(number, &key, |service, record| {
+                    record.follow(service);
+                    record.set_override(now, address, value);
+                });
+            }
+            AgreedChange::Put(Agreed::Drained { service, address, at }) => {
+                let (now, number) = (self.now, self.find_or_create(&service));
+                let (before, read_until) = (self.revision, self.service(number).read_until());
+                self.set(number, &AgreedKey::Drained(service, address.clone()), |service, record| {
+                    record.follow(service);
+                    record.drain(now, address, Drained { at, before, read_until });
+                });
+            }
+            AgreedChange::Put(Agreed::Instance { service, instance }) => self.register_persistent(&service, *instance),
+            AgreedChange::Gone(AgreedKey::Instance(service, ip, port)) => {
+                self.deregister_persistent(&service, &ip, port);
+            }
+            AgreedChange::Gone(key) => self.unset(&key),
+            // The registry does not keep these.
+            AgreedChange::Put(_) | AgreedChange::PutDocument(..) => {}
+        }
+    }
+
+    fn register_persistent(&mut self, service: &ServiceKey, instance: Instance) {
+        let client = ClientId::persistent(&instance.ip, instance.port);
+        // No other client publishes the same address, so it hides no instance and need not be newer than any.
+        let published = HybridTime::default();
+        let content = Published::One(instance);
+        self.replicate(&client, service, Publication { published, rank: Default::default(), beating: false, content });
+    }
+
+    fn deregister_persistent(&mut self, service: &ServiceKey, ip: &str, port: u16) {
+        if let Some((service, client)) = self.numbers(service, &ClientId::persistent(ip, port)) {
+            self.deregister(service, client);
+            self.disconnect_idle(client);
+        }
+    }
+
+    /// Sets something on a service.
+    fn set(&mut self, number: ServiceNo, key: &AgreedKey, set: impl FnOnce(&ServiceView, &mut Record)) {
+        let revision = self.next_revision();
+        let service = &self.services[number.slot()];
+        let mut view = service.lock();
+        let mut record = view.record.take().map_or_else(|| Record::new(self.now), Arc::unwrap_or_clone);
+        let before = record.hash(key);
+        set(&view, &mut record);
+        let now = record.hash(key);
+        view.record = Some(Arc::new(record));
+        let hashes = (before.wrapping_add(self.verdicts.forget_unchecked(number, &mut view)), now);
+        view.changed(revision);
+        let changed = view.seen(key);
+        self.recorder.note(&service.key, &mut view, hashes, vec![changed]);
+        drop(view);
+        self.views.history.lock().extend(&mut self.recorder);
+        self.recorded.insert(number);
+        self.note_selector(number);
+        self.changes.push(Change::ServiceChanged(number));
+    }
+
+    /// Removes something that was set on a service.
+    fn unset(&mut self, key: &AgreedKey) {
+        let Some(number) = key.service().and_then(|service| self.find(service)) else { return };
+        let revision = self.next_revision();
+        let service = &self.services[number.slot()];
+        let mut view = service.lock();
+        let hash = |view: &ServiceView| view.record.as_ref().map_or(0, |record| record.hash(key));
+        let before = hash(&view);
+        if let Some(record) = view.record.as_mut().map(Arc::make_mut) {
+            match key {
+                AgreedKey::Service(_) => record.metadata = ServiceMetadata::default(),
+                AgreedKey::Cluster(_, cluster) => drop(record.clusters.remove(cluster)),
+                AgreedKey::Override(_, address) => record.forget(address, |set| set.value = None),
+                AgreedKey::Drained(_, address) => record.forget(address, |set| set.drained = None),
+                _ => {}
+            }
+            if record.is_bare() {
+                view.record = None;
+                self.recorded.remove(&number);
+            }
+        }
+        view.changed(revision);
+        let (hashes, changed) = ((before, hash(&view)), view.seen(key));
+        self.recorder.note(&service.key, &mut view, hashes, vec![changed]);
+        let is_empty = view.listed && view.publications.is_empty();
+        drop(view);
+        self.views.history.lock().extend(&mut self.recorder);
+        self.note_selector(number);
+        if is_empty && matches!(key, AgreedKey::Service(_)) {
+            self.set_listed(number, false);
+            self.empty.remove(number);
+        }
+        self.forget_if_unused(number);
+        if self.services.get(number.slot()).is_some() {
+            self.changes.push(Change::ServiceChanged(number));
+        }
+    }
+}
+
+impl ServiceView {
+    /// What watchers see when something is set on the service, or not any more.
+    fn seen(&self, key: &AgreedKey) -> Changed {
+        match key {
+            AgreedKey::Service(_) => Changed::Settings,
+            AgreedKey::Override(_, address) | AgreedKey::Drained(_, address) => {
+                Changed::Instance(Box::new(address.clone()))
+            }
+            // Whether the results of health checks count depends on the settings of the cluster.
+            AgreedKey::Cluster(..) if !self.verdicts.is_empty() => Changed::Everything,
+            _ => Changed::Hidden,
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! Finds services by name.
+
+use std::{
+    collections::BTreeMap,
+    ops::Bound::{Excluded, Included, Unbounded},
+};
+
+use compact_str::CompactString;
+
+use crate::{engine::registry::ServiceNo, model::ServiceKey};
+
+/// The services of a group.
+#[derive(Debug, Default)]
+pub(super) struct Group {
+    pub(super) names: BTreeMap<CompactString, ServiceNo>,
+    /// How many of them lists show.
+    pub(super) listed: usize,
+}
+
+type Namespace = BTreeMap<CompactString, Group>;
+
+/// Services by namespace, group and name, in order.
+#[derive(Debug, Default)]
+pub(super) struct Directory {
+    namespaces: BTreeMap<CompactString, Namespace>,
+}
+
+impl Directory {
+    pub(super) fn find(&self, key: &ServiceKey) -> Option<ServiceNo> {
+        self.namespaces.get(&key.namespace)?.get(&key.group)?.names.get(&key.name).copied()
+    }
+
+    pub(super) fn insert(&mut self, key: &ServiceKey, service: ServiceNo) {
+        let namespace = self.namespaces.entry(key.namespace.clone()).or_default();
+        namespace.entry(key.group.clone()).or_default().names.insert(key.name.clone(), service);
+    }
+
+    /// Removes a service. An empty group or namespace is removed, too.
+    pub(super) fn remove(&mut self, key: &ServiceKey) {
+        let Some(namespace) = self.namespaces.get_mut(&key.namespace) else { return };
+        let Some(group) = namespace.get_mut(&key.group) else { return };
+        group.names.remove(&key.name);
+        if group.names.is_empty() {
+            namespace.remove(&key.group);
+        }
+        if namespace.is_empty() {
+            self.namespaces.remove(&key.namespace);
+        }
+    }
+
+    /// Lists show one more service of a group, or one less.
+    pub(super) fn count_listed(&mut self, key: &ServiceKey, listed: bool) {
+        let group = self.namespaces.get_mut(&key.namespace).and_then(|namespace| namespace.get_mut(&key.group));
+        let group = group.expect("the service is in its group");
+        group.listed = if listed { group.listed + 1 } else { group.listed - 1 };
+    }
+
+    /// How many services of a group lists show.
+    pub(super) fn listed(&self, group: &ServiceKey) -> usize {
+        let groups = self.namespaces.get(&group.namespace);
+        groups.and_then(|groups| groups.get(&group.group)).map_or(0, |group| group.listed)
+    }
+
+    /// All services after `key`, which need not exist, by namespace, group and name.
+    pub(super) fn behind<'a>(&'a self, key: &'a ServiceKey) -> impl Iterator<Item = ServiceNo> + 'a {
+        let namespaces = self.namespaces.range::<str, _>((Included(&*key.namespace), Unbounded));
+        namespaces.flat_map(move |(namespace, groups)| {
+            let here = *namespace == key.namespace;
+            let start = if here { Included(&*key.group) } else { Unbounded };
+            groups.range::<str, _>((start, Unbounded)).flat_map(move |(name, group)| {
+                let start = if here && *name == key.group { Excluded(&*key.name) } else { Unbounded };
+                group.names.range::<str, _>((start, Unbounded)).map(|(_, service)| *service)
+            })
+        })
+    }
+
+    /// The services with this name in the first groups of all namespaces.
+    pub(super) fn named<'a>(&'a self, name: &'a str, groups: usize) -> impl Iterator<Item = ServiceNo> + 'a {
+        let groups = self.namespaces.values().flat_map(BTreeMap::values).take(groups);
+        groups.filter_map(|group| group.names.get(name).copied())
+    }
+
+    /// The groups of a namespace, by name.
+    pub(super) fn groups(&self, namespace: &str) -> Option<&Namespace> {
+        self.namespaces.get(namespace)
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.namespaces.values().flat_map(BTreeMap::values).map(|group| group.names.len()).sum()
+    }
+}

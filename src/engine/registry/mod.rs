@@ -1,0 +1,353 @@
+//! The registry: clients, services and instances, and the indexes between them.
+//!
+//! The methods of [`Registry`] change it. The node then takes the [`Change`]s and passes them on. Readers on any thread use
+//! [`Views`], which show each change at once.
+//!
+//! - `client.rs`: clients connect and disconnect.
+//! - `publish.rs`: clients register and deregister instances, over gRPC and HTTP.
+//! - `health_status.rs`: what health checks found out about instances.
+//! - `subscribe.rs`: clients subscribe to services.
+//! - `config_listeners.rs`: clients listen to documents.
+//! - `committed.rs`: persistent instances, and what operators set. `proposals.rs` checks both before they are proposed.
+//! - `overrides.rs`: what operators set on an instance ends with its deregistration.
+//! - `lifecycle.rs`: services are added, listed and removed.
+//! - `trace.rs`: what happens, for the flight recorder.
+
+mod addresses;
+mod case_insensitive;
+mod change;
+mod client;
+mod committed;
+#[cfg(test)]
+mod committed_test;
+mod config_listeners;
+mod directory;
+mod encodings;
+mod health_status;
+#[cfg(test)]
+mod health_status_test;
+mod history;
+mod invariants;
+mod lifecycle;
+mod overrides;
+mod proposals;
+mod publish;
+mod record;
+#[cfg(test)]
+mod registry_test;
+mod selector;
+mod service;
+mod subscribe;
+mod trace;
+mod view;
+mod views;
+#[cfg(test)]
+mod views_test;
+mod watch;
+#[cfg(test)]
+mod watch_test;
+
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    ops::Bound,
+    sync::Arc,
+};
+
+pub use case_insensitive::AnyCase;
+pub use change::Change;
+pub use client::{Client, ClientNo};
+pub use config_listeners::{DocumentNo, ListenedDocument};
+pub use encodings::{Encoded, ListTooLongError};
+pub use health_status::Judged;
+pub use history::{RevisionError, StateHash};
+pub use record::{Drained, address};
+pub use selector::RequiredLabels;
+pub use service::{Publisher, Service, ServiceNo, ServiceView, Subscriber, Subscription};
+pub use trace::TraceEntry;
+pub use view::{Selection, ServiceDetail, ServiceSummary};
+pub use views::{ClientDetail, Views};
+pub use watch::{NamePart, News, Scope, WatchEvent, Watcher};
+
+use crate::{
+    engine::{
+        registry::history::Recorder,
+        task::{DelayedTasks, Slots},
+    },
+    model::{AgreedKey, Cause, ClientId, DocumentKey, HybridTime, Millis, RegistryError, ServiceKey, SteadyTime, Tick},
+};
+
+/// The limits of a registry.
+#[derive(Clone, Copy, Debug)]
+pub struct RegistryLimits {
+    /// How long lists show a service without instances (`nacos.naming.clean.empty-service.expired-time`).
+    pub empty_service_expiry: Millis,
+    /// Bytes of encoded lists that are kept for readers.
+    pub encodings: usize,
+    /// About how many bytes one connection may publish and subscribe to.
+    pub client: usize,
+    /// Bytes of labels that operators may set on one instance.
+    pub metadata: usize,
+}
+
+/// What a client can subscribe to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Topic {
+    /// A service.
+    Service(ServiceNo),
+    /// A document.
+    Document(DocumentNo),
+}
+
+/// How much the registry has.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RegistrySize {
+    /// All clients.
+    pub clients: usize,
+    /// Clients that publish a persistent instance.
+    pub persistent_clients: usize,
+    /// Clients with a connection to any node.
+    pub connected_clients: usize,
+    /// Services that lists show.
+    pub services: usize,
+    /// Published instances.
+    pub instances: usize,
+    /// Pairs of a client and a service that it subscribes to.
+    pub subscribers: usize,
+    /// Pairs of a client and a document that it listens to.
+    pub listeners: usize,
+    /// Bytes of encoded lists.
+    pub encoded_bytes: usize,
+}
+
+/// All clients and services that a node knows.
+#[derive(Debug)]
+pub struct Registry {
+    limits: RegistryLimits,
+    views: Arc<Views>,
+    clients: Slots<Arc<Client>>,
+    services: Slots<Arc<Service>>,
+    /// Documents that clients listen to.
+    documents: Slots<ListenedDocument>,
+    /// Their numbers.
+    listened_to: BTreeMap<Arc<DocumentKey>, DocumentNo>,
+    /// Removed clients that had so much that some of it is still to be removed, and why they were removed.
+    leaving: VecDeque<(ClientNo, Cause)>,
+    /// Listed services without instances, due when lists do not show them any more.
+    empty: DelayedTasks<ServiceNo, ()>,
+    /// Services with something set on them.
+    recorded: BTreeSet<ServiceNo>,
+    /// Overrides that have ended here, with their times, until the Raft group removes or replaces them.
+    ended_overrides: BTreeMap<AgreedKey, SteadyTime>,
+    /// Services with a selector.
+    selecting: BTreeSet<ServiceNo>,
+    /// What health checks found out.
+    verdicts: health_status::Verdicts,
+    /// The last revision of a service.
+    revision: HybridTime,
+    recorder: Recorder,
+    trace: trace::Trace,
+    size: RegistrySize,
+    /// The time of the current change.
+    now: Tick,
+    /// The changes since the node last took them.
+    changes: Vec<Change>,
+    /// What was published until then, and is not any more.
+    ended: Vec<(ServiceNo, Arc<Publisher>)>,
+    /// Clients for which [`Registry::orphan`] is done.
+    orphaned: Vec<ClientNo>,
+    /// Services that lists showed until then, and do not show any more.
+    unlisted: Vec<Arc<ServiceKey>>,
+}
+
+impl Registry {
+    /// An empty registry.
+    pub fn new(limits: RegistryLimits) -> Self {
+        Self {
+            limits,
+            views: Arc::new(Views::new(limits.encodings)),
+            clients: Slots::default(),
+            services: Slots::default(),
+            documents: Slots::default(),
+            listened_to: BTreeMap::new(),
+            leaving: VecDeque::new(),
+            empty: DelayedTasks::default(),
+            recorded: BTreeSet::new(),
+            ended_overrides: BTreeMap::new(),
+            selecting: BTreeSet::new(),
+            verdicts: health_status::Verdicts::default(),
+            revision: HybridTime::default(),
+            recorder: Recorder::default(),
+            trace: trace::Trace::default(),
+            size: RegistrySize::default(),
+            now: Tick::default(),
+            changes: Vec::new(),
+            ended: Vec::new(),
+            orphaned: Vec::new(),
+            unlisted: Vec::new(),
+        }
+    }
+
+    /// For readers on any thread.
+    pub fn views(&self) -> &Arc<Views> {
+        &self.views
+    }
+
+    /// How much the registry has.
+    pub fn size(&self) -> RegistrySize {
+        let encoded_bytes = self.views.encodings.lock().bytes();
+        RegistrySize { clients: self.clients.count(), encoded_bytes, ..self.size }
+    }
+
+    /// Later changes happen at `now`, and their services get revisions after `time`.
+    pub fn advance(&mut self, now: Tick, time: HybridTime) {
+        self.now = now;
+        self.revision = self.revision.max(time);
+    }
+
+    /// The changes since the last call, in their order.
+    pub fn take_changes(&mut self) -> Vec<Change> {
+        std::mem::take(&mut self.changes)
+    }
+
+    /// What clients published for services until the last changes, and do not publish any more.
+    pub fn take_ended(&mut self) -> Vec<(ServiceNo, Arc<Publisher>)> {
+        std::mem::take(&mut self.ended)
+    }
+
+    /// The clients of [`Registry::orphan`] that have nothing but publications since the last changes.
+    pub fn take_orphaned(&mut self) -> Vec<ClientNo> {
+        std::mem::take(&mut self.orphaned)
+    }
+
+    /// The services that lists showed until the last changes, and do not show any more.
+    pub fn take_unlisted(&mut self) -> Vec<Arc<ServiceKey>> {
+        std::mem::take(&mut self.unlisted)
+    }
+
+    fn next_revision(&mut self) -> HybridTime {
+        self.revision = self.revision.next();
+        self.revision
+    }
+
+    /// The service with this number.
+    pub fn service(&self, service: ServiceNo) -> &Service {
+        &self.services[service.slot()]
+    }
+
+    /// The service with this number, and what readers see of it now.
+    pub fn shared(&self, service: ServiceNo) -> (Arc<Service>, ServiceView) {
+        let service = self.services[service.slot()].clone();
+        let view = service.view();
+        (service, view)
+    }
+
+    /// The client with this number.
+    pub fn client(&self, client: ClientNo) -> &Client {
+        &self.clients[client.0 as usize]
+    }
+
+    /// The number of a service, if it exists.
+    pub fn find(&self, service: &ServiceKey) -> Option<ServiceNo> {
+        self.views.number(service)
+    }
+
+    /// The number of a client, if it exists.
+    pub fn client_no(&self, client: &ClientId) -> Option<ClientNo> {
+        self.views.client_no(client)
+    }
+
+    /// The numbers of a service and a client, if both exist.
+    pub fn numbers(&self, service: &ServiceKey, client: &ClientId) -> Option<(ServiceNo, ClientNo)> {
+        self.find(service).zip(self.client_no(client))
+    }
+
+    /// The same for a request of the client, which must exist.
+    pub fn require(
+        &self,
+        service: &ServiceKey,
+        client: &ClientId,
+    ) -> Result<Option<(ServiceNo, ClientNo)>, RegistryError> {
+        let client = self.connected(client)?;
+        Ok(self.find(service).map(|service| (service, client)))
+    }
+
+    /// Whether anybody publishes a service.
+    pub fn is_published(&self, service: &ServiceKey) -> bool {
+        self.find(service).is_some_and(|service| !self.service(service).lock().publications.is_empty())
+    }
+
+    /// How many instances a service has. Lists may not show all of them.
+    pub fn instances(&self, service: ServiceNo) -> usize {
+        self.service(service).lock().instances
+    }
+
+    /// Whether what a client publishes for a service expires without heartbeats.
+    pub fn beats(&self, service: ServiceNo, client: ClientNo) -> bool {
+        let publisher = self.publisher(service, client);
+        publisher.is_some_and(|publisher| publisher.publication.beating && !publisher.instances().is_empty())
+    }
+
+    /// What a client publishes for a service.
+    pub fn publisher(&self, service: ServiceNo, client: ClientNo) -> Option<Arc<Publisher>> {
+        self.service(service).lock().publications.get(&client).cloned()
+    }
+
+    /// The next service after `after` that a client publishes for.
+    pub fn next_published(&self, client: ClientNo, after: Option<ServiceNo>) -> Option<ServiceNo> {
+        let start = after.map_or(Bound::Unbounded, Bound::Excluded);
+        self.client(client).lock().publishes.range((start, Bound::Unbounded)).next().copied()
+    }
+
+    /// The next subscribers of a topic after `after`, `most` of them.
+    pub fn subscribers(&self, topic: Topic, after: Option<ClientNo>, most: usize) -> Vec<ClientNo> {
+        let service = match topic {
+            Topic::Service(service) => service,
+            Topic::Document(document) => return self.listeners(document, after, most),
+        };
+        let start = after.map_or(Bound::Unbounded, Bound::Excluded);
+        let service = self.service(service).lock();
+        service.subscribers.range((start, Bound::Unbounded)).take(most).map(|(client, _)| *client).collect()
+    }
+
+    /// How many subscribers a topic has.
+    pub fn count_subscribers(&self, topic: Topic) -> usize {
+        match topic {
+            Topic::Service(service) => self.service(service).lock().subscribers.len(),
+            Topic::Document(document) => self.count_listeners(document),
+        }
+    }
+
+    /// The subscription of a client to a service.
+    pub fn subscriber(&self, service: ServiceNo, client: ClientNo) -> Option<Arc<Subscription>> {
+        self.service(service).lock().subscribers.get(&client).cloned()
+    }
+
+    /// The encoded list of a service, for a reader that takes `most` bytes.
+    pub fn encoded(
+        &self,
+        now: Tick,
+        service: ServiceNo,
+        selection: &Selection,
+        most: usize,
+    ) -> Result<Encoded, ListTooLongError> {
+        let service = self.service(service);
+        self.views.encoded(now, (service, &service.view()), selection, most)
+    }
+
+    /// A stamp for the list of a service, greater than `above`. `clock` returns a hybrid time that is not below its argument.
+    pub fn stamp(&self, service: ServiceNo, above: Option<Millis>, clock: impl FnOnce(Millis) -> Millis) -> Millis {
+        self.service(service).lock().next_stamp(above, clock)
+    }
+
+    /// About how many bytes the whole list of a service has.
+    pub fn list_bytes(&self, service: ServiceNo) -> usize {
+        let longest = self.views.encodings.lock().longest(service);
+        longest.max(self.instances(service) * view::HOST_BYTES)
+    }
+
+    /// When [`Registry::expire`] has something to do.
+    pub fn next_due(&self) -> Option<Tick> {
+        let leaving = (!self.leaving.is_empty()).then_some(Tick(0));
+        [leaving, self.empty.next_due()].into_iter().flatten().min()
+    }
+}

@@ -1,0 +1,79 @@
+//! Overrides of ephemeral instances end with a deregistration.
+//!
+//! A deregistration needs no majority. So each node that hears of it ends the override in its own registry at once, and then
+//! has it removed from the Raft group (`cluster/raft/expiry.rs`). After any other end of a registration the same process may come back,
+//! so the override stays, and the next registration *inherits* it.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use crate::{
+    engine::registry::{ClientNo, Publisher, Registry, ServiceNo, address},
+    model::{Address, AgreedChange, AgreedKey, Amendment, ClientId, Instance, ServiceKey, SteadyTime},
+};
+
+impl Registry {
+    /// What a client publishes for a service, if something is set on one of these instances.
+    pub fn overridden(&self, service: &ServiceKey, client: &ClientId) -> Option<Arc<Publisher>> {
+        if self.recorded.is_empty() {
+            return None;
+        }
+        let (service, client) = self.numbers(service, client)?;
+        let view = self.service(service).lock();
+        let publisher = view.publications.get(&client)?;
+        publisher.instances().iter().any(|instance| view.has_override(instance)).then(|| publisher.clone())
+    }
+
+    /// Ends the overrides of the instances in `before` that their client has deregistered. `at` is when it did so at another node.
+    pub fn end_overrides(&mut self, service: &ServiceKey, before: &Publisher, at: Option<SteadyTime>) {
+        let Some(view) = self.find(service).map(|number| self.service(number).view()) else { return };
+        let Some(record) = &view.record else { return };
+        for address in before.instances().iter().map(address) {
+            let Some(value) = record.overrides.get(&address).and_then(|set| set.value.as_ref()) else { continue };
+            let was_set_on = |other: &Publisher| other.publication.rank <= value.at;
+            let is_used =
+                view.at(address.parts()).any(|(other, _)| other.client.id == before.client.id || was_set_on(other));
+            if !is_used && at.is_none_or(|at| value.at <= at) {
+                let key = AgreedKey::Override(service.clone(), address);
+                self.agree(AgreedChange::Gone(key.clone()));
+                self.ended_overrides.insert(key, value.at);
+            }
+        }
+    }
+
+    /// The overrides that have ended here but are still in the Raft group, with their times.
+    pub fn ended_overrides(&self) -> &BTreeMap<AgreedKey, SteadyTime> {
+        &self.ended_overrides
+    }
+
+    /// Completes changes of overrides that this node proposes `now`.
+    pub fn stamp_amendments(&self, now: SteadyTime, service: &ServiceKey, amendments: &mut [(Address, Amendment)]) {
+        for (address, amendment) in amendments {
+            amendment.ended = self.ended_overrides.get(&AgreedKey::Override(service.clone(), address.clone())).copied();
+            amendment.at = amendment.ended.map_or(now, |ended| now.max(ended.next()));
+        }
+    }
+
+    /// Notes the overrides that a registration inherits. The same process published `before` until now.
+    pub(super) fn trace_inherited(&mut self, service: ServiceNo, client: ClientNo, before: Option<&Publisher>) {
+        if !self.recorded.contains(&service) {
+            return;
+        }
+        let Some(publisher) = self.publisher(service, client) else { return };
+        let (at, published) = (self.next_revision(), publisher.publication.published);
+        let service = &self.services[service.slot()];
+        let mut view = service.lock();
+        let Some(record) = view.with_overrides() else { return };
+        let own: BTreeSet<_> = before.into_iter().flat_map(Publisher::instances).map(Instance::address).collect();
+        for address in publisher.instances().iter().filter(|one| !own.contains(&one.address())).map(address) {
+            if let Some(set) = record.overrides.get_mut(&address)
+                && let Some(value) = &set.value
+                && set.heir.replace(published) != Some(published)
+            {
+                self.trace.inherited(at, &service.key, address, value);
+            }
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! Checks changes before they are proposed to all nodes, and finds settings that nobody needs any more.
+
+use std::ops::Bound;
+
+use crate::{
+    engine::registry::{Registry, ServiceNo},
+    model::{
+        Address, AgreedKey, AmendedMetadata, Amendment, MetadataOperation, Millis, PersistentOperation, Proposal,
+        RegistryError, ServiceKey, Tick, limits,
+    },
+};
+
+/// How long the settings of an instance are kept while nobody publishes it (Nacos
+/// `nacos.naming.clean.expired-metadata.expired-time`). An application that restarts comes back with its weight and its
+/// `enabled=false`.
+const OVERRIDE_EXPIRY: Millis = 60_000;
+/// The most services that are searched while the node's lock is held once.
+const SEARCHED_AT_ONCE: usize = 1_024;
+
+impl Registry {
+    /// Checks whether a proposal can be made, as things stand here. Returns `false` if it would change nothing on any node.
+    pub fn judge(&self, proposal: &Proposal) -> Result<bool, RegistryError> {
+        match proposal {
+            Proposal::Metadata(operation) => self.judge_operation(operation),
+            Proposal::Instance(PersistentOperation::Register { service, .. }) => {
+                let listed = self.listed(service);
+                let is_ephemeral = listed.is_some_and(|number| self.service(number).lock().ephemeral);
+                if is_ephemeral { Err(RegistryError::IsEphemeral(service.clone())) } else { Ok(true) }
+            }
+            _ => Ok(true),
+        }
+    }
+
+    fn judge_operation(&self, operation: &MetadataOperation) -> Result<bool, RegistryError> {
+        let require = |service| self.listed(service).ok_or_else(|| RegistryError::NoService(service.clone()));
+        match operation {
+            MetadataOperation::Create { service, .. } => match self.listed(service) {
+                Some(_) => Err(RegistryError::ServiceExists(service.clone())),
+                None => Ok(true),
+            },
+            MetadataOperation::Update { service, .. }
+            | MetadataOperation::UpdateCluster { service, .. }
+            | MetadataOperation::Check { service, .. } => require(service).map(|_| true),
+            MetadataOperation::Protect { service, threshold } => {
+                Ok(threshold.is_some() || self.listed(service).is_some())
+            }
+            MetadataOperation::Remove { service } => {
+                let is_empty = self.instances(require(service)?) == 0;
+                if is_empty { Ok(true) } else { Err(RegistryError::NotEmpty(service.clone())) }
+            }
+            MetadataOperation::Override { service, amendments } => {
+                let Some(number) = self.listed(service) else { return Ok(false) };
+                self.check_labels(number, amendments)?;
+                Ok(!amendments.is_empty())
+            }
+            MetadataOperation::Drain { service, .. } => Ok(self.listed(service).is_some()),
+        }
+    }
+
+    /// Refuses too many bytes of labels: on one instance, together with those that it has, or in one entry of the log.
+    fn check_labels(&self, service: ServiceNo, amendments: &[(Address, Amendment)]) -> Result<(), RegistryError> {
+        let new = |amendment: &Amendment| match &amendment.metadata {
+            AmendedMetadata::Merge(labels) | AmendedMetadata::Replace(labels) => labels.bytes(),
+            AmendedMetadata::Keep | AmendedMetadata::Remove(_) => 0,
+        };
+        let all = amendments.iter().map(|(_, amendment)| new(amendment)).sum();
+        if all > limits::LABELS_TOGETHER {
+            return Err(RegistryError::TooManyLabels(all));
+        }
+        let record = self.service(service).lock().record.clone();
+        for (address, amendment) in amendments.iter().filter(|(_, amendment)| new(amendment) > 0) {
+            let before =
+                record.as_ref().and_then(|record| record.overrides.get(address)).and_then(|set| set.value.clone());
+            let after = amendment.amend(before).metadata.bytes();
+            if after > self.limits.metadata {
+                return Err(RegistryError::LabelsTooLong(after, self.limits.metadata));
+            }
+        }
+        Ok(())
+    }
+
+    /// A service that lists show.
+    fn listed(&self, key: &ServiceKey) -> Option<ServiceNo> {
+        self.find(key).filter(|number| self.service(*number).lock().listed)
+    }
+
+    /// The settings that nobody needs any more, of some services after `after`. Also returns the last of these services, to go
+    /// on from. None at the end.
+    pub fn forgettable(&self, now: Tick, after: Option<ServiceNo>) -> (Vec<AgreedKey>, Option<ServiceNo>) {
+        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
+        let mut keys = Vec::new();
+        let mut last = None;
+        for number in self.recorded.range((from, Bound::Unbounded)).take(SEARCHED_AT_ONCE) {
+            last = Some(*number);
+            let service = self.service(*number);
+            let view = service.view();
+            if let Some(record) = &view.record {
+                let idle = !view.listed && now.since(record.idle_since) >= self.limits.empty_service_expiry;
+                record.forgettable(&service.key, now, idle, OVERRIDE_EXPIRY, &mut keys);
+            }
+        }
+        (keys, last)
+    }
+}

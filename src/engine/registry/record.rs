@@ -1,0 +1,247 @@
+//! What operators set on one service (Nacos `NamingMetadataManager`).
+
+use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
+
+use compact_str::CompactString;
+use imbl::OrdMap;
+
+use crate::{
+    engine::{
+        registry::{Publisher, ServiceView},
+        task::steps,
+    },
+    model::{
+        Address, AgreedKey, ClusterMetadata, Fingerprint, HybridTime, Instance, Millis, Override, Published,
+        ServiceKey, ServiceMetadata, Tick,
+    },
+    wire::raft::encode,
+};
+
+/// Settings beside what clients publish. Most services have none.
+#[derive(Clone, Debug)]
+pub(super) struct Record {
+    /// Since when it is of no use while its service is not listed.
+    pub(super) idle_since: Tick,
+    pub(super) metadata: ServiceMetadata,
+    pub(super) clusters: BTreeMap<CompactString, ClusterMetadata>,
+    pub(super) overrides: OrdMap<Address, Overridden>,
+    /// How often each address of the service is published; empty while there are no overrides.
+    pub(super) published: OrdMap<Address, usize>,
+}
+
+/// An instance that is about to stop.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Drained {
+    /// What was registered later is another start, and is shown.
+    pub at: HybridTime,
+    /// Lists of later revisions do not have the instance.
+    pub before: HybridTime,
+    /// Until when programs may use earlier lists that they read without a subscription.
+    pub read_until: Tick,
+}
+
+/// What is set on one instance.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Overridden {
+    pub(super) value: Option<Override>,
+    /// The registration, by its time, that is known to have inherited the value.
+    pub(super) heir: Option<HybridTime>,
+    pub(super) drained: Option<Drained>,
+    /// Since when nobody publishes the instance; none while somebody does.
+    pub(super) absent: Option<Tick>,
+}
+
+impl Record {
+    /// One with nothing in it.
+    pub(super) fn new(now: Tick) -> Self {
+        Self {
+            idle_since: now,
+            metadata: ServiceMetadata::default(),
+            clusters: BTreeMap::new(),
+            overrides: OrdMap::new(),
+            published: OrdMap::new(),
+        }
+    }
+
+    /// Whether it says nothing.
+    pub(super) fn is_bare(&self) -> bool {
+        self.clusters.is_empty() && self.overrides.is_empty() && self.metadata == ServiceMetadata::default()
+    }
+
+    /// The hash of one setting. Zero if it is not set.
+    pub(super) fn hash(&self, key: &AgreedKey) -> u64 {
+        let encoded = match key {
+            AgreedKey::Service(_) if self.metadata != ServiceMetadata::default() => Some(encode(&self.metadata)),
+            AgreedKey::Cluster(_, cluster) => self.clusters.get(cluster).map(encode),
+            AgreedKey::Override(_, address) => {
+                self.overrides.get(address).and_then(|set| set.value.as_ref()).map(encode)
+            }
+            AgreedKey::Drained(_, address) => {
+                self.overrides.get(address).and_then(|set| set.drained).map(|drained| encode(&drained.at))
+            }
+            _ => None,
+        };
+        encoded.map_or(0, |encoded| {
+            let mut hash = Fingerprint::default();
+            hash.bytes(&encode(key));
+            hash.bytes(&encoded);
+            hash.finish()
+        })
+    }
+
+    /// What of it nobody needs any more: all of it when its service is `idle`, and what is set on instances that are away for
+    /// `expiry`.
+    pub(super) fn forgettable(
+        &self,
+        service: &ServiceKey,
+        now: Tick,
+        idle: bool,
+        expiry: Millis,
+        keys: &mut Vec<AgreedKey>,
+    ) {
+        let away = |set: &Overridden| set.absent.is_some_and(|since| now.since(since) >= expiry);
+        for (address, set) in self.overrides.iter().filter(|(_, set)| away(set)) {
+            let of = || (service.clone(), address.clone());
+            keys.extend(set.value.as_ref().map(|_| AgreedKey::Override(of().0, of().1)));
+            keys.extend(set.drained.map(|_| AgreedKey::Drained(of().0, of().1)));
+        }
+        if idle {
+            keys.extend(self.clusters.keys().map(|cluster| AgreedKey::Cluster(service.clone(), cluster.clone())));
+            keys.push(AgreedKey::Service(service.clone()));
+        }
+    }
+
+    /// The instance as it is shown, if it was published at that time.
+    pub(super) fn shown<'a>(&self, instance: &'a Instance, published: HybridTime) -> Cow<'a, Instance> {
+        if self.overrides.is_empty() {
+            return Cow::Borrowed(instance);
+        }
+        let Some(set) = self.overrides.get(&address(instance)) else { return Cow::Borrowed(instance) };
+        let mut shown = instance.clone();
+        if let Some(value) = &set.value {
+            shown.weight = value.weight.unwrap_or(instance.weight);
+            shown.enabled = value.enabled.unwrap_or(instance.enabled);
+            shown.metadata = instance.metadata.merged(&value.metadata);
+        }
+        shown.enabled &= set.drained.is_none_or(|drained| published > drained.at);
+        Cow::Owned(shown)
+    }
+}
+
+impl Record {
+    /// Takes note that these are published, so that what is set on them stays.
+    fn appeared(&mut self, content: &Published) {
+        for address in content.instances().iter().map(address) {
+            if let Some(set) = self.overrides.get_mut(&address) {
+                set.absent = None;
+            }
+            *self.published.entry(address).or_default() += 1;
+        }
+    }
+
+    /// Takes note that a client publishes these no more, so that what is set on them waits for them.
+    fn disappeared(&mut self, now: Tick, content: &Published) {
+        for address in content.instances().iter().map(address) {
+            let publishers = self.published.get_mut(&address).expect("what was published was counted");
+            *publishers -= 1;
+            if *publishers > 0 {
+                continue;
+            }
+            self.published.remove(&address);
+            if let Some(set) = self.overrides.get_mut(&address) {
+                set.absent = Some(now);
+            }
+        }
+    }
+
+    /// To be called before something is set on an instance. From then on the addresses are updated with each change.
+    pub(super) fn follow(&mut self, service: &ServiceView) {
+        if self.overrides.is_empty() {
+            self.published = service.addresses();
+        }
+    }
+
+    /// Sets something on one instance.
+    pub(super) fn set_override(&mut self, now: Tick, address: Address, value: Override) {
+        let set = self.on_instance(now, address);
+        (set.value, set.heir) = (Some(value), None);
+    }
+
+    /// One instance is about to stop.
+    pub(super) fn drain(&mut self, now: Tick, address: Address, drained: Drained) {
+        self.on_instance(now, address).drained = Some(drained);
+    }
+
+    fn on_instance(&mut self, now: Tick, address: Address) -> &mut Overridden {
+        let absent = (!self.published.contains_key(&address)).then_some(now);
+        let set = self.overrides.entry(address).or_default();
+        set.absent = absent;
+        set
+    }
+
+    /// Takes back something that is set on one instance.
+    pub(super) fn forget(&mut self, address: &Address, forget: impl FnOnce(&mut Overridden)) {
+        let Some(set) = self.overrides.get_mut(address) else { return };
+        forget(set);
+        if set.value.is_none() && set.drained.is_none() {
+            self.overrides.remove(address);
+        }
+        if self.overrides.is_empty() {
+            self.published.clear();
+        }
+    }
+}
+
+impl ServiceView {
+    /// Whether an operator set something on an instance, or drained it.
+    pub(super) fn has_override(&self, instance: &Instance) -> bool {
+        let record = self.record.as_ref().filter(|record| !record.overrides.is_empty());
+        record.is_some_and(|record| record.overrides.contains_key(&address(instance)))
+    }
+
+    /// Whether something that a client publishes was drained.
+    pub(super) fn hides(&self, publisher: &Publisher) -> bool {
+        let Some(record) = self.record.as_ref().filter(|record| !record.overrides.is_empty()) else { return false };
+        let drained = |instance| record.overrides.get(&address(instance)).and_then(|set| set.drained);
+        let published = publisher.publication.published;
+        publisher.instances().iter().filter_map(drained).any(|drained| published <= drained.at)
+    }
+
+    /// Whether and when an instance was drained.
+    pub fn drained(&self, address: &Address) -> Option<Drained> {
+        self.record.as_ref()?.overrides.get(address)?.drained
+    }
+
+    /// How often each address is published.
+    pub(super) fn addresses(&self) -> OrdMap<Address, usize> {
+        let mut addresses = OrdMap::new();
+        for instance in self.publications.values().flat_map(|publisher| publisher.instances()) {
+            steps::count(1);
+            *addresses.entry(address(instance)).or_default() += 1;
+        }
+        addresses
+    }
+
+    pub(super) fn with_overrides(&mut self) -> Option<&mut Record> {
+        self.record.as_mut().filter(|record| !record.overrides.is_empty()).map(Arc::make_mut)
+    }
+
+    /// A client publishes these.
+    pub(super) fn appeared(&mut self, content: &Published) {
+        if let Some(record) = self.with_overrides() {
+            record.appeared(content);
+        }
+    }
+
+    /// A client publishes these no more.
+    pub(super) fn disappeared(&mut self, now: Tick, content: &Published) {
+        if let Some(record) = self.with_overrides() {
+            record.disappeared(now, content);
+        }
+    }
+}
+
+/// The address of an instance, to be kept.
+pub fn address(instance: &Instance) -> Address {
+    Address { ip: instance.ip.clone(), port: instance.port, cluster: instance.cluster.clone() }
+}

@@ -1,0 +1,110 @@
+//! Selectors of services: a subscriber gets the instances with the same labels, for example in the same zone (Nacos
+//! `LabelSelector`). Decision 43 says where the labels come from.
+
+use std::sync::Arc;
+
+use compact_str::CompactString;
+
+use crate::{
+    engine::registry::{ClientNo, Publisher, Registry, Selection, ServiceNo, ServiceView, Views},
+    model::{ClientId, Instance, Selector},
+};
+
+/// The most clients, services and instances that are searched for the labels of one consumer.
+const SEARCHED: usize = 100;
+
+/// Labels that instances shall have, with their values. Empty if any will do.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct RequiredLabels(Box<[(CompactString, CompactString)]>);
+
+impl RequiredLabels {
+    pub(super) fn bytes(&self) -> usize {
+        self.0.iter().map(|pair| size_of_val(pair) + pair.0.len() + pair.1.len()).sum()
+    }
+
+    fn admit(&self, instance: &Instance) -> bool {
+        self.0.iter().all(|(label, value)| instance.metadata.get(label) == Some(value))
+    }
+
+    /// Removes all instances without the labels. If none that stays would be healthy, all stay.
+    pub(super) fn select<T>(&self, all: &mut Vec<T>, instance: impl Fn(&T) -> &Instance) {
+        let is_usable = |one: &T| instance(one).healthy && self.admit(instance(one));
+        if !self.0.is_empty() && all.iter().any(is_usable) {
+            all.retain(|one| self.admit(instance(one)));
+        }
+    }
+}
+
+impl ServiceView {
+    /// The labels that a consumer and its instances shall have in common.
+    pub(super) fn common_labels(&self) -> &[CompactString] {
+        match self.record.as_ref().map(|record| &record.metadata.selector) {
+            Some(Selector::Label { labels, .. }) => labels,
+            Some(Selector::None) | None => &[],
+        }
+    }
+}
+
+impl Views {
+    /// The selection of a consumer, with what the selector of the service asks for.
+    pub fn select_for(&self, consumer: &ClientId, service: &ServiceView, selection: Selection) -> Selection {
+        let labels = service.common_labels();
+        if labels.is_empty() {
+            return selection;
+        }
+        let published = self.published_by(consumer);
+        let instances = || published.iter().flat_map(|publisher| publisher.instances()).take(SEARCHED);
+        let value = |label: &CompactString| {
+            let value = instances().find_map(|instance| instance.metadata.get(label))?;
+            Some((label.clone(), value.into()))
+        };
+        // No instance has a label in common with a consumer without labels, so it gets all of them.
+        let labels: Option<_> = labels.iter().map(value).collect();
+        Selection { labels: RequiredLabels(labels.unwrap_or_default()), ..selection }
+    }
+
+    /// What a consumer publishes over its connection, and what is published over HTTP with its IP.
+    fn published_by(&self, consumer: &ClientId) -> Vec<Arc<Publisher>> {
+        let index = self.index.read();
+        let (ip, _) = consumer.host_port();
+        let first = ClientId::from(format!("{ip}:").as_str());
+        let neighbours =
+            index.clients.range(first.clone()..).take_while(|(id, _)| id.as_str().starts_with(first.as_str()));
+        let neighbours = neighbours.filter(|(id, _)| id.host_port().0 == ip).map(|(_, client)| client);
+        let clients = index.clients.get(consumer).into_iter().chain(neighbours).take(SEARCHED);
+        let published = clients.flat_map(|client| {
+            let services: Vec<ServiceNo> = client.lock().publishes.iter().take(SEARCHED).copied().collect();
+            let services = services.into_iter().filter_map(|service| index.service(service));
+            services.filter_map(|service| service.lock().publications.get(&client.number).cloned())
+        });
+        published.take(SEARCHED).collect()
+    }
+}
+
+impl Registry {
+    /// Like [`Views::select_for`].
+    pub fn select_for(&self, service: ServiceNo, consumer: &ClientId, selection: Selection) -> Selection {
+        if !self.selecting.contains(&service) {
+            return selection;
+        }
+        self.views.select_for(consumer, &self.service(service).view(), selection)
+    }
+
+    /// A setting of a service changed, which may be its selector.
+    pub(super) fn note_selector(&mut self, service: ServiceNo) {
+        if self.service(service).lock().common_labels().is_empty() {
+            self.selecting.remove(&service);
+        } else {
+            self.selecting.insert(service);
+        }
+    }
+
+    /// The services with a selector that a client subscribes to. It gets other instances there if its own labels change.
+    pub fn selecting(&self, client: ClientNo) -> Vec<ServiceNo> {
+        let Some(client) = self.clients.get(client.0 as usize).filter(|_| !self.selecting.is_empty()) else {
+            return Vec::new();
+        };
+        let subscribes = client.lock().subscribes.clone();
+        self.selecting.iter().copied().filter(|service| subscribes.contains(service)).collect()
+    }
+}

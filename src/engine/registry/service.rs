@@ -1,0 +1,227 @@
+//! A service: who publishes and who subscribes (Nacos `Service` with `ClientServiceIndexesManager`).
+//!
+//! The node changes a service in place. Readers on any thread take a [`ServiceView`], which never changes. Taking one copies
+//! a few pointers, and a later change copies only what it touches.
+
+use std::{
+    num::NonZeroU32,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+};
+
+use compact_str::CompactString;
+use imbl::OrdMap;
+use parking_lot::{Mutex, MutexGuard};
+
+use crate::{
+    engine::registry::{Client, ClientNo, StateHash, addresses::Addresses, health_status::Hashed, record::Record},
+    model::{
+        Address, Attributes, ClientId, ClusterFilter, HybridTime, Instance, Millis, Publication, ServiceKey,
+        SteadyTime, Tick,
+    },
+};
+
+/// Number of a service. The registry reuses it when the service is removed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ServiceNo(NonZeroU32);
+
+impl ServiceNo {
+    /// The number of the service in a slot.
+    pub(super) fn of(slot: usize) -> Self {
+        let number = u32::try_from(slot + 1).ok().and_then(NonZeroU32::new);
+        Self(number.expect("fewer than 2^32 services"))
+    }
+
+    pub(super) fn slot(self) -> usize {
+        self.0.get() as usize - 1
+    }
+}
+
+/// How one client subscribes to one service.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Subscriber {
+    /// The clusters as the client named them, because lists repeat them.
+    pub clusters: CompactString,
+    /// The same clusters, parsed.
+    pub filter: ClusterFilter,
+    /// How a client describes itself with each poll. A connection does that once for all services.
+    pub attributes: Option<Box<Attributes>>,
+}
+
+impl Subscriber {
+    /// About the memory that it takes.
+    pub(super) fn bytes(&self) -> usize {
+        ENTRY_BYTES + self.clusters.len() + self.filter.bytes()
+    }
+}
+
+/// About the memory of one more service that a client names.
+const ENTRY_BYTES: usize = 512;
+
+/// One client, and how it subscribes to one service.
+#[derive(Debug)]
+pub struct Subscription {
+    /// The client.
+    pub client: Arc<Client>,
+    /// Its filter, and how it describes itself.
+    pub subscriber: Subscriber,
+}
+
+impl Subscription {
+    /// How the client describes itself for this service.
+    pub fn attributes(&self) -> &Attributes {
+        self.subscriber.attributes.as_deref().unwrap_or(&self.client.attributes)
+    }
+}
+
+/// One client, and what it publishes for one service. A client has at most one publication for each service.
+#[derive(Clone, Debug)]
+pub struct Publisher {
+    /// The client.
+    pub client: Arc<Client>,
+    /// What it publishes.
+    pub publication: Publication,
+}
+
+impl Publisher {
+    /// The instances, in the order of the client.
+    pub fn instances(&self) -> &[Instance] {
+        self.publication.content.instances()
+    }
+
+    /// Of two publishers of an address, lists show the greater one. It is the same on all nodes.
+    pub fn order(&self) -> (SteadyTime, HybridTime, &ClientId) {
+        (self.publication.rank, self.publication.published, &self.client.id)
+    }
+}
+
+/// A service, shared by the node and all readers.
+#[derive(Debug)]
+pub struct Service {
+    /// Its name.
+    pub key: Arc<ServiceKey>,
+    pub(super) number: ServiceNo,
+    view: Mutex<ServiceView>,
+    /// Until when somebody may use a list that was read without a subscription, see [`Service::note_read`].
+    read_until: AtomicU64,
+}
+
+impl Service {
+    /// A service whose lists get stamps from `stamp` on.
+    pub(super) fn new(number: ServiceNo, key: Arc<ServiceKey>, revision: HybridTime, stamp: Millis) -> Self {
+        let view = ServiceView {
+            revision,
+            publications: OrdMap::new(),
+            subscribers: OrdMap::new(),
+            instances: 0,
+            listed: false,
+            ephemeral: true,
+            stamp,
+            // A service that nobody publishes looks like one that does not exist.
+            is_stamped: true,
+            verdicts: OrdMap::new(),
+            record: None,
+            addresses: Addresses::default(),
+            marked: 0,
+            hash: StateHash::default(),
+        };
+        Self { key, number, view: Mutex::new(view), read_until: AtomicU64::new(0) }
+    }
+
+    /// A program reads the list without a subscription, and may use it until then. To be called before the list is read.
+    pub fn note_read(&self, until: Tick) {
+        self.read_until.fetch_max(until.0, Ordering::Relaxed);
+    }
+
+    /// Until when the lists that were read so far may be used.
+    pub(super) fn read_until(&self) -> Tick {
+        Tick(self.read_until.load(Ordering::Relaxed))
+    }
+
+    /// The service as it is now.
+    pub fn view(&self) -> ServiceView {
+        self.lock().clone()
+    }
+
+    /// The service itself. Take no other lock meanwhile, and hold it for a few steps only.
+    pub(super) fn lock(&self) -> MutexGuard<'_, ServiceView> {
+        self.view.lock()
+    }
+}
+
+/// What readers see of a service at one moment.
+#[derive(Clone, Debug)]
+pub struct ServiceView {
+    /// Grows with each change that readers can see. Different services never have the same one.
+    pub revision: HybridTime,
+    /// Who publishes it.
+    pub publications: OrdMap<ClientNo, Arc<Publisher>>,
+    /// Who subscribes to it.
+    pub subscribers: OrdMap<ClientNo, Arc<Subscription>>,
+    /// How many instances are published. Lists may not show all of them.
+    pub instances: usize,
+    /// Whether lists of services show it: from its first instance until it had none for a while.
+    pub listed: bool,
+    /// Whether its instances are ephemeral.
+    pub ephemeral: bool,
+    /// The greatest stamp of its lists so far.
+    stamp: Millis,
+    /// Whether a list of this revision has that stamp. If not, the next list gets a greater one.
+    is_stamped: bool,
+    /// What health checks found out about its instances.
+    pub(super) verdicts: OrdMap<(ClientNo, Address), Hashed>,
+    /// What operators set on it.
+    pub(super) record: Option<Arc<Record>>,
+    pub(super) addresses: Addresses,
+    /// The last change in the history.
+    pub(super) marked: u64,
+    /// The hash of all that watchers see of it.
+    pub(super) hash: StateHash,
+}
+
+impl ServiceView {
+    /// Readers can see a change.
+    pub(super) fn changed(&mut self, revision: HybridTime) {
+        self.revision = revision;
+        self.is_stamped = false;
+    }
+
+    /// The least stamp that the next list may have.
+    pub(super) fn least_stamp(&self) -> Millis {
+        if self.is_stamped { self.stamp } else { self.stamp + 1 }
+    }
+
+    /// A stamp for a list, greater than `above`. Different lists never have the same one. `clock` returns a hybrid time that is
+    /// not below its argument.
+    pub(super) fn next_stamp(&mut self, above: Option<Millis>, clock: impl FnOnce(Millis) -> Millis) -> Millis {
+        let stamp = clock(self.least_stamp().max(above.map_or(0, |above| above + 1)));
+        self.stamp = self.stamp.max(stamp);
+        self.is_stamped = true;
+        stamp
+    }
+
+    /// Publishes for a client. Returns what it published before.
+    pub(super) fn publish(&mut self, publisher: &Arc<Publisher>) -> Option<Arc<Publisher>> {
+        self.instances += publisher.instances().len();
+        let client = publisher.client.number;
+        let replaced = self.publications.insert(client, publisher.clone());
+        let before = replaced.as_ref().map_or(&[][..], |replaced| replaced.instances());
+        self.instances -= before.len();
+        self.index(client, before, publisher.instances());
+        replaced
+    }
+
+    pub(super) fn withdraw(&mut self, client: ClientNo) -> Option<Arc<Publisher>> {
+        let withdrawn = self.publications.remove(&client)?;
+        self.instances -= withdrawn.instances().len();
+        self.index(client, withdrawn.instances(), &[]);
+        Some(withdrawn)
+    }
+
+    /// Whether the service can be removed.
+    pub(super) fn is_unused(&self) -> bool {
+        !self.listed && self.record.is_none() && self.publications.is_empty() && self.subscribers.is_empty()
+    }
+}

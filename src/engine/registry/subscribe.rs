@@ -1,0 +1,67 @@
+//! Which clients want to hear of which services.
+
+use std::sync::Arc;
+
+use crate::{
+    engine::registry::{Change, ClientNo, Registry, ServiceNo, Subscriber, Subscription},
+    model::{ClientId, RegistryError, ServiceKey},
+};
+
+impl Registry {
+    /// Subscribes a client to a service, in place of its earlier subscription. Nobody need publish the service. Returns the
+    /// numbers of both.
+    pub fn subscribe(
+        &mut self,
+        client: &ClientId,
+        service: &ServiceKey,
+        subscriber: Subscriber,
+    ) -> Result<(ServiceNo, ClientNo), RegistryError> {
+        let number = self.connected(client)?;
+        let known = self.find(service).and_then(|service| self.subscriber(service, number));
+        self.check_room(number, subscriber.bytes(), known.map_or(0, |known| known.subscriber.bytes()))?;
+        let service = self.find_or_create(service);
+        let client = self.clients[number.0 as usize].clone();
+        let bytes = subscriber.bytes();
+        let subscription = Arc::new(Subscription { client: client.clone(), subscriber });
+        let replaced = self.service(service).lock().subscribers.insert(number, subscription);
+        let mut activity = client.lock();
+        activity.kept += bytes;
+        activity.kept -= replaced.as_ref().map_or(0, |replaced| replaced.subscriber.bytes());
+        let is_first = activity.subscribes.is_empty();
+        activity.subscribes.insert(service);
+        drop(activity);
+        if is_first {
+            self.views.change().subscribers.insert(client.id.clone(), client);
+        }
+        self.size.subscribers += usize::from(replaced.is_none());
+        self.changes.push(Change::ClientSubscribed { service, client: number, first: replaced.is_none() });
+        Ok((service, number))
+    }
+
+    /// Ends the subscription of a client to a service, if there is one.
+    pub fn unsubscribe(&mut self, service: ServiceNo, client: ClientNo) {
+        let subscribed = self.client(client).lock().subscribes.remove(&service);
+        if subscribed.is_some() {
+            self.forget_subscriber(service, client);
+        }
+    }
+
+    /// Removes a subscription that its client no longer lists.
+    pub(super) fn forget_subscriber(&mut self, service: ServiceNo, client: ClientNo) {
+        let removed = self.service(service).lock().subscribers.remove(&client);
+        let removed = removed.expect("the index agrees with the client");
+        removed.client.lock().kept -= removed.subscriber.bytes();
+        self.size.subscribers -= 1;
+        self.changes.push(Change::ClientUnsubscribed { service, client });
+        self.forget_if_unused(service);
+    }
+
+    /// Refuses a change after which a connection would take more memory than it may. A client that is known by its address has
+    /// one instance only, so it has no limit.
+    pub(super) fn check_room(&self, client: ClientNo, more: usize, instead_of: usize) -> Result<(), RegistryError> {
+        let client = self.client(client);
+        let kept = client.lock().kept + more - instead_of;
+        let full = more > instead_of && kept > self.limits.client && !client.id.is_address();
+        if full { Err(RegistryError::NoRoom(self.limits.client)) } else { Ok(()) }
+    }
+}

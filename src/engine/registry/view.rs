@@ -1,0 +1,222 @@
+//! What readers see of one service (Nacos `ServiceStorage` and `ServiceUtil.selectInstancesWithHealthyProtection`).
+
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, BTreeSet, btree_map::Entry},
+};
+
+use compact_str::CompactString;
+
+use crate::{
+    engine::{
+        registry::{
+            Encoded, RequiredLabels, ServiceView,
+            service::{Publisher, Subscription},
+        },
+        task::steps,
+    },
+    model::{Address, ClientId, ClusterFilter, ClusterMetadata, Instance, ServiceKey, ServiceMetadata, Verdict},
+    wire::encode_host,
+};
+
+/// About the bytes of one instance in a list.
+pub(super) const HOST_BYTES: usize = 384;
+
+/// IP, port and cluster.
+type InstanceAddress<'a> = (&'a str, u16, &'a str);
+
+/// Selects instances for a reader.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Selection {
+    /// Their clusters.
+    pub filter: ClusterFilter,
+    /// Whether to leave out unhealthy ones.
+    pub healthy_only: bool,
+    /// What the selector of the service asks for.
+    pub labels: RequiredLabels,
+}
+
+impl Selection {
+    /// The memory that it takes beside itself.
+    pub(super) fn bytes(&self) -> usize {
+        self.filter.bytes() + self.labels.bytes()
+    }
+}
+
+/// Numbers about a service.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct ServiceSummary {
+    /// Clusters with instances.
+    pub clusters: usize,
+    /// Instances, also disabled ones.
+    pub instances: usize,
+    /// Healthy instances.
+    pub healthy: usize,
+    /// The protection threshold, if one is set.
+    pub threshold: Option<f64>,
+}
+
+/// A service as operators see it.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ServiceDetail {
+    /// Whether its instances are ephemeral.
+    pub ephemeral: bool,
+    /// What operators set on it.
+    pub metadata: ServiceMetadata,
+    /// The clusters with instances, and what operators set on them.
+    pub clusters: BTreeMap<CompactString, ClusterMetadata>,
+}
+
+impl ServiceView {
+    /// All instances with their publishers, in the order of lists. If two have the same address, only the newer one: the C# SDK
+    /// throws on a list with both.
+    pub fn visible(&self) -> impl Iterator<Item = (&ClientId, Cow<'_, Instance>)> {
+        let newest = self.newest().into_values();
+        newest.map(|(publisher, instance)| (&publisher.client.id, self.shown(publisher, instance)))
+    }
+
+    /// What health checks found out about visible instances, by their address.
+    pub fn visible_verdicts(&self) -> BTreeMap<InstanceAddress<'_>, &Verdict> {
+        if self.verdicts.is_empty() {
+            return BTreeMap::new();
+        }
+        let all = self.newest().into_iter();
+        let found = |(address, (publisher, instance)): (_, (&Publisher, _))| {
+            Some((address, self.verdict(publisher.client.number, instance)?))
+        };
+        all.filter_map(found).collect()
+    }
+
+    /// The newest instance at each address, with its publisher.
+    fn newest(&self) -> BTreeMap<InstanceAddress<'_>, (&Publisher, &Instance)> {
+        let mut newest: BTreeMap<_, (&Publisher, &Instance)> = BTreeMap::new();
+        for publisher in self.publications.values() {
+            steps::count(publisher.instances().len());
+            for instance in publisher.instances() {
+                match newest.entry(instance.address()) {
+                    Entry::Vacant(free) => {
+                        free.insert((publisher, instance));
+                    }
+                    // Within one batch the later one counts.
+                    Entry::Occupied(mut taken) if publisher.order() >= taken.get().0.order() => {
+                        taken.insert((publisher, instance));
+                    }
+                    Entry::Occupied(_) => {}
+                }
+            }
+        }
+        newest
+    }
+
+    /// What health checks found out about the visible instance at an address.
+    pub fn verdict_at(&self, address: &Address) -> Option<&Verdict> {
+        let (publisher, instance) = self.newest_at(address)?;
+        self.verdict(publisher.client.number, instance)
+    }
+
+    /// Within one batch the last one counts.
+    fn newest_at<'a>(&'a self, address: &'a Address) -> Option<(&'a Publisher, &'a Instance)> {
+        self.at(address.parts()).max_by_key(|(publisher, _)| publisher.order())
+    }
+
+    /// Who publishes the visible instance at an address.
+    pub fn publisher_at<'a>(&'a self, address: &'a Address) -> Option<&'a Publisher> {
+        self.newest_at(address).map(|(publisher, _)| publisher)
+    }
+
+    /// The visible instance at an address, with its publisher.
+    pub fn instance(&self, address: &Address) -> Option<(ClientId, Instance)> {
+        self.newest_at(address)
+            .map(|(publisher, instance)| (publisher.client.id.clone(), self.shown(publisher, instance).into_owned()))
+    }
+
+    /// Applies what operators set on the instance, and what health checks found out.
+    fn shown<'a>(&'a self, publisher: &Publisher, instance: &'a Instance) -> Cow<'a, Instance> {
+        let mut shown = match &self.record {
+            None => Cow::Borrowed(instance),
+            Some(record) => record.shown(instance, publisher.publication.published),
+        };
+        let healthy = self.is_healthy(publisher, instance);
+        if healthy != instance.healthy {
+            shown.to_mut().healthy = healthy;
+        }
+        shown
+    }
+
+    /// Numbers about the service.
+    pub fn summary(&self) -> ServiceSummary {
+        let mut summary = ServiceSummary { threshold: self.threshold(), ..ServiceSummary::default() };
+        let mut clusters = BTreeSet::new();
+        for (_, instance) in self.visible() {
+            summary.instances += 1;
+            summary.healthy += usize::from(instance.healthy);
+            if !clusters.contains(&instance.cluster) {
+                clusters.insert(instance.cluster.clone());
+            }
+        }
+        summary.clusters = clusters.len();
+        summary
+    }
+
+    /// The protection threshold, if one is set. With 0 it protects only if all instances are unhealthy.
+    fn threshold(&self) -> Option<f64> {
+        self.record.as_ref()?.metadata.protect_threshold
+    }
+
+    /// The service as operators see it.
+    pub fn detail(&self) -> ServiceDetail {
+        let record = self.record.as_deref();
+        let set = |name: &CompactString| record.and_then(|record| record.clusters.get(name)).cloned();
+        let names: BTreeSet<CompactString> = self.visible().map(|(_, instance)| instance.cluster.clone()).collect();
+        ServiceDetail {
+            ephemeral: self.ephemeral,
+            metadata: record.map(|record| record.metadata.clone()).unwrap_or_default(),
+            clusters: names.into_iter().map(|name| (name.clone(), set(&name).unwrap_or_default())).collect(),
+        }
+    }
+
+    /// The subscriptions, by the address of the client.
+    pub fn subscriptions(&self) -> Vec<&Subscription> {
+        let mut all: Vec<&Subscription> = self.subscribers.values().map(|subscription| &**subscription).collect();
+        all.sort_by(|a, b| (a.client.id.host_port(), &a.client.id).cmp(&(b.client.id.host_port(), &b.client.id)));
+        all
+    }
+
+    /// The instances that clients shall call: those that lists show as healthy, and that have a weight.
+    pub fn callable(&self) -> Vec<Cow<'_, Instance>> {
+        let (selected, protected) = self.select(&Selection::default());
+        let selected = selected.into_iter().map(|(_, instance)| instance);
+        selected.filter(|instance| (instance.healthy || protected) && instance.weight > 0.0).collect()
+    }
+
+    /// Selects instances, first by cluster, `enabled` and health, and then by label. Then comes the protection, as in Nacos: whether all of them
+    /// count as healthy.
+    fn select(&self, selection: &Selection) -> (Vec<(&ClientId, Cow<'_, Instance>)>, bool) {
+        let mut selected: Vec<(&ClientId, Cow<'_, Instance>)> = self
+            .visible()
+            .filter(|(_, instance)| instance.enabled && selection.filter.admits(&instance.cluster))
+            .filter(|(_, instance)| instance.healthy || !selection.healthy_only)
+            .collect();
+        selection.labels.select(&mut selected, |(_, instance)| instance);
+        let healthy = selected.iter().filter(|(_, instance)| instance.healthy).count();
+        let protected = self
+            .threshold()
+            .is_some_and(|threshold| !selected.is_empty() && healthy as f64 / selected.len() as f64 <= threshold);
+        (selected, protected)
+    }
+
+    /// Encodes the selected instances.
+    pub(super) fn encode(&self, key: &ServiceKey, selection: &Selection) -> Encoded {
+        let (selected, protected) = self.select(selection);
+        let mut hosts = Vec::with_capacity(2 + selected.len() * HOST_BYTES);
+        hosts.push(b'[');
+        for (client, instance) in &selected {
+            if hosts.len() > 1 {
+                hosts.push(b',');
+            }
+            encode_host(&mut hosts, key, instance, instance.healthy || protected, !client.is_persistent());
+        }
+        hosts.push(b']');
+        Encoded::new(selected.len(), protected, hosts)
+    }
+}

@@ -1,0 +1,308 @@
+//! What threads may read of the registry without the node's lock.
+//!
+//! The node changes services and clients in place, and an index when one is added or removed. Each lock is held for a few steps
+//! only. Lock the index first, then one service or client. Encoded lists have a lock of their own.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    iter,
+    ops::Bound,
+    sync::Arc,
+};
+
+use compact_str::CompactString;
+use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
+
+use crate::{
+    engine::registry::{
+        Client, ClientNo, Encoded, ListTooLongError, Selection, Service, ServiceNo, ServiceView, StateHash,
+        directory::Directory, encodings::Encodings, history::History,
+    },
+    model::{Attributes, ClientId, Millis, NamePattern, Published, ServiceKey, Tick},
+};
+
+/// The most services or clients that are searched while the index is locked once.
+pub(super) const STRETCH: usize = 1_000;
+
+/// Services, clients and encoded lists, for readers on any thread.
+#[derive(Debug)]
+pub struct Views {
+    pub(super) index: RwLock<Index>,
+    pub(super) encodings: Mutex<Encodings>,
+    pub(super) history: Mutex<History>,
+}
+
+/// Finds services and clients.
+#[derive(Debug, Default)]
+pub(super) struct Index {
+    pub(super) directory: Directory,
+    /// By number.
+    services: Vec<Option<Arc<Service>>>,
+    pub(super) clients: BTreeMap<ClientId, Arc<Client>>,
+    /// The clients that have subscribed to something. Some may have ended that.
+    pub(super) subscribers: BTreeMap<ClientId, Arc<Client>>,
+    /// Services that lists do not show. Most of them exist because somebody subscribes to them.
+    unlisted: BTreeSet<ServiceNo>,
+    /// The greatest stamp of a list of a service that does not exist. The first list of a new service is newer.
+    absent_stamp: Mutex<Millis>,
+}
+
+impl Index {
+    fn find(&self, key: &ServiceKey) -> Option<&Arc<Service>> {
+        self.directory.find(key).and_then(|number| self.service(number))
+    }
+
+    pub(super) fn service(&self, number: ServiceNo) -> Option<&Arc<Service>> {
+        self.services[number.slot()].as_ref()
+    }
+
+    /// Adds a service. Its lists are newer than the empty ones before.
+    pub(super) fn insert(&mut self, number: ServiceNo, make: impl FnOnce(Millis) -> Arc<Service>) -> Arc<Service> {
+        let service = make(*self.absent_stamp.get_mut());
+        let slot = number.slot();
+        if self.services.len() <= slot {
+            self.services.resize(slot + 1, None);
+        }
+        self.services[slot] = Some(service.clone());
+        self.directory.insert(&service.key, number);
+        self.unlisted.insert(number);
+        service
+    }
+
+    /// Lists show a service from now on, or not any more.
+    pub(super) fn set_listed(&mut self, service: &Service, listed: bool) {
+        self.directory.count_listed(&service.key, listed);
+        if listed {
+            self.unlisted.remove(&service.number);
+        } else {
+            self.unlisted.insert(service.number);
+        }
+    }
+
+    /// Removes a service. Later empty lists are newer than its own.
+    pub(super) fn remove(&mut self, service: &Service) {
+        let stamp = self.absent_stamp.get_mut();
+        *stamp = service.lock().least_stamp().max(*stamp);
+        self.directory.remove(&service.key);
+        self.unlisted.remove(&service.number);
+        self.services[service.number.slot()] = None;
+    }
+}
+
+/// What a client does.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ClientDetail {
+    /// How it describes itself.
+    pub attributes: Attributes,
+    /// When what it publishes changed last.
+    pub updated: Tick,
+    /// What it publishes, by service.
+    pub publishes: Vec<(Arc<ServiceKey>, Published)>,
+    /// The services that it subscribes to, and how it describes itself there.
+    pub subscribes: Vec<(Arc<ServiceKey>, Attributes)>,
+}
+
+impl Views {
+    /// An empty registry, which keeps encoded lists of `budget` bytes.
+    pub(super) fn new(budget: usize) -> Self {
+        Self { index: RwLock::default(), encodings: Mutex::new(Encodings::new(budget)), history: Mutex::default() }
+    }
+
+    /// The index, to be changed by the node.
+    pub(super) fn change(&self) -> RwLockWriteGuard<'_, Index> {
+        self.index.write()
+    }
+
+    pub(super) fn number(&self, key: &ServiceKey) -> Option<ServiceNo> {
+        self.index.read().directory.find(key)
+    }
+
+    pub(super) fn client_no(&self, id: &ClientId) -> Option<ClientNo> {
+        self.index.read().clients.get(id).map(|client| client.number)
+    }
+
+    /// A service, if it exists. Lists may not show it.
+    pub fn find(&self, key: &ServiceKey) -> Option<Arc<Service>> {
+        self.index.read().find(key).cloned()
+    }
+
+    /// A service, if it exists, and a stamp for its list. `clock` returns a hybrid time that is not below its argument.
+    pub fn stamped(
+        &self,
+        key: &ServiceKey,
+        clock: impl FnOnce(Millis) -> Millis,
+    ) -> (Option<(Arc<Service>, ServiceView)>, Millis) {
+        let index = self.index.read();
+        if let Some(service) = index.find(key) {
+            let mut view = service.lock();
+            let stamp = view.next_stamp(None, clock);
+            return (Some((service.clone(), view.clone())), stamp);
+        }
+        let mut stamp = index.absent_stamp.lock();
+        *stamp = clock(*stamp);
+        (None, *stamp)
+    }
+
+    /// The services after `after`, as long as they are `within`, by namespace, group and name. Finds all that exist during the
+    /// whole search.
+    pub fn services_behind(
+        &self,
+        after: ServiceKey,
+        within: impl Fn(&ServiceKey) -> bool,
+    ) -> impl Iterator<Item = Arc<Service>> {
+        let (mut after, mut found) = (Some(Arc::new(after)), Vec::new().into_iter());
+        let mut most = 1;
+        let all = iter::from_fn(move || {
+            if let Some(service) = found.next() {
+                return Some(service);
+            }
+            let from = after.take()?;
+            most = (most * 8).min(STRETCH);
+            let index = self.index.read();
+            let some = index.directory.behind(&from).take(most);
+            let some: Vec<_> = some.filter_map(|number| index.services[number.slot()].clone()).collect();
+            after = some.last().filter(|_| some.len() == most).map(|last| last.key.clone());
+            found = some.into_iter();
+            found.next()
+        });
+        all.take_while(move |service| within(&service.key))
+    }
+
+    /// The services of one namespace, or of all.
+    pub fn services(&self, namespace: Option<&str>) -> impl Iterator<Item = Arc<Service>> {
+        let first = ServiceKey { namespace: namespace.unwrap_or_default().into(), ..ServiceKey::default() };
+        self.services_behind(first, move |key| namespace.is_none_or(|wanted| key.namespace == wanted))
+    }
+
+    /// The hash of all services. It is the same on all nodes with the same instances.
+    pub fn state(&self) -> StateHash {
+        self.history.lock().now().1
+    }
+
+    /// Services that somebody subscribes to, but nobody publishes. Looks at [`STRETCH`] services that lists do not show.
+    pub fn awaited(&self) -> Vec<Arc<Service>> {
+        let index = self.index.read();
+        let some: Vec<_> =
+            index.unlisted.iter().take(STRETCH).filter_map(|number| index.service(*number)).cloned().collect();
+        drop(index);
+        some.into_iter().filter(|service| !service.lock().subscribers.is_empty()).collect()
+    }
+
+    /// Services with this name in any group and namespace. Looks at [`STRETCH`] groups at most.
+    pub fn namesakes(&self, name: &str) -> impl Iterator<Item = Arc<Service>> {
+        let index = self.index.read();
+        let found = index.directory.named(name, STRETCH).filter_map(|number| index.service(number).cloned());
+        found.collect::<Vec<_>>().into_iter()
+    }
+
+    /// The names of published services that match a pattern, in order.
+    pub fn matching(&self, pattern: &NamePattern) -> impl Iterator<Item = Arc<ServiceKey>> {
+        let group = pattern.group().unwrap_or_default();
+        let first = ServiceKey { namespace: pattern.namespace.clone(), group: group.into(), ..ServiceKey::default() };
+        let within = |key: &ServiceKey| {
+            key.namespace == pattern.namespace && pattern.group().is_none_or(|group| key.group == group)
+        };
+        let matching = self.services_behind(first, within).filter(|service| pattern.matches(&service.key));
+        matching.filter(|service| !service.lock().publications.is_empty()).map(|service| service.key.clone())
+    }
+
+    /// How many services of a group lists show, and the names on one page. The first page is 1.
+    pub fn names(&self, group: &ServiceKey, page: usize, size: usize) -> (usize, Vec<CompactString>) {
+        // Not in the last line: the lock would be held while the names are looked up, and the node may ask for it meanwhile.
+        let count = self.index.read().directory.listed(group);
+        let first = ServiceKey { name: CompactString::default(), ..group.clone() };
+        let within = |key: &ServiceKey| (&key.namespace, &key.group) == (&group.namespace, &group.group);
+        let listed = self.services_behind(first, within).filter(|service| service.lock().listed);
+        let page = listed.skip(page.saturating_sub(1).saturating_mul(size)).take(size);
+        (count, page.map(|service| service.key.name.clone()).collect())
+    }
+
+    /// All clients, in the order of their ids. Finds all that exist during the whole search.
+    pub fn clients(&self) -> impl Iterator<Item = Arc<Client>> {
+        self.walk(|index| &index.clients)
+    }
+
+    /// All clients that subscribe to something, in the same way.
+    pub fn subscribers(&self) -> impl Iterator<Item = Arc<Client>> {
+        self.walk(|index| &index.subscribers).filter(|client| client.is_subscriber())
+    }
+
+    fn walk(&self, all: fn(&Index) -> &BTreeMap<ClientId, Arc<Client>>) -> impl Iterator<Item = Arc<Client>> {
+        let (mut last, mut found) = (None::<Arc<Client>>, Vec::new().into_iter());
+        iter::from_fn(move || {
+            if found.len() == 0 {
+                let start = last.as_ref().map_or(Bound::Unbounded, |last| Bound::Excluded(&last.id));
+                let index = self.index.read();
+                let some = all(&index).range((start, Bound::Unbounded)).take(STRETCH);
+                found = some.map(|(_, client)| client.clone()).collect::<Vec<_>>().into_iter();
+            }
+            last = found.next();
+            last.clone()
+        })
+    }
+
+    /// What a client does.
+    pub fn client(&self, id: &ClientId) -> Option<ClientDetail> {
+        let client = self.index.read().clients.get(id)?.clone();
+        let activity = client.lock().clone();
+        let find = |numbers: Vec<ServiceNo>| {
+            let mut found = Vec::new();
+            for some in numbers.chunks(STRETCH) {
+                let index = self.index.read();
+                found.extend(some.iter().filter_map(|number| index.services.get(number.slot())?.clone()));
+            }
+            found.sort_by(|a, b| a.key.cmp(&b.key));
+            found
+        };
+        // What the client took back meanwhile is left out.
+        let publishes = find(activity.publishes.into_iter().collect()).into_iter().filter_map(|service| {
+            let content = service.lock().publications.get(&client.number)?.publication.content.clone();
+            Some((service.key.clone(), content))
+        });
+        let subscribes = find(activity.subscribes.into_iter().collect()).into_iter().filter_map(|service| {
+            let attributes = service.lock().subscribers.get(&client.number)?.attributes().clone();
+            Some((service.key.clone(), attributes))
+        });
+        let (publishes, subscribes) = (publishes.collect(), subscribes.collect());
+        Some(ClientDetail { attributes: client.attributes.clone(), updated: activity.updated, publishes, subscribes })
+    }
+
+    /// The encoded list of a service, for a reader that takes `most` bytes. Readers that ask at the same time wait until one
+    /// has encoded it.
+    pub fn encoded(
+        &self,
+        now: Tick,
+        (service, view): (&Service, &ServiceView),
+        selection: &Selection,
+        most: usize,
+    ) -> Result<Encoded, ListTooLongError> {
+        let list = self.encodings.lock().get(now, service.number, selection, view.revision, most);
+        let mut is_new = false;
+        let encoded = list.get_or_init(|| {
+            is_new = true;
+            view.encode(&service.key, selection)
+        });
+        if is_new {
+            self.encodings.lock().made(service.number, selection, view.revision, encoded);
+        }
+        encoded.clone().within(most)
+    }
+
+    /// Removes encoded lists that nobody read lately.
+    pub fn forget_unread(&self, now: Tick) {
+        while self.encodings.lock().expire(now) {}
+    }
+
+    /// Panics unless there are `services`, all found by name and number.
+    pub(super) fn check(&self, services: usize) {
+        self.encodings.lock().check();
+        let index = self.index.read();
+        assert_eq!(index.directory.len(), services, "no name without a service");
+        assert_eq!(index.services.iter().flatten().count(), services, "no number without a service");
+        let unlisted = index.services.iter().flatten().filter(|service| !service.lock().listed);
+        assert!(unlisted.map(|service| service.number).eq(index.unlisted.iter().copied()), "lists show the others");
+        for service in index.services.iter().flatten() {
+            assert!(index.find(&service.key).is_some_and(|found| Arc::ptr_eq(found, service)), "found by name");
+        }
+    }
+}

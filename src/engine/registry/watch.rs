@@ -1,0 +1,331 @@
+//! Watchers of services: first they get all that exists, and then only what changes.
+//!
+//! A [`Watcher`] is a place in the history, and no queue. Whoever reads slowly gets the newest state of whatever changed. If the
+//! history does not go back that far, the watcher begins anew.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use compact_str::CompactString;
+
+use crate::{
+    engine::registry::{
+        Service, ServiceView, StateHash, Views,
+        history::{Changed, Later},
+    },
+    model::{Address, ParamError, ServiceKey, limits},
+};
+
+/// One part of the name of a service, or the beginning of one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum NamePart {
+    /// Exactly this.
+    Is(CompactString),
+    /// Everything that begins like this.
+    Begins(CompactString),
+}
+
+/// The services that a watcher asked for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Scope {
+    /// Their namespaces.
+    pub namespace: NamePart,
+    /// Their groups.
+    pub group: NamePart,
+    /// Their names.
+    pub name: NamePart,
+}
+
+/// What a watcher is told.
+#[derive(Clone, Debug)]
+pub enum WatchEvent {
+    /// Forget all services. Those that exist follow.
+    Reset,
+    /// This is all of a service. It replaces what was known of it.
+    Service(Arc<Service>, ServiceView),
+    /// Some of a service changed.
+    Changed {
+        /// Which one.
+        service: Arc<Service>,
+        /// The service now.
+        view: ServiceView,
+        /// Whether settings of the service changed.
+        settings: bool,
+        /// The instances that changed. The view does not have those that are gone.
+        instances: BTreeSet<Address>,
+    },
+    /// A service is gone.
+    Gone(Arc<ServiceKey>),
+}
+
+/// What is new for a watcher.
+#[derive(Clone, Debug, Default)]
+pub struct News {
+    /// In their order. There may be more if they are not empty.
+    pub events: Vec<WatchEvent>,
+    /// The state that the watcher has after these events. None if it has parts of a later state already.
+    pub state: Option<StateHash>,
+}
+
+#[derive(Clone, Debug)]
+enum Place {
+    /// Nothing was told.
+    Start,
+    /// All services up to this one were told. Whatever changes meanwhile is told afterwards.
+    Listing { told: Option<Arc<ServiceKey>>, since: u64 },
+    /// All changes up to this one were told.
+    Following(u64),
+    /// The same for the only service. None if it does not exist.
+    One(Option<u64>),
+}
+
+/// One watcher.
+#[derive(Clone, Debug)]
+pub struct Watcher {
+    scope: Scope,
+    place: Place,
+    /// The last change that is part of what the watcher was told.
+    ahead: u64,
+}
+
+impl NamePart {
+    /// Reads a name. If it ends with `*`, it stands for all that begin like it.
+    pub fn parse(text: &str) -> Self {
+        text.strip_suffix('*').map_or_else(|| Self::Is(text.into()), |start| Self::Begins(start.into()))
+    }
+
+    /// Whether this is one name.
+    pub fn is_one(&self) -> bool {
+        matches!(self, Self::Is(_))
+    }
+
+    fn admits(&self, name: &str) -> bool {
+        match self {
+            Self::Is(one) => one == name,
+            Self::Begins(start) => name.starts_with(start.as_str()),
+        }
+    }
+
+    fn text(&self) -> &CompactString {
+        let (Self::Is(text) | Self::Begins(text)) = self;
+        text
+    }
+}
+
+impl Scope {
+    /// The services with these names. Each may end with `*`, and then stands for all names that begin like it. No namespace
+    /// means the default one. No service means all of them. No group means the default one for one service, and all groups
+    /// otherwise.
+    pub fn parse(namespace: &str, group: &str, service: &str) -> Result<Self, ParamError> {
+        let name = if service.is_empty() { "*" } else { service };
+        let group = if group.is_empty() && name.ends_with('*') { "*" } else { group };
+        let [plain_namespace, plain_group, plain_name] = [namespace, group, name].map(|it| it.trim_end_matches('*'));
+        let key = ServiceKey::new(plain_namespace, plain_group, plain_name)?;
+        let pattern = |given: &str, key| if given.ends_with('*') { NamePart::parse(given) } else { NamePart::Is(key) };
+        Ok(Self {
+            namespace: pattern(namespace, key.namespace),
+            group: pattern(group, key.group),
+            name: pattern(name, key.name),
+        })
+    }
+
+    /// Whether a service is in it.
+    pub fn admits(&self, service: &ServiceKey) -> bool {
+        self.namespace.admits(&service.namespace)
+            && self.group.admits(&service.group)
+            && self.name.admits(&service.name)
+    }
+
+    /// The only service that can be in it.
+    pub fn one(&self) -> Option<ServiceKey> {
+        let ServiceKey { namespace, group, name } = self.first();
+        let is_one = [&self.namespace, &self.group, &self.name].into_iter().all(NamePart::is_one);
+        is_one.then_some(ServiceKey { namespace, group, name })
+    }
+
+    /// No service in it comes before this.
+    fn first(&self) -> ServiceKey {
+        let group = self.namespace.is_one().then(|| self.group.text().clone());
+        let name = (self.namespace.is_one() && self.group.is_one()).then(|| self.name.text().clone());
+        ServiceKey {
+            namespace: self.namespace.text().clone(),
+            group: group.unwrap_or_default(),
+            name: name.unwrap_or_default(),
+        }
+    }
+
+    /// Whether services in it may come after this one, in the order of names.
+    fn reaches(&self, service: &ServiceKey) -> bool {
+        self.namespace.admits(&service.namespace)
+            && (!self.namespace.is_one() || self.group.admits(&service.group))
+            && (!self.namespace.is_one() || !self.group.is_one() || self.name.admits(&service.name))
+    }
+}
+
+impl Watcher {
+    /// A watcher that knows nothing.
+    pub fn new(scope: Scope) -> Self {
+        Self { scope, place: Place::Start, ahead: 0 }
+    }
+
+    /// A watcher that has a state from any node. It begins anew if this node does not remember the state.
+    pub fn resume(scope: Scope, state: StateHash, views: &Views) -> Self {
+        let place = match scope.one() {
+            Some(key) => views.place_of(&key, state),
+            None => views.history.lock().find(state).map(Place::Following),
+        };
+        Self { scope, place: place.unwrap_or(Place::Start), ahead: 0 }
+    }
+
+    /// A watcher that hears only of what changes from now on.
+    pub fn from_now(scope: Scope, views: &Views) -> Self {
+        let place = match scope.one() {
+            Some(key) => {
+                let listed = views.find(&key).map(|service| service.view()).filter(|view| view.listed);
+                Place::One(listed.map(|view| view.marked))
+            }
+            None => Place::Following(views.history.lock().now().0),
+        };
+        Self { scope, place, ahead: 0 }
+    }
+
+    /// The services that it watches.
+    pub fn scope(&self) -> &Scope {
+        &self.scope
+    }
+
+    /// What is new, some of it at a time.
+    pub fn next(&mut self, views: &Views) -> News {
+        match self.place.clone() {
+            Place::Start => match self.scope.one() {
+                Some(key) => {
+                    self.place = Place::One(None);
+                    let mut news = self.follow_one(views, &key, None);
+                    news.events.insert(0, WatchEvent::Reset);
+                    news
+                }
+                None => {
+                    let (since, _) = views.history.lock().now();
+                    self.place = Place::Listing { told: None, since };
+                    News { events: vec![WatchEvent::Reset], state: None }
+                }
+            },
+            Place::Listing { told, since } => self.list(views, told.as_deref(), since),
+            Place::Following(since) => self.follow(views, since),
+            Place::One(since) => {
+                let key = self.scope.one().expect("a place for one service");
+                self.follow_one(views, &key, since)
+            }
+        }
+    }
+
+    /// Tells the next services that exist.
+    fn list(&mut self, views: &Views, told: Option<&ServiceKey>, since: u64) -> News {
+        let (mut events, mut instances) = (Vec::new(), 0);
+        let first = self.scope.first();
+        // A service may have the name that the others begin with.
+        let shortest = if told.is_none() { views.find(&first) } else { None };
+        let behind = views.services_behind(told.cloned().unwrap_or(first), |key| self.scope.reaches(key));
+        for service in shortest.into_iter().chain(behind) {
+            let view = service.view();
+            self.place = Place::Listing { told: Some(service.key.clone()), since };
+            if view.listed && self.scope.admits(&service.key) {
+                self.ahead = self.ahead.max(view.marked);
+                instances += view.instances;
+                events.push(WatchEvent::Service(service, view));
+            }
+            if events.len() + instances >= limits::WATCHED_AT_ONCE {
+                return News { events, state: None };
+            }
+        }
+        let mut news = self.follow(views, since);
+        // The watcher must hear that the list is complete, also if it is empty.
+        events.append(&mut news.events);
+        News { events, state: news.state }
+    }
+
+    fn follow(&mut self, views: &Views, since: u64) -> News {
+        let later = views.history.lock().after(since, |key| self.scope.admits(key));
+        let Some(Later { changed, read, hash }) = later else {
+            self.place = Place::Start;
+            return self.next(views);
+        };
+        let mut by_service: BTreeMap<Arc<ServiceKey>, Vec<Changed>> = BTreeMap::new();
+        for (service, changed) in changed {
+            by_service.entry(service).or_default().push(changed);
+        }
+        let events = by_service.into_iter().filter_map(|(key, changed)| {
+            let Some(service) = views.find(&key) else { return Some(WatchEvent::Gone(key)) };
+            let view = service.view();
+            self.ahead = self.ahead.max(view.marked);
+            event(service, view, changed)
+        });
+        let events = events.collect();
+        self.place = Place::Following(read);
+        News { events, state: hash.filter(|_| self.ahead <= read) }
+    }
+
+    fn follow_one(&mut self, views: &Views, key: &ServiceKey, since: Option<u64>) -> News {
+        let found = views.find(key).map(|service| {
+            let view = service.view();
+            (service, view)
+        });
+        let Some((service, view)) = found.filter(|(_, view)| view.listed) else {
+            self.place = Place::One(None);
+            let gone = since.map(|_| WatchEvent::Gone(Arc::new(key.clone())));
+            return News { events: gone.into_iter().collect(), state: Some(StateHash::default()) };
+        };
+        let (marked, state) = (view.marked, Some(view.hash));
+        let history = views.history.lock();
+        if history.now().0 < marked {
+            // The node is about to add the change to the history.
+            return News::default();
+        }
+        let changed = match since {
+            None => Some(vec![Changed::Everything]),
+            Some(since) => history.of_service(since, marked),
+        };
+        drop(history);
+        let Some(changed) = changed else {
+            self.place = Place::Start;
+            return self.next(views);
+        };
+        self.place = Place::One(Some(marked));
+        News { events: event(service, view, changed).into_iter().collect(), state }
+    }
+}
+
+/// What a watcher is told of a service after these changes, if it sees any of them.
+fn event(service: Arc<Service>, view: ServiceView, changed: Vec<Changed>) -> Option<WatchEvent> {
+    if !view.listed {
+        return Some(WatchEvent::Gone(service.key.clone()));
+    } else if changed.contains(&Changed::Everything) {
+        return Some(WatchEvent::Service(service, view));
+    }
+    let settings = changed.contains(&Changed::Settings);
+    let instances = changed.into_iter();
+    let instances: BTreeSet<Address> =
+        instances.filter_map(|it| if let Changed::Instance(address) = it { Some(*address) } else { None }).collect();
+    let is_visible = settings || !instances.is_empty();
+    is_visible.then_some(WatchEvent::Changed { service, view, settings, instances })
+}
+
+impl Views {
+    /// The place of a watcher of one service that has this state. None if this node does not remember the state.
+    fn place_of(&self, key: &ServiceKey, state: StateHash) -> Option<Place> {
+        if state == StateHash::default() {
+            return Some(Place::One(None));
+        }
+        let found = self.find(key).map(|service| service.view()).filter(|view| view.listed);
+        // The watcher is told that the service is gone.
+        let Some(view) = found else { return Some(Place::One(Some(0))) };
+        let marked = if view.hash == state {
+            Some(view.marked)
+        } else {
+            self.history.lock().find_of_service(state, view.marked)
+        };
+        marked.map(|marked| Place::One(Some(marked)))
+    }
+}

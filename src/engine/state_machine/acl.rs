@@ -1,0 +1,229 @@
+//! Applies changes of users, roles, permissions and token keys.
+
+use compact_str::CompactString;
+
+use crate::{
+    engine::state_machine::apply::Edit,
+    model::{
+        ADMIN_ROLE, AccessError, AccessOperation, Agreed, AgreedKey, Millis, Outcome, Permission, RegistryError,
+        RoleMember, TokenKeys, User, limits,
+    },
+};
+
+impl Edit<'_> {
+    pub(super) fn access(&mut self, operation: AccessOperation) -> Outcome {
+        match self.try_access(operation) {
+            Ok(()) => Outcome::Done,
+            Err(error) => Outcome::Refused(RegistryError::Access(error)),
+        }
+    }
+
+    fn try_access(&mut self, operation: AccessOperation) -> Result<(), AccessError> {
+        match operation {
+            AccessOperation::CreateUser(user) => self.create_user(user)?,
+            AccessOperation::CreateFirstAdmin(user) => {
+                if self.users_with(ADMIN_ROLE).next().is_some() {
+                    return Err(AccessError::AdminExists);
+                }
+                let admin = RoleMember { role: ADMIN_ROLE.into(), user: user.name.clone() };
+                self.put(Agreed::User(user));
+                self.put(Agreed::RoleMember(admin));
+            }
+            AccessOperation::SetPassword(user) => {
+                self.require_user(&user.name)?;
+                self.revoke_nacos_tokens(&user.name);
+                self.put(Agreed::User(user));
+            }
+            AccessOperation::LogOut(name, token) => {
+                let mut user = self.require_user(&name)?;
+                user.logouts.insert(token);
+                if user.logouts.len() > limits::LOGOUTS {
+                    user.logouts.pop_first();
+                }
+                self.put(Agreed::User(user));
+            }
+            AccessOperation::DeleteUser(name) => self.delete_user(name)?,
+            AccessOperation::AddRole(member) => {
+                self.require_user(&member.user)?;
+                let key = AgreedKey::RoleMember(member.clone());
+                if self.state.get(&key).is_some() {
+                    return Err(AccessError::RoleExists(member.role, member.user));
+                }
+                self.require_room(AgreedKey::RoleMember(RoleMember::default()))?;
+                self.put(Agreed::RoleMember(member));
+            }
+            AccessOperation::RemoveRole(role, user) => self.remove_role(&role, user.as_deref())?,
+            AccessOperation::AddPermission(permission) => self.add_permission(permission)?,
+            AccessOperation::RemovePermission(permission) => drop(self.remove(AgreedKey::Permission(permission))),
+            AccessOperation::FirstKey(key) => {
+                if self.state.get(&AgreedKey::TokenKeys).is_none() {
+                    self.put(Agreed::TokenKeys(TokenKeys { current: key, ..TokenKeys::default() }));
+                }
+            }
+            AccessOperation::NewKey { key, now, until } => self.change_key(key, now, until),
+        }
+        Ok(())
+    }
+
+    fn create_user(&mut self, user: User) -> Result<(), AccessError> {
+        if self.state.get(&AgreedKey::User(user.name.clone())).is_some() {
+            return Err(AccessError::UserExists(user.name));
+        }
+        self.require_room(AgreedKey::User("".into()))?;
+        self.put(Agreed::User(user));
+        Ok(())
+    }
+
+    fn delete_user(&mut self, name: CompactString) -> Result<(), AccessError> {
+        self.keep_an_admin(|admin| admin != name)?;
+        let members = self.members().filter(|member| member.user == name);
+        let roles: Vec<RoleMember> = members.cloned().collect();
+        for member in roles {
+            self.remove(AgreedKey::RoleMember(member));
+        }
+        self.revoke_nacos_tokens(&name);
+        self.remove(AgreedKey::User(name));
+        Ok(())
+    }
+
+    fn revoke_nacos_tokens(&mut self, user: &str) {
+        if let Some(Agreed::TokenKeys(mut keys)) = self.state.get(&AgreedKey::TokenKeys)
+            && keys.changed_users.insert(user.into())
+        {
+            self.put(Agreed::TokenKeys(keys));
+        }
+    }
+
+    fn remove_role(&mut self, role: &str, user: Option<&str>) -> Result<(), AccessError> {
+        let is_meant = |member: &str| user.is_none_or(|user| user == member);
+        if role == ADMIN_ROLE {
+            self.keep_an_admin(|admin| !is_meant(admin))?;
+        }
+        let users: Vec<CompactString> = self.users_with(role).filter(|user| is_meant(user)).cloned().collect();
+        for user in users {
+            self.remove(AgreedKey::RoleMember(RoleMember { role: role.into(), user }));
+        }
+        Ok(())
+    }
+
+    fn add_permission(&mut self, permission: Permission) -> Result<(), AccessError> {
+        if self.users_with(&permission.role).next().is_none() {
+            return Err(AccessError::NoRole(permission.role));
+        }
+        self.require_room(AgreedKey::Permission(Permission::default()))?;
+        self.put(Agreed::Permission(permission));
+        Ok(())
+    }
+
+    fn change_key(&mut self, key: Box<[u8]>, now: Millis, until: Millis) {
+        let TokenKeys { mut previous, mut changed_users, .. } = TokenKeys::default();
+        if let Some(Agreed::TokenKeys(keys)) = self.state.get(&AgreedKey::TokenKeys) {
+            (previous, changed_users) = (keys.previous, keys.changed_users);
+            previous.iter_mut().for_each(|(_, end)| *end = until.min(*end));
+            previous.push((keys.current, until));
+        }
+        previous.retain(|(old, until)| *until > now && *old != key);
+        let excess = previous.len().saturating_sub(limits::TOKEN_KEYS);
+        previous.drain(..excess);
+        self.put(Agreed::TokenKeys(TokenKeys { current: key, previous, changed_users }));
+    }
+
+    /// All pairs of role and user.
+    fn members(&self) -> impl Iterator<Item = &RoleMember> {
+        self.state.keys_like(AgreedKey::RoleMember(RoleMember::default())).filter_map(|key| match key {
+            AgreedKey::RoleMember(member) => Some(member),
+            _ => None,
+        })
+    }
+
+    fn users_with(&self, role: &str) -> impl Iterator<Item = &CompactString> {
+        self.members().filter(move |member| member.role == role).map(|member| &member.user)
+    }
+
+    /// Fails if no admin stays. Does nothing if there is none now.
+    fn keep_an_admin(&self, stays: impl Fn(&str) -> bool) -> Result<(), AccessError> {
+        let mut admins = self.users_with(ADMIN_ROLE).peekable();
+        let Some(first) = admins.peek().copied().cloned() else { return Ok(()) };
+        if admins.any(|admin| stays(admin)) { Ok(()) } else { Err(AccessError::LastAdmin(first)) }
+    }
+
+    fn require_user(&self, name: &CompactString) -> Result<User, AccessError> {
+        match self.state.get(&AgreedKey::User(name.clone())) {
+            Some(Agreed::User(user)) => Ok(user),
+            _ => Err(AccessError::NoUser(name.clone())),
+        }
+    }
+
+    /// Fails if there are too many entries of the kind that begins with `first`.
+    fn require_room(&self, first: AgreedKey) -> Result<(), AccessError> {
+        let count = self.state.keys_like(first).count();
+        if count < limits::ACCESS_ENTRIES { Ok(()) } else { Err(AccessError::TooMany(count)) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{engine::state_machine::Alone, model::Proposal};
+
+    fn user(name: &str) -> User {
+        User::new(name, "hash")
+    }
+
+    fn member(role: &str, user: &str) -> RoleMember {
+        RoleMember { role: role.into(), user: user.into() }
+    }
+
+    /// Why an operation is refused. None if it is done.
+    fn refused(group: &mut Alone, operation: AccessOperation) -> Option<AccessError> {
+        match group.propose(Proposal::Access(operation)).0 {
+            Outcome::Done => None,
+            Outcome::Refused(RegistryError::Access(error)) => Some(error),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn somebody_always_stays_an_admin() {
+        let group = &mut Alone::default();
+        assert_eq!(refused(group, AccessOperation::CreateFirstAdmin(user("ann"))), None);
+        assert_eq!(refused(group, AccessOperation::CreateFirstAdmin(user("eve"))), Some(AccessError::AdminExists));
+        let last = |name: &str| Some(AccessError::LastAdmin(name.into()));
+        assert_eq!(refused(group, AccessOperation::DeleteUser("ann".into())), last("ann"));
+        assert_eq!(refused(group, AccessOperation::RemoveRole(ADMIN_ROLE.into(), None)), last("ann"));
+        assert_eq!(refused(group, AccessOperation::CreateUser(user("bob"))), None);
+        assert_eq!(refused(group, AccessOperation::AddRole(member(ADMIN_ROLE, "bob"))), None);
+        assert_eq!(refused(group, AccessOperation::DeleteUser("ann".into())), None);
+        assert_eq!(refused(group, AccessOperation::DeleteUser("bob".into())), last("bob"));
+    }
+
+    #[test]
+    fn a_deleted_user_loses_its_roles() {
+        let group = &mut Alone::default();
+        let add = AccessOperation::AddRole(member("shop", "ann"));
+        assert_eq!(refused(group, add.clone()), Some(AccessError::NoUser("ann".into())));
+        let create = AccessOperation::CreateUser(user("ann"));
+        assert_eq!(refused(group, create.clone()), None);
+        assert_eq!(refused(group, create.clone()), Some(AccessError::UserExists("ann".into())));
+        assert_eq!(refused(group, add.clone()), None);
+        assert_eq!(refused(group, add), Some(AccessError::RoleExists("shop".into(), "ann".into())));
+        assert_eq!(refused(group, AccessOperation::DeleteUser("ann".into())), None);
+        // Otherwise somebody who gets the name later would have the roles, too.
+        assert_eq!(refused(group, create), None);
+        assert_eq!(group.state.get(&AgreedKey::RoleMember(member("shop", "ann"))), None);
+    }
+
+    #[test]
+    fn old_keys_are_kept_until_their_tokens_end() {
+        let group = &mut Alone::default();
+        assert_eq!(refused(group, AccessOperation::FirstKey([1].into())), None);
+        assert_eq!(refused(group, AccessOperation::FirstKey([2].into())), None, "another node was faster");
+        for (key, now) in [(3, 100), (4, 105), (5, 111)] {
+            let operation = AccessOperation::NewKey { key: [key].into(), now, until: now + 10 };
+            assert_eq!(refused(group, operation), None);
+        }
+        let Some(Agreed::TokenKeys(keys)) = group.state.get(&AgreedKey::TokenKeys) else { panic!("no keys") };
+        let previous: Vec<(u8, Millis)> = keys.previous.iter().map(|(key, until)| (key[0], *until)).collect();
+        assert_eq!((keys.current[0], previous), (5, vec![(3, 115), (4, 121)]));
+    }
+}

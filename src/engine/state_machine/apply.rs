@@ -1,0 +1,249 @@
+//! Applies proposals.
+
+use bytes::Bytes;
+use compact_str::CompactString;
+
+use crate::{
+    engine::state_machine::{
+        State,
+        state::{Pair, PairKey, put},
+    },
+    model::{
+        Address, Agreed, AgreedChange, AgreedKey, Amended, Amendment, ClusterMetadata, DEFAULT_NAMESPACE, Forgotten,
+        MetadataOperation, NamespaceOperation, Outcome, PersistentOperation, Proposal, ProposalId, RegistryError,
+        ServiceKey, ServiceMetadata, limits,
+    },
+    wire::raft::encode,
+};
+
+/// What a proposal did.
+#[derive(Clone, Debug)]
+pub struct Applied {
+    /// What came of it.
+    pub outcome: Outcome,
+    /// For the registry.
+    pub changes: Vec<AgreedChange>,
+    /// For the disk.
+    pub pairs: Vec<Pair>,
+}
+
+impl State {
+    /// Applies a proposal, unless that was done before. If it is refused, only the outcome is remembered.
+    pub fn apply(&mut self, id: &ProposalId, proposal: Proposal) -> Applied {
+        let known = self.known(id);
+        let mut edit = Edit { state: self, changes: Vec::new(), pairs: Vec::new() };
+        let outcome = known.unwrap_or_else(|| {
+            let outcome = edit.decide(proposal);
+            edit.remember(id, outcome.clone());
+            outcome
+        });
+        Applied { outcome, changes: edit.changes, pairs: edit.pairs }
+    }
+}
+
+/// A state that is being changed, and the changes so far.
+pub(super) struct Edit<'a> {
+    pub(super) state: &'a mut State,
+    changes: Vec<AgreedChange>,
+    pairs: Vec<Pair>,
+}
+
+impl Edit<'_> {
+    fn decide(&mut self, proposal: Proposal) -> Outcome {
+        match proposal {
+            Proposal::Instance(operation) => return self.instance(operation),
+            Proposal::Metadata(operation) => return self.metadata(operation),
+            Proposal::Namespace(operation) => return self.namespace(operation),
+            Proposal::Access(operation) => return self.access(operation),
+            Proposal::Document(operation) => return self.document(operation),
+            Proposal::Switch(switch) => self.put(Agreed::Switch(switch)),
+            Proposal::Forget(things) => things.into_iter().for_each(|thing| self.forget(thing)),
+        }
+        Outcome::Done
+    }
+
+    fn instance(&mut self, operation: PersistentOperation) -> Outcome {
+        match operation {
+            PersistentOperation::Register { service, instance } => {
+                // It starts again.
+                let address =
+                    Address { ip: instance.ip.clone(), port: instance.port, cluster: instance.cluster.clone() };
+                self.remove(AgreedKey::Drained(service.clone(), address));
+                self.put(Agreed::Instance { service, instance });
+                Outcome::Done
+            }
+            PersistentOperation::Deregister { service, ip, port } => {
+                let key = AgreedKey::Instance(service, ip.clone(), port);
+                let Some(Agreed::Instance { service, instance }) = self.state.get(&key) else {
+                    return Outcome::Deregistered(false);
+                };
+                self.remove(key);
+                self.remove(AgreedKey::Override(service, Address { ip, port, cluster: instance.cluster }));
+                Outcome::Deregistered(true)
+            }
+            PersistentOperation::Health { service, ip, port, healthy } => {
+                let known = self.state.get(&AgreedKey::Instance(service, ip, port));
+                if let Some(Agreed::Instance { service, mut instance }) = known {
+                    instance.healthy = healthy;
+                    self.put(Agreed::Instance { service, instance });
+                }
+                Outcome::Done
+            }
+        }
+    }
+
+    fn metadata(&mut self, operation: MetadataOperation) -> Outcome {
+        match operation {
+            MetadataOperation::Create { service, ephemeral, metadata } => {
+                if self.state.get(&AgreedKey::Service(service.clone())).is_some() {
+                    return Outcome::Refused(RegistryError::ServiceExists(service));
+                }
+                self.put(Agreed::Service { service, ephemeral, metadata });
+            }
+            MetadataOperation::Update { service, metadata } => {
+                let (ephemeral, _) = self.settings(&service);
+                self.put(Agreed::Service { service, ephemeral, metadata });
+            }
+            MetadataOperation::Protect { service, threshold } => {
+                let (ephemeral, metadata) = self.settings(&service);
+                let metadata = ServiceMetadata { protect_threshold: threshold, ..metadata };
+                self.put(Agreed::Service { service, ephemeral, metadata });
+            }
+            MetadataOperation::Remove { service } => return self.remove_service(service),
+            MetadataOperation::UpdateCluster { service, cluster, metadata } => {
+                let pace = metadata.pace.or(self.cluster(&service, &cluster).pace);
+                self.put(Agreed::Cluster { service, cluster, metadata: ClusterMetadata { pace, ..metadata } });
+            }
+            MetadataOperation::Check { service, cluster, metadata } => {
+                let labels = self.cluster(&service, &cluster).metadata;
+                let metadata = ClusterMetadata { metadata: labels, ..metadata };
+                self.put(Agreed::Cluster { service, cluster, metadata });
+            }
+            MetadataOperation::Drain { service, address, at: Some(at) } => {
+                self.put(Agreed::Drained { service, address, at });
+            }
+            MetadataOperation::Drain { service, address, at: None } => {
+                self.remove(AgreedKey::Drained(service, address));
+            }
+            MetadataOperation::Override { service, amendments } => {
+                for (address, amendment) in amendments {
+                    if amendment.enabled == Amended::Set(true) {
+                        self.remove(AgreedKey::Drained(service.clone(), address.clone()));
+                    }
+                    self.amend(&service, address, &amendment);
+                }
+            }
+        }
+        Outcome::Done
+    }
+
+    /// Kind and settings of a service. Without settings the kind is that of its persistent instances.
+    fn settings(&self, service: &ServiceKey) -> (bool, ServiceMetadata) {
+        match self.state.get(&AgreedKey::Service(service.clone())) {
+            Some(Agreed::Service { ephemeral, metadata, .. }) => (ephemeral, metadata),
+            _ => (!self.has_instances(service), ServiceMetadata::default()),
+        }
+    }
+
+    fn cluster(&self, service: &ServiceKey, cluster: &CompactString) -> ClusterMetadata {
+        match self.state.get(&AgreedKey::Cluster(service.clone(), cluster.clone())) {
+            Some(Agreed::Cluster { metadata, .. }) => metadata,
+            _ => ClusterMetadata::default(),
+        }
+    }
+
+    fn has_instances(&self, service: &ServiceKey) -> bool {
+        self.state.keys_like(AgreedKey::Instance(service.clone(), "".into(), 0)).next().is_some()
+    }
+
+    fn remove_service(&mut self, service: ServiceKey) -> Outcome {
+        if self.has_instances(&service) {
+            return Outcome::Refused(RegistryError::NotEmpty(service));
+        }
+        let clusters = self.state.keys_like(AgreedKey::Cluster(service.clone(), "".into()));
+        let overrides = self.state.keys_like(AgreedKey::Override(service.clone(), Address::default()));
+        let drained = self.state.keys_like(AgreedKey::Drained(service.clone(), Address::default()));
+        let all: Vec<AgreedKey> = clusters.chain(overrides).chain(drained).cloned().collect();
+        for key in all {
+            self.remove(key);
+        }
+        self.remove(AgreedKey::Service(service.clone()));
+        // Also if nothing was set: lists may still show the service for an instance that was removed.
+        let gone = AgreedChange::Gone(AgreedKey::Service(service));
+        if !self.changes.contains(&gone) {
+            self.changes.push(gone);
+        }
+        Outcome::Done
+    }
+
+    fn amend(&mut self, service: &ServiceKey, address: Address, amendment: &Amendment) {
+        let key = AgreedKey::Override(service.clone(), address.clone());
+        let before = match self.state.get(&key) {
+            Some(Agreed::Override { value, .. }) => Some(value),
+            _ => None,
+        };
+        let value = amendment.amend(before);
+        if value.is_empty() {
+            self.remove(key);
+        } else {
+            self.put(Agreed::Override { service: service.clone(), address, value });
+        }
+    }
+
+    fn namespace(&mut self, operation: NamespaceOperation) -> Outcome {
+        match operation {
+            NamespaceOperation::Create(namespace) => {
+                let key = AgreedKey::Namespace(namespace.id.clone());
+                if namespace.id == DEFAULT_NAMESPACE || self.state.get(&key).is_some() {
+                    return Outcome::Refused(RegistryError::NamespaceExists(namespace.id));
+                }
+                if self.state.keys_like(AgreedKey::Namespace("".into())).count() >= limits::NAMESPACES {
+                    return Outcome::Refused(RegistryError::TooManyNamespaces(limits::NAMESPACES));
+                }
+                self.put(Agreed::Namespace(namespace));
+            }
+            NamespaceOperation::Update(namespace) => {
+                if self.state.get(&AgreedKey::Namespace(namespace.id.clone())).is_some() {
+                    self.put(Agreed::Namespace(namespace));
+                }
+            }
+            NamespaceOperation::Delete(id) => {
+                self.remove(AgreedKey::Namespace(id));
+            }
+        }
+        Outcome::Done
+    }
+
+    /// Removes settings, unless they were changed since they were proposed.
+    fn forget(&mut self, thing: Forgotten) {
+        if self.state.fingerprint(&thing.key) == Some(thing.was) {
+            self.remove(thing.key);
+        }
+    }
+
+    pub(super) fn put(&mut self, thing: Agreed) {
+        let (key, value) = (thing.key(), encode(&thing));
+        if self.set(PairKey::Thing(key.clone()), Some(value.clone())) {
+            self.changes.push(put(&key, &value, || thing));
+        }
+    }
+
+    /// Returns whether it existed.
+    pub(super) fn remove(&mut self, key: AgreedKey) -> bool {
+        let was_there = self.set(PairKey::Thing(key.clone()), None);
+        if was_there {
+            self.changes.push(AgreedChange::Gone(key));
+        }
+        was_there
+    }
+
+    /// Sets the value of a pair, or removes the pair. Returns whether that changed anything.
+    pub(super) fn set(&mut self, key: PairKey, value: Option<Bytes>) -> bool {
+        let encoded = encode(&key);
+        let changed = self.state.set(key, value.clone());
+        if changed {
+            self.pairs.push((encoded, value));
+        }
+        changed
+    }
+}

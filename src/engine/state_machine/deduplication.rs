@@ -1,0 +1,96 @@
+//! Remembers which proposals were applied, so that one that is repeated is not applied again.
+//!
+//! An origin is one life of one node. It numbers its proposals, and says with each one which is the oldest that somebody still
+//! waits for. Outcomes of older ones are forgotten. If such an old one comes after all, it is refused as late, because nobody
+//! knows whether it was applied. Numbers of different origins are never compared, and no clock is read: clocks may be wrong.
+
+use std::iter;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    engine::state_machine::{
+        State,
+        apply::Edit,
+        state::{PairKey, decoded},
+    },
+    model::{Outcome, ProposalId},
+    wire::raft::encode,
+};
+
+/// How many numbers an origin may be ahead of a proposal that somebody still waits for. If it is further ahead, that proposal
+/// is late. Callers wait for seconds, and no node proposes so much in that time.
+pub(super) const WINDOW: u64 = 32_768;
+/// How many origins are remembered. If there are more, the one that was idle for the longest is forgotten. Nodes start much less
+/// often than a proposal is repeated.
+pub(super) const ORIGINS: usize = 32;
+/// How many outcomes each proposal may remove, so that no proposal takes long.
+const FORGOTTEN_AT_ONCE: usize = 4;
+
+/// What is remembered of a proposal.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Done {
+    outcome: Outcome,
+    /// The oldest number of the same origin that somebody waited for when this proposal was made.
+    oldest: u64,
+    /// How many proposals were applied up to this one, over all origins.
+    pub(super) turn: u64,
+}
+
+impl State {
+    /// The outcome of a proposal that was applied before, or came too late. None if it is to be applied.
+    pub(super) fn known(&self, id: &ProposalId) -> Option<Outcome> {
+        if let Some(done) = self.pairs.get(&PairKey::Done(id.origin, id.number)) {
+            return Some(decoded::<Done>(done).outcome);
+        }
+        (id.number < self.oldest(id.origin)).then_some(Outcome::Late)
+    }
+
+    /// The numbers that are remembered of an origin, in their order.
+    fn numbers(&self, origin: u128) -> impl DoubleEndedIterator<Item = (u64, &Bytes)> {
+        let all = self.pairs.range(PairKey::Done(origin, 0)..=PairKey::Done(origin, u64::MAX));
+        all.filter_map(|(key, done)| if let PairKey::Done(_, number) = key { Some((*number, done)) } else { None })
+    }
+
+    /// The oldest number of an origin that is not late. It follows from the newest number alone, which is never forgotten
+    /// before the others. So it is the same after a restart.
+    fn oldest(&self, origin: u128) -> u64 {
+        let newest = self.numbers(origin).next_back();
+        newest.map_or(0, |(newest, done)| decoded::<Done>(done).oldest.max(newest.saturating_sub(WINDOW)))
+    }
+
+    /// Each origin, with the turn of its newest proposal.
+    fn origins(&self) -> impl Iterator<Item = (u64, u128)> {
+        let mut next = Some(0);
+        iter::from_fn(move || {
+            let PairKey::Done(origin, _) = *self.pairs.range(PairKey::Done(next?, 0)..).next()?.0 else { return None };
+            next = origin.checked_add(1);
+            let (_, newest) = self.numbers(origin).next_back()?;
+            Some((decoded::<Done>(newest).turn, origin))
+        })
+    }
+}
+
+impl Edit<'_> {
+    /// Remembers the outcome of a proposal, and forgets some that nobody repeats any more.
+    pub(super) fn remember(&mut self, id: &ProposalId, outcome: Outcome) {
+        let is_new_origin = self.state.numbers(id.origin).next().is_none();
+        self.state.turn += 1;
+        let done = Done { outcome, oldest: id.oldest.min(id.number), turn: self.state.turn };
+        self.set(PairKey::Done(id.origin, id.number), Some(encode(&done)));
+        let oldest = self.state.oldest(id.origin);
+        let settled = self.state.numbers(id.origin).map(|(number, _)| number).take_while(|number| *number < oldest);
+        self.forget_done(id.origin, settled.take(FORGOTTEN_AT_ONCE).collect());
+        if is_new_origin && self.state.origins().count() > ORIGINS {
+            let (_, idlest) = self.state.origins().min().expect("there are origins");
+            self.forget_done(idlest, self.state.numbers(idlest).map(|(number, _)| number).collect());
+        }
+    }
+
+    fn forget_done(&mut self, origin: u128, numbers: Vec<u64>) {
+        for number in numbers {
+            self.set(PairKey::Done(origin, number), None);
+        }
+    }
+}

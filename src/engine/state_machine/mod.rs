@@ -1,0 +1,24 @@
+//! What all nodes agree on: the state machine of the Raft group.
+//!
+//! The state has persistent instances, settings of operators, users with their permissions, documents, and the proposals that were applied
+//! lately. The same log makes the same state on all nodes, down to the bytes, so one fingerprint compares them. A proposal that
+//! is repeated is applied once. Ephemeral instances and clocks play no role, because they differ between nodes.
+//!
+//! A copy shares its data, so that a snapshot can be written while the log goes on.
+
+mod acl;
+mod apply;
+#[cfg(test)]
+mod apply_test;
+mod configs;
+#[cfg(test)]
+mod configs_test;
+mod deduplication;
+#[cfg(test)]
+mod standalone;
+mod state;
+
+pub use apply::Applied;
+#[cfg(test)]
+pub(crate) use standalone::Alone;
+pub use state::{Pair, State};

@@ -1,0 +1,149 @@
+//! The state as encoded pairs: memory, disk and snapshots hold the same bytes.
+
+use std::mem::discriminant;
+
+use bytes::Bytes;
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+use crate::{
+    engine::state_machine::{configs::FormerDocuments, deduplication::Done},
+    model::{Agreed, AgreedChange, AgreedKey, DocumentKey},
+    wire::raft::{DecodeError, decode, encode},
+};
+
+/// An encoded [`PairKey`] and its value. No value: the pair is removed.
+pub type Pair = (Bytes, Option<Bytes>);
+
+/// What a pair is about.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) enum PairKey {
+    /// Something that is agreed on. Its value is an [`Agreed`].
+    Thing(AgreedKey),
+    /// A proposal that was applied, by its origin and its number. Its value is a [`Done`].
+    Done(u128, u64),
+}
+
+/// All that is agreed on, and which proposals were applied lately.
+#[derive(Clone, Debug, Default)]
+pub struct State {
+    pub(super) pairs: OrdMap<PairKey, Bytes>,
+    /// The sum of the hashes of all pairs.
+    hash: u64,
+    /// How many proposals were applied so far.
+    pub(super) turn: u64,
+    pub(super) former: FormerDocuments,
+}
+
+impl State {
+    /// A fingerprint of the whole state: equal on two nodes that applied the same entries.
+    pub fn hash(&self) -> u64 {
+        self.hash
+    }
+
+    /// How many pairs there are.
+    pub fn len(&self) -> usize {
+        self.pairs.len()
+    }
+
+    /// Whether nothing was ever agreed on.
+    pub fn is_empty(&self) -> bool {
+        self.pairs.is_empty()
+    }
+
+    /// The value with this key.
+    pub fn get(&self, key: &AgreedKey) -> Option<Agreed> {
+        self.pairs.get(&PairKey::Thing(key.clone())).map(decoded)
+    }
+
+    /// The fingerprint of the value with this key.
+    pub fn fingerprint(&self, key: &AgreedKey) -> Option<u64> {
+        self.pairs.get(&PairKey::Thing(key.clone())).map(|value| xxh3_64(value))
+    }
+
+    /// How many things are agreed on.
+    pub fn count(&self) -> usize {
+        self.encoded_things().count()
+    }
+
+    /// The changes that make an empty registry equal to this state, by key.
+    pub fn changes(&self) -> impl Iterator<Item = AgreedChange> + '_ {
+        self.encoded_things().map(|(key, value)| put(key, value, || decoded(value)))
+    }
+
+    /// The former versions of a document, the oldest first.
+    pub(super) fn former_documents(&self, key: &DocumentKey) -> impl DoubleEndedIterator<Item = &AgreedKey> {
+        let bound = |until| PairKey::Thing(AgreedKey::FormerDocument(key.clone(), until));
+        let all = self.pairs.range(bound(0)..=bound(u64::MAX));
+        all.filter_map(|(key, _)| if let PairKey::Thing(key) = key { Some(key) } else { None })
+    }
+
+    fn encoded_things(&self) -> impl Iterator<Item = (&AgreedKey, &Bytes)> {
+        self.pairs
+            .iter()
+            .filter_map(|(key, value)| if let PairKey::Thing(key) = key { Some((key, value)) } else { None })
+    }
+
+    /// All pairs.
+    pub fn pairs(&self) -> impl Iterator<Item = (Bytes, Bytes)> + '_ {
+        self.pairs.iter().map(|(key, value)| (encode(key), value.clone()))
+    }
+
+    /// Takes a pair from a disk or a snapshot. No value: the pair was removed.
+    pub fn restore(&mut self, key: &[u8], value: Option<Bytes>) -> Result<(), DecodeError> {
+        let key = decode(key)?;
+        match (&key, &value) {
+            (PairKey::Thing(_), Some(value)) => drop(decode::<Agreed>(value)?),
+            (PairKey::Done(..), Some(value)) => self.turn = self.turn.max(decode::<Done>(value)?.turn),
+            (_, None) => {}
+        }
+        self.set(key, value);
+        Ok(())
+    }
+
+    /// How `newer` differs: the changes that make this state equal to it.
+    pub fn differences(&self, newer: &Self) -> Vec<AgreedChange> {
+        let (before, after) = (|key: &AgreedKey| self.pairs.get(&PairKey::Thing(key.clone())), &newer.pairs);
+        let gone = self.encoded_things().filter(|(key, _)| !after.contains_key(&PairKey::Thing((*key).clone())));
+        let news = newer.encoded_things().filter(|(key, value)| before(key) != Some(*value));
+        // First what is gone, because something new may need the same address.
+        let gone = gone.map(|(key, _)| AgreedChange::Gone(key.clone()));
+        gone.chain(news.map(|(key, value)| put(key, value, || decoded(value)))).collect()
+    }
+
+    /// The keys from `first` on that are of the same kind, and of the same service if they belong to one.
+    pub(super) fn keys_like(&self, first: AgreedKey) -> impl Iterator<Item = &AgreedKey> {
+        let keys = self.pairs.range(PairKey::Thing(first.clone())..).map(|(key, _)| key);
+        let things = keys.map_while(|key| if let PairKey::Thing(key) = key { Some(key) } else { None });
+        things.take_while(move |key| discriminant(*key) == discriminant(&first) && key.service() == first.service())
+    }
+
+    /// Sets the value of a pair, or removes the pair. Returns whether that changed anything.
+    pub(super) fn set(&mut self, key: PairKey, value: Option<Bytes>) -> bool {
+        let seed = xxh3_64(&encode(&key));
+        let hash = |value: &Option<Bytes>| value.as_ref().map_or(0, |value| xxh3_64_with_seed(value, seed));
+        let (new, new_length) = (hash(&value), value.as_ref().map_or(0, Bytes::len));
+        let old_length = self.pairs.get(&key).map_or(0, Bytes::len);
+        self.former.follow(&key, old_length, new_length);
+        let old = hash(&match value {
+            Some(value) => self.pairs.insert(key, value),
+            None => self.pairs.remove(&key),
+        });
+        self.hash = self.hash.wrapping_add(new).wrapping_sub(old);
+        new != old
+    }
+}
+
+/// The change that adds a thing with this key and encoded value.
+pub(super) fn put(key: &AgreedKey, value: &Bytes, thing: impl FnOnce() -> Agreed) -> AgreedChange {
+    match key {
+        AgreedKey::Document(_) | AgreedKey::FormerDocument(..) => AgreedChange::PutDocument(key.clone(), value.clone()),
+        _ => AgreedChange::Put(thing()),
+    }
+}
+
+/// Decodes a value of a state. All values were encoded here, or checked when they were restored.
+pub(super) fn decoded<T: DeserializeOwned>(value: &Bytes) -> T {
+    decode(value).expect("values of a state can be decoded")
+}

@@ -1,0 +1,343 @@
+//! Users, roles and permissions, in the model of Nacos, and the keys that sign tokens.
+
+use std::collections::BTreeSet;
+
+use compact_str::CompactString;
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+use crate::model::{DEFAULT_NAMESPACE, Millis, limits};
+
+/// The role whose users may do everything.
+pub const ADMIN_ROLE: &str = "ROLE_ADMIN";
+
+/// A person or a program that can log in.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct User {
+    /// The name for the login.
+    pub name: CompactString,
+    /// The hash of the password. Its beginning names the algorithm: `$argon2id$`, or `$2a$` for users from Nacos.
+    pub password: CompactString,
+    /// The tokens that ended with a logout: the [`limits::LOGOUTS`] that expire last.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub logouts: BTreeSet<TokenId>,
+}
+
+impl User {
+    /// A user whose password has this hash.
+    pub fn new(name: &str, hash: &str) -> Self {
+        Self { name: name.into(), password: hash.into(), logouts: BTreeSet::new() }
+    }
+
+    /// Whether a token ended with a logout. If it is so old that its logout may be forgotten, it counts as ended.
+    pub fn has_logged_out(&self, token: &TokenId) -> bool {
+        self.logouts.contains(token) || (self.logouts.len() >= limits::LOGOUTS && self.logouts.first() > Some(token))
+    }
+}
+
+/// Identifies a token of a user.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct TokenId {
+    /// Its end, in milliseconds since 1970.
+    pub expires: Millis,
+    /// A random number. 0 in tokens of Nacos.
+    pub nonce: u64,
+}
+
+/// A user has a role.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct RoleMember {
+    /// Name of the role.
+    pub role: CompactString,
+    /// Name of the user.
+    pub user: CompactString,
+}
+
+/// The users of a role may do something.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Permission {
+    /// Name of the role.
+    pub role: CompactString,
+    /// What it is for.
+    pub resource: Resource,
+    /// What the users may do with it.
+    pub action: Action,
+}
+
+/// What a permission allows.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Action {
+    /// Reading: `r`.
+    #[default]
+    Read,
+    /// Changing: `w`.
+    Write,
+    /// Both: `rw`.
+    ReadWrite,
+}
+
+/// The text is not an action.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[error("the action must be r, w or rw")]
+pub struct ActionError;
+
+impl std::str::FromStr for Action {
+    type Err = ActionError;
+
+    fn from_str(text: &str) -> Result<Self, ActionError> {
+        match text {
+            "r" => Ok(Self::Read),
+            "w" => Ok(Self::Write),
+            "rw" => Ok(Self::ReadWrite),
+            _ => Err(ActionError),
+        }
+    }
+}
+
+impl Action {
+    /// The text in the Nacos API.
+    pub fn text(self) -> &'static str {
+        match self {
+            Self::Read => "r",
+            Self::Write => "w",
+            Self::ReadWrite => "rw",
+        }
+    }
+
+    /// Whether this permission includes `needed`.
+    pub fn includes(self, needed: Self) -> bool {
+        self == Self::ReadWrite || self == needed
+    }
+}
+
+/// What a permission is for: `namespace:group:naming/service` or `namespace:group:config/document`. In each part, `*` stands for any text.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Resource(CompactString);
+
+/// The text is not a resource.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[error(
+    "the resource must be namespace:group:naming/service or namespace:group:config/document, where * stands for any text, \
+     such as dev:*:*"
+)]
+pub struct ResourceError;
+
+impl std::str::FromStr for Resource {
+    type Err = ResourceError;
+
+    fn from_str(text: &str) -> Result<Self, ResourceError> {
+        let resource = Self(text.into());
+        let (_, group, _) = resource.parts();
+        if group.is_empty() || text.len() > 512 { Err(ResourceError) } else { Ok(resource) }
+    }
+}
+
+/// What a resource has. Nacos also has `ai/` and others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ResourceKind {
+    /// Services: `naming/`.
+    Services,
+    /// Documents: `server/settings/`.
+    Documents,
+}
+
+impl ResourceKind {
+    /// The text before the name.
+    pub fn prefix(self) -> &'static str {
+        match self {
+            Self::Services => "naming/",
+            Self::Documents => "config/",
+        }
+    }
+}
+
+impl Resource {
+    /// The resource as text.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+
+    /// The patterns for namespace, group, and kind with name. Names may contain `:`, but no `/`. Missing parts stand for all if
+    /// the text ends with `*`.
+    fn parts(&self) -> (&str, &str, &str) {
+        let Some((namespace, rest)) = self.0.split_once(':') else {
+            return if self.0 == "*" { ("*", "*", "*") } else { (&self.0, "", "") };
+        };
+        let at = rest.find(":naming/").or_else(|| rest.find(":config/")).or_else(|| rest.rfind(':'));
+        match at {
+            Some(at) => (namespace, &rest[..at], &rest[at + 1..]),
+            None if rest == "*" => (namespace, "*", "*"),
+            None => (namespace, "", ""),
+        }
+    }
+
+    /// Whether this resource contains a service or a document. `*` as group or as name means all of them.
+    pub fn contains(&self, kind: ResourceKind, namespace: &str, group: &str, name: &str) -> bool {
+        let (own_namespace, own_group, own) = self.parts();
+        let own_namespace = if own_namespace.is_empty() { DEFAULT_NAMESPACE } else { own_namespace };
+        let own = own.strip_prefix(kind.prefix()).or_else(|| (own == "*").then_some(own));
+        matches_pattern(own_namespace, namespace)
+            && matches_pattern(own_group, group)
+            && own.is_some_and(|own| matches_pattern(own, name))
+    }
+}
+
+/// Whether a whole text matches a pattern, in which `*` stands for any text.
+pub fn matches_pattern(pattern: &str, text: &str) -> bool {
+    let Some((start, rest)) = pattern.split_once('*') else { return pattern == text };
+    let Some(mut left) = text.strip_prefix(start) else { return false };
+    let (middle, end) = rest.rsplit_once('*').unwrap_or(("", rest));
+    for part in middle.split('*') {
+        match left.find(part) {
+            Some(at) => left = &left[at + part.len()..],
+            None => return false,
+        }
+    }
+    left.ends_with(end)
+}
+
+/// A key that signs tokens, and the keys before it.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TokenKeys {
+    /// The key for new tokens, 32 bytes or more.
+    pub current: Box<[u8]>,
+    /// Keys whose tokens are still valid, and until when, in milliseconds since 1970.
+    pub previous: Vec<(Box<[u8]>, Millis)>,
+    /// Users that were deleted or got another password. Their tokens from Nacos are refused, because these do not say which
+    /// password they are for.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub changed_users: BTreeSet<CompactString>,
+}
+
+impl std::fmt::Debug for TokenKeys {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(out, "TokenKeys({} previous)", self.previous.len())
+    }
+}
+
+/// A change of users, roles, permissions or keys.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum AccessOperation {
+    /// Adds a user.
+    CreateUser(User),
+    /// Adds a user with the role [`ADMIN_ROLE`], if nobody has that role.
+    CreateFirstAdmin(User),
+    /// Sets the password of a user.
+    SetPassword(User),
+    /// Removes a user with its roles, if it exists.
+    DeleteUser(CompactString),
+    /// Ends a token of a user.
+    LogOut(CompactString, TokenId),
+    /// Gives a role to a user.
+    AddRole(RoleMember),
+    /// Takes a role from a user. Without a user, takes it from all.
+    RemoveRole(CompactString, Option<CompactString>),
+    /// Adds a permission.
+    AddPermission(Permission),
+    /// Removes a permission, if it exists.
+    RemovePermission(Permission),
+    /// Sets the first key for tokens, if there is none.
+    FirstKey(Box<[u8]>),
+    /// Sets another key for tokens.
+    #[expect(missing_docs, reason = "described below")]
+    NewKey {
+        key: Box<[u8]>,
+        /// Wall clock time of the change, in milliseconds since 1970.
+        now: Millis,
+        /// When the tokens of all earlier keys end at the latest.
+        until: Millis,
+    },
+}
+
+/// Why a change of users, roles or permissions is refused.
+#[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
+pub enum AccessError {
+    /// A user with this name exists.
+    #[error("user '{0}' already exist!")]
+    UserExists(CompactString),
+    /// No user has this name.
+    #[error("user '{0}' not found!")]
+    NoUser(CompactString),
+    /// No user has this role.
+    #[error("role '{0}' not found!")]
+    NoRole(CompactString),
+    /// The user has the role already.
+    #[error("user '{1}' already bound to the role '{0}'!")]
+    RoleExists(CompactString, CompactString),
+    /// Nobody could manage users any more.
+    #[error("cannot delete admin: {0}")]
+    LastAdmin(CompactString),
+    /// There is an admin already.
+    #[error("have admin user cannot use it")]
+    AdminExists,
+    /// There are as many entries as there may be.
+    #[error("there are {0} users, roles or permissions of this kind, which is the limit; delete some first")]
+    TooMany(usize),
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn contains(resource: &str, service: (&str, &str, &str)) -> bool {
+        resource.parse::<Resource>().expect("legal").contains(ResourceKind::Services, service.0, service.1, service.2)
+    }
+
+    #[test]
+    fn stars_stand_for_any_text_within_their_part() {
+        let orders = ("dev", "shop", "orders");
+        for resource in ["dev:*:*", "dev:shop:*", "dev:shop:naming/orders", "dev:*:naming/*", "*:*:*", "*", "dev:*"] {
+            assert!(contains(resource, orders), "{resource}");
+        }
+        for resource in ["prod:*:*", "dev:shop:naming/order", "dev:shop:config/*", "dev:sho:naming/*", "d:*:*", ":*:*"]
+        {
+            assert!(!contains(resource, orders), "{resource}");
+        }
+        assert!(contains("dev:s*p:naming/o*d*s", orders));
+        assert!(!contains("dev:s*p:naming/o*x*s", orders));
+        assert!(!contains("dev:shop:naming/orders*s", orders), "both ends need their own text");
+    }
+
+    #[test]
+    fn an_empty_namespace_is_the_default_one() {
+        assert!(contains(":*:*", ("public", "g", "s")));
+        assert!(contains("public:g:naming/s", ("public", "g", "s")));
+    }
+
+    #[test]
+    fn a_permission_for_one_service_does_not_list_all() {
+        assert!(!contains("dev:shop:naming/orders", ("dev", "shop", "*")));
+        assert!(!contains("dev:shop:naming/*", ("dev", "*", "*")));
+        assert!(contains("dev:shop:naming/*", ("dev", "shop", "*")));
+    }
+
+    #[test]
+    fn names_with_colons_do_not_move_into_another_part() {
+        assert!(contains("dev:a:b:naming/c:d", ("dev", "a:b", "c:d")));
+        assert!(!contains("dev:a:naming/c", ("dev", "a:naming/c", "x")));
+        assert!(!contains("dev:a:*", ("dev", "a:b", "c")));
+    }
+
+    #[test]
+    fn a_resource_has_three_parts() {
+        for illegal in ["dev", "", "dev:shop"] {
+            assert!(illegal.parse::<Resource>().is_err(), "{illegal}");
+        }
+    }
+
+    #[test]
+    fn services_and_documents_have_permissions_of_their_own() {
+        let contains =
+            |resource: &str, kind| resource.parse::<Resource>().expect("legal").contains(kind, "dev", "g", "a");
+        use ResourceKind::{Documents, Services};
+        for (resource, services, documents) in
+            [("dev:*:*", true, true), ("dev:*:config/*", false, true), ("dev:g:naming/a", true, false)]
+        {
+            assert_eq!(
+                (contains(resource, Services), contains(resource, Documents)),
+                (services, documents),
+                "{resource}"
+            );
+        }
+    }
+}

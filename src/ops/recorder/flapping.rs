@@ -1,0 +1,114 @@
+//! Finds instances that come and go all the time.
+
+use std::{collections::HashMap, io, sync::Arc};
+
+use crate::{
+    model::{Address, Cause, Event, EventKind, Millis, ServiceKey},
+    ops::recorder::{FlightRecorder, segments::Files},
+};
+
+/// An instance flaps if it disappeared, or became healthy again, so often within the time that is searched.
+const OFTEN: u32 = 5;
+
+/// An instance that comes and goes all the time.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Flapping {
+    /// Its service.
+    pub service: Arc<ServiceKey>,
+    /// Its address in the service.
+    pub address: Address,
+}
+
+/// Whether this event ends one absence or begins it. Each absence has only one such event.
+fn is_absence(kind: &EventKind) -> bool {
+    match kind {
+        EventKind::Ended { cause, .. } => !matches!(cause.origin().0, Cause::Replaced | Cause::Instead),
+        EventKind::Health { healthy, .. } | EventKind::Checked { healthy, .. } => *healthy,
+        _ => false,
+    }
+}
+
+impl FlightRecorder {
+    /// Finds `most` instances that disappeared often since a hybrid time.
+    pub async fn flapping(self: &Arc<Self>, since: Millis, most: usize) -> io::Result<Vec<Flapping>> {
+        self.search(move |files| files.flapping(since, most)).await
+    }
+}
+
+impl Files {
+    fn flapping(&self, since: Millis, most: usize) -> io::Result<Vec<Flapping>> {
+        // Most instances have few events, so only those of the others are decoded.
+        let mut events = HashMap::<(u32, u32), u32>::new();
+        self.each(since, |record| {
+            if let Some(instance) = record.instance() {
+                *events.entry(instance).or_default() += 1;
+            }
+        })?;
+        events.retain(|_, count| *count >= OFTEN);
+        if events.is_empty() {
+            return Ok(Vec::new());
+        }
+        let (mut counts, mut found) = (HashMap::<(Arc<ServiceKey>, Address), u32>::new(), Vec::new());
+        self.each(since, |record| {
+            let has_many = record.instance().is_some_and(|instance| events.contains_key(&instance));
+            let event = if has_many { record.decode() } else { None };
+            let Some(Event { service: Some(service), address: Some(address), at, kind, .. }) = event else { return };
+            if at.millis() < since || !is_absence(&kind) {
+                return;
+            }
+            let count = counts.entry((service.clone(), address.clone())).or_default();
+            *count += 1;
+            if *count == OFTEN && found.len() < most {
+                found.push(Flapping { service, address });
+            }
+        })?;
+        Ok(found)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::{
+        model::{ClientId, HybridTime},
+        ops::recorder::{RecorderSettings, record::Block, segments::Segments},
+    };
+
+    #[test]
+    fn an_instance_flaps_if_it_disappears_often() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let settings = RecorderSettings { bytes: 1 << 20, age: Duration::from_secs(10) };
+        let mut segments = Segments::open(dir.path().into(), settings).expect("opens");
+        let service = Arc::new(ServiceKey::new("", "", "orders").expect("legal"));
+        for at in 1..=6 {
+            let mut block = Block::default();
+            let mut add = |port, cause, kind: fn(ClientId, HybridTime, Cause) -> EventKind| {
+                let address = Address { ip: "10.0.0.5".into(), port, cluster: "DEFAULT".into() };
+                let kind = kind(ClientId::address("10.0.0.5", port), HybridTime::at(at), cause);
+                block.add(&Event {
+                    at: HybridTime::at(at),
+                    ahead: 0,
+                    service: Some(service.clone()),
+                    address: Some(address),
+                    kind,
+                });
+            };
+            let registered =
+                |client, published, cause| EventKind::Registered { client, agent: "".into(), published, cause };
+            let ended = |client, published, cause| EventKind::Ended { client, published, cause };
+            add(80, Cause::Client, registered);
+            add(80, Cause::Client, ended);
+            add(81, Cause::Replaced, ended);
+            add(82, Cause::Client, registered);
+            segments.append(at, &mut block).expect("writes");
+        }
+        let flapping = |since, most| segments.files(6).flapping(since, most).expect("reads");
+        let ports = |found: Vec<Flapping>| found.iter().map(|one| one.address.port).collect::<Vec<_>>();
+        assert_eq!(ports(flapping(0, 9)), [80]);
+        assert_eq!(ports(flapping(2, 9)), [80]);
+        assert_eq!(ports(flapping(3, 9)), [0; 0], "four times are not often");
+        assert_eq!(ports(flapping(0, 0)), [0; 0]);
+    }
+}

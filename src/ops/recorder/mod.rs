@@ -1,0 +1,169 @@
+//! The flight recorder: keeps what happened to instances, services and nodes, so that people can ask for it later.
+//!
+//! The core notes what happens in a few steps (`engine/registry/trace.rs`). Ten times a second at most, the recorder takes these notes,
+//! describes and encodes them, and appends them to a file. It works only when something happened. A reader has the newest notes
+//! written first, and then searches the files, the newest first. So nothing is kept in memory, and there is no index.
+
+mod flapping;
+mod record;
+mod segments;
+
+use std::{io, sync::Arc, time::Duration};
+
+pub use flapping::Flapping;
+use parking_lot::Mutex;
+
+use crate::{
+    engine::registry::TraceEntry,
+    model::{Event, EventKind, HybridTime, Millis, ServiceKey},
+    ops::recorder::{
+        record::Block,
+        segments::{Files, Segments},
+    },
+    runtime::{DataDir, Runtime},
+};
+
+/// How long the recorder collects events before it writes them. A killed node loses these.
+const PAUSE: Duration = Duration::from_millis(100);
+/// The encoded events of one write, in bytes. More are written in several steps.
+const BLOCK_BYTES: usize = 1 << 20;
+/// The most entries for which memory is kept between two writes.
+const KEPT_ENTRIES: usize = 4_096;
+
+/// How much the recorder keeps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RecorderSettings {
+    /// The most bytes of all files.
+    pub bytes: u64,
+    /// How long events are kept.
+    pub age: Duration,
+}
+
+/// Which events to read.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct EventFilter {
+    /// Only events of this service, and those of nodes. None for all services. Then only events with an address are read.
+    pub service: Option<ServiceKey>,
+    /// Only events of instances with this IP or host name, and those without an address.
+    pub ip: Option<String>,
+    /// Only events of instances with this port, and those without an address.
+    pub port: Option<u16>,
+    /// Only events from this hybrid time on, in milliseconds.
+    pub since: Millis,
+    /// The most events. The newest count.
+    pub most: usize,
+}
+
+/// Events that were found.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct FoundEvents {
+    /// The events, the oldest first.
+    pub events: Vec<Event>,
+    /// The hybrid time from which on the recorder has events, in milliseconds.
+    pub begins: Millis,
+    /// Whether there are older events that match.
+    pub is_cut: bool,
+}
+
+/// The flight recorder of a node.
+pub struct FlightRecorder {
+    runtime: Arc<Runtime>,
+    writer: Mutex<Writer>,
+}
+
+struct Writer {
+    segments: Segments,
+    taken: Vec<TraceEntry>,
+    block: Block,
+    /// Events that could not be kept, and are not yet in a file as [`EventKind::Lost`].
+    lost: u64,
+    /// Whether the last write failed.
+    is_failing: bool,
+}
+
+impl FlightRecorder {
+    /// The recorder of a node with this data directory.
+    pub fn open(settings: RecorderSettings, runtime: Arc<Runtime>, data: &DataDir) -> io::Result<Arc<Self>> {
+        let segments = Segments::open(data.events(), settings)?;
+        let writer = Writer { segments, taken: Vec::new(), block: Block::default(), lost: 0, is_failing: false };
+        Ok(Arc::new(Self { runtime, writer: Mutex::new(writer) }))
+    }
+
+    /// Writes what happens. Never completes.
+    pub async fn run(self: Arc<Self>) {
+        loop {
+            self.runtime.happened().await;
+            tokio::time::sleep(PAUSE).await;
+            self.note(Vec::new()).await;
+        }
+    }
+
+    /// Writes what happened until now, and then these events, which are about nodes.
+    pub async fn note(self: &Arc<Self>, events: Vec<EventKind>) {
+        let recorder = self.clone();
+        let written = tokio::task::spawn_blocking(move || recorder.write(events)).await;
+        if let Err(panic) = written {
+            tracing::error!(%panic, "the flight recorder failed");
+        }
+    }
+
+    /// Finds events. What happened before the call is among them.
+    pub async fn read(self: &Arc<Self>, filter: EventFilter) -> io::Result<FoundEvents> {
+        self.search(move |files| files.find(&filter)).await
+    }
+
+    /// Searches the files on a thread that may take long.
+    async fn search<T: Send + 'static>(
+        self: &Arc<Self>,
+        search: impl FnOnce(Files) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let recorder = self.clone();
+        tokio::task::spawn_blocking(move || {
+            recorder.write(Vec::new());
+            let now = recorder.runtime.time();
+            let files = recorder.writer.lock().segments.files(now);
+            search(files)
+        })
+        .await?
+    }
+
+    fn write(&self, events: Vec<EventKind>) {
+        let mut writer = self.writer.lock();
+        let mut taken = std::mem::take(&mut writer.taken);
+        writer.lost += self.runtime.take_trace(&mut taken);
+        let now = self.runtime.time();
+        let ahead = now.saturating_sub(self.runtime.clock().now().wall);
+        for entry in taken.drain(..) {
+            entry.describe(|event| writer.block.add(&Event { ahead, ..event }));
+            if writer.block.bytes() >= BLOCK_BYTES {
+                writer.append(now);
+            }
+        }
+        taken.shrink_to(KEPT_ENTRIES);
+        writer.taken = taken;
+        let lost = std::mem::take(&mut writer.lost);
+        let missing = (lost > 0).then_some(EventKind::Lost(lost));
+        for kind in events.into_iter().chain(missing) {
+            writer.block.add(&Event { at: HybridTime::at(now), ahead, service: None, address: None, kind });
+        }
+        if writer.block.len() > 0 && !writer.append(now) {
+            writer.lost += lost;
+        }
+    }
+}
+
+impl Writer {
+    /// Writes the block, and begins a new one. Returns false if that failed.
+    fn append(&mut self, now: Millis) -> bool {
+        let written = self.segments.append(now, &mut self.block);
+        if let Err(error) = &written {
+            self.lost += self.block.len();
+            if !self.is_failing {
+                tracing::warn!(%error, "the flight recorder cannot write; `roster explain` will not know what happens now");
+            }
+        }
+        self.is_failing = written.is_err();
+        self.block.clear();
+        written.is_ok()
+    }
+}

@@ -1,0 +1,213 @@
+//! Events in the files of the flight recorder.
+//!
+//! A block has the events of one write. It begins with its length and the CRC-32 of its records, 4 bytes each. So a reader notices
+//! a block that was not written completely. Each record begins with its length and the hashes of the names of its service and of
+//! its IP, 4 bytes each, or zero without one. So a reader decodes only a few of all events. After that comes the event in
+//! MessagePack. Numbers are big endian.
+
+use bytes::Buf;
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::{model::Event, ops::recorder::EventFilter, wire::raft::decode};
+
+/// Length of the header of a block, in bytes.
+const HEAD: usize = 8;
+/// Length of the header of a record, in bytes.
+const RECORD_HEAD: usize = 12;
+
+/// Encoded events.
+#[derive(Default)]
+pub(super) struct Block {
+    bytes: Vec<u8>,
+    events: u64,
+}
+
+impl Block {
+    /// Appends an event.
+    pub(super) fn add(&mut self, event: &Event) {
+        if self.bytes.is_empty() {
+            self.bytes.resize(HEAD, 0);
+        }
+        let start = self.bytes.len();
+        let service = event.service.as_ref().map_or(0, |service| hash(&service.name));
+        let ip = event.address.as_ref().map_or(0, |address| hash(&address.ip));
+        self.bytes.extend([0; 4]);
+        self.bytes.extend(service.to_be_bytes());
+        self.bytes.extend(ip.to_be_bytes());
+        rmp_serde::encode::write(&mut self.bytes, event).expect("events have no values that cannot be encoded");
+        let length = (self.bytes.len() - start - RECORD_HEAD) as u32;
+        self.bytes[start..start + 4].copy_from_slice(&length.to_be_bytes());
+        self.events += 1;
+    }
+
+    /// The number of events.
+    pub(super) fn len(&self) -> u64 {
+        self.events
+    }
+
+    /// The length in bytes.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes.len()
+    }
+
+    /// The whole block, as it is written.
+    pub(super) fn finish(&mut self) -> &[u8] {
+        let length = (self.bytes.len() - HEAD) as u32;
+        self.bytes[..4].copy_from_slice(&length.to_be_bytes());
+        let crc = crc32fast::hash(&self.bytes[HEAD..]);
+        self.bytes[4..HEAD].copy_from_slice(&crc.to_be_bytes());
+        &self.bytes
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.bytes.clear();
+        self.bytes.shrink_to(super::BLOCK_BYTES / 16);
+        self.events = 0;
+    }
+}
+
+/// Never zero.
+fn hash(text: &str) -> u32 {
+    (xxh3_64(text.as_bytes()) as u32).max(1)
+}
+
+/// An event as it is in a file.
+pub(super) struct Record<'a> {
+    /// Hashes of the name of its service and of its IP. Zero without one.
+    service: u32,
+    ip: u32,
+    event: &'a [u8],
+}
+
+impl Record<'_> {
+    /// None if a newer version wrote an event that this one does not know.
+    pub(super) fn decode(&self) -> Option<Event> {
+        decode(self.event).ok()
+    }
+
+    /// Nearly identifies the service and the IP of an instance. None if the event is about no instance.
+    pub(super) fn instance(&self) -> Option<(u32, u32)> {
+        (self.ip != 0).then_some((self.service, self.ip))
+    }
+}
+
+/// The events in a file, in their order. Ends at the first block that is incomplete or damaged.
+pub(super) fn records(mut bytes: &[u8]) -> impl Iterator<Item = Record<'_>> {
+    let blocks = std::iter::from_fn(move || {
+        let (length, crc) = (bytes.try_get_u32().ok()?, bytes.try_get_u32().ok()?);
+        let (block, rest) = bytes.split_at_checked(length as usize)?;
+        bytes = rest;
+        (crc32fast::hash(block) == crc).then_some(block)
+    });
+    blocks.flat_map(|mut block| {
+        std::iter::from_fn(move || {
+            if block.len() < RECORD_HEAD {
+                return None;
+            }
+            let [length, service, ip] = [(); 3].map(|()| block.get_u32());
+            let (event, rest) = block.split_at_checked(length as usize)?;
+            block = rest;
+            Some(Record { service, ip, event })
+        })
+    })
+}
+
+/// The events that match, the newest first. Decodes only these, and a few with the same hashes.
+pub(super) fn newest<'a>(bytes: &'a [u8], filter: &'a EventFilter) -> impl Iterator<Item = Event> + 'a {
+    let service = filter.service.as_ref().map(|service| hash(&service.name));
+    let ip = filter.ip.as_ref().map(|ip| hash(ip));
+    let may_match = |record: &Record<'_>| match (service, ip) {
+        _ if record.service == 0 => true,
+        (None, _) if record.ip == 0 => false,
+        _ => {
+            service.is_none_or(|service| service == record.service)
+                && (record.ip == 0 || ip.is_none_or(|ip| ip == record.ip))
+        }
+    };
+    let some: Vec<Record<'_>> = records(bytes).filter(may_match).collect();
+    some.into_iter().rev().filter_map(|record| record.decode().filter(|event| filter.admits(event)))
+}
+
+impl EventFilter {
+    fn admits(&self, event: &Event) -> bool {
+        let is_of_service = match (&self.service, &event.service) {
+            (Some(wanted), Some(service)) => **service == *wanted,
+            _ => true,
+        };
+        let is_at = event.address.as_ref().is_none_or(|address| {
+            self.ip.as_ref().is_none_or(|ip| address.ip == *ip) && self.port.is_none_or(|port| address.port == port)
+        });
+        event.at.millis() >= self.since && is_of_service && is_at
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::model::{Address, Cause, ClientId, EventKind, HybridTime, NodeId, Override, ServiceKey};
+
+    fn event(at: u64, service: Option<&str>, ip: Option<&str>, kind: EventKind) -> Event {
+        let service = service.map(|name| Arc::new(ServiceKey::new("", "", name).expect("legal")));
+        let address = ip.map(|ip| Address { ip: ip.into(), port: 80, cluster: "DEFAULT".into() });
+        Event { at: HybridTime::at(at), ahead: 0, service, address, kind }
+    }
+
+    fn ended(at: u64, service: &str, ip: &str) -> Event {
+        let told = Cause::Told(NodeId(u128::MAX - 7), Some(Box::new(Cause::Silence(30_000))));
+        let kind = EventKind::Ended { client: ClientId::address(ip, 80), published: HybridTime(9), cause: told };
+        event(at, Some(service), Some(ip), kind)
+    }
+
+    fn found(bytes: &[u8], filter: &EventFilter) -> Vec<Event> {
+        let mut all: Vec<Event> = newest(bytes, filter).collect();
+        all.reverse();
+        all
+    }
+
+    #[test]
+    fn events_are_found_by_service_address_and_time() {
+        let set = Override { weight: Some(0.5), ..Override::default() };
+        let events = [
+            ended(1, "orders", "10.0.0.1"),
+            ended(2, "orders", "10.0.0.2"),
+            ended(3, "carts", "10.0.0.1"),
+            event(4, Some("orders"), None, EventKind::Listed(false)),
+            event(5, Some("orders"), Some("10.0.0.1"), EventKind::Set(Some(set))),
+            event(6, None, None, EventKind::Lost(7)),
+        ];
+        let mut block = Block::default();
+        events.iter().for_each(|event| block.add(event));
+        let bytes = block.finish();
+        let times = |filter: &EventFilter| found(bytes, filter).iter().map(|one| one.at.millis()).collect::<Vec<_>>();
+        let service = Some(ServiceKey::new("", "", "orders").expect("legal"));
+        let all = EventFilter { service, ..EventFilter::default() };
+        assert_eq!(found(bytes, &EventFilter { service: None, ..all.clone() })[0], events[0]);
+        assert_eq!(times(&all), [1, 2, 4, 5, 6]);
+        let one = EventFilter { ip: Some("10.0.0.1".into()), port: Some(80), ..all };
+        assert_eq!(times(&one), [1, 4, 5, 6]);
+        assert_eq!(times(&EventFilter { since: 5, ..one.clone() }), [5, 6]);
+        assert_eq!(times(&EventFilter { service: None, ..one.clone() }), [1, 3, 5, 6], "in all services");
+        assert_eq!(times(&EventFilter { port: Some(81), ..one }), [4, 6]);
+    }
+
+    #[test]
+    fn an_incomplete_or_damaged_block_is_ignored() {
+        let mut bytes = Vec::new();
+        for at in 1..3 {
+            let mut block = Block::default();
+            block.add(&ended(at, "orders", "10.0.0.1"));
+            bytes.extend(block.finish());
+        }
+        let filter = EventFilter::default();
+        assert_eq!(found(&bytes, &filter).len(), 2);
+        let first = bytes.len() / 2;
+        for end in first..bytes.len() {
+            assert_eq!(found(&bytes[..end], &filter).len(), 1, "{end}");
+        }
+        let last = bytes.len() - 1;
+        bytes[last] ^= 1;
+        assert_eq!(found(&bytes, &filter).len(), 1);
+    }
+}

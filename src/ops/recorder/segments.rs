@@ -1,0 +1,232 @@
+//! The files of the flight recorder.
+//!
+//! Each has the events of some time, and its name is the hybrid time of its first event in milliseconds. When all files together
+//! are too large, or too old, the oldest is removed. A node never appends to a file of an earlier run, which may end with an
+//! incomplete block.
+
+use std::{
+    collections::VecDeque,
+    fs::{self, File},
+    io,
+    os::unix::fs::FileExt,
+    path::{Path, PathBuf},
+};
+
+use crate::{
+    model::Millis,
+    ops::recorder::{
+        EventFilter, FoundEvents, RecorderSettings,
+        record::{Block, Record, newest, records},
+    },
+};
+
+/// There are about this many files. So this share of the events is removed at once.
+const FILES: u64 = 16;
+
+#[derive(Clone, Copy, Debug)]
+struct Segment {
+    begins: Millis,
+    bytes: u64,
+}
+
+/// All files, the oldest first.
+pub(super) struct Segments {
+    dir: PathBuf,
+    settings: RecorderSettings,
+    all: VecDeque<Segment>,
+    /// The newest one, if it was begun in this run.
+    open: Option<File>,
+}
+
+/// The files at one moment, for a reader.
+pub(super) struct Files {
+    dir: PathBuf,
+    begins: VecDeque<Millis>,
+    /// Events before this are too old.
+    oldest: Millis,
+}
+
+fn path(dir: &Path, begins: Millis) -> PathBuf {
+    dir.join(format!("{begins:016}"))
+}
+
+impl Segments {
+    /// Finds the files in a directory, which is created if it does not exist.
+    pub(super) fn open(dir: PathBuf, settings: RecorderSettings) -> io::Result<Self> {
+        fs::create_dir_all(&dir)?;
+        let mut all = Vec::new();
+        for entry in fs::read_dir(&dir)? {
+            let entry = entry?;
+            if let Some(begins) = entry.file_name().to_str().and_then(|name| name.parse().ok()) {
+                all.push(Segment { begins, bytes: entry.metadata()?.len() });
+            }
+        }
+        all.sort_by_key(|segment| segment.begins);
+        Ok(Self { dir, settings, all: all.into(), open: None })
+    }
+
+    /// Writes a block. `now` is the hybrid time.
+    pub(super) fn append(&mut self, now: Millis, block: &mut Block) -> io::Result<()> {
+        let bytes = block.finish();
+        let full = (self.settings.bytes / FILES).max(1);
+        let file = match self.open.take().filter(|_| self.all.back().is_some_and(|last| last.bytes < full)) {
+            Some(file) => file,
+            None => self.begin(now)?,
+        };
+        let last = self.all.back_mut().expect("the open file is the newest");
+        // The next block overwrites what a failed write left.
+        let written = self.open.insert(file).write_all_at(bytes, last.bytes);
+        if written.is_ok() {
+            last.bytes += bytes.len() as u64;
+        }
+        written.and(self.remove_old(now))
+    }
+
+    fn begin(&mut self, now: Millis) -> io::Result<File> {
+        let begins = self.all.back().map_or(now, |last| now.max(last.begins + 1));
+        let file = File::create_new(path(&self.dir, begins))?;
+        self.all.push_back(Segment { begins, bytes: 0 });
+        Ok(file)
+    }
+
+    fn remove_old(&mut self, now: Millis) -> io::Result<()> {
+        let oldest = self.oldest(now);
+        while let [first, second, ..] = self.all.make_contiguous() {
+            let (begins, ends) = (first.begins, second.begins);
+            if ends >= oldest && self.all.iter().map(|segment| segment.bytes).sum::<u64>() <= self.settings.bytes {
+                break;
+            }
+            fs::remove_file(path(&self.dir, begins))?;
+            self.all.pop_front();
+        }
+        Ok(())
+    }
+
+    fn oldest(&self, now: Millis) -> Millis {
+        now.saturating_sub(self.settings.age.as_millis() as Millis)
+    }
+
+    /// The files as they are now.
+    pub(super) fn files(&self, now: Millis) -> Files {
+        let begins = self.all.iter().map(|segment| segment.begins).collect();
+        Files { dir: self.dir.clone(), begins, oldest: self.oldest(now) }
+    }
+}
+
+impl Files {
+    /// Reads one file at a time, the newest first, until there are enough events.
+    pub(super) fn find(&self, filter: &EventFilter) -> io::Result<FoundEvents> {
+        let filter = EventFilter { since: filter.since.max(self.oldest), ..filter.clone() };
+        let begins = self.begins.front().copied().unwrap_or_default().max(self.oldest);
+        let (mut events, mut is_cut) = (VecDeque::new(), false);
+        self.read_back(filter.since, |bytes| {
+            for event in newest(bytes, &filter) {
+                is_cut = events.len() == filter.most;
+                if is_cut {
+                    break;
+                }
+                events.push_front(event);
+            }
+            !is_cut
+        })?;
+        Ok(FoundEvents { events: events.into(), begins, is_cut })
+    }
+
+    /// Passes on all events since a hybrid time, and some that are older, in no particular order.
+    pub(super) fn each(&self, since: Millis, mut found: impl FnMut(Record<'_>)) -> io::Result<()> {
+        self.read_back(since.max(self.oldest), |bytes| {
+            records(bytes).for_each(&mut found);
+            true
+        })
+    }
+
+    /// Reads the files with events since a hybrid time, the newest first, as long as `read` returns true.
+    fn read_back(&self, since: Millis, mut read: impl FnMut(&[u8]) -> bool) -> io::Result<()> {
+        for begins in self.begins.iter().rev() {
+            let bytes = match fs::read(path(&self.dir, *begins)) {
+                Ok(bytes) => bytes,
+                // It was removed meanwhile, with all that is older.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => break,
+                Err(error) => return Err(error),
+            };
+            if !read(&bytes) || *begins < since {
+                break;
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{io::Write, time::Duration};
+
+    use super::*;
+    use crate::model::{Event, EventKind, HybridTime};
+
+    const SETTINGS: RecorderSettings = RecorderSettings { bytes: 16_000, age: Duration::from_millis(1_000) };
+
+    fn write(segments: &mut Segments, at: Millis) {
+        let mut block = Block::default();
+        block.add(&Event { at: HybridTime::at(at), ahead: 0, service: None, address: None, kind: EventKind::Lost(at) });
+        segments.append(at, &mut block).expect("writes");
+    }
+
+    fn times(segments: &Segments, now: Millis, most: usize) -> (Vec<Millis>, bool) {
+        let found = segments.files(now).find(&EventFilter { most, ..EventFilter::default() }).expect("reads");
+        (found.events.iter().map(|event| event.at.millis()).collect(), found.is_cut)
+    }
+
+    fn bytes(dir: &Path) -> u64 {
+        let all = fs::read_dir(dir).expect("a directory");
+        all.map(|entry| entry.expect("an entry").metadata().expect("known").len()).sum()
+    }
+
+    #[test]
+    fn the_newest_events_stay_within_the_bounds() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let mut segments = Segments::open(dir.path().into(), SETTINGS).expect("opens");
+        for at in 1..=2_000 {
+            write(&mut segments, at);
+        }
+        assert!(bytes(dir.path()) <= SETTINGS.bytes, "{}", bytes(dir.path()));
+        assert!(bytes(dir.path()) > SETTINGS.bytes / 2, "{}", bytes(dir.path()));
+        assert_eq!(times(&segments, 2_000, 5), ((1_996..=2_000).collect(), true));
+        let (all, is_cut) = times(&segments, 2_000, 10_000);
+        assert!(!is_cut && all.is_sorted() && all.len() > 100 && all.last() == Some(&2_000), "{all:?}");
+        // Old events are not shown, also if nothing new removes them.
+        assert_eq!(times(&segments, 3_000, 10_000).0, [2_000]);
+        write(&mut segments, 9_000);
+        assert!(segments.all.len() <= 2, "only the file of the last events is left");
+    }
+
+    #[test]
+    fn events_survive_a_restart_and_an_incomplete_write() {
+        let dir = tempfile::tempdir().expect("a directory");
+        for run in 0..3 {
+            let mut segments = Segments::open(dir.path().into(), SETTINGS).expect("opens");
+            assert_eq!(times(&segments, 10, 10).0, (0..run).collect::<Vec<_>>());
+            write(&mut segments, run);
+            let last = path(dir.path(), segments.all.back().expect("one").begins);
+            File::options().append(true).open(last).expect("opens").write_all(&[0, 0, 0, 9, 1, 2]).expect("writes");
+        }
+    }
+
+    #[test]
+    fn a_full_disk_gets_no_new_files() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let mut segments = Segments::open(dir.path().into(), SETTINGS).expect("opens");
+        write(&mut segments, 1);
+        let mut real = segments.open.replace(File::options().write(true).open("/dev/full").expect("opens"));
+        let mut block = Block::default();
+        block.add(&Event { at: HybridTime::at(2), ahead: 0, service: None, address: None, kind: EventKind::Started });
+        for _ in 0..3 {
+            segments.append(2, &mut block).expect_err("the disk is full");
+        }
+        let end = bytes(dir.path());
+        real.as_mut().expect("open").write_all_at(&[7; 100], end).expect("a part of a block");
+        segments.open = real;
+        write(&mut segments, 3);
+        assert_eq!((times(&segments, 3, 10).0, segments.all.len()), (vec![1, 3], 1));
+    }
+}

@@ -1,0 +1,258 @@
+//! The index behind a search: which texts lead to which services.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    ops::Bound,
+    sync::Arc,
+};
+
+use compact_str::CompactString;
+
+use crate::{
+    model::{Address, Instance, ServiceKey},
+    ops::search::{Found, Query, Totals, terms},
+};
+
+/// A text, and a service that has it. Ordered by namespace, text and service.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Place {
+    /// Empty if all services are listed.
+    pub(super) term: Arc<str>,
+    pub(super) service: Arc<ServiceKey>,
+}
+
+impl Ord for Place {
+    fn cmp(&self, other: &Self) -> std::cmp::Ordering {
+        self.parts().cmp(&other.parts())
+    }
+}
+
+impl PartialOrd for Place {
+    fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+/// Separates the parts of a place as text. No part contains it.
+const SEPARATOR: char = '\n';
+
+impl fmt::Display for Place {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let ServiceKey { namespace, group, name } = &*self.service;
+        write!(out, "{}{SEPARATOR}{namespace}{SEPARATOR}{group}{SEPARATOR}{name}", self.term)
+    }
+}
+
+impl Place {
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        let parts: Vec<&str> = text.split(SEPARATOR).collect();
+        let &[term, namespace, group, name] = parts.as_slice() else { return None };
+        let service = ServiceKey { namespace: namespace.into(), group: group.into(), name: name.into() };
+        Some(Self { term: term.into(), service: Arc::new(service) })
+    }
+
+    fn parts(&self) -> (&str, &str, &ServiceKey) {
+        (&self.service.namespace, &self.term, &self.service)
+    }
+
+    fn first(namespace: &str, term: &str) -> Self {
+        let service = ServiceKey { namespace: namespace.into(), ..ServiceKey::default() };
+        Self { term: term.into(), service: Arc::new(service) }
+    }
+}
+
+/// What the index knows of an instance.
+#[derive(Debug, Default)]
+struct KnownInstance {
+    healthy: bool,
+    callable: bool,
+    texts: Box<[Arc<str>]>,
+}
+
+/// What the index knows of a service.
+#[derive(Debug, Default)]
+struct Known {
+    instances: BTreeMap<Address, KnownInstance>,
+    healthy: usize,
+    callable: usize,
+    /// All texts, and how often the service has each of them.
+    terms: BTreeMap<Arc<str>, u32>,
+}
+
+/// All services with their texts.
+#[derive(Debug, Default)]
+pub(super) struct Index {
+    /// Whether services are found by their texts. Most of the work is for these.
+    has_texts: bool,
+    services: BTreeMap<Arc<ServiceKey>, Known>,
+    places: BTreeSet<Place>,
+    /// Services with instances of which clients call none.
+    failing: BTreeSet<Arc<ServiceKey>>,
+    /// Services without instances.
+    pub(super) empty: BTreeSet<Arc<ServiceKey>>,
+    /// Services whose names are too long for a file of a client.
+    pub(super) long: BTreeSet<Arc<ServiceKey>>,
+    /// Numbers of each namespace.
+    totals: BTreeMap<CompactString, Totals>,
+}
+
+impl Index {
+    pub(super) fn new(has_texts: bool) -> Self {
+        Self { has_texts, ..Self::default() }
+    }
+
+    /// Adds a service without instances.
+    pub(super) fn add(&mut self, service: &Arc<ServiceKey>) {
+        self.services.insert(service.clone(), Known::default());
+        self.empty.insert(service.clone());
+        if terms::is_too_long_for_file(service) {
+            self.long.insert(service.clone());
+        }
+        self.totals.entry(service.namespace.clone()).or_default().services += 1;
+        if self.has_texts {
+            self.retell(service, &[], terms::of_name(service));
+        }
+    }
+
+    /// Removes a service, if it is there.
+    pub(super) fn remove(&mut self, service: &Arc<ServiceKey>) {
+        let Some(known) = self.services.remove(service) else { return };
+        self.long.remove(service);
+        self.empty.remove(service);
+        for term in known.terms.into_keys() {
+            self.places.remove(&Place { term, service: service.clone() });
+        }
+        let totals = self.totals.get_mut(&service.namespace).expect("a namespace with a service");
+        totals.services -= 1;
+        totals.instances -= known.instances.len();
+        totals.healthy -= known.healthy;
+        totals.failing -= usize::from(self.failing.remove(service));
+        if totals.services == 0 {
+            self.totals.remove(&service.namespace);
+        }
+    }
+
+    /// Replaces what is known of an instance. None if it is gone. The service may be new.
+    pub(super) fn set(&mut self, service: &Arc<ServiceKey>, address: Address, instance: Option<&Instance>) {
+        if !self.services.contains_key(service) {
+            self.add(service);
+        }
+        let known = self.services.get_mut(service).expect("added above");
+        let before = known.instances.remove(&address);
+        let (had, was_failing) = (before.is_some(), self.failing.contains(service));
+        let before = before.unwrap_or_default();
+        let new = instance.filter(|_| self.has_texts);
+        let new = new.map_or_else(Vec::new, |instance| terms::of_instance(&address, instance));
+        let (healthy, callable) = (instance.is_some_and(|it| it.healthy), instance.is_some_and(Instance::is_callable));
+        let texts = self.retell(service, &before.texts, new);
+        let known = self.services.get_mut(service).expect("added above");
+        if instance.is_some() {
+            known.instances.insert(address, KnownInstance { healthy, callable, texts });
+        }
+        known.healthy = known.healthy + usize::from(healthy) - usize::from(before.healthy);
+        known.callable = known.callable + usize::from(callable) - usize::from(before.callable);
+        let is_empty = known.instances.is_empty();
+        let is_failing = known.callable == 0 && !is_empty;
+        for (services, has_it) in [(&mut self.failing, is_failing), (&mut self.empty, is_empty)] {
+            if has_it {
+                services.insert(service.clone());
+            } else {
+                services.remove(service);
+            }
+        }
+        let totals = self.totals.get_mut(&service.namespace).expect("a namespace with a service");
+        totals.instances = totals.instances + usize::from(instance.is_some()) - usize::from(had);
+        totals.healthy = totals.healthy + usize::from(healthy) - usize::from(before.healthy);
+        totals.failing = totals.failing + usize::from(is_failing) - usize::from(was_failing);
+    }
+
+    /// Replaces some texts of a service. Equal texts are in memory once.
+    fn retell(&mut self, service: &Arc<ServiceKey>, before: &[Arc<str>], now: Vec<String>) -> Box<[Arc<str>]> {
+        let terms = &mut self.services.get_mut(service).expect("a known service").terms;
+        let mut kept = Vec::with_capacity(now.len());
+        for term in now {
+            let term = terms.get_key_value(term.as_str()).map_or_else(|| term.into(), |(term, _)| term.clone());
+            let uses = terms.entry(term.clone()).or_default();
+            *uses += 1;
+            if *uses == 1 {
+                self.places.insert(Place { term: term.clone(), service: service.clone() });
+            }
+            kept.push(term);
+        }
+        for term in before {
+            let uses = terms.get_mut(term).expect("a text that is in use");
+            *uses -= 1;
+            if *uses == 0 {
+                terms.remove(term);
+                self.places.remove(&Place { term: term.clone(), service: service.clone() });
+            }
+        }
+        kept.into()
+    }
+
+    /// What may match, in the order of pages. Without a word that is all services, or those that fail.
+    pub(super) fn entries<'a>(
+        &'a self,
+        query: &'a Query,
+        word: Option<&'a String>,
+        after: Option<Place>,
+    ) -> Box<dyn Iterator<Item = Place> + 'a> {
+        let is_in = |service: &ServiceKey| query.namespace.as_ref().is_none_or(|wanted| service.namespace == *wanted);
+        let Some(word) = word else {
+            let first = Place::first(query.namespace.as_deref().unwrap_or_default(), "").service;
+            let from = after.map_or(Bound::Included(first), |after| Bound::Excluded(after.service));
+            let range = (from, Bound::Unbounded);
+            let place = |service: &Arc<ServiceKey>| Place { term: "".into(), service: service.clone() };
+            return if query.failing {
+                Box::new(self.failing.range(range).take_while(move |it| is_in(it)).map(place))
+            } else {
+                Box::new(
+                    self.services.range(range).map(|(service, _)| service).take_while(move |it| is_in(it)).map(place),
+                )
+            };
+        };
+        let mut after = after;
+        let first = query.namespace.clone().or_else(|| after.as_ref().map(|after| after.service.namespace.clone()));
+        let namespaces = self.totals.range(first.unwrap_or_default()..).map(|(namespace, _)| namespace);
+        let namespaces = namespaces.take_while(|it| query.namespace.as_ref().is_none_or(|wanted| *it == wanted));
+        Box::new(namespaces.flat_map(move |namespace| {
+            let from = after.take().filter(|after| after.service.namespace == *namespace);
+            let from = from.map_or_else(|| Bound::Included(Place::first(namespace, word)), Bound::Excluded);
+            let places = self.places.range((from, Bound::Unbounded));
+            places.take_while(move |it| it.service.namespace == *namespace && it.term.starts_with(word)).cloned()
+        }))
+    }
+
+    /// The first text of a service that begins like this.
+    pub(super) fn first_like(&self, service: &Arc<ServiceKey>, word: &str) -> Option<&Arc<str>> {
+        let (term, _) =
+            self.services.get(service)?.terms.range::<str, _>((Bound::Included(word), Bound::Unbounded)).next()?;
+        term.starts_with(word).then_some(term)
+    }
+
+    pub(super) fn is_failing(&self, service: &Arc<ServiceKey>) -> bool {
+        self.failing.contains(service)
+    }
+
+    pub(super) fn found(&self, place: &Place) -> Found {
+        let known = self.services.get(&place.service);
+        Found {
+            service: place.service.clone(),
+            instances: known.map_or(0, |known| known.instances.len()),
+            healthy: known.map_or(0, |known| known.healthy),
+            callable: known.map_or(0, |known| known.callable),
+            matching: Some(&place.term).filter(|term| !term.is_empty()).map(|term| term.to_string()),
+        }
+    }
+
+    pub(super) fn totals(&self, namespace: Option<&str>) -> Totals {
+        let all = self.totals.iter().filter(|(name, _)| namespace.is_none_or(|wanted| *name == wanted));
+        all.fold(Totals::default(), |sum, (_, one)| Totals {
+            services: sum.services + one.services,
+            failing: sum.failing + one.failing,
+            instances: sum.instances + one.instances,
+            healthy: sum.healthy + one.healthy,
+        })
+    }
+}

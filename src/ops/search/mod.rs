@@ -1,0 +1,181 @@
+//! Finds services by a part of their name, by the address of an instance, or by its metadata.
+//!
+//! Only people search, so a registration should not pay for it. A [`Search`] is a watcher of all services, with an index of its own. It reads
+//! what changed when somebody searches, and can be dropped at any time.
+
+mod index;
+#[cfg(test)]
+mod search_test;
+mod terms;
+
+use std::sync::Arc;
+
+use compact_str::CompactString;
+use thiserror::Error;
+
+use crate::{
+    engine::registry::{News, Scope, Views, WatchEvent, Watcher, address},
+    model::{ServiceKey, limits},
+    ops::search::index::{Index, Place},
+};
+
+/// What somebody searches for.
+#[derive(Clone, Debug, Default)]
+pub struct Query {
+    /// The namespace to search. None means all of them.
+    pub namespace: Option<CompactString>,
+    /// Words. A service matches if one of its texts begins with each word. Its texts are the words in its name and group, the
+    /// addresses `ip:port`, and the metadata: each pair `key=value`, and each value. Without words all services match.
+    pub text: String,
+    /// Whether to find only services that have instances, and clients call none of them.
+    pub failing: bool,
+    /// Where the page begins: [`Page::next`] of the page before. None for the first one.
+    pub after: Option<String>,
+    /// The most services on a page.
+    pub size: usize,
+}
+
+/// A service that was found.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Found {
+    /// Its name.
+    pub service: Arc<ServiceKey>,
+    /// Number of its instances.
+    pub instances: usize,
+    /// How many of them are healthy.
+    pub healthy: usize,
+    /// How many of them clients call: they are healthy and enabled, and have a weight.
+    pub callable: usize,
+    /// What matches the longest word, in lower case: a part of the name, an address, or a pair of the metadata. None without words.
+    pub matching: Option<String>,
+}
+
+/// Some of the services that match.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Page {
+    /// Services that begin like the words come first. Without words they are ordered by name.
+    pub found: Vec<Found>,
+    /// Where the next page begins. None if this is the last one. A page may be short or empty although there is a next one,
+    /// because one request looks at a limited number of entries.
+    pub next: Option<String>,
+}
+
+/// Numbers of all services together.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Totals {
+    /// Services.
+    pub services: usize,
+    /// Services that have instances, and clients call none of them.
+    pub failing: usize,
+    /// Instances.
+    pub instances: usize,
+    /// Instances that are healthy.
+    pub healthy: usize,
+}
+
+/// The page does not begin at a place that an earlier page named.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[error("'after' must be the value 'next' of an earlier page")]
+pub struct AfterError;
+
+/// An index of all services.
+#[derive(Debug)]
+pub struct Search {
+    /// Whether it finds services by words. Without them it is there much sooner, for lists and totals.
+    pub has_texts: bool,
+    watcher: Watcher,
+    index: Index,
+}
+
+impl Search {
+    /// An empty index.
+    pub fn new(has_texts: bool) -> Self {
+        let everything = Scope::parse("*", "*", "*").expect("legal names");
+        Self { has_texts, watcher: Watcher::new(everything), index: Index::new(has_texts) }
+    }
+
+    /// Reads what changed since the last time. The first time that is everything.
+    pub fn follow(&mut self, views: &Views) {
+        loop {
+            let News { events, state } = self.watcher.next(views);
+            let is_all = events.is_empty() || state.is_some();
+            events.into_iter().for_each(|event| self.apply(event));
+            if is_all {
+                return;
+            }
+        }
+    }
+
+    fn apply(&mut self, event: WatchEvent) {
+        match event {
+            WatchEvent::Reset => self.index = Index::new(self.has_texts),
+            WatchEvent::Gone(service) => self.index.remove(&service),
+            WatchEvent::Service(service, view) => {
+                self.index.remove(&service.key);
+                self.index.add(&service.key);
+                for (_, instance) in view.visible() {
+                    self.index.set(&service.key, address(&instance), Some(&instance));
+                }
+            }
+            WatchEvent::Changed { service, view, instances, .. } => {
+                for address in instances {
+                    let instance = view.instance(&address).map(|(_, instance)| instance);
+                    self.index.set(&service.key, address, instance.as_ref());
+                }
+            }
+        }
+    }
+
+    /// Finds services that `may_read` admits.
+    pub fn find(&self, query: &Query, may_read: impl Fn(&ServiceKey) -> bool) -> Result<Page, AfterError> {
+        let words = terms::words(&query.text);
+        let after = query.after.as_deref().map(|after| Place::parse(after).ok_or(AfterError)).transpose()?;
+        let size = query.size.clamp(1, limits::FOUND);
+        let mut page = Page::default();
+        for (looked, entry) in self.index.entries(query, words.first(), after).enumerate() {
+            // A service may have several texts that match. It is found by the first one.
+            let is_first = |word: &String| self.index.first_like(&entry.service, word) == Some(&entry.term);
+            let is_match = words.first().is_none_or(is_first)
+                && words.iter().skip(1).all(|word| self.index.first_like(&entry.service, word).is_some())
+                && (!query.failing || self.index.is_failing(&entry.service))
+                && may_read(&entry.service);
+            if is_match {
+                page.found.push(self.index.found(&entry));
+            }
+            if page.found.len() == size || looked + 1 == limits::SEARCHED {
+                page.next = Some(entry.to_string());
+                break;
+            }
+        }
+        Ok(page)
+    }
+
+    /// All services of all namespaces that match a text.
+    pub fn all(&self, text: &str) -> Vec<Arc<ServiceKey>> {
+        let mut query = Query { text: text.to_owned(), size: limits::FOUND, ..Query::default() };
+        let mut all = Vec::new();
+        loop {
+            let Page { found, next } = self.find(&query, |_| true).unwrap_or_default();
+            all.extend(found.into_iter().map(|found| found.service));
+            query.after = next;
+            if query.after.is_none() {
+                return all;
+            }
+        }
+    }
+
+    /// Services without instances. Most of them disappear after a while.
+    pub fn empty(&self) -> impl Iterator<Item = &Arc<ServiceKey>> {
+        self.index.empty.iter()
+    }
+
+    /// Services whose lists Java clients cannot keep on disk, because their names are too long.
+    pub fn long_names(&self) -> impl Iterator<Item = &Arc<ServiceKey>> {
+        self.index.long.iter()
+    }
+
+    /// Numbers of all services in a namespace, or in all of them.
+    pub fn totals(&self, namespace: Option<&str>) -> Totals {
+        self.index.totals(namespace)
+    }
+}

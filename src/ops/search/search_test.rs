@@ -1,0 +1,112 @@
+//! Searches in a registry that changes, compared with a look at every service.
+
+use std::collections::BTreeSet;
+
+use super::*;
+use crate::{
+    engine::registry::{Registry, RegistryLimits},
+    model::{Instance, Publication, Published},
+};
+
+const GROUPS: [&str; 2] = ["", "billing"];
+const NAMES: [&str; 6] = ["orders", "order-archive", "com.acme.OrderService", "OldOrders", "users", "user_orders"];
+
+fn registry() -> Registry {
+    Registry::new(RegistryLimits { empty_service_expiry: 1, encodings: 0, client: usize::MAX, metadata: 0 })
+}
+
+fn instance(chance: &mut fastrand::Rng) -> Instance {
+    let pairs = [("zone", ["a", "b", "B2"][chance.usize(..3)]), ("version", ["1.0", "2.0"][chance.usize(..2)])];
+    Instance {
+        ip: format!("10.0.0.{}", chance.u8(1..20)).into(),
+        port: 80,
+        healthy: chance.bool(),
+        enabled: chance.u8(..4) > 0,
+        weight: f64::from(chance.u8(..4)),
+        metadata: pairs.into_iter().map(|(key, value)| (key.into(), value.into())).collect(),
+        ..Instance::default()
+    }
+}
+
+/// All pages of a search.
+fn all(search: &Search, query: &Query) -> Vec<Found> {
+    let (mut query, mut found) = (query.clone(), Vec::new());
+    loop {
+        let page = search.find(&query, |_| true).expect("a known place");
+        assert!(page.found.len() <= query.size);
+        found.extend(page.found);
+        query.after = page.next;
+        if query.after.is_none() {
+            return found;
+        }
+    }
+}
+
+/// What a search should find, from the registry itself.
+fn expected(views: &Views, query: &Query) -> BTreeSet<Arc<ServiceKey>> {
+    let matches = |service: &Arc<ServiceKey>| {
+        let view = views.find(service).expect("listed").view();
+        let instances: Vec<Instance> = view.visible().map(|(_, instance)| instance.into_owned()).collect();
+        let mut texts = terms::of_name(service);
+        texts.extend(instances.iter().flat_map(|instance| terms::of_instance(&address(instance), instance)));
+        let has = |word: &str| texts.iter().any(|text| text.starts_with(&word.to_lowercase()));
+        let fails = !instances.is_empty() && !instances.iter().any(Instance::is_callable);
+        view.listed && query.text.split_whitespace().all(has) && (fails || !query.failing)
+    };
+    views.services(query.namespace.as_deref()).map(|service| service.key.clone()).filter(matches).collect()
+}
+
+#[test]
+fn pages_have_each_service_that_matches_once() {
+    let (mut registry, mut search, mut chance) = (registry(), Search::new(true), fastrand::Rng::with_seed(7));
+    let texts = ["", "order", "ORDERS", "service", "acme.ord", "10.0.0.1", "10.0.0.1:80", "zone=b", "b2", "none"];
+    let mut some = 0;
+    for round in 0..300 {
+        for _ in 0..chance.usize(1..8) {
+            let namespace = ["", "prod"][chance.usize(..2)];
+            let service = ServiceKey::new(namespace, GROUPS[chance.usize(..2)], NAMES[chance.usize(..6)]);
+            let count = chance.usize(0..4);
+            let published = Published::Batch((0..count).map(|_| instance(&mut chance)).collect());
+            let client = format!("client{}", chance.u8(..3)).as_str().into();
+            registry.replicate(&client, &service.expect("legal"), Publication::newest(published));
+        }
+        search.follow(registry.views());
+        let text = format!("{} {}", texts[chance.usize(..10)], texts[chance.usize(..10)]);
+        let namespace = [None, Some("public".into()), Some("prod".into())][chance.usize(..3)].clone();
+        let query = Query { namespace, text, failing: chance.u8(..4) == 0, after: None, size: chance.usize(1..5) };
+        let found = all(&search, &query);
+        let names: BTreeSet<_> = found.iter().map(|found| found.service.clone()).collect();
+        assert_eq!(names.len(), found.len(), "no service twice: {query:?}");
+        assert_eq!(names, expected(registry.views(), &query), "round {round}: {query:?}");
+        some += found.len();
+        for Found { service, instances, healthy, .. } in found {
+            let summary = registry.views().find(&service).expect("listed").view().summary();
+            assert_eq!((instances, healthy), (summary.instances, summary.healthy), "{service:?}");
+        }
+    }
+    assert!(some > 500, "the searches find something: {some}");
+    let everything = all(&search, &Query { size: 7, ..Query::default() });
+    let totals = search.totals(None);
+    let sum = |count: fn(&Found) -> usize| everything.iter().map(count).sum::<usize>();
+    assert_eq!((totals.services, totals.instances), (everything.len(), sum(|found| found.instances)));
+    let failing = everything.iter().filter(|found| found.instances > 0 && found.callable == 0).count();
+    assert_eq!((totals.healthy, totals.failing), (sum(|found| found.healthy), failing));
+}
+
+#[test]
+fn a_request_looks_at_a_limited_number_of_entries() {
+    let mut registry = registry();
+    for number in 0..limits::SEARCHED + 10 {
+        let service = ServiceKey::new("", "", &format!("s{number}")).expect("legal");
+        let instance = Instance { ip: "10.0.0.1".into(), port: 80, ..Instance::default() };
+        registry.replicate(&"a".into(), &service, Publication::newest(Published::One(instance)));
+    }
+    let mut search = Search::new(true);
+    search.follow(registry.views());
+    let query = Query { size: 100, text: "s".into(), ..Query::default() };
+    let page = search.find(&query, |_| false).expect("the first page");
+    assert!(page.found.is_empty() && page.next.is_some(), "the rest is on the next page");
+    let next = Query { after: page.next, ..query };
+    assert_eq!(search.find(&next, |_| false), Ok(Page::default()), "the last page");
+    assert_eq!(search.find(&Query { after: Some("s1".into()), ..next }, |_| true), Err(AfterError));
+}

@@ -1,0 +1,345 @@
+//! Watches of services over HTTP and gRPC: all services that somebody asked for, and then only what changes.
+//!
+//! A watch is a place in the history of the registry (`engine/registry/watch.rs`). It reads the newest state when its client has taken the
+//! last event. So a slow client needs no more memory than a fast one. Each service is sent only to users that may read it.
+
+use std::{collections::VecDeque, str::FromStr, sync::Arc, time::Duration, vec};
+
+use ::metrics::gauge;
+use thiserror::Error;
+use tokio::{
+    task::yield_now,
+    time::{Instant, sleep_until, timeout_at},
+};
+
+use crate::{
+    auth::{Authorizer, Principal},
+    cluster::raft::Agreement,
+    engine::{
+        acl::{AccessRules, Visibility},
+        registry,
+        registry::{News, RevisionError, Scope, Service, ServiceView, StateHash, WatchEvent, Watcher},
+    },
+    model::{Address, Instance, ServiceKey, ServiceMetadata, Verdict, limits},
+    runtime::{
+        Runtime, connection,
+        connection::{Connections, Quota, Share},
+        metrics::names,
+    },
+    wire::peer::Phase,
+};
+
+/// Pause between two reads, so that many changes are sent together. The first change after a pause is sent at once.
+const PAUSE: Duration = Duration::from_millis(20);
+/// Each client gets something this often, so that it notices a broken connection.
+const KEEP_ALIVE: Duration = Duration::from_secs(10);
+
+const TOO_SLOW: &str = "the client missed more changes than this node remembers";
+const FORGOTTEN: &str = "this node does not remember the state with this revision";
+
+/// Why a watch cannot begin.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+pub enum WatchError {
+    /// The node has no room for another one.
+    #[error("this caller has used up its share of the node's {} watches; use another node", limits::WATCHES)]
+    TooMany,
+    /// The node is about to stop.
+    #[error("this node stops; use another node")]
+    Stopping,
+}
+
+/// What a client knows when its watch begins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Known {
+    /// Nothing, so it gets everything first.
+    Nothing,
+    /// All that exists now.
+    Everything,
+    /// The state with this revision.
+    State(StateHash),
+}
+
+impl FromStr for Known {
+    type Err = RevisionError;
+
+    /// Reads the revision in a request. It may be empty, or `now`.
+    fn from_str(text: &str) -> Result<Self, RevisionError> {
+        match text {
+            "" => Ok(Self::Nothing),
+            "now" => Ok(Self::Everything),
+            revision => revision.parse().map(Self::State),
+        }
+    }
+}
+
+/// What a client is told.
+#[derive(Clone, Debug)]
+pub enum Update {
+    /// Forget all services. Those that exist follow. Has the reason, for people.
+    Reset(&'static str),
+    /// A service is new, or some of it changed.
+    Service(ServiceUpdate),
+    /// A service is gone.
+    Gone(Arc<ServiceKey>),
+    /// All that was told makes this state.
+    Revision(StateHash),
+    /// Nothing changed for a while.
+    KeepAlive,
+}
+
+/// A service that is new or changed.
+#[derive(Clone, Debug)]
+pub struct ServiceUpdate {
+    /// Its name.
+    pub service: Arc<ServiceKey>,
+    /// Whether this replaces all that was told of the service.
+    pub replace: bool,
+    /// Whether its instances are ephemeral, and what operators set on it. None if that did not change.
+    pub settings: Option<(bool, ServiceMetadata)>,
+    /// New and changed instances, [`limits::WATCHED_INSTANCES`] at most.
+    pub instances: Vec<WatchedInstance>,
+    /// Instances that are gone.
+    pub removed: Vec<Address>,
+}
+
+/// An instance as watchers see it.
+#[derive(Clone, Debug)]
+pub struct WatchedInstance {
+    /// The instance, with its real health.
+    pub instance: Instance,
+    /// Whether it is ephemeral.
+    pub ephemeral: bool,
+    /// What health checks found out about it, if that is of interest.
+    pub verdict: Option<Verdict>,
+}
+
+/// Begins watches.
+#[derive(Clone)]
+pub struct Watches {
+    connections: Arc<Connections>,
+    group: Arc<dyn Agreement>,
+    authorizer: Arc<Authorizer>,
+    free: Arc<Quota>,
+}
+
+/// A service that is being told.
+struct Telling {
+    service: Arc<Service>,
+    view: ServiceView,
+    replace: bool,
+    settings: bool,
+    rest: vec::IntoIter<Address>,
+}
+
+/// One watch.
+pub struct Watch {
+    authorizer: Arc<Authorizer>,
+    runtime: Arc<Runtime>,
+    principal: Principal,
+    rules: Arc<AccessRules>,
+    watcher: Watcher,
+    changes: connection::Watch<Arc<ServiceKey>>,
+    events: VecDeque<WatchEvent>,
+    telling: Option<Telling>,
+    /// Why the watch would begin anew now.
+    reason: &'static str,
+    /// The state after these events.
+    state: Option<StateHash>,
+    /// The last revision that the client was told. None if it was told something since.
+    told: Option<StateHash>,
+    quiet_until: Instant,
+    _open: Open,
+}
+
+/// Held as long as a watch is open.
+struct Open {
+    _permit: Share,
+    /// While this exists, the node says which services change.
+    _changes: Arc<()>,
+}
+
+impl Drop for Open {
+    fn drop(&mut self) {
+        gauge!(names::WATCHES).decrement(1.0);
+    }
+}
+
+/// What the revisions of a user are masked with. With other permissions the user knows other services of the same state, so nobody
+/// may go on from there.
+fn mask(rules: &AccessRules, principal: &Principal) -> u64 {
+    if let Visibility::User(user) = principal.visibility() { rules.fingerprint(&user) } else { 0 }
+}
+
+impl Watches {
+    /// Watches of a node.
+    pub fn new(connections: Arc<Connections>, group: Arc<dyn Agreement>, authorizer: Arc<Authorizer>) -> Self {
+        Self { connections, group, authorizer, free: Quota::new(limits::WATCHES) }
+    }
+
+    /// Begins a watch. Waits until this node has the lists of the cluster.
+    pub async fn begin(&self, scope: Scope, known: Known, principal: Principal) -> Result<Watch, WatchError> {
+        let permit = self.free.take(principal.party(), 1).ok_or(WatchError::TooMany)?;
+        let runtime = self.connections.runtime().clone();
+        let mut cluster = runtime.cluster_changes();
+        cluster.wait_for(|cluster| cluster.phase != Phase::Loading).await.map_err(|_| WatchError::Stopping)?;
+        self.group.recovered().await;
+        let open = Open { _permit: permit, _changes: runtime.reader().watch_services() };
+        gauge!(names::WATCHES).increment(1.0);
+        let mut changes = self.connections.service_watches().begin();
+        match scope.one() {
+            Some(service) => changes.add(Arc::new(service)),
+            None => changes.add_everything(),
+        }
+        let (rules, views) = (self.authorizer.rules(), runtime.reader().views());
+        let (watcher, reason) = match known {
+            Known::Nothing => (Watcher::new(scope), "the watch begins"),
+            Known::Everything => (Watcher::from_now(scope, views), TOO_SLOW),
+            Known::State(revision) => {
+                let state = revision.masked(mask(&rules, &principal));
+                (Watcher::resume(scope, state, views), FORGOTTEN)
+            }
+        };
+        Ok(Watch {
+            authorizer: self.authorizer.clone(),
+            rules,
+            runtime,
+            principal,
+            watcher,
+            changes,
+            events: VecDeque::new(),
+            telling: None,
+            reason,
+            state: None,
+            told: None,
+            quiet_until: Instant::now(),
+            _open: open,
+        })
+    }
+}
+
+impl Watch {
+    /// Waits for the next update. None when the node stops or the login ends. Then the client should begin again.
+    pub async fn next(&mut self) -> Option<Update> {
+        let principal = self.principal.clone();
+        tokio::select! {
+            biased;
+            () = principal.revoked() => None,
+            update = self.next_update() => update,
+        }
+    }
+
+    async fn next_update(&mut self) -> Option<Update> {
+        let keep_alive = Instant::now() + KEEP_ALIVE;
+        loop {
+            // Many new watches of large services must not keep others waiting.
+            yield_now().await;
+            if let Some(update) = self.tell() {
+                return Some(update);
+            } else if self.runtime.cluster().phase == Phase::Leaving {
+                return None;
+            } else if self.state.is_some() {
+                if self.told.is_none() {
+                    return self.revision();
+                } else if !self.wait(keep_alive).await {
+                    self.read();
+                    if self.events.is_empty() {
+                        // Other services may have changed, so the same services can have another revision.
+                        return if self.told == self.state { Some(Update::KeepAlive) } else { self.revision() };
+                    }
+                    continue;
+                }
+            }
+            sleep_until(self.quiet_until).await;
+            self.read();
+        }
+    }
+
+    fn revision(&mut self) -> Option<Update> {
+        self.told = self.state.or(self.told);
+        self.told.map(|state| Update::Revision(state.masked(mask(&self.rules, &self.principal))))
+    }
+
+    /// Waits until something changes that may be of interest. Returns false if nothing does.
+    async fn wait(&self, until: Instant) -> bool {
+        while let Ok(changed) = timeout_at(until, self.changes.changed()).await {
+            if changed.iter().any(|service| self.watcher.scope().admits(service)) {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Reads what is new.
+    fn read(&mut self) {
+        let rules = self.authorizer.rules();
+        if matches!(self.principal.visibility(), Visibility::User(user) if !rules.has_same(&self.rules, &user)) {
+            // The user may now read other services than before.
+            self.watcher = Watcher::new(self.watcher.scope().clone());
+            self.reason = "the permissions of the user changed";
+        }
+        self.rules = rules;
+        let News { events, state } = self.watcher.next(self.runtime.reader().views());
+        if state.is_some() || events.is_empty() {
+            self.quiet_until = Instant::now() + PAUSE;
+        }
+        (self.events, self.state) = (events.into(), state);
+    }
+
+    /// The next update of what was read.
+    fn tell(&mut self) -> Option<Update> {
+        loop {
+            if let Some(update) = self.telling.as_mut().and_then(Telling::next) {
+                return Some(Update::Service(update));
+            }
+            let event = self.events.pop_front()?;
+            let (service, view, replace, settings, rest) = match event {
+                WatchEvent::Reset => {
+                    self.told = None;
+                    return Some(Update::Reset(std::mem::replace(&mut self.reason, TOO_SLOW)));
+                }
+                WatchEvent::Gone(service) if self.principal.may_read(&service) => {
+                    self.told = None;
+                    return Some(Update::Gone(service));
+                }
+                WatchEvent::Gone(_) => continue,
+                WatchEvent::Service(service, view) => {
+                    let all = view.visible().map(|(_, instance)| registry::address(&instance)).collect();
+                    (service, view, true, true, all)
+                }
+                WatchEvent::Changed { service, view, settings, instances } => {
+                    (service, view, false, settings, instances.into_iter().collect::<Vec<_>>())
+                }
+            };
+            if self.principal.may_read(&service.key) {
+                self.told = None;
+                self.telling = Some(Telling { service, view, replace, settings, rest: rest.into_iter() });
+            }
+        }
+    }
+}
+
+impl Telling {
+    /// The next part of the service. None if all of it was told.
+    fn next(&mut self) -> Option<ServiceUpdate> {
+        let some: Vec<Address> = self.rest.by_ref().take(limits::WATCHED_INSTANCES).collect();
+        let (replace, settings) = (std::mem::take(&mut self.replace), std::mem::take(&mut self.settings));
+        if some.is_empty() && !replace && !settings {
+            return None;
+        }
+        let (mut instances, mut removed) = (Vec::new(), Vec::new());
+        for address in some {
+            match self.view.instance(&address) {
+                Some((client, instance)) => {
+                    let (ephemeral, verdict) = (!client.is_persistent(), self.view.verdict_at(&address).cloned());
+                    instances.push(WatchedInstance { instance, ephemeral, verdict });
+                }
+                None => removed.push(address),
+            }
+        }
+        let settings = settings.then(|| {
+            let detail = self.view.detail();
+            (detail.ephemeral, detail.metadata)
+        });
+        Some(ServiceUpdate { service: self.service.key.clone(), replace, settings, instances, removed })
+    }
+}

@@ -1,0 +1,232 @@
+//! Limits the memory for requests and responses, per connection and for all connections together.
+//!
+//! A request reserves its memory as its bytes arrive, and releases it when it is answered. A response releases its memory when
+//! the transport has taken all of it. Short messages reserve nothing, unless many on one connection are unfinished.
+
+use std::{
+    pin::Pin,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+    task::{Context, Poll, ready},
+};
+
+use axum::body::{Body, Bytes, HttpBody};
+use hyper::{
+    Response,
+    body::{Frame, SizeHint},
+};
+use thiserror::Error;
+
+use crate::runtime::{
+    connection::{Party, Quota, Share},
+    metrics::names,
+};
+
+/// Messages up to this length reserve nothing.
+const SHORT: usize = 16 * 1024;
+/// So many messages and streams of a connection may be unfinished without a reservation.
+const UNFINISHED: usize = 16;
+/// All callers without a login together get this fraction of the limit of the node, in addition to it.
+const ANONYMOUS_FRACTION: usize = 16;
+/// A response is given to the transport in pieces of this size, and releases its memory after the last one.
+const PIECE: usize = 64 * 1024;
+
+/// There is not enough memory left for a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+pub enum BudgetError {
+    /// The connection has reached its limit.
+    #[error(
+        "this connection has reached its limit of {0} bytes of requests and responses in progress; try again later"
+    )]
+    Connection(usize),
+    /// The caller has its whole share of the limit of the node.
+    #[error(
+        "this caller has used up its share of the node's {0} bytes for requests and responses in progress; try again later"
+    )]
+    Node(usize),
+}
+
+/// The limits of a node, in bytes, and who has how much.
+#[derive(Debug)]
+pub(super) struct Budget {
+    connection: usize,
+    node: usize,
+    trusted: Arc<Quota>,
+    anonymous: Arc<Quota>,
+}
+
+/// The reserved memory of one message. Dropping it releases the memory.
+#[derive(Debug, Default)]
+pub struct Reservation(Option<Reserved>);
+
+#[derive(Debug)]
+struct Reserved {
+    share: Share,
+    /// The most that the share may have.
+    limit: usize,
+    /// The bytes of all messages of the connection, and those of this one.
+    connection: Arc<AtomicUsize>,
+    bytes: usize,
+}
+
+impl Drop for Reserved {
+    fn drop(&mut self) {
+        self.connection.fetch_sub(self.bytes, Relaxed);
+    }
+}
+
+impl Budget {
+    pub(super) fn new(connection: usize, node: usize) -> Self {
+        Self { connection, node, trusted: Quota::new(node), anonymous: Quota::new(node / ANONYMOUS_FRACTION) }
+    }
+
+    /// Lets a reservation grow to `bytes`. A message larger than a limit needs all of it, so it can only pass alone.
+    pub(super) fn grow(
+        &self,
+        reservation: &mut Reservation,
+        connection: &Arc<AtomicUsize>,
+        party: impl FnOnce() -> Party,
+        bytes: usize,
+    ) -> Result<(), BudgetError> {
+        if bytes <= SHORT {
+            return Ok(());
+        }
+        let refused = |budget, full| {
+            ::metrics::counter!(names::REFUSED_MESSAGES, "budget" => budget).increment(1);
+            Err(full)
+        };
+        let mut reserved = reservation.0.take().unwrap_or_else(|| {
+            let party = party();
+            let quota = if matches!(party, Party::Anonymous(_)) { &self.anonymous } else { &self.trusted };
+            let share = quota.take(party, 0).expect("nothing is always available");
+            Reserved { share, limit: quota.limit(0), connection: connection.clone(), bytes: 0 }
+        });
+        let more = bytes.min(self.connection).saturating_sub(reserved.bytes);
+        reserved.bytes += more;
+        if connection.fetch_add(more, Relaxed) + more > self.connection {
+            return refused("connection", BudgetError::Connection(self.connection));
+        }
+        if !reserved.share.resize(bytes.min(reserved.limit)) {
+            return refused("node", BudgetError::Node(self.node));
+        }
+        reservation.0 = Some(reserved);
+        Ok(())
+    }
+}
+
+/// Counts the messages and streams that are being read from a connection. Each has a clone.
+#[derive(Clone, Debug, Default)]
+pub struct Reading(Arc<()>);
+
+impl Reading {
+    /// Whether the connection has more than a client needs.
+    pub fn is_excessive(&self) -> bool {
+        Arc::strong_count(&self.0) > UNFINISHED
+    }
+
+    /// The bytes to reserve before any have arrived.
+    pub fn deposit(&self) -> usize {
+        if self.is_excessive() { SHORT + 1 } else { 0 }
+    }
+}
+
+impl Reservation {
+    /// Keeps the reservation until the transport has taken the whole response.
+    pub fn hold<B>(self, response: Response<B>) -> Response<Body>
+    where
+        B: HttpBody<Data = Bytes> + Send + 'static,
+        B::Error: Into<axum::BoxError>,
+    {
+        if self.0.is_none() {
+            return response.map(Body::new);
+        }
+        response.map(|body| Body::new(Held { body: Body::new(body), rest: Bytes::new(), _reserved: self }))
+    }
+}
+
+/// A response body with its reservation.
+struct Held {
+    body: Body,
+    /// The part of the last frame that was not sent yet.
+    rest: Bytes,
+    _reserved: Reservation,
+}
+
+impl HttpBody for Held {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        if self.rest.is_empty() {
+            let Some(frame) = ready!(Pin::new(&mut self.body).poll_frame(context)?) else { return Poll::Ready(None) };
+            match frame.into_data() {
+                Ok(data) => self.rest = data,
+                Err(other) => return Poll::Ready(Some(Ok(other))),
+            }
+        }
+        let piece = self.rest.len().min(PIECE);
+        Poll::Ready(Some(Ok(Frame::data(self.rest.split_to(piece)))))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.rest.is_empty() && self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        let (left, body) = (self.rest.len() as u64, self.body.size_hint());
+        let mut hint = SizeHint::new();
+        hint.set_lower(body.lower() + left);
+        if let Some(upper) = body.upper() {
+            hint.set_upper(upper + left);
+        }
+        hint
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use http_body_util::BodyExt;
+
+    use super::*;
+
+    const MIB: usize = 1024 * 1024;
+
+    fn reserve(budget: &Budget, connection: &Arc<AtomicUsize>, bytes: usize) -> Result<Reservation, BudgetError> {
+        let mut reservation = Reservation::default();
+        budget.grow(&mut reservation, connection, || Party::User("ann".into()), bytes).map(|()| reservation)
+    }
+
+    #[test]
+    fn a_reservation_is_released_and_a_refused_message_reserves_nothing() {
+        let (one, other, budget) = (Arc::default(), Arc::default(), Budget::new(2 * MIB, 4 * MIB));
+        let first = reserve(&budget, &one, 2 * MIB).expect("free");
+        assert_eq!(reserve(&budget, &one, MIB).map(drop), Err(BudgetError::Connection(2 * MIB)));
+        assert_eq!(reserve(&budget, &other, 2 * MIB).map(drop), Err(BudgetError::Node(4 * MIB)));
+        reserve(&budget, &other, MIB).expect("a refused message reserves nothing");
+        assert!(reserve(&budget, &one, SHORT).is_ok(), "short messages reserve nothing");
+        drop(first);
+        reserve(&budget, &one, 9 * MIB).expect("a message larger than the budget passes alone");
+        assert_eq!((one.load(Relaxed), other.load(Relaxed)), (0, 0));
+    }
+
+    #[tokio::test]
+    async fn a_response_keeps_its_reservation_until_it_is_sent() {
+        let connection = Arc::default();
+        let reserved = reserve(&Budget::new(MIB, MIB), &connection, MIB).expect("free");
+        let mut body = reserved.hold(Response::new(Body::from(vec![7; MIB]))).into_body();
+        assert_eq!(body.size_hint().exact(), Some(MIB as u64));
+        let mut taken = 0;
+        while taken < MIB {
+            assert_eq!(connection.load(Relaxed), MIB, "after {taken} bytes");
+            taken += body.frame().await.expect("more").expect("bytes").into_data().expect("bytes").len();
+        }
+        assert!(body.is_end_stream());
+        drop(body);
+        assert_eq!(connection.load(Relaxed), 0);
+    }
+}

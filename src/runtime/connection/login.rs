@@ -1,0 +1,39 @@
+//! Who uses a connection. Only requests contain a login, so the node has to remember it to act on a change of permissions.
+
+use std::sync::Arc;
+
+use crate::engine::acl::{AccessRules, OperationId, Session, Target};
+
+/// The most refusals that are remembered of a connection. The client has to repeat all of them anyway.
+const REFUSED: usize = 16;
+
+/// The users of a connection, and what was refused to them.
+#[derive(Clone, Debug, Default)]
+pub struct ConnectionLogin {
+    /// The last session of each user. SDKs have one user.
+    pub sessions: Vec<Session>,
+    /// What they were not allowed to do.
+    pub refused: Vec<(OperationId, Target)>,
+    /// Whether the client listens to documents.
+    pub listens: bool,
+    /// The rules at the first login, or at the last review. Earlier changes do not affect the connection.
+    pub rules: Option<Arc<AccessRules>>,
+}
+
+impl ConnectionLogin {
+    /// Records the session of a request.
+    pub fn record(&mut self, session: &Session) {
+        match self.sessions.iter_mut().find(|known| known.user == session.user) {
+            Some(known) => known.clone_from(session),
+            None => self.sessions.push(session.clone()),
+        }
+    }
+
+    /// Records a refusal.
+    pub fn refuse(&mut self, operation: OperationId, target: Target) {
+        let refused = (operation, target);
+        if self.refused.len() < REFUSED && !self.refused.contains(&refused) {
+            self.refused.push(refused);
+        }
+    }
+}

@@ -1,0 +1,199 @@
+//! The connections of clients: which clients are connected, which messages wait for them, and when they are disconnected.
+//!
+//! - When a connection ends, the node is told exactly once, and the transport is closed. The SDKs for Go and Python would not
+//!   notice otherwise.
+//! - Memory is bounded: for pushes that wait for a slow client, and for requests and responses in progress. A client that stays
+//!   too slow is disconnected.
+//! - Nothing here waits for a client.
+
+mod budget;
+mod fair;
+mod idle_ejector;
+mod listen;
+mod login;
+mod outbound;
+mod request_id;
+mod table;
+mod watches;
+mod xds_acks;
+
+use std::{
+    net::SocketAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
+
+use compact_str::CompactString;
+use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::Notify;
+
+pub use budget::{BudgetError, Reading, Reservation};
+pub use fair::{FairQueue, KeyedLock, Party, Quota, Share, Turn};
+pub use idle_ejector::Liveness;
+pub use listen::listen;
+pub use login::ConnectionLogin;
+pub(crate) use outbound::payload;
+pub use outbound::{Outbound, OutboundStream};
+pub use table::{ConnectionSettings, Connections, Limits, SetupError, Transport};
+pub use watches::{Watch, Watches};
+pub use xds_acks::{DiscoveryReader, DiscoveryReaders};
+
+use crate::model::{Attributes, ClientId, CloseReason, Tick};
+
+/// One accepted transport (a TCP connection). It identifies the client: all calls on it come from the same client.
+#[derive(Debug)]
+pub struct Connection {
+    id: ClientId,
+    peer: SocketAddr,
+    local: SocketAddr,
+    accepted: Tick,
+    last_active: AtomicU64,
+    /// Tick when the last unanswered probe was sent; 0 for none.
+    probed: AtomicU64,
+    /// The client opened a stream, so it will send a set-up.
+    stream_seen: AtomicBool,
+    /// The client sent an HTTP/1.1 request, so it will not send a set-up.
+    plain_http: AtomicBool,
+    /// The client uses xDS, so it will not send a set-up.
+    discovery: AtomicBool,
+    phase: Mutex<Phase>,
+    /// Notified when `phase` changes, and when the client answers the probe after a pause.
+    changed: Notify,
+    login: Mutex<ConnectionLogin>,
+    /// Bytes of requests and responses in progress.
+    reserved: Arc<AtomicUsize>,
+    reading: Reading,
+}
+
+#[derive(Debug)]
+enum Phase {
+    /// Not set up yet.
+    New,
+    /// Set up. Pushes are sent on this stream.
+    Registered { outbound: Arc<Outbound>, client: Attributes },
+    /// Closed. Requests are refused.
+    Closed(CloseReason),
+}
+
+impl Connection {
+    /// The id of the connection and of its client.
+    pub fn id(&self) -> &ClientId {
+        &self.id
+    }
+
+    /// Address of the client.
+    pub fn peer(&self) -> SocketAddr {
+        self.peer
+    }
+
+    /// Records that the client sent something.
+    pub fn touch(&self, now: Tick) {
+        self.last_active.store(now.0, Ordering::Relaxed);
+    }
+
+    /// Records that the client opened a stream.
+    fn stream_opened(&self) {
+        self.stream_seen.store(true, Ordering::Relaxed);
+    }
+
+    /// Records that the client uses the transport for plain HTTP.
+    pub fn set_plain_http(&self) {
+        self.plain_http.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether the client uses the transport for plain HTTP.
+    pub fn is_plain_http(&self) -> bool {
+        self.plain_http.load(Ordering::Relaxed)
+    }
+
+    /// Records that the client uses xDS.
+    pub fn set_discovery(&self) {
+        self.discovery.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether the client uses xDS.
+    pub fn is_discovery(&self) -> bool {
+        self.discovery.load(Ordering::Relaxed)
+    }
+
+    /// Whether the client has set up the connection.
+    pub fn is_registered(&self) -> bool {
+        matches!(*self.phase.lock(), Phase::Registered { .. })
+    }
+
+    /// Size limit for messages to this client, in bytes.
+    pub fn message_limit(&self) -> usize {
+        match &*self.phase.lock() {
+            Phase::Registered { client, .. } => client.message_limit(),
+            Phase::New | Phase::Closed(_) => Attributes::default().message_limit(),
+        }
+    }
+
+    /// The SDK of the client with its version, such as `Nacos-Java-Client:v2.5.1`. Empty before the set-up.
+    pub fn agent(&self) -> CompactString {
+        match &*self.phase.lock() {
+            Phase::Registered { client, .. } => client.agent.clone(),
+            Phase::New | Phase::Closed(_) => CompactString::default(),
+        }
+    }
+
+    /// Counts a message or a stream as unfinished, until the result is dropped.
+    pub fn begin_reading(&self) -> Reading {
+        self.reading.clone()
+    }
+
+    /// Who uses the connection.
+    pub fn login(&self) -> MutexGuard<'_, ConnectionLogin> {
+        self.login.lock()
+    }
+
+    /// Whether the connection is set up. Waits up to `hold` if a set-up may still arrive.
+    ///
+    /// The client sends the set-up on its stream and may send a request before the set-up has arrived. Nacos answers such a
+    /// request with error 301. After that, the Rust SDK waits a third of a second, and the C# SDK stays unhealthy forever.
+    pub async fn wait_registered(&self, now: Tick, hold: Duration) -> bool {
+        let expected = || {
+            let young = now.since(self.accepted) < hold.as_millis() as u64;
+            self.stream_seen.load(Ordering::Relaxed) || young
+        };
+        if self.is_registered() {
+            return true;
+        }
+        if !expected() {
+            return false;
+        }
+        let settled = async {
+            loop {
+                let changed = self.changed.notified();
+                match &*self.phase.lock() {
+                    Phase::Registered { .. } => return true,
+                    Phase::Closed(_) => return false,
+                    Phase::New => {}
+                }
+                changed.await;
+            }
+        };
+        tokio::time::timeout(hold, settled).await.unwrap_or(false)
+    }
+
+    /// Completes when this node closes the connection.
+    pub async fn closing(&self) -> CloseReason {
+        loop {
+            let changed = self.changed.notified();
+            if let Phase::Closed(reason) = *self.phase.lock() {
+                return reason;
+            }
+            changed.await;
+        }
+    }
+
+    fn outbound(&self) -> Option<Arc<Outbound>> {
+        match &*self.phase.lock() {
+            Phase::Registered { outbound, .. } => Some(outbound.clone()),
+            Phase::New | Phase::Closed(_) => None,
+        }
+    }
+}

@@ -1,0 +1,449 @@
+//! The table of connections, with all operations that open, use or close a connection.
+
+use std::{
+    collections::HashMap,
+    net::{IpAddr, SocketAddr},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use parking_lot::{Mutex, RwLock};
+use thiserror::Error;
+use tokio::sync::Notify;
+use tonic::Status;
+
+use crate::{
+    engine::{
+        node::{Input, NodeError, Reply},
+        push::StreamPush,
+    },
+    model::{Attributes, ClientId, CloseReason, DocumentKey, Millis, ServiceKey, Tick},
+    runtime::{
+        Runtime,
+        connection::{
+            BudgetError, Connection, DiscoveryReaders, Liveness, Outbound, Party, Phase, Reservation, Watches,
+            budget::Budget,
+            idle_ejector::{Verdict, judge},
+            request_id,
+        },
+        metrics::names,
+    },
+    wire,
+};
+
+/// Limits for the number of connections. `None` for no limit.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Limits {
+    /// For all connections (Nacos control rule `countLimit`).
+    pub total: Option<usize>,
+    /// For the connections from one IP address.
+    pub per_ip: Option<usize>,
+}
+
+/// Settings of client connections.
+#[derive(Clone, Copy, Debug)]
+pub struct ConnectionSettings {
+    /// When silent clients are probed and disconnected.
+    pub liveness: Liveness,
+    /// Limits for the number of connections.
+    pub limits: Limits,
+    /// How long a request waits for the set-up of its connection.
+    pub setup_hold: Duration,
+    /// A gRPC connection that is not set up within this time is closed.
+    pub setup_deadline: Duration,
+    /// Bytes of pushes that may wait for one client. A client with more is disconnected.
+    pub push_budget: usize,
+    /// Bytes of requests and responses that may be in progress on one connection.
+    pub connection_budget: usize,
+    /// Bytes of requests and responses that may be in progress on all connections.
+    pub node_budget: usize,
+    /// Limit for the metadata of one instance, in bytes (keys and values).
+    pub metadata: usize,
+}
+
+/// Why the set-up of a connection was refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+pub enum SetupError {
+    /// The node has too many connections.
+    #[error("this node has reached its limit of {0} connections")]
+    Total(usize),
+    /// The IP address has too many connections.
+    #[error("this IP address has reached its limit of {0} connections")]
+    PerIp(usize),
+    /// The connection was closed already.
+    #[error("the connection is closed")]
+    Closed,
+}
+
+/// All connections of the node that are set up.
+pub struct Connections {
+    runtime: Arc<Runtime>,
+    settings: ConnectionSettings,
+    table: RwLock<Table>,
+    /// Number of request ids used so far for messages other than pushes.
+    numbered: AtomicU64,
+    /// The request id of the last probe of all clients, and when it was sent.
+    probe_of_all: Mutex<Option<(u64, Tick)>>,
+    /// Budget for requests and responses in progress on all connections.
+    budget: Budget,
+    document_watches: Arc<Watches<DocumentKey>>,
+    service_watches: Arc<Watches<Arc<ServiceKey>>>,
+    discovery_readers: Arc<DiscoveryReaders>,
+}
+
+#[derive(Default)]
+struct Table {
+    connections: HashMap<ClientId, Arc<Connection>>,
+    per_ip: HashMap<IpAddr, usize>,
+}
+
+/// Owned by the task that serves the transport. Dropping it ends the connection.
+pub struct Transport {
+    connections: Arc<Connections>,
+    connection: Arc<Connection>,
+}
+
+impl Drop for Transport {
+    fn drop(&mut self) {
+        // The reader of its stream notices the end of a connection that is set up, and knows why it ended.
+        if !self.connection.is_registered() {
+            self.connections.close(&self.connection, CloseReason::TransportEnded);
+        }
+    }
+}
+
+impl Transport {
+    /// The connection on this transport.
+    pub fn connection(&self) -> &Arc<Connection> {
+        &self.connection
+    }
+}
+
+impl Connections {
+    /// An empty table.
+    pub fn new(runtime: Arc<Runtime>, settings: ConnectionSettings) -> Arc<Self> {
+        let budget = Budget::new(settings.connection_budget, settings.node_budget);
+        Arc::new(Self {
+            runtime,
+            settings,
+            table: RwLock::default(),
+            numbered: AtomicU64::new(0),
+            probe_of_all: Mutex::default(),
+            budget,
+            document_watches: Arc::default(),
+            service_watches: Arc::default(),
+            discovery_readers: Arc::default(),
+        })
+    }
+
+    /// The node.
+    pub fn runtime(&self) -> &Arc<Runtime> {
+        &self.runtime
+    }
+
+    /// The settings.
+    pub fn settings(&self) -> &ConnectionSettings {
+        &self.settings
+    }
+
+    /// Who waits until a service changes. They are told only while [`Reader::watch_services`](crate::engine::node::Reader) is used.
+    pub fn service_watches(&self) -> &Arc<Watches<Arc<ServiceKey>>> {
+        &self.service_watches
+    }
+
+    /// What the clients of xDS streams have acknowledged.
+    pub fn discovery_readers(&self) -> &Arc<DiscoveryReaders> {
+        &self.discovery_readers
+    }
+
+    /// Who waits until a document changes.
+    pub fn document_watches(&self) -> &Arc<Watches<DocumentKey>> {
+        &self.document_watches
+    }
+
+    /// The number of connections that are set up.
+    pub fn len(&self) -> usize {
+        self.table.read().connections.len()
+    }
+
+    /// Whether no connection is set up.
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// Creates the connection for a new transport.
+    pub fn accept(self: &Arc<Self>, peer: SocketAddr, local: SocketAddr) -> Transport {
+        let now = self.runtime.clock().now();
+        let connection = Connection {
+            id: ClientId::connection(now.wall, peer),
+            peer,
+            local,
+            accepted: now.tick,
+            last_active: AtomicU64::new(now.tick.0),
+            probed: AtomicU64::new(0),
+            stream_seen: AtomicBool::new(false),
+            plain_http: AtomicBool::new(false),
+            discovery: AtomicBool::new(false),
+            phase: Mutex::new(Phase::New),
+            changed: Notify::new(),
+            login: Mutex::default(),
+            reserved: Arc::default(),
+            reading: Default::default(),
+        };
+        Transport { connections: self.clone(), connection: Arc::new(connection) }
+    }
+
+    /// Lets the reservation of a request or a response grow to `bytes`. After an error it is empty.
+    pub fn reserve(
+        &self,
+        reservation: &mut Reservation,
+        connection: &Connection,
+        party: impl FnOnce() -> Party,
+        bytes: usize,
+    ) -> Result<(), BudgetError> {
+        self.budget.grow(reservation, &connection.reserved, party, bytes)
+    }
+
+    /// Sets up the connection. Pushes are sent to `outbound` from now on. If the client sends a second set-up, nothing changes:
+    /// pushes stay on the first stream.
+    pub fn register(
+        &self,
+        connection: &Arc<Connection>,
+        client: Attributes,
+        outbound: &Arc<Outbound>,
+    ) -> Result<(), SetupError> {
+        let mut phase = connection.phase.lock();
+        match *phase {
+            Phase::New => {}
+            Phase::Registered { .. } => return Ok(()),
+            Phase::Closed(_) => return Err(SetupError::Closed),
+        }
+        self.table.write().admit(connection, &self.settings.limits)?;
+        let connected = self.runtime.handle(Input::Connect(connection.id.clone(), client.clone()));
+        debug_assert!(connected.is_ok(), "the node never refuses a connect");
+        connection.touch(self.runtime.clock().tick());
+        tracing::debug!(connection = %connection.id, version = client.agent.as_str(), "connected");
+        *phase = Phase::Registered { outbound: outbound.clone(), client };
+        drop(phase);
+        connection.changed.notify_waiters();
+        Ok(())
+    }
+
+    /// The sending half of a new stream.
+    pub fn outbound(&self, connection: &Connection) -> Arc<Outbound> {
+        connection.stream_opened();
+        Outbound::new(connection.local.ip(), self.settings.push_budget)
+    }
+
+    /// Closes a connection: the node removes the client, the stream ends, and the transport is closed. Further calls do nothing.
+    pub fn close(&self, connection: &Connection, reason: CloseReason) {
+        let before = {
+            let mut phase = connection.phase.lock();
+            if matches!(*phase, Phase::Closed(_)) {
+                return;
+            }
+            std::mem::replace(&mut *phase, Phase::Closed(reason))
+        };
+        if matches!(before, Phase::Registered { .. }) || reason != CloseReason::TransportEnded {
+            // Plain HTTP connections are not counted.
+            ::metrics::counter!(names::DISCONNECTIONS, "reason" => reason.name()).increment(1);
+        }
+        if let Phase::Registered { outbound, client } = before {
+            self.table.write().remove(connection);
+            let gone = self.runtime.handle(Input::Disconnect(connection.id.clone(), reason));
+            debug_assert!(gone.is_ok(), "the node never refuses a disconnect");
+            // After an error SDKs reconnect at once. The Python SDK ignores a stream that ends without an error, and the C# SDK
+            // fails after an error.
+            let orderly = client.agent.starts_with("Nacos-CSharp-Client");
+            outbound.end((!orderly).then(|| Status::unavailable("connection closed by server")));
+            tracing::debug!(connection = %connection.id, reason = reason.name(), "disconnected");
+        }
+        connection.changed.notify_waiters();
+    }
+
+    /// Queues a push for its connection. If the connection is closed, the node has already removed the client.
+    pub fn deliver(&self, push: StreamPush) {
+        let connection = self.table.read().connections.get(push.client()).cloned();
+        let Some(connection) = connection else { return };
+        let Some(outbound) = connection.outbound() else {
+            return;
+        };
+        if outbound.push(push).is_err() {
+            tracing::warn!(connection = %connection.id, budget = self.settings.push_budget,
+                "disconnected a client that is too slow: more pushes wait for it than `push_connection_bytes` allows");
+            self.close(&connection, CloseReason::TooSlow);
+        }
+    }
+
+    /// Handles a response that the client sent on its stream. It shows that the client is alive, and it may be the ack of a push.
+    pub fn acked(&self, connection: &Connection, request_id: Option<u64>, success: bool) -> Result<Reply, NodeError> {
+        connection.touch(self.runtime.clock().tick());
+        let push = match request_id {
+            None => None,
+            Some(id) => match request_id::push_of(id) {
+                Some(number) => Some(number),
+                None => {
+                    let probe = self.probe_of_all.lock().filter(|(probe, _)| *probe == id);
+                    let Some((_, sent)) = probe else { return Ok(Reply::Acked(None)) };
+                    let reply = self.runtime.handle(Input::ProbeAnswered { client: connection.id.clone(), sent });
+                    connection.changed.notify_waiters();
+                    return reply;
+                }
+            },
+        };
+        self.runtime.handle(Input::Acked { client: connection.id.clone(), push, success })
+    }
+
+    /// Changes what the client of a connection publishes. After a pause of the node this waits until the client has answered a
+    /// probe. A client that does not answer is disconnected.
+    pub async fn write(&self, connection: &Connection, mut input: Input) -> Result<Reply, NodeError> {
+        loop {
+            let changed = connection.changed.notified();
+            match self.runtime.handle(input)? {
+                Reply::InDoubt(write) => input = Input::Write(*write),
+                reply => return Ok(reply),
+            }
+            let patience = Duration::from_millis(self.settings.liveness.probe_timeout);
+            if Box::pin(tokio::time::timeout(patience, changed)).await.is_err() {
+                self.close(connection, CloseReason::Silent);
+            }
+        }
+    }
+
+    /// Asks a client to connect to another node. False if there is no such connection.
+    pub fn reset(&self, id: &ClientId, target: Option<(&str, &str)>) -> bool {
+        let connection = self.table.read().connections.get(id).cloned();
+        let Some((connection, outbound)) = connection.and_then(|it| it.outbound().map(|outbound| (it, outbound)))
+        else {
+            return false;
+        };
+        let body = wire::connect_reset(self.next_request_id(), target, connection.id.as_str());
+        self.send(&connection, &outbound, "ConnectResetRequest", body);
+        true
+    }
+
+    /// Asks clients to connect to another node until only `count` connections are left.
+    pub fn reset_surplus(&self, count: usize, target: Option<(&str, &str)>) {
+        for (id, _) in self.list().iter().skip(count) {
+            self.reset(id, target);
+        }
+    }
+
+    /// The ids of all connections, with the version that each client sent.
+    pub fn list(&self) -> Vec<(ClientId, String)> {
+        let all = self.all();
+        let version = |connection: &Connection| match &*connection.phase.lock() {
+            Phase::Registered { client, .. } => client.agent.to_string(),
+            Phase::New | Phase::Closed(_) => String::new(),
+        };
+        all.iter().map(|connection| (connection.id.clone(), version(connection))).collect()
+    }
+
+    /// All connections that are set up.
+    pub fn all(&self) -> Vec<Arc<Connection>> {
+        self.table.read().connections.values().cloned().collect()
+    }
+
+    /// Probes idle clients and disconnects silent ones. Never completes.
+    pub async fn detect(self: Arc<Self>) {
+        loop {
+            let now = self.runtime.clock().tick();
+            let next = self.scan(now).unwrap_or(Tick(u64::MAX)).min(now + self.settings.liveness.scan);
+            self.runtime.clock().sleep_until(Some(next)).await;
+        }
+    }
+
+    /// Checks all connections once. Returns the earliest tick at which a probe times out.
+    fn scan(&self, now: Tick) -> Option<Tick> {
+        let all = self.all();
+        let mut next: Option<Tick> = None;
+        for connection in all {
+            let last_active = Tick(connection.last_active.load(Ordering::Relaxed));
+            let probed = Some(Tick(connection.probed.load(Ordering::Relaxed))).filter(|probed| *probed > Tick(0));
+            match judge(now, last_active, probed, &self.settings.liveness) {
+                Verdict::Alive => {}
+                Verdict::Wait(until) => next = Some(next.map_or(until, |next| next.min(until))),
+                Verdict::Probe => {
+                    connection.probed.store(now.0.max(1), Ordering::Relaxed);
+                    let until = now + self.settings.liveness.probe_timeout;
+                    next = Some(next.map_or(until, |next| next.min(until)));
+                    self.probe(&connection, self.next_request_id());
+                }
+                Verdict::Close => {
+                    tracing::info!(connection = %connection.id, "disconnected a silent client that did not respond to a probe");
+                    self.close(&connection, CloseReason::Silent);
+                }
+            }
+        }
+        next
+    }
+
+    /// Probes all clients. The node is told of each answer.
+    pub fn probe_all(&self) {
+        let id = self.next_request_id();
+        *self.probe_of_all.lock() = Some((id, self.runtime.clock().tick()));
+        self.all().iter().for_each(|connection| self.probe(connection, id));
+    }
+
+    fn probe(&self, connection: &Connection, request_id: u64) {
+        if let Some(outbound) = connection.outbound() {
+            self.send(connection, &outbound, "ClientDetectionRequest", wire::client_detection(request_id));
+        }
+    }
+
+    /// Closes all connections in `slices` groups, with a pause after each group, so that the clients do not all reconnect to
+    /// other nodes at the same moment.
+    pub async fn drain(&self, slices: usize, pause: Duration) {
+        let all: Vec<Arc<Connection>> = self.table.read().connections.values().cloned().collect();
+        for slice in all.chunks(all.len().div_ceil(slices.max(1)).max(1)) {
+            for connection in slice {
+                self.close(connection, CloseReason::ShuttingDown);
+            }
+            tokio::time::sleep(pause).await;
+        }
+    }
+
+    fn send(&self, connection: &Connection, outbound: &Outbound, kind: &'static str, body: wire::Body) {
+        if outbound.send(kind, body).is_err() {
+            self.close(connection, CloseReason::TooSlow);
+        }
+    }
+
+    fn next_request_id(&self) -> u64 {
+        request_id::of_other(self.numbered.fetch_add(1, Ordering::Relaxed))
+    }
+
+    /// The tick at which a gRPC connection is closed if it is not set up.
+    pub fn setup_deadline(&self, connection: &Connection) -> Tick {
+        connection.accepted + self.settings.setup_deadline.as_millis() as Millis
+    }
+}
+
+impl Table {
+    fn admit(&mut self, connection: &Arc<Connection>, limits: &Limits) -> Result<(), SetupError> {
+        if let Some(total) = limits.total.filter(|total| self.connections.len() >= *total) {
+            return Err(SetupError::Total(total));
+        }
+        let from_here = self.per_ip.entry(connection.peer.ip()).or_default();
+        if let Some(per_ip) = limits.per_ip.filter(|per_ip| *from_here >= *per_ip) {
+            return Err(SetupError::PerIp(per_ip));
+        }
+        *from_here += 1;
+        self.connections.insert(connection.id.clone(), connection.clone());
+        Ok(())
+    }
+
+    fn remove(&mut self, connection: &Connection) {
+        self.connections.remove(&connection.id);
+        let ip = connection.peer.ip();
+        if let Some(count) = self.per_ip.get_mut(&ip) {
+            *count -= 1;
+            if *count == 0 {
+                self.per_ip.remove(&ip);
+            }
+        }
+    }
+}

@@ -1,0 +1,441 @@
+//! Stores what clients publish, so that lists are not empty after all nodes restarted.
+//!
+//! The file also has new publications of other nodes' clients. Otherwise a publication that just changed its owner could be in
+//! no file.
+//!
+//! The file is a journal. Every few seconds the changes are appended, so the cost depends on the changes and not on the size of
+//! the registry. A record has a length and a CRC-32 (4 bytes each, big endian), and numbered publications as `wire::peer`
+//! encodes them. A later publication replaces an earlier one with the same number. When more than half of the file is outdated,
+//! a new file replaces it. This also happens after a failed write, because the file may then be incomplete.
+
+use std::{
+    collections::BTreeMap,
+    fs::{self, File},
+    io::{self, BufRead, BufReader, ErrorKind, Read, Write},
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+use thiserror::Error;
+use tokio::time::Instant;
+
+use crate::{
+    engine::{
+        distro::ToKeep,
+        node::{Input, Reply},
+    },
+    model::{Millis, PublicationState},
+    runtime::{DataDir, Runtime, durable},
+    wire::peer::{Phase, StatesError, append_state, begin_states, decode_states},
+};
+
+/// Interval for writing changes.
+const PERIOD: Duration = Duration::from_secs(5);
+/// After a failed write, the next try comes after this many times the duration of the write. It writes a whole new file, which
+/// may take long.
+const RETRY: u32 = 10;
+/// Fewer outdated bytes than this do not cause a new file.
+const SMALL: u64 = 64 * 1024;
+/// Length of the header of a record, in bytes.
+const HEAD: usize = 8;
+
+/// Why the file cannot be read or written. The node can run without it.
+#[derive(Debug, Error)]
+pub enum PublicationsFileError {
+    /// The disk reports an error.
+    #[error("cannot access the publications file {path}: {cause}")]
+    Io {
+        /// The file.
+        path: PathBuf,
+        /// The error of the system.
+        cause: io::Error,
+    },
+    /// The checksum is wrong.
+    #[error(
+        "the publications file {path} is damaged; the node starts without it, and clients register again by themselves"
+    )]
+    Damaged {
+        /// The file.
+        path: PathBuf,
+    },
+    /// The content is not in a known format.
+    #[error("the publications file {path} has an unknown format: {cause}")]
+    Unknown {
+        /// The file.
+        path: PathBuf,
+        /// What is wrong.
+        cause: StatesError,
+    },
+    /// The task that writes the file panicked.
+    #[error("writing the publications file failed: {0}")]
+    Task(#[from] tokio::task::JoinError),
+}
+
+/// The publications file of a data directory.
+#[derive(Debug)]
+pub(super) struct PublicationsFile {
+    path: PathBuf,
+    /// `None` before the first write and after a failed one. The next write then creates a new file.
+    journal: Mutex<Option<Journal>>,
+}
+
+/// The open file.
+#[derive(Debug)]
+struct Journal {
+    file: File,
+    bytes: u64,
+    /// Bytes of the publications that are not outdated.
+    live: u64,
+    /// The length of each current publication in bytes, by its number.
+    lengths: Vec<u32>,
+}
+
+impl PublicationsFile {
+    pub(super) fn new(dir: &Path) -> Self {
+        Self { path: dir.join("publications"), journal: Mutex::default() }
+    }
+
+    /// Returns the time of the last write, and the current publications. An incomplete record at the end is ignored.
+    fn load(&self) -> Result<(Millis, Vec<PublicationState>), PublicationsFileError> {
+        let path = || self.path.clone();
+        let mut file = match File::open(&self.path) {
+            Ok(file) => BufReader::new(file),
+            Err(cause) if cause.kind() == ErrorKind::NotFound => return Ok((0, Vec::new())),
+            Err(cause) => return Err(PublicationsFileError::Io { path: path(), cause }),
+        };
+        let (mut last, mut states) = (0, BTreeMap::new());
+        loop {
+            let record = match read_record(&mut file) {
+                Ok(Some(record)) => record,
+                Ok(None) => break,
+                Err(cause) if cause.kind() == ErrorKind::UnexpectedEof => {
+                    tracing::warn!(path = %self.path.display(), "the last record of the publications file is incomplete and ignored");
+                    break;
+                }
+                Err(cause) if cause.kind() == ErrorKind::InvalidData => {
+                    return Err(PublicationsFileError::Damaged { path: path() });
+                }
+                Err(cause) => return Err(PublicationsFileError::Io { path: path(), cause }),
+            };
+            let (at, entries) =
+                decode_states(&record).map_err(|cause| PublicationsFileError::Unknown { path: path(), cause })?;
+            last = at;
+            for (number, state) in entries {
+                match state {
+                    Some(state) => states.insert(number, state),
+                    None => states.remove(&number),
+                };
+            }
+        }
+        Ok((last, states.into_values().collect()))
+    }
+
+    /// Appends the changes that `read` returns. They are on disk when this returns. `read` gets `true` if it must return all
+    /// publications.
+    fn store(&self, read: impl FnMut(bool) -> ToKeep) -> Result<(), PublicationsFileError> {
+        // After a failure the journal stays `None`.
+        let mut open = self.journal.lock();
+        let current = open.take().filter(|journal| journal.bytes <= 2 * journal.live + SMALL);
+        let stored = match current {
+            Some(mut journal) => journal.write(false, read).map(|()| journal),
+            None => self.store_anew(read),
+        };
+        *open = Some(stored.map_err(|cause| PublicationsFileError::Io { path: self.path.clone(), cause })?);
+        Ok(())
+    }
+
+    fn store_anew(&self, read: impl FnMut(bool) -> ToKeep) -> io::Result<Journal> {
+        let beside = durable::beside(&self.path);
+        let mut journal = Journal { file: File::create(&beside)?, bytes: 0, live: 0, lengths: Vec::new() };
+        let written = journal.write(true, read).and_then(|()| durable::move_to(&beside, &self.path));
+        if written.is_err() {
+            // The disk may be full. If the file cannot be removed, the next try overwrites it.
+            let _ = fs::remove_file(&beside);
+        }
+        written.map(|()| journal)
+    }
+}
+
+impl Journal {
+    fn write(&mut self, mut all: bool, mut read: impl FnMut(bool) -> ToKeep) -> io::Result<()> {
+        loop {
+            let some = read(all);
+            self.append(&some)?;
+            if !some.more {
+                return self.file.sync_data();
+            }
+            all = false;
+        }
+    }
+
+    fn append(&mut self, some: &ToKeep) -> io::Result<()> {
+        let mut record = vec![0; HEAD];
+        begin_states(some.at, &mut record);
+        for (number, state) in &some.entries {
+            let number = *number as usize;
+            if self.lengths.len() <= number {
+                self.lengths.resize(number + 1, 0);
+            }
+            let before = std::mem::take(&mut self.lengths[number]);
+            if state.is_none() && before == 0 {
+                continue;
+            }
+            let start = record.len();
+            append_state(number as u32, state.as_ref(), &mut record);
+            if state.is_some() {
+                self.lengths[number] = (record.len() - start) as u32;
+            }
+            self.live = self.live - u64::from(before) + u64::from(self.lengths[number]);
+        }
+        let length = (record.len() - HEAD) as u32;
+        record[..4].copy_from_slice(&length.to_be_bytes());
+        let crc = crc32fast::hash(&record[HEAD..]);
+        record[4..HEAD].copy_from_slice(&crc.to_be_bytes());
+        self.bytes += record.len() as u64;
+        self.file.write_all(&record)
+    }
+}
+
+/// Reads the next record, `None` at the end. The error is `UnexpectedEof` if the last record is incomplete, and `InvalidData`
+/// if another record is damaged.
+fn read_record(file: &mut impl BufRead) -> io::Result<Option<Vec<u8>>> {
+    if file.fill_buf()?.is_empty() {
+        return Ok(None);
+    }
+    let (mut length, mut crc, mut record) = ([0; 4], [0; 4], Vec::new());
+    file.read_exact(&mut length)?;
+    file.read_exact(&mut crc)?;
+    let length = u32::from_be_bytes(length);
+    file.by_ref().take(length.into()).read_to_end(&mut record)?;
+    if length > 0 && record.len() == length as usize && crc32fast::hash(&record) == u32::from_be_bytes(crc) {
+        return Ok(Some(record));
+    }
+    // After a power cut the file may end with zeros.
+    Err(if length == 0 || file.fill_buf()?.is_empty() { ErrorKind::UnexpectedEof } else { ErrorKind::InvalidData }
+        .into())
+}
+
+impl DataDir {
+    /// Reads the publications that an earlier run stored, and the hybrid time of its last write. Empty if there is no file.
+    pub fn load_publications(&self) -> Result<(Millis, Vec<PublicationState>), PublicationsFileError> {
+        self.entries.load()
+    }
+}
+
+impl Runtime {
+    /// Stores the publications when the node has loaded, and then writes the changes every few seconds. Call it after the
+    /// publications of the last run were restored, because it overwrites them. Never completes.
+    pub async fn keep_publications(self: Arc<Self>, data: Arc<DataDir>) {
+        let mut stored = None;
+        // While the node loads, the file of the last run must stay. `self` holds the sender, so this cannot fail.
+        let _ = self.cluster_changes().wait_for(|cluster| cluster.phase != Phase::Loading).await;
+        loop {
+            // Read these before the publications, so that a change in between is stored next time.
+            let (stats, cluster) = (self.stats(), self.cluster());
+            let changes = (stats.changes.iter().sum::<u64>() + stats.distro.claimed, cluster);
+            let (began, mut pause) = (Instant::now(), PERIOD);
+            if stored.as_ref() != Some(&changes) {
+                match self.store_publications_now(&data).await {
+                    Ok(()) => stored = Some(changes),
+                    Err(error) => {
+                        tracing::warn!(%error, "cannot store publications; they would be lost if all nodes restarted");
+                        (stored, pause) = (None, PERIOD.max(began.elapsed() * RETRY));
+                    }
+                }
+            }
+            tokio::time::sleep(pause).await;
+        }
+    }
+
+    /// Writes all changes of the publications. They are on disk when this completes.
+    pub async fn store_publications_now(self: &Arc<Self>, data: &Arc<DataDir>) -> Result<(), PublicationsFileError> {
+        let (runtime, data) = (self.clone(), data.clone());
+        let read = move |all| match runtime.handle(Input::Keep { all }) {
+            Ok(Reply::ToKeep(some)) => some,
+            _ => ToKeep::default(),
+        };
+        tokio::task::spawn_blocking(move || data.entries.store(read)).await?
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+    use crate::{
+        engine::node::{Membership, WriteOperation},
+        model::{
+            Attributes, ClientId, HybridTime, Incarnation, Instance, NodeId, PublicationId, Published, ServiceKey,
+            SteadyTime, Version,
+        },
+    };
+
+    fn state(port: u16) -> PublicationState {
+        let (node, service) = (NodeId(7), ServiceKey::new("", "", "orders").expect("legal"));
+        PublicationState {
+            id: PublicationId { client: ClientId::address("10.0.0.1", port), service: Arc::new(service) },
+            version: Version { time: SteadyTime(HybridTime::at(5).0), heard: HybridTime::at(5), node },
+            owner: Incarnation { node, since: 3 },
+            lease: None,
+            attributes: Attributes::default(),
+            publication: None,
+            ended: None,
+            successor: None,
+        }
+    }
+
+    /// A function that returns publications with these numbers. Without a port the publication is removed.
+    fn changes(at: Millis, entries: &[(u32, Option<u16>)]) -> impl FnMut(bool) -> ToKeep {
+        let entries: Vec<_> = entries.iter().map(|(number, port)| (*number, port.map(state))).collect();
+        move |_| ToKeep { at, entries: entries.clone(), more: false }
+    }
+
+    fn bytes(file: &PublicationsFile) -> Vec<u8> {
+        fs::read(&file.path).expect("reads")
+    }
+
+    #[test]
+    fn the_last_entry_with_a_number_counts() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let file = PublicationsFile::new(dir.path());
+        assert_eq!(file.load().expect("none yet"), (0, vec![]));
+        file.store(changes(7, &[(0, Some(1)), (1, Some(2)), (2, Some(3))])).expect("stores");
+        assert_eq!(file.load().expect("loads"), (7, vec![state(1), state(2), state(3)]));
+        file.store(changes(8, &[(1, None), (2, Some(4)), (9, None)])).expect("stores");
+        assert_eq!(file.load().expect("loads"), (8, vec![state(1), state(4)]));
+    }
+
+    #[test]
+    fn a_file_that_was_cut_off_has_a_readable_beginning_and_other_damage_is_noticed() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let file = PublicationsFile::new(dir.path());
+        file.store(changes(7, &[(0, Some(1))])).expect("stores");
+        let first = bytes(&file).len();
+        file.store(changes(8, &[(1, Some(2))])).expect("stores");
+        let whole = bytes(&file);
+        for at in 0..whole.len() {
+            fs::write(&file.path, &whole[..at]).expect("writes");
+            let beginning = if at < first { (0, vec![]) } else { (7, vec![state(1)]) };
+            assert_eq!(file.load().expect("a beginning"), beginning, "cut off at {at}");
+            let mut flipped = whole.clone();
+            flipped[at] ^= 0x10;
+            fs::write(&file.path, flipped).expect("writes");
+            match file.load() {
+                Ok(loaded) => assert_eq!(loaded, beginning, "byte {at}"),
+                Err(error) => assert!(matches!(error, PublicationsFileError::Damaged { .. }), "byte {at}: {error}"),
+            }
+        }
+        // A file system may add zeros after a power cut.
+        fs::write(&file.path, [&whole[..], &[0; 100]].concat()).expect("writes");
+        assert_eq!(file.load().expect("loads"), (8, vec![state(1), state(2)]));
+    }
+
+    #[test]
+    fn another_version_is_told_from_damage() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let file = PublicationsFile::new(dir.path());
+        let later = [9, 1, 2, 3];
+        let bytes = [&4_u32.to_be_bytes()[..], &crc32fast::hash(&later).to_be_bytes(), &later].concat();
+        fs::write(&file.path, bytes).expect("writes");
+        let error = file.load().expect_err("unknown");
+        assert!(error.to_string().contains("version 9 is not known"), "{error}");
+    }
+
+    #[test]
+    fn a_fresh_file_is_written_when_most_is_outdated_and_after_a_failure() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let file = PublicationsFile::new(dir.path());
+        let (anew, at) = (Cell::new(0), Cell::new(0));
+        let attributes = Attributes { app: "a".repeat(SMALL as usize / 8).into(), ..Attributes::default() };
+        let long = PublicationState { attributes, ..state(1) };
+        let read = |all| {
+            anew.set(anew.get() + u32::from(all));
+            at.set(at.get() + 1);
+            ToKeep { at: at.get(), entries: vec![(0, Some(long.clone()))], more: false }
+        };
+        let loads = |at| assert_eq!(file.load().expect("loads"), (at, vec![long.clone()]));
+        let mut longest = 0;
+        while anew.get() < 3 {
+            file.store(read).expect("stores");
+            longest = longest.max(bytes(&file).len() as u64);
+            loads(at.get());
+        }
+        assert!((SMALL..2 * SMALL).contains(&longest), "{longest}");
+
+        let (stored, in_the_way) = (at.get(), durable::beside(&file.path));
+        file.journal.lock().as_mut().expect("open").file = File::open(&file.path).expect("opens to read only");
+        file.store(read).expect_err("cannot be written");
+        fs::create_dir(&in_the_way).expect("makes a directory");
+        file.store(read).expect_err("no file can be made beside the old one");
+        loads(stored);
+        fs::remove_dir(in_the_way).expect("removes it");
+        file.store(read).expect("stores");
+        loads(at.get());
+        assert_eq!(anew.get(), 4);
+    }
+
+    struct Kept {
+        _dir: tempfile::TempDir,
+        data: Arc<DataDir>,
+        runtime: Arc<Runtime>,
+    }
+
+    impl Kept {
+        fn start() -> Self {
+            let dir = tempfile::tempdir().expect("a directory");
+            let data = Arc::new(DataDir::open(dir.path()).expect("usable"));
+            let settings = crate::runtime::tests::SETTINGS;
+            let runtime = Runtime::start(settings, Membership::alone(NodeId(1), "n1:8848"), &data).expect("starts");
+            Self { _dir: dir, data, runtime }
+        }
+
+        fn register(&self, number: u16) {
+            let client = ClientId::connection(number.into(), ([10, 0, 0, 1], 80).into());
+            self.runtime.handle(Input::Connect(client.clone(), Attributes::default())).expect("connects");
+            let service = ServiceKey::new("", "", "orders").expect("legal");
+            let instance = Instance { ip: "10.0.0.1".into(), port: number, ..Instance::default() };
+            let content = Published::One(instance);
+            self.runtime.handle(Input::write(client, service, WriteOperation::Register(content))).expect("registers");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_node_stores_what_it_owns_when_something_changed() {
+        let kept = Kept::start();
+        let keeping = tokio::spawn(kept.runtime.clone().keep_publications(kept.data.clone()));
+        let file = &kept.data.entries;
+        let length = async || {
+            tokio::time::sleep(PERIOD * 2).await;
+            assert!(!keeping.is_finished());
+            bytes(file).len()
+        };
+        let empty = length().await;
+        assert_eq!(length().await, empty, "nothing changed");
+        kept.register(1);
+        let one = length().await;
+        assert!(one > empty);
+        assert_eq!(length().await, one, "nothing changed");
+        assert_eq!(file.load().expect("loads").1.len(), 1);
+    }
+
+    #[tokio::test]
+    async fn one_change_writes_as_much_whatever_there_is() {
+        let kept = Kept::start();
+        let mut number = 0;
+        let mut one_more = async |others: u16| {
+            (0..others).for_each(|one| kept.register(number + one));
+            number += others + 1;
+            kept.runtime.store_publications_now(&kept.data).await.expect("stores");
+            let before = bytes(&kept.data.entries).len();
+            kept.register(number - 1);
+            kept.runtime.store_publications_now(&kept.data).await.expect("stores");
+            bytes(&kept.data.entries).len() - before
+        };
+        let (few, many) = (one_more(1_000).await, one_more(20_000).await);
+        assert!(few > 0 && many.abs_diff(few) <= 16, "{few} bytes beside 1,000 publications, {many} beside 21,000");
+        assert_eq!(kept.data.load_publications().expect("loads").1.len(), 21_002);
+    }
+}

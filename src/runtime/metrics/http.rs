@@ -1,0 +1,125 @@
+//! Counts and times HTTP requests, by operation, API version and class of status, and also by path, method and status.
+//!
+//! A label combination appears after its first request. Clients cannot create new label values.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, OnceLock},
+};
+
+use metrics::{Counter, counter};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::runtime::metrics::{names, timer::Timer};
+
+/// The classes of status codes. `none` means that there was no response.
+const CLASSES: [&str; 5] = ["2xx", "3xx", "4xx", "5xx", "none"];
+const NONE: usize = CLASSES.len() - 1;
+/// Methods that are counted on their own.
+const METHODS: [&str; 7] = ["GET", "POST", "PUT", "DELETE", "PATCH", "HEAD", "OPTIONS"];
+/// The label for unknown paths and methods.
+pub const UNKNOWN: &str = "UNKNOWN";
+
+/// Path, method and status of a request. The status is 0 if there was no response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Exchange {
+    /// The path of the route, with the names of its parameters in braces.
+    pub(super) path: &'static str,
+    pub(super) method: &'static str,
+    pub(super) status: u16,
+}
+
+/// The durations of requests.
+pub(super) type Exchanges = Arc<Mutex<BTreeMap<Exchange, Timer>>>;
+
+/// Counts the requests to one operation at one path.
+#[derive(Clone)]
+pub struct HttpCounter(Arc<Series>);
+
+struct Series {
+    operation: &'static str,
+    generation: &'static str,
+    path: &'static str,
+    classes: [OnceLock<Counter>; CLASSES.len()],
+    exchanges: Exchanges,
+}
+
+/// A request in progress. It is counted once when it is dropped: with its status, or without one if there was no response.
+pub struct Counting<'a> {
+    series: &'a Series,
+    method: &'static str,
+    since: Instant,
+    status: u16,
+}
+
+impl HttpCounter {
+    pub(super) fn new(
+        operation: &'static str,
+        generation: &'static str,
+        path: &'static str,
+        exchanges: Exchanges,
+    ) -> Self {
+        Self(Arc::new(Series { operation, generation, path, classes: Default::default(), exchanges }))
+    }
+
+    /// Starts to measure a request with this method.
+    pub fn begin(&self, method: &str) -> Counting<'_> {
+        let method = METHODS.into_iter().find(|known| *known == method).unwrap_or(UNKNOWN);
+        Counting { series: &self.0, method, since: Instant::now(), status: 0 }
+    }
+}
+
+impl Counting<'_> {
+    /// Ends the request with this status.
+    pub fn answered(mut self, status: u16) {
+        self.status = status;
+    }
+}
+
+impl Drop for Counting<'_> {
+    fn drop(&mut self) {
+        let Series { operation, generation, path, classes, exchanges } = self.series;
+        let class = usize::from(self.status / 100).checked_sub(2).unwrap_or(NONE).min(NONE);
+        let counter = classes[class].get_or_init(|| {
+            let status = CLASSES[class];
+            counter!(names::HTTP_REQUESTS, "operation" => *operation, "generation" => *generation, "status" => status)
+        });
+        counter.increment(1);
+        let now = Instant::now();
+        let exchange = Exchange { path, method: self.method, status: self.status };
+        let mut exchanges = exchanges.lock();
+        exchanges.entry(exchange).or_insert_with(|| Timer::new(now)).record(now, now.duration_since(self.since));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn class(end: impl FnOnce(Counting<'_>)) -> Vec<usize> {
+        let counter = HttpCounter::new("test", "v1", "/test", Exchanges::default());
+        end(counter.begin("GET"));
+        (0..CLASSES.len()).filter(|class| counter.0.classes[*class].get().is_some()).collect()
+    }
+
+    #[test]
+    fn a_request_is_counted_once_by_its_status() {
+        for (status, expected) in [(200, "2xx"), (301, "3xx"), (404, "4xx"), (501, "5xx"), (700, "none")] {
+            let found = class(|request| request.answered(status));
+            assert_eq!(found.iter().map(|class| CLASSES[*class]).collect::<Vec<_>>(), [expected], "{status}");
+        }
+        assert_eq!(class(|request| drop::<Counting<'_>>(request)), [NONE]);
+    }
+
+    #[test]
+    fn unknown_methods_are_counted_together() {
+        let exchanges = Exchanges::default();
+        let counter = HttpCounter::new("test", "v1", "/test", exchanges.clone());
+        for method in ["GET", "BREW", "get", "WHEN"] {
+            counter.begin(method).answered(200);
+        }
+        let seen: Vec<_> = exchanges.lock().iter().map(|(key, timer)| (key.method, timer.all().count)).collect();
+        assert_eq!(seen, [("GET", 1), (UNKNOWN, 3)]);
+    }
+}

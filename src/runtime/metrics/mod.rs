@@ -1,0 +1,230 @@
+//! Metrics in the format of Prometheus.
+//!
+//! This module owns the recorder. The core only counts in plain numbers, which are read when the metrics are requested. Clients
+//! cannot create new label values.
+
+mod cluster;
+mod http;
+mod machine;
+mod nacos;
+pub mod names;
+mod timer;
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use metrics::{Counter, Histogram, counter, gauge, histogram};
+use metrics_exporter_prometheus::{BuildError, Matcher, PrometheusBuilder, PrometheusHandle};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+pub use http::{Counting, HttpCounter, UNKNOWN};
+pub use machine::Usage;
+
+use crate::{
+    engine::{membership::Cluster, node::Stats, registry::Change},
+    runtime::metrics::{http::Exchanges, machine::Machine, timer::Timer},
+    wire::RequestType,
+};
+
+/// Buckets for the push delay, in seconds. A push usually takes milliseconds, and a retried one takes seconds.
+const PUSH_DELAY_BUCKETS: [f64; 14] = [0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0, 30.0];
+
+/// Buckets for the delay of health checks, in seconds. A node that has time begins them within milliseconds.
+const CHECK_DELAY_BUCKETS: [f64; 7] = [0.002, 0.01, 0.05, 0.1, 0.5, 1.0, 2.5];
+
+/// Buckets for the duration of proposals, in seconds. SDKs give up after 3 s.
+const PROPOSAL_BUCKETS: [f64; 11] = [0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.5];
+
+/// The result of a unary request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RequestResult {
+    /// Successful.
+    Ok,
+    /// An error in the response type of the request.
+    Refused,
+    /// An `ErrorResponse`.
+    Error,
+}
+
+/// The recorder, with the metrics that are updated at each request.
+pub struct Metrics {
+    prometheus: PrometheusHandle,
+    push_delay: Histogram,
+    requests: Vec<[Counter; 3]>,
+    machine: Machine,
+    /// Durations of HTTP requests.
+    exchanges: Exchanges,
+    /// Durations of unary requests, by type and error code.
+    calls: Mutex<BTreeMap<(&'static str, i32), Timer>>,
+    /// Delays of pushes.
+    pushes: Mutex<Timer>,
+}
+
+/// Request types with their own metrics. All others are counted as `other`, because clients choose their names.
+const TYPES: [RequestType; 12] = [
+    RequestType::ServerCheck,
+    RequestType::HealthCheck,
+    RequestType::Instance,
+    RequestType::BatchInstance,
+    RequestType::PersistentInstance,
+    RequestType::ServiceQuery,
+    RequestType::ServiceList,
+    RequestType::SubscribeService,
+    RequestType::ConfigQuery,
+    RequestType::ConfigPublish,
+    RequestType::ConfigRemove,
+    RequestType::ConfigBatchListen,
+];
+
+impl Metrics {
+    /// Installs the recorder of this process. Later calls return the same one, for tests that start several nodes.
+    pub fn install() -> Result<Arc<Self>, BuildError> {
+        static INSTALLED: std::sync::Mutex<Option<PrometheusHandle>> = std::sync::Mutex::new(None);
+        let mut installed = INSTALLED.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let prometheus = match &*installed {
+            Some(handle) => handle.clone(),
+            None => {
+                let handle = PrometheusBuilder::new()
+                    .set_buckets_for_metric(Matcher::Full(names::PUSH_DELAY.into()), &PUSH_DELAY_BUCKETS)?
+                    .set_buckets_for_metric(Matcher::Full(names::CHECK_DELAY.into()), &CHECK_DELAY_BUCKETS)?
+                    .set_buckets_for_metric(Matcher::Full(names::PROPOSAL_DELAY.into()), &PROPOSAL_BUCKETS)?
+                    .install_recorder()?;
+                describe();
+                installed.insert(handle).clone()
+            }
+        };
+        let series = |kind: &'static str| {
+            ["ok", "refused", "error"].map(|result| counter!(names::REQUESTS, "type" => kind, "result" => result))
+        };
+        let requests = TYPES.iter().map(|kind| series(kind.name())).chain([series("other")]).collect();
+        Ok(Arc::new(Self {
+            prometheus,
+            push_delay: histogram!(names::PUSH_DELAY),
+            requests,
+            machine: Machine::new(),
+            exchanges: Exchanges::default(),
+            // These start at zero, because a dashboard that adds them to HTTP requests would show nothing without them.
+            calls: Mutex::new(TYPES.map(|kind| ((kind.name(), 0), Timer::new(Instant::now()))).into()),
+            pushes: Mutex::new(Timer::new(Instant::now())),
+        }))
+    }
+
+    /// Counts a unary request that arrived at `since`. `code` is the error code of the response, or 0.
+    pub fn request(&self, kind: Option<RequestType>, outcome: RequestResult, code: i32, since: Instant) {
+        let row = TYPES.iter().position(|known| Some(*known) == kind).unwrap_or(TYPES.len());
+        self.requests[row][outcome as usize].increment(1);
+        let (class, now) = (kind.map_or(UNKNOWN, RequestType::name), Instant::now());
+        let mut calls = self.calls.lock();
+        calls.entry((class, code)).or_insert_with(|| Timer::new(now)).record(now, now.duration_since(since));
+    }
+
+    /// The counter for requests to an operation in one API version (`generation`). `path` is the path of the route without the
+    /// context path, with the names of its parameters in braces.
+    pub fn http(&self, operation: &'static str, generation: &'static str, path: &'static str) -> HttpCounter {
+        HttpCounter::new(operation, generation, path, self.exchanges.clone())
+    }
+
+    /// Records the time from a change to the ack of a subscriber.
+    pub fn push_delay(&self, millis: u64) {
+        self.push_delay.record(millis as f64 / 1_000.0);
+        self.pushes.lock().record(Instant::now(), Duration::from_millis(millis));
+    }
+
+    /// The current load of the machine.
+    pub fn usage(&self) -> Usage {
+        self.machine.usage()
+    }
+
+    /// All metrics, in the text format of Prometheus.
+    pub fn render(&self, stats: &Stats, cluster: &Cluster, connections: usize) -> String {
+        publish(stats, connections);
+        cluster::publish(stats, cluster);
+        self.prometheus.render()
+    }
+
+    /// When the certificates of this node expire, since 1970, by who checks them: `clients` or `nodes`.
+    pub fn certificate_expiries(&self) -> Vec<(&'static str, Duration)> {
+        let page = self.prometheus.render();
+        let expiry = |users: &'static str| {
+            let start = format!("{}{{users=\"{users}\"}} ", names::CERTIFICATE_EXPIRY);
+            let value = page.lines().find_map(|line| line.strip_prefix(&start))?.parse().ok()?;
+            Some((users, Duration::try_from_secs_f64(value).ok()?))
+        };
+        ["clients", "nodes"].into_iter().filter_map(expiry).collect()
+    }
+
+    /// Metrics with the names of a Nacos server. `leads` says whether this node is the Raft leader.
+    pub fn render_as_nacos(&self, stats: &Stats, connections: usize, leads: bool) -> String {
+        nacos::render(self, stats, connections, leads)
+    }
+
+    /// Call this every few seconds. Otherwise the recorded histograms use more and more memory.
+    pub fn upkeep(&self) {
+        self.prometheus.run_upkeep();
+    }
+}
+
+fn describe() {
+    for (name, kind, help) in names::ALL {
+        match kind {
+            names::MetricKind::Counter => metrics::describe_counter!(name, help),
+            names::MetricKind::Gauge => metrics::describe_gauge!(name, help),
+            names::MetricKind::Histogram => metrics::describe_histogram!(name, help),
+        }
+    }
+}
+
+fn publish(stats: &Stats, connections: usize) {
+    let size = stats.size;
+    let gauges = [
+        (names::CONNECTIONS, connections),
+        (names::CLIENTS, size.clients),
+        (names::SERVICES, size.services),
+        (names::INSTANCES, size.instances),
+        (names::SUBSCRIBERS, size.subscribers),
+        (names::DOCUMENTS, stats.documents),
+        (names::DOCUMENT_BYTES, stats.document_bytes),
+        (names::LISTENERS, size.listeners),
+        (names::ENCODED_BYTES, size.encoded_bytes),
+        (names::PUSH_PENDING, stats.pending_pushes),
+        (names::BEATING, stats.health.beating),
+        (names::CHECKED, stats.checks.instances),
+        (names::LARGE_LISTS, stats.pushes.large_lists),
+    ];
+    for (name, value) in gauges {
+        gauge!(name).set(value as f64);
+    }
+    gauge!(names::LOCK_HOLD).set(stats.longest_hold as f64 / 1e6);
+    let pushes = stats.pushes;
+    let results = [
+        ("sent", pushes.sent),
+        ("acked", pushes.acked),
+        ("refused", pushes.refused),
+        ("timed_out", pushes.timed_out),
+        ("unchanged", pushes.unchanged),
+        ("oversized", pushes.oversized),
+    ];
+    for (result, value) in results {
+        counter!(names::PUSHES, "result" => result).absolute(value);
+    }
+    let checks = stats.checks;
+    let results = [
+        ("passed", checks.passed),
+        ("failed", checks.failed),
+        ("unknown", checks.unknown),
+        ("lost", checks.lost),
+        ("skipped", checks.skipped),
+    ];
+    for (result, value) in results {
+        counter!(names::CHECKS, "result" => result).absolute(value);
+    }
+    for (to, value) in [("unhealthy", checks.unhealthy), ("healthy", checks.recovered)] {
+        counter!(names::CHECK_CHANGES, "to" => to).absolute(value);
+    }
+    for (to, value) in [("unhealthy", stats.health.unhealthy), ("removed", stats.health.removed)] {
+        counter!(names::EXPIRED, "to" => to).absolute(value);
+    }
+    for (kind, value) in Change::KINDS.into_iter().zip(stats.changes) {
+        counter!(names::CHANGES, "change" => kind).absolute(value);
+    }
+}

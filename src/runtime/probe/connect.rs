@@ -1,0 +1,84 @@
+//! Opens connections for checks.
+//!
+//! All of them are closed with a reset. Otherwise each would occupy a local port for a minute after its end, and thousands of
+//! checks a second would use up all ports.
+
+use std::{
+    io,
+    net::{IpAddr, SocketAddr, ToSocketAddrs},
+    sync::Arc,
+};
+
+use tokio::{
+    net::{TcpSocket, TcpStream},
+    sync::Semaphore,
+    time::{Instant, timeout_at},
+};
+
+use crate::runtime::probe::error::ProbeError;
+
+/// The IP address of an instance. None if it has a host name.
+pub(super) fn ip(host: &str) -> Option<IpAddr> {
+    host.trim_matches(['[', ']']).parse().ok()
+}
+
+/// The addresses of an instance. None if a host name was not found until `deadline`.
+pub(super) async fn addresses(
+    host: &str,
+    port: u16,
+    lookups: Arc<Semaphore>,
+    deadline: Instant,
+) -> Result<Option<Vec<SocketAddr>>, ProbeError> {
+    if let Some(ip) = ip(host) {
+        return Ok(Some(vec![SocketAddr::new(ip, port)]));
+    }
+    let Ok(Ok(permit)) = timeout_at(deadline, lookups.acquire_owned()).await else {
+        return Err(ProbeError::Node("too many host names are looked up".to_owned()));
+    };
+    let name = host.to_owned();
+    // The permit is held until the thread ends, which may be long after the deadline.
+    let lookup = tokio::task::spawn_blocking(move || {
+        let _permit = permit;
+        (name.as_str(), port).to_socket_addrs().map(Vec::from_iter)
+    });
+    match timeout_at(deadline, lookup).await {
+        Err(_) => Ok(None),
+        Ok(Err(panic)) => Err(ProbeError::Node(panic.to_string())),
+        Ok(Ok(Ok(addresses))) => Ok(Some(addresses)),
+        Ok(Ok(Err(error))) => Err(lookup_error(&error)),
+    }
+}
+
+/// Whether the name does not exist, or this node cannot ask. The standard library only has a text for that.
+fn lookup_error(error: &io::Error) -> ProbeError {
+    let text = error.to_string();
+    if text.contains("Temporary failure") || text.contains("Try again") {
+        ProbeError::Node(text)
+    } else {
+        ProbeError::soft("lookup: the host name does not exist")
+    }
+}
+
+/// Connects to the first address that accepts. `bare` is for connections that are only opened.
+pub(super) async fn first(addresses: &[SocketAddr], bare: bool) -> Result<TcpStream, ProbeError> {
+    let mut last = ProbeError::soft("lookup: the host name has no address");
+    for address in addresses {
+        match open(*address, bare).await {
+            Ok(stream) => return Ok(stream),
+            Err(error) => last = ProbeError::of("connect", &error),
+        }
+    }
+    Err(last)
+}
+
+async fn open(address: SocketAddr, bare: bool) -> io::Result<TcpStream> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+    socket.set_zero_linger()?;
+    #[cfg(target_os = "linux")]
+    if bare {
+        // The last packet of the handshake waits, and the reset replaces it. So the program of the instance never sees the
+        // connection, and neither logs it nor counts it as a failed one.
+        rustix::net::sockopt::set_tcp_quickack(&socket, false)?;
+    }
+    socket.connect(address).await
+}

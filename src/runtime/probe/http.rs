@@ -1,0 +1,74 @@
+//! HTTP checks: one GET, of which only the status counts.
+
+use compact_str::format_compact;
+use http_body_util::Empty;
+use hyper::{
+    Request,
+    body::Bytes,
+    client::conn::http1,
+    header::{CONNECTION, HOST, HeaderName, HeaderValue, USER_AGENT},
+};
+use hyper_util::rt::TokioIo;
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use tokio::net::TcpStream;
+
+use crate::{model::Probe, runtime::probe::error::ProbeError};
+
+/// What must be encoded in a path with a query. A `%` stays, because the path may be encoded already.
+const ILLEGAL: &AsciiSet =
+    &CONTROLS.add(b' ').add(b'"').add(b'#').add(b'<').add(b'>').add(b'`').add(b'{').add(b'}').add(b'|');
+
+/// The request of a check. `headers` are `name:value`, joined by `|`.
+pub(super) fn request(probe: &Probe, path: &str, headers: &str) -> Result<Request<Empty<Bytes>>, ProbeError> {
+    let illegal = |_| ProbeError::Node(format!("{path} is no path of a URL"));
+    let encoded = utf8_percent_encode(path, ILLEGAL).to_string();
+    let host = if probe.ip.contains(':') { format_compact!("[{}]", probe.ip) } else { probe.ip.clone() };
+    let mut request = Request::get(if path.is_empty() { "/" } else { &encoded })
+        .header(HOST, format!("{host}:{}", probe.port))
+        .header(USER_AGENT, concat!("roster/", env!("CARGO_PKG_VERSION")))
+        .header(CONNECTION, "close")
+        .body(Empty::new())
+        .map_err(illegal)?;
+    // The API of Nacos takes any text. What is no header is left out.
+    for (name, value) in headers.split('|').filter_map(parse_header) {
+        request.headers_mut().insert(name, value);
+    }
+    Ok(request)
+}
+
+/// Reads a header `name:value`. None if it has another form.
+pub fn parse_header(text: &str) -> Option<(HeaderName, HeaderValue)> {
+    let (name, value) = text.split_once(':')?;
+    Some((HeaderName::from_bytes(name.trim().as_bytes()).ok()?, HeaderValue::from_str(value.trim()).ok()?))
+}
+
+/// Sends the request and compares the status. Redirects are not followed.
+pub(super) async fn exchange(
+    stream: TcpStream,
+    request: Request<Empty<Bytes>>,
+    expected: u16,
+) -> Result<(), ProbeError> {
+    let what = format_compact!("GET {}", request.uri());
+    let failed = |error: hyper::Error| match error.is_parse() {
+        true => ProbeError::certain(format_compact!("{what}: no HTTP response")),
+        false => ProbeError::soft(format_compact!("{what}: connection closed")),
+    };
+    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(&failed)?;
+    let answer = sender.send_request(request);
+    tokio::pin!(answer, connection);
+    let mut is_open = true;
+    let response = loop {
+        tokio::select! {
+            biased;
+            response = &mut answer => break response.map_err(&failed)?,
+            // The response may be there although the connection has ended.
+            _ = &mut connection, if is_open => is_open = false,
+        }
+    };
+    match response.status().as_u16() {
+        status if status == expected => Ok(()),
+        // As in Nacos, an instance that is busy or redirects may work the next time.
+        status @ (302 | 503) => Err(ProbeError::soft(format_compact!("{what}: status {status}"))),
+        status => Err(ProbeError::certain(format_compact!("{what}: status {status}"))),
+    }
+}

@@ -1,0 +1,262 @@
+//! MySQL checks: a login, and a query if there is one.
+//!
+//! A server counts connections that end without a login, and after a hundred of them it refuses the whole machine. So a check
+//! without a user also tries to log in. That the server refuses this login shows that it works.
+//!
+//! `mysql_common` knows the packets and the passwords. Here is only what a check needs of the conversation.
+
+use compact_str::format_compact;
+use mysql_common::{
+    auth::plugins::{AuthProc, ChallengeResponsePlugin, Context},
+    constants::CapabilityFlags,
+    io::ParseBuf,
+    packets::{AuthPlugin, AuthSwitchRequest, ErrPacket, HandshakePacket, HandshakeResponse},
+    proto::{MyDeserialize, MySerialize},
+};
+use thiserror::Error;
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::TcpStream,
+};
+
+use crate::runtime::probe::error::ProbeError;
+
+/// The longest packet that is read.
+const PACKET_BYTES: usize = 64 * 1024;
+/// The most packets of a result that are read.
+const PACKETS: usize = 1_000;
+/// The most steps of a login.
+const LOGIN_STEPS: usize = 8;
+
+/// The user of checks that have none.
+const NOBODY: &str = "roster-check";
+
+const OK: u8 = 0x00;
+const MORE: u8 = 0x01;
+const END: u8 = 0xfe;
+const ERROR: u8 = 0xff;
+const QUIT: u8 = 0x01;
+const QUERY: u8 = 0x03;
+
+/// Who logs in, and what is asked then.
+pub(super) struct Login<'a> {
+    pub(super) user: &'a str,
+    pub(super) password: &'a str,
+    pub(super) command: &'a str,
+}
+
+/// A connection to a server, with the number of its next packet.
+struct Conversation {
+    stream: TcpStream,
+    next: u8,
+}
+
+fn failed(error: &std::io::Error) -> ProbeError {
+    ProbeError::of("MySQL", error)
+}
+
+fn unreadable<E>(_: E) -> ProbeError {
+    ProbeError::certain("MySQL: the server does not speak the MySQL protocol")
+}
+
+/// The error that a server sends. Before the greeting it has another form.
+fn refused(packet: &[u8], greeted: bool) -> ProbeError {
+    let form = if greeted { CapabilityFlags::CLIENT_PROTOCOL_41 } else { CapabilityFlags::empty() };
+    let Ok(error) = ErrPacket::deserialize(form, &mut ParseBuf(packet)) else { return unreadable(()) };
+    match &error {
+        ErrPacket::Error(error) => {
+            let text = format_compact!("MySQL: {} ({})", error.message_str(), error.error_code());
+            // A server with too many connections may accept the next one.
+            if greeted { ProbeError::certain(text) } else { ProbeError::soft(text) }
+        }
+        ErrPacket::Progress(_) => unreadable(()),
+    }
+}
+
+impl Conversation {
+    async fn read(&mut self) -> Result<Vec<u8>, ProbeError> {
+        let mut head = [0; 4];
+        self.stream.read_exact(&mut head).await.map_err(|error| failed(&error))?;
+        let [a, b, c, number] = head;
+        let length = u32::from_le_bytes([a, b, c, 0]) as usize;
+        if length == 0 || length > PACKET_BYTES {
+            return Err(unreadable(()));
+        }
+        self.next = number.wrapping_add(1);
+        let mut packet = vec![0; length];
+        self.stream.read_exact(&mut packet).await.map_err(|error| failed(&error))?;
+        Ok(packet)
+    }
+
+    async fn write(&mut self, content: &[u8]) -> Result<(), ProbeError> {
+        let mut packet = (content.len() as u32).to_le_bytes().to_vec();
+        packet[3] = self.next;
+        packet.extend_from_slice(content);
+        self.stream.write_all(&packet).await.map_err(|error| failed(&error))
+    }
+
+    async fn command(&mut self, code: u8, text: &str) -> Result<(), ProbeError> {
+        self.next = 0;
+        self.write(&[&[code], text.as_bytes()].concat()).await
+    }
+}
+
+/// Reads the greeting, logs in and sends the command. Without a login the server works if it refuses a user that it does not know.
+pub(super) async fn greet(stream: TcpStream, login: Option<Login<'_>>) -> Result<(), ProbeError> {
+    let mut server = Conversation { stream, next: 0 };
+    let greeting = server.read().await?;
+    if greeting[0] == ERROR {
+        return Err(refused(&greeting, false));
+    }
+    let greeting = HandshakePacket::deserialize((), &mut ParseBuf(&greeting)).map_err(unreadable)?;
+    let Some(login) = login else {
+        let nobody = Login { user: NOBODY, password: "", command: "" };
+        return match log_in(&mut server, &greeting, &nobody).await {
+            // The login method is missing here.
+            Ok(()) | Err(LoginError::Denied(_) | LoginError::Other(ProbeError::Node(_))) => Ok(()),
+            Err(LoginError::Other(error)) => Err(error),
+        };
+    };
+    log_in(&mut server, &greeting, &login).await?;
+    if !login.command.trim().is_empty() {
+        query(&mut server, login.command).await?;
+    }
+    // Whether the server reads this does not matter any more.
+    let _ = server.command(QUIT, "").await;
+    Ok(())
+}
+
+/// What a login method needs to know.
+struct Secret<'a> {
+    password: &'a str,
+    scramble: &'a [u8],
+}
+
+impl Context for Secret<'_> {
+    fn pass(&self) -> &[u8] {
+        self.password.as_bytes()
+    }
+
+    fn is_ipc_transport(&self) -> bool {
+        false
+    }
+
+    fn is_tls_transport(&self) -> bool {
+        false
+    }
+
+    fn scramble(&self) -> &[u8] {
+        self.scramble
+    }
+
+    fn server_key_pem(&self) -> Option<&[u8]> {
+        None
+    }
+}
+
+/// A login method. The connection is not encrypted, so there is none that sends the password itself.
+fn method(plugin: &AuthPlugin<'_>) -> Result<AuthProc, ProbeError> {
+    let known = AuthProc::init(plugin).ok().filter(|_| *plugin != AuthPlugin::MysqlClearPassword);
+    known.ok_or_else(|| unsupported(plugin))
+}
+
+/// The server may be fine, so this is no result.
+fn unsupported(plugin: &AuthPlugin<'_>) -> ProbeError {
+    let name = String::from_utf8_lossy(plugin.as_bytes());
+    ProbeError::Node(format!("MySQL: health checks do not have the login method {name} of this user"))
+}
+
+/// Why a login failed.
+#[derive(Debug, Error)]
+enum LoginError {
+    /// The server does not know the user, or the password is wrong.
+    #[error(transparent)]
+    Denied(ProbeError),
+    /// The login did not come to an end.
+    #[error(transparent)]
+    Other(#[from] ProbeError),
+}
+
+impl From<LoginError> for ProbeError {
+    fn from(error: LoginError) -> Self {
+        match error {
+            LoginError::Denied(error) | LoginError::Other(error) => error,
+        }
+    }
+}
+
+async fn log_in(
+    server: &mut Conversation,
+    greeting: &HandshakePacket<'_>,
+    login: &Login<'_>,
+) -> Result<(), LoginError> {
+    let mut plugin = greeting.auth_plugin().unwrap_or(AuthPlugin::MysqlNativePassword).into_owned();
+    let mut scramble = greeting.nonce();
+    let mut method = method(&plugin)?;
+    let answer = |method: &mut AuthProc, plugin: &AuthPlugin<'_>, scramble: &[u8], challenge: &[u8]| {
+        let answered = method.run(Secret { password: login.password, scramble }, challenge);
+        answered.map(|answer| answer.data().map(<[u8]>::to_vec)).map_err(|_| unsupported(plugin))
+    };
+    let proof = answer(&mut method, &plugin, &scramble, &scramble)?.unwrap_or_default();
+    let flags = greeting.capabilities()
+        & (CapabilityFlags::CLIENT_PROTOCOL_41
+            | CapabilityFlags::CLIENT_SECURE_CONNECTION
+            | CapabilityFlags::CLIENT_PLUGIN_AUTH);
+    let version = greeting.server_version_parsed().unwrap_or((8, 0, 0));
+    let (user, database) = (Some(login.user.as_bytes()), None::<&[u8]>);
+    let response =
+        HandshakeResponse::new(Some(proof), version, user, database, Some(plugin.borrow()), flags, None, 1 << 24);
+    let mut bytes = Vec::new();
+    response.serialize(&mut bytes);
+    server.write(&bytes).await?;
+    for _ in 0..LOGIN_STEPS {
+        let packet = server.read().await?;
+        let next = match &packet[..] {
+            [OK, ..] => return Ok(()),
+            // The class 28 of SQL states is for logins.
+            [ERROR, _, _, b'#', b'2', b'8', ..] => return Err(LoginError::Denied(refused(&packet, true))),
+            [ERROR, ..] => return Err(refused(&packet, true).into()),
+            [END, ..] => {
+                let other = AuthSwitchRequest::deserialize((), &mut ParseBuf(&packet)).map_err(unreadable)?;
+                (plugin, scramble) = (other.auth_plugin().into_owned(), other.plugin_data().to_vec());
+                method = self::method(&plugin)?;
+                // The server waits for a packet, even if there is no password.
+                Some(answer(&mut method, &plugin, &scramble, &scramble)?.unwrap_or_default())
+            }
+            [MORE, challenge @ ..] => answer(&mut method, &plugin, &scramble, challenge)?,
+            _ => return Err(unreadable(()).into()),
+        };
+        if let Some(next) = next {
+            server.write(&next).await?;
+        }
+    }
+    Err(unreadable(()).into())
+}
+
+/// Sends a query and reads its result. As in Nacos, a query for `read_only` fails if the server is read-only.
+async fn query(server: &mut Conversation, command: &str) -> Result<(), ProbeError> {
+    server.command(QUERY, command).await?;
+    let first = server.read().await?;
+    match first[0] {
+        OK => return Ok(()),
+        ERROR => return Err(refused(&first, true)),
+        _ => {}
+    }
+    let (mut ends, asks) = (0, command.to_ascii_lowercase().contains("read_only"));
+    for _ in 0..PACKETS {
+        let packet = server.read().await?;
+        match packet[0] {
+            ERROR => return Err(refused(&packet, true)),
+            // One behind the names of the columns, and one behind the rows.
+            END if packet.len() < 9 => ends += 1,
+            _ if ends == 1 && asks && (packet.ends_with(b"\x02ON") || packet.ends_with(b"\x011")) => {
+                return Err(ProbeError::certain("MySQL: the server is read-only"));
+            }
+            _ => {}
+        }
+        if ends == 2 {
+            return Ok(());
+        }
+    }
+    Ok(())
+}

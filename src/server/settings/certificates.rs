@@ -1,0 +1,128 @@
+//! Settings for certificates: a directory with the files of this node, and the files for connections between nodes.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
+
+use crate::{runtime::tls::TlsFiles, server::settings::tls::GivenFiles};
+
+/// The files for this node that `roster cert` created.
+pub(super) struct NodeFiles {
+    pub(super) certificate: PathBuf,
+    pub(super) key: PathBuf,
+    pub(super) ca: PathBuf,
+}
+
+impl NodeFiles {
+    /// Finds them in a directory. An error says what is wrong with it.
+    pub(super) fn find(dir: &Path) -> Result<Self, String> {
+        let unreadable = |cause| format!("cannot read {}: {cause}", dir.display());
+        let mut keys = Vec::new();
+        for entry in fs::read_dir(dir).map_err(unreadable)? {
+            let path = entry.map_err(unreadable)?.path();
+            if path.extension().is_some_and(|extension| extension == "key") && path != dir.join("ca.key") {
+                keys.push(path);
+            }
+        }
+        match <[PathBuf; 1]>::try_from(keys) {
+            Ok([key]) => Ok(Self { certificate: key.with_extension("pem"), key, ca: dir.join("ca.pem") }),
+            Err(none) if none.is_empty() => Err(format!(
+                "{} has no key of a node; `roster cert` creates NAME.key, NAME.pem and ca.pem, which belong there",
+                dir.display()
+            )),
+            Err(_) => Err(format!(
+                "{} has the keys of several nodes; leave only the files of this node and ca.pem there",
+                dir.display()
+            )),
+        }
+    }
+}
+
+/// The files for connections between nodes, or `None` if there are none. An error names the missing setting.
+pub(super) fn peer_files(given: GivenFiles) -> Result<Option<TlsFiles>, (&'static str, String)> {
+    let needs = |setting, missing: &str| Err((setting, format!("needs {missing}; `roster cert` creates all files")));
+    match (given.certificate, given.key, given.client_ca) {
+        (None, None, None) => Ok(None),
+        (Some(certificate), Some(key), Some(ca)) => Ok(Some(TlsFiles { certificate, key, client_ca: Some(ca) })),
+        (Some(_), None, _) => needs("peer_certificate", "peer_key, the file with its private key"),
+        (Some(_), _, None) => needs("peer_certificate", "peer_ca, the file with the CA of all nodes"),
+        (None, Some(_), _) => needs("peer_key", "peer_certificate, the file with the certificate"),
+        (None, None, Some(_)) => needs("peer_ca", "peer_certificate and peer_key, the certificate of this node"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::server::settings::{ConfigError, RawSettings, ServerSettings};
+
+    #[test]
+    fn a_directory_has_the_files_of_one_node() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let create = |name: &str| fs::write(dir.path().join(name), "").expect("written");
+        let problem = || NodeFiles::find(dir.path()).map(|_| ()).expect_err("unusable");
+        ["ca.pem", "ca.key", "n1.pem"].into_iter().for_each(create);
+        assert!(problem().contains("has no key of a node"), "{}", problem());
+        create("n1.key");
+        let files = NodeFiles::find(dir.path()).expect("complete");
+        let expected = ["n1.pem", "n1.key", "ca.pem"].map(|name| dir.path().join(name));
+        assert_eq!([files.certificate, files.key, files.ca], expected);
+        create("n2.key");
+        assert!(problem().contains("the keys of several nodes"), "{}", problem());
+        let missing = NodeFiles::find(&dir.path().join("missing")).map(|_| ()).expect_err("unusable");
+        assert!(missing.contains("cannot read"), "{missing}");
+    }
+
+    #[test]
+    fn nodes_on_different_machines_need_a_secret_or_certificates() {
+        let load = |host: &str, peers: &str, join: &str, secret: &str| -> Result<ServerSettings, ConfigError> {
+            let (host, peers, join) = (host.parse().ok(), peers.parse().ok(), join.parse().ok());
+            RawSettings { host, peers, join, peer_secret: secret.parse().ok(), ..RawSettings::default() }.load(None)
+        };
+        for (peers, join) in [("n1:1,n2:1", ""), ("", "n1:1")] {
+            let error = load("0.0.0.0", peers, join, "").expect_err("open").to_string();
+            assert!(error.contains("setting `host` from the flag --host") && error.contains("roster cert"), "{error}");
+            assert!(load("0.0.0.0", peers, join, "hush").is_ok() && load("127.0.0.1", peers, join, "").is_ok());
+        }
+        assert!(load("0.0.0.0", "", "", "").is_ok(), "a single node");
+    }
+
+    #[test]
+    fn a_directory_replaces_the_other_settings() {
+        let dir = tempfile::tempdir().expect("a directory");
+        fs::write(dir.path().join("n1.key"), "").expect("written");
+        let path = |file: &Path| file.to_string_lossy().parse().ok();
+        let given = RawSettings {
+            certificates: path(dir.path()),
+            host: "0.0.0.0".parse().ok(),
+            join: "n1:1".parse().ok(),
+            ..RawSettings::default()
+        };
+        let settings = given.clone().load(None).expect("protected");
+        let (certificate, key) = (dir.path().join("n1.pem"), dir.path().join("n1.key"));
+        let ca = dir.path().join("ca.pem");
+        let files = |client_ca| TlsFiles { certificate: certificate.clone(), key: key.clone(), client_ca };
+        assert_eq!(settings.tls.expect("for clients").files, files(None));
+        assert_eq!(settings.cluster.tls, Some(files(Some(ca))));
+
+        let other = RawSettings { tls_certificate: path(Path::new("a")), tls_key: path(Path::new("b")), ..given };
+        let settings = other.load(None).expect("protected");
+        assert_eq!(settings.tls.expect("for clients").files.key, Path::new("b"));
+        assert_eq!(settings.cluster.tls.expect("for nodes").key, key);
+    }
+
+    #[test]
+    fn nodes_need_all_three_files_or_none() {
+        let wrong = |given: &str| {
+            let file = |name: &str| given.split(' ').any(|given| given == name).then(|| PathBuf::from(name));
+            let files = GivenFiles { certificate: file("certificate"), key: file("key"), client_ca: file("ca") };
+            peer_files(files).map(|files| files.is_some()).map_err(|(setting, _)| setting)
+        };
+        assert_eq!((wrong(""), wrong("certificate key ca")), (Ok(false), Ok(true)));
+        for given in ["certificate", "certificate key", "certificate ca"] {
+            assert_eq!(wrong(given), Err("peer_certificate"));
+        }
+        assert_eq!((wrong("key"), wrong("key ca"), wrong("ca")), (Err("peer_key"), Err("peer_key"), Err("peer_ca")));
+    }
+}

@@ -1,0 +1,239 @@
+//! Settings of the cluster: its members, its name and its secret, and how they are written.
+
+use std::{fmt, marker::PhantomData, net::IpAddr, str::FromStr};
+
+use serde::{Deserialize, Deserializer, de};
+use thiserror::Error;
+use toml::Value;
+
+use crate::{
+    model::{HostPort, NodeId},
+    runtime::tls::TlsFiles,
+    server::settings::PEER_OFFSET,
+};
+
+/// The cluster that this node belongs to, as it was configured.
+#[derive(Clone, Debug)]
+pub struct ClusterSettings {
+    /// Main addresses of all nodes of a new cluster, including this one. Empty for a single node.
+    pub peers: Vec<HostPort>,
+    /// Main addresses of members of the running cluster that this node joins. Empty if it joins none.
+    pub join: Vec<HostPort>,
+    /// Main address of this node, as it is written in `peers` and as other nodes reach it.
+    pub advertise: Option<HostPort>,
+    /// Name of the cluster. Nodes with another cluster name are refused.
+    pub name: String,
+    /// The shared secret. Nodes that do not know it are refused.
+    pub secret: Option<Secret>,
+    /// The certificate of this node for other nodes, its key, and the CA of all nodes. Then the nodes use TLS.
+    pub tls: Option<TlsFiles>,
+    /// Members whose cluster port is reached through another address. Only tests set this.
+    pub routes: Vec<Route>,
+}
+
+impl ClusterSettings {
+    /// Whether other nodes must prove that they belong to the cluster.
+    pub fn is_protected(&self) -> bool {
+        self.secret.is_some() || self.tls.is_some()
+    }
+
+    /// Checks that strangers cannot join the cluster. An error says what to do.
+    pub(super) fn check_protection(&self, host: IpAddr) -> Result<(), String> {
+        let has_others = self.peers.len() > 1 || !self.join.is_empty();
+        if !has_others || host.is_loopback() || self.is_protected() {
+            return Ok(());
+        }
+        Err(format!(
+            "{host} lets other machines connect, so the nodes must recognize each other: give each node a certificate \
+             (`roster cert` creates them, and --certificates names their directory), or set the same peer_secret on all nodes"
+        ))
+    }
+}
+
+/// The shared secret of a cluster. `Debug` does not print it.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Secret(String);
+
+impl Secret {
+    /// The secret in plain text. Do not log it.
+    pub fn reveal(&self) -> &str {
+        &self.0
+    }
+}
+
+/// The secret is empty.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[error("must not be empty")]
+pub struct SecretError;
+
+impl FromStr for Secret {
+    type Err = SecretError;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        if text.is_empty() { Err(SecretError) } else { Ok(Self(text.to_owned())) }
+    }
+}
+
+impl fmt::Debug for Secret {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str("Secret(…)")
+    }
+}
+
+/// The member that a [`Route`] is for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RoutedMember {
+    /// The member with this id.
+    Node(NodeId),
+    /// The member with this main address.
+    Address(HostPort),
+}
+
+/// `ID=host:port` or `host:port=host:port`: a member, and the address where its cluster port is reached. Tests use this to
+/// put a proxy between two nodes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Route {
+    /// The member.
+    pub member: RoutedMember,
+    /// The address that other nodes connect to instead.
+    pub at: HostPort,
+}
+
+/// The text is not a route.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[error("`{0}` is no route; write ID=host:port or host:port=host:port")]
+pub struct RouteError(String);
+
+impl FromStr for Route {
+    type Err = RouteError;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let parsed = text.split_once('=').and_then(|(member, at)| {
+            let member = member.trim();
+            let member = match member.parse() {
+                Ok(id) => RoutedMember::Node(id),
+                Err(_) => RoutedMember::Address(member.parse().ok()?),
+            };
+            Some(Self { member, at: at.parse().ok()? })
+        });
+        parsed.ok_or_else(|| RouteError(text.to_owned()))
+    }
+}
+
+impl fmt::Display for Route {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.member {
+            RoutedMember::Node(id) => write!(out, "{id}={}", self.at),
+            RoutedMember::Address(address) => write!(out, "{address}={}", self.at),
+        }
+    }
+}
+
+/// An optional value, written as a string.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OptionalSetting<T>(pub Option<T>);
+
+/// A list of values: separated by commas, or an array of strings in the file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ListSetting<T>(pub Vec<T>);
+
+impl<T> Default for ListSetting<T> {
+    fn default() -> Self {
+        Self(Vec::new())
+    }
+}
+
+impl<T: FromStr> FromStr for ListSetting<T> {
+    type Err = T::Err;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
+        parts.map(str::parse).collect::<Result<_, _>>().map(Self)
+    }
+}
+
+impl<T: FromStr> FromStr for OptionalSetting<T> {
+    type Err = T::Err;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        text.parse().map(|value| Self(Some(value)))
+    }
+}
+
+impl<'de, T: FromStr<Err: fmt::Display>> Deserialize<'de> for OptionalSetting<T> {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        // An environment variable `007` is read as the number 7. That would be a wrong secret, and the error must not show
+        // the value.
+        match Value::deserialize(from)? {
+            Value::String(text) => text.parse().map_err(de::Error::custom),
+            _ => Err(de::Error::custom("is not a string; put the value in double quotes")),
+        }
+    }
+}
+
+impl<'de, T: FromStr<Err: fmt::Display>> Deserialize<'de> for ListSetting<T> {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        from.deserialize_any(ListReader(PhantomData))
+    }
+}
+
+struct ListReader<T>(PhantomData<T>);
+
+impl<'de, T: FromStr<Err: fmt::Display>> de::Visitor<'de> for ListReader<T> {
+    type Value = ListSetting<T>;
+
+    fn expecting(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str("values separated by commas, or an array of strings")
+    }
+
+    fn visit_str<E: de::Error>(self, text: &str) -> Result<Self::Value, E> {
+        text.parse().map_err(E::custom)
+    }
+
+    fn visit_seq<A: de::SeqAccess<'de>>(self, mut texts: A) -> Result<Self::Value, A::Error> {
+        let mut all = Vec::new();
+        while let Some(text) = texts.next_element::<String>()? {
+            all.push(text.parse().map_err(de::Error::custom)?);
+        }
+        Ok(ListSetting(all))
+    }
+}
+
+/// Checks main addresses of nodes. The error says what is wrong.
+pub(super) fn check_addresses(addresses: &[HostPort]) -> Result<(), String> {
+    for (position, address) in addresses.iter().enumerate() {
+        if address.port > u16::MAX - PEER_OFFSET {
+            return Err(format!(
+                "{address}: the port must be at most 64534, because the node also uses port + 1000 and port + 1001"
+            ));
+        }
+        if addresses[..position].contains(address) {
+            return Err(format!("{address} is listed twice"));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_route_names_a_member_by_id_or_address() {
+        let id = "000000000000000000000000000000ff";
+        for text in [&format!("{id}=127.0.0.1:9000"), "a:1=b:2"] {
+            assert_eq!(text.parse::<Route>().map(|route| route.to_string()).as_deref(), Ok(text));
+        }
+        for text in ["", "a:1", "a:1=", "a=b:1", "=b:1"] {
+            assert!(text.parse::<Route>().is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_secret_is_not_shown() {
+        let secret: Secret = "mellon".parse().expect("legal");
+        assert!(!format!("{secret:?}").contains("mellon"));
+        assert_eq!(secret.reveal(), "mellon");
+        assert_eq!("".parse::<Secret>(), Err(SecretError));
+    }
+}

@@ -1,0 +1,74 @@
+//! Checks the settings of the DNS server.
+
+use compact_str::CompactString;
+
+use crate::{
+    api::dns::{DnsSettings, ZoneName},
+    model::{Param, check_param},
+    server::settings::duration_setting::DurationSetting,
+};
+
+/// The settings as they were given.
+pub(super) struct GivenDns {
+    pub(super) port: u16,
+    pub(super) namespaces: Vec<CompactString>,
+    pub(super) zone: ZoneName,
+    pub(super) ttl: DurationSetting,
+    pub(super) questions_per_ip: u32,
+}
+
+impl GivenDns {
+    /// The settings of the DNS server, if there is one. An error names the setting and says what is wrong.
+    pub(super) fn check(self) -> Result<Option<DnsSettings>, (&'static str, String)> {
+        if self.namespaces.is_empty() {
+            return Err(("dns_namespaces", "must not be empty; set dns to 0 to turn DNS off".to_owned()));
+        }
+        for namespace in &self.namespaces {
+            check_param(Param::Namespace, namespace).map_err(|problem| ("dns_namespaces", problem.to_string()))?;
+        }
+        let ttl = self.ttl.0;
+        // Longer times are not useful for addresses that change, and some resolvers do not accept them.
+        let ttl = u32::try_from(ttl.as_secs()).ok().filter(|secs| *secs <= 86_400 && ttl.subsec_nanos() == 0);
+        let ttl = ttl.ok_or_else(|| ("dns_ttl", "must be whole seconds, and at most one day".to_owned()))?;
+        let settings = DnsSettings {
+            port: self.port,
+            namespaces: self.namespaces,
+            zone: self.zone,
+            ttl,
+            questions_per_ip: Some(self.questions_per_ip).filter(|most| *most > 0),
+        };
+        Ok((self.port != 0).then_some(settings))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    fn given() -> GivenDns {
+        let (namespaces, ttl) = (vec!["public".into()], DurationSetting(Duration::from_secs(1)));
+        GivenDns { port: 8_853, namespaces, zone: ZoneName::default(), ttl, questions_per_ip: 0 }
+    }
+
+    #[test]
+    fn port_0_turns_dns_off() {
+        assert!(GivenDns { port: 0, ..given() }.check().expect("legal").is_none());
+        let settings = given().check().expect("legal").expect("on");
+        assert_eq!((settings.ttl, settings.questions_per_ip), (1, None));
+    }
+
+    #[test]
+    fn wrong_settings_are_refused_by_name() {
+        let ttl = |millis| GivenDns { ttl: DurationSetting(Duration::from_millis(millis)), ..given() };
+        for (wrong, setting) in [
+            (GivenDns { namespaces: Vec::new(), ..given() }, "dns_namespaces"),
+            (GivenDns { namespaces: vec!["a b".into()], ..given() }, "dns_namespaces"),
+            (ttl(1_500), "dns_ttl"),
+            (ttl(86_401_000), "dns_ttl"),
+        ] {
+            assert_eq!(wrong.check().expect_err("refused").0, setting);
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! The settings of a node. `raw.rs` has the list of all settings, from which flags, environment variables and the file are read.
+//!
+//! Flags have priority over `ROSTER_…` environment variables, these over the TOML file, and the file over the defaults. An
+//! unknown or wrong setting stops the start before the node opens a file or a port. The error names the setting and its origin.
+
+mod certificates;
+mod cluster;
+mod dns;
+mod duration_setting;
+mod login;
+mod raw;
+#[cfg(test)]
+mod raw_test;
+mod sources;
+mod tls;
+
+use std::{net::IpAddr, path::PathBuf, time::Duration};
+
+pub use cluster::{
+    ClusterSettings, ListSetting, OptionalSetting, Route, RouteError, RoutedMember, Secret, SecretError,
+};
+pub use login::login_of_commands;
+pub use raw::{LogFormat, RawSettings};
+pub use sources::ConfigError;
+pub use tls::{TlsMode, TlsModeError, TlsSettings};
+
+use crate::{
+    api::{dns::DnsSettings, http},
+    auth,
+    cluster::raft,
+    engine::node,
+    ops::recorder::RecorderSettings,
+    runtime::{connection, probe::CheckTargets},
+};
+
+/// All settings of one node, checked.
+#[derive(Clone, Debug)]
+pub struct ServerSettings {
+    /// Address to listen on.
+    pub host: IpAddr,
+    /// Main port, for HTTP. 0 chooses free ports. gRPC clients use this port + [`GRPC_OFFSET`].
+    pub port: u16,
+    /// Data directory of this node.
+    pub data: PathBuf,
+    /// Log filter in the syntax of `tracing`.
+    pub log: String,
+    /// Format of log lines.
+    pub log_format: LogFormat,
+    /// TLS on the ports for clients. `None` if it is off.
+    pub tls: Option<TlsSettings>,
+    /// The cluster.
+    pub cluster: ClusterSettings,
+    /// The registry, the pushes and the exchange with other members.
+    pub node: node::NodeSettings,
+    /// The addresses that health checks may connect to.
+    pub check_targets: CheckTargets,
+    /// Client connections.
+    pub connection: connection::ConnectionSettings,
+    /// The Raft group, which keeps persistent instances.
+    pub raft: raft::RaftSettings,
+    /// Whether requests need permissions.
+    pub auth: auth::AuthMode,
+    /// The password of the first admin. Without one it is random.
+    pub admin_password: Option<Secret>,
+    /// The flight recorder, if it is on.
+    pub recorder: Option<RecorderSettings>,
+    /// The HTTP API.
+    pub http: http::HttpSettings,
+    /// The networks of proxies whose headers name the client.
+    pub trusted_proxies: Vec<ipnet::IpNet>,
+    /// How long an HTTP/1.1 connection may be idle, or not read a response, before it is closed.
+    pub http_idle: Duration,
+    /// The DNS server, if it is on.
+    pub dns: Option<DnsSettings>,
+    /// When the node stops, it closes its connections gradually over this time.
+    pub shutdown_grace: Duration,
+}
+
+/// Nacos clients add this to the main port to get the gRPC port.
+pub const GRPC_OFFSET: u16 = 1_000;
+/// Other nodes add this to the main port to get the cluster port.
+pub const PEER_OFFSET: u16 = 1_001;

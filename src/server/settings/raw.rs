@@ -1,0 +1,459 @@
+//! Reads the settings from flags, environment and file, checks them, and converts them to [`ServerSettings`].
+
+use std::{
+    net::IpAddr,
+    ops::RangeInclusive,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use clap::{Args, ValueEnum};
+use compact_str::CompactString;
+use serde::Deserialize;
+
+use crate::{
+    api::{
+        dns::{DnsSettings, ZoneName},
+        http,
+        http::{ContextPath, Origin},
+    },
+    auth::AuthMode,
+    cluster::raft,
+    engine::{configs::DocumentLimits, membership::MemberSettings, node, push, registry},
+    model::{DEFAULT_NAMESPACE, HostPort, Millis, limits},
+    ops::recorder::RecorderSettings,
+    runtime::{
+        connection,
+        connection::{Limits, Liveness},
+        probe::CheckTargets,
+    },
+    server::settings::{
+        ClusterSettings, ConfigError, ListSetting, OptionalSetting, PEER_OFFSET, Route, Secret, ServerSettings,
+        TlsMode, TlsSettings,
+        certificates::{NodeFiles, peer_files},
+        cluster::check_addresses,
+        dns::GivenDns,
+        duration_setting::{DurationSetting, POSITIVE, SHORT, SHORT_POSITIVE},
+        sources::Given,
+        tls::GivenFiles,
+    },
+};
+
+/// The format of log lines.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub enum LogFormat {
+    /// Plain text.
+    Text,
+    /// One JSON object per line.
+    Json,
+}
+
+/// For limits of memory. With 0 everything would be refused.
+const BYTES: RangeInclusive<usize> = 1..=usize::MAX / 4;
+
+/// Each setting is `name: type = default`, and then the range of its values, unless all values of the type work.
+macro_rules! settings {
+    ($($(#[doc = $help:literal])+ $(#[arg($($shown:tt)+)])? $name:ident: $kind:ty = $default:expr $(, $range:expr)?;)*) => {
+        /// Every setting as it was given. `None` if it was not given.
+        #[derive(Args, Clone, Debug, Default)]
+        pub struct RawSettings {
+            $($(#[doc = $help])+
+            #[arg(long $(, $($shown)+)?)]
+            pub $name: Option<$kind>,)*
+        }
+
+        /// Every setting, with the default where none was given.
+        struct Complete { $($name: $kind,)* }
+
+        impl Complete {
+            /// Flags have priority over `given`, and `given` over the defaults.
+            fn merge(flags: RawSettings, given: &mut Given) -> Result<Self, ConfigError> {
+                let all = Self { $($name: given.read(stringify!($name), flags.$name)?.unwrap_or_else(|| $default),)* };
+                $($(given.check(stringify!($name), &all.$name, &$range)?;)?)*
+                Ok(all)
+            }
+        }
+    };
+}
+
+settings! {
+    /// Address to listen on: 127.0.0.1 for this machine only, 0.0.0.0 for all [default: 127.0.0.1]
+    host: IpAddr = IpAddr::from([127, 0, 0, 1]);
+    /// Main port, for HTTP; gRPC clients use this port + 1000, other nodes use it + 1001; 0 chooses free ports [default: 8848]
+    port: u16 = 8_848;
+    /// Data directory of this node [default: roster-data]
+    data: PathBuf = PathBuf::from("roster-data");
+    /// Log level: error, warn, info, debug or trace; or a filter by module [default: info]
+    log: String = "info".to_owned();
+    /// Format of log lines [default: text]
+    log_format: LogFormat = LogFormat::Text;
+    /// Directory with ca.pem and the two files of this node from `roster cert`; turns on TLS for clients and between nodes, unless
+    /// other files are set [default: none]
+    certificates: OptionalSetting<PathBuf> = OptionalSetting(None);
+    /// PEM file with the certificate of this node and those of its issuers; turns on TLS for clients [default: none]
+    tls_certificate: OptionalSetting<PathBuf> = OptionalSetting(None);
+    /// PEM file with the private key of the certificate [default: none]
+    tls_key: OptionalSetting<PathBuf> = OptionalSetting(None);
+    /// Accept clients with TLS: off, both (with and without), or only [default: both if there is a certificate, otherwise off]
+    tls: OptionalSetting<TlsMode> = OptionalSetting(None);
+    /// PEM file with the CAs for certificates of clients; a client may have none, but not one of another CA [default: none]
+    tls_client_ca: OptionalSetting<PathBuf> = OptionalSetting(None);
+    /// Refuse clients without a certificate; the Rust SDK cannot have one [default: false]
+    tls_client_certificate_required: bool = false;
+    /// Main addresses of all nodes of a new cluster, including this one, separated by commas [default: none, a single node]
+    peers: ListSetting<HostPort> = ListSetting::default();
+    /// This node's own entry in --peers, if the node cannot find it; without --peers, the address that others use for this node
+    advertise: OptionalSetting<HostPort> = OptionalSetting(None);
+    /// Name of the cluster; nodes with another cluster name are refused [default: roster]
+    cluster: String = "roster".to_owned();
+    /// Shared secret of the cluster nodes; use ROSTER_PEER_SECRET or the file, because other users of this machine can see flags
+    peer_secret: OptionalSetting<Secret> = OptionalSetting(None);
+    /// PEM file with the certificate of this node for other nodes; turns on TLS between nodes, with certificates for both sides
+    /// [default: none]
+    peer_certificate: OptionalSetting<PathBuf> = OptionalSetting(None);
+    /// PEM file with the private key of peer_certificate [default: none]
+    peer_key: OptionalSetting<PathBuf> = OptionalSetting(None);
+    /// PEM file with the CA of all nodes; nodes without a certificate of this CA are refused [default: none]
+    peer_ca: OptionalSetting<PathBuf> = OptionalSetting(None);
+    /// Whether requests need permissions: off, observe (allow all, and list who would be refused) or on [default: off if host is
+    /// a loopback address, otherwise on]
+    auth: OptionalSetting<AuthMode> = OptionalSetting(None);
+    /// Password of the first admin, `nacos`, of a new cluster; use ROSTER_ADMIN_PASSWORD or the file [default: a random one]
+    admin_password: OptionalSetting<Secret> = OptionalSetting(None);
+    /// Connect to the cluster port of a node through another address: ID=HOST:PORT or HOST:PORT=HOST:PORT, separated by commas
+    #[arg(hide = true)]
+    peer_route: ListSetting<Route> = ListSetting::default();
+    /// Collect changes for this long before they are sent to other nodes [default: 50ms]
+    sync_window: DurationSetting = DurationSetting(Duration::from_millis(50)), SHORT;
+    /// Report a node as skewed when its clock differs by more than this [default: 1m]
+    clock_skew_max: DurationSetting = DurationSetting(Duration::from_secs(60)), POSITIVE;
+    /// Interval between heartbeats to other nodes [default: 500ms]
+    peer_heartbeat: DurationSetting = DurationSetting(Duration::from_millis(500)), SHORT_POSITIVE;
+    /// Suspect a node after this long without a heartbeat [default: 2s]
+    peer_suspect: DurationSetting = DurationSetting(Duration::from_secs(2)), SHORT_POSITIVE;
+    /// Main addresses of members of a running cluster that this node shall join, separated by commas [default: none]
+    join: ListSetting<HostPort> = ListSetting::default();
+    /// Timeout for changes of persistent instances; SDKs give up after 3s [default: 2500ms]
+    write_deadline: DurationSetting = DurationSetting(Duration::from_millis(2_500)), SHORT_POSITIVE;
+    /// Interval between heartbeats of the Raft leader [default: 200ms]
+    raft_heartbeat: DurationSetting = DurationSetting(Duration::from_millis(200)), SHORT_POSITIVE;
+    /// Raft election timeout; each node adds up to half as much at random [default: 650ms]
+    raft_election: DurationSetting = DurationSetting(Duration::from_millis(650)), SHORT_POSITIVE;
+    /// Write a Raft snapshot after this many log entries [default: 20000]
+    snapshot_entries: u64 = 20_000, 1..=1_000_000_000;
+    /// While starting, refuse lists of persistent instances for at most this long if they may be outdated [default: 5s]
+    recovery_limit: DurationSetting = DurationSetting(Duration::from_secs(5));
+    /// While starting, wait at most this long for the instances that other nodes know [default: 30s]
+    loading_limit: DurationSetting = DurationSetting(Duration::from_secs(30));
+    /// At most this percentage of a service may expire within 10s; the rest expires up to 3m later; 0 for no limit [default: 0]
+    removal_brake: u8 = 0, 0..=100;
+    /// Addresses for health checks: loopback, remote (all but loopback and link-local ones) or all [default: all if host is a
+    /// loopback address, otherwise remote]
+    check_targets: OptionalSetting<CheckTargets> = OptionalSetting(None);
+    /// After a push, wait this long and send all further changes of the service as one push; Nacos waits 500ms [default: 100ms]
+    push_window: DurationSetting = DurationSetting(Duration::from_millis(100)), SHORT;
+    /// Longest push window, used when a service causes too much push traffic [default: 1s]
+    push_window_max: DurationSetting = DurationSetting(Duration::from_secs(1)), SHORT;
+    /// When pushes of one service exceed this many bytes per window, wait longer and merge more changes [default: 262144]
+    push_storm_bytes: u64 = 256 * 1024;
+    /// Timeout for the client's ack of a push [default: 5s]
+    push_ack_timeout: DurationSetting = DurationSetting(Duration::from_secs(5)), POSITIVE;
+    /// Wait this long before retrying a failed push; doubles with each failure [default: 1s]
+    push_retry: DurationSetting = DurationSetting(Duration::from_secs(1)), POSITIVE;
+    /// Longest wait before a push is retried [default: 30s]
+    push_retry_max: DurationSetting = DurationSetting(Duration::from_secs(30)), POSITIVE;
+    /// Disconnect a client when more than this many bytes of pushes wait for it; one list has at most 10 MiB [default: 67108864]
+    push_connection_bytes: usize = 64 * 1024 * 1024, BYTES;
+    /// Limit for requests and responses in progress on one connection, in bytes; more are refused [default: 67108864]
+    request_connection_bytes: usize = 64 * 1024 * 1024, BYTES;
+    /// Limit for requests and responses in progress on all connections, in bytes; more are refused [default: 536870912]
+    request_bytes: usize = 512 * 1024 * 1024, BYTES;
+    /// Limit for the instances and subscriptions of one gRPC client, in bytes; more are refused [default: 67108864]
+    client_bytes: usize = 64 * 1024 * 1024, BYTES;
+    /// Limit for the metadata of one instance, in bytes of UTF-8 (keys and values); Nacos allows 1024 characters [default: 65536]
+    metadata_bytes: usize = 64 * 1024, BYTES;
+    /// Limit for the text of one document, in bytes; at most 1048576 [default: 102400]
+    document_bytes: usize = 100 * 1024, 1..=limits::DOCUMENT_BYTES;
+    /// Limit for all documents together, in bytes; former versions take up to 64 MiB more [default: 268435456]
+    document_total_bytes: usize = 256 * 1024 * 1024, BYTES;
+    /// Size of the cache for encoded instance lists, in bytes [default: 67108864]
+    encoded_bytes: usize = 64 * 1024 * 1024;
+    /// Size of the files for `roster explain`, in bytes; 0 for none [default: 67108864]
+    recorder_bytes: u64 = 64 * 1024 * 1024;
+    /// How long events are kept for `roster explain`; 0s for not at all [default: 1d]
+    recorder_age: DurationSetting = DurationSetting(Duration::from_secs(24 * 3_600));
+    /// Remove a service from lists after it had no instances for this long [default: 1m]
+    empty_service_expiry: DurationSetting = DurationSetting(Duration::from_secs(60));
+    /// Interval between checks for silent clients [default: 3s]
+    connection_scan: DurationSetting = DurationSetting(Duration::from_secs(3)), POSITIVE;
+    /// Probe a client after it was silent for this long [default: 20s]
+    connection_idle: DurationSetting = DurationSetting(Duration::from_secs(20)), POSITIVE;
+    /// Disconnect a probed client that does not respond within this time [default: 5s]
+    connection_probe_timeout: DurationSetting = DurationSetting(Duration::from_secs(5)), POSITIVE;
+    /// When a request arrives before its connection is set up, wait up to this long for the set-up [default: 300ms]
+    setup_hold: DurationSetting = DurationSetting(Duration::from_millis(300)), SHORT;
+    /// Close a gRPC connection that is not set up within this time [default: 1m]
+    setup_deadline: DurationSetting = DurationSetting(Duration::from_secs(60)), POSITIVE;
+    /// Limit for client connections; 0 for no limit [default: 0]
+    max_connections: usize = 0;
+    /// Limit for client connections from one IP address; 0 for no limit [default: 0]
+    max_connections_per_ip: usize = 0;
+    /// Timeout for HTTP requests [default: 30s]
+    http_timeout: DurationSetting = DurationSetting(Duration::from_secs(30)), POSITIVE;
+    /// Close an HTTP/1.1 connection that sends no request, or does not read a response, for this long [default: 1m]
+    http_idle: DurationSetting = DurationSetting(Duration::from_secs(60)), POSITIVE;
+    /// Serve the instances as Prometheus targets below /nacos/prometheus [default: true]
+    prometheus_discovery: bool = true;
+    /// Path prefix of the Nacos API; / for none [default: /nacos]
+    context_path: ContextPath = ContextPath::default();
+    /// Web origins that may call this node (CORS), such as https://ops.example.com, separated by commas; * for all [default:
+    /// none]
+    cors_origins: ListSetting<Origin> = ListSetting::default();
+    /// Networks of proxies whose X-Forwarded-For names the client, such as 192.0.2.5/32, separated by commas [default: none]
+    trusted_proxies: ListSetting<ipnet::IpNet> = ListSetting::default();
+    /// Port for DNS, over UDP and TCP, such as 8853; 0 turns DNS off [default: 0]
+    dns: u16 = 0;
+    /// Namespaces that DNS serves to everybody, separated by commas; names without a namespace use the first [default: public]
+    dns_namespaces: ListSetting<CompactString> = ListSetting(vec![DEFAULT_NAMESPACE.into()]);
+    /// Zone of all DNS names, such as nacos or services.example.com [default: nacos]
+    dns_zone: ZoneName = ZoneName::default();
+    /// How long resolvers may keep a DNS answer, in whole seconds [default: 1s]
+    dns_ttl: DurationSetting = DurationSetting(Duration::from_secs(1));
+    /// Limit for DNS questions over UDP from one IP address per second; more get no answer; 0 for no limit [default: 20000]
+    dns_questions_per_ip: u32 = 20_000;
+    /// When the node stops, close its connections gradually over this long [default: 1s]
+    shutdown_grace: DurationSetting = DurationSetting(Duration::from_secs(1)), SHORT;
+}
+
+impl RawSettings {
+    /// Completes these flags from the environment, the file at `config` and the defaults, and checks the result.
+    pub fn load(self, config: Option<&Path>) -> Result<ServerSettings, ConfigError> {
+        let mut given = Given::default();
+        if let Some(path) = config {
+            given.add_file(path)?;
+        }
+        given.add_environment();
+        let mut complete = Complete::merge(self, &mut given)?;
+        if let Some(name) = given.unread() {
+            return Err(given.error(name, &"there is no such setting; `roster server --help` lists all settings"));
+        }
+        let refused = |(setting, problem): (_, String)| given.error(setting, &problem);
+        complete.check_relations().map_err(refused)?;
+        complete.find_certificates().map_err(refused)?;
+        let tls = complete.tls().map_err(refused)?;
+        let cluster = complete.cluster().map_err(refused)?;
+        let dns = complete.dns().map_err(refused)?;
+        Ok(ServerSettings { dns, ..complete.into_settings(tls, cluster) })
+    }
+}
+
+fn millis(span: DurationSetting) -> Millis {
+    span.0.as_millis() as Millis
+}
+
+impl Complete {
+    fn check_relations(&self) -> Result<(), (&'static str, String)> {
+        let refuse = |wrong: bool, setting, problem: &str| {
+            if wrong { Err((setting, problem.to_owned())) } else { Ok(()) }
+        };
+        refuse(
+            self.port > u16::MAX - PEER_OFFSET,
+            "port",
+            "must be at most 64534, because the node also uses port + 1000 and port + 1001",
+        )?;
+        refuse(self.push_window_max.0 < self.push_window.0, "push_window_max", "must not be below push_window")?;
+        refuse(self.push_retry_max.0 < self.push_retry.0, "push_retry_max", "must not be below push_retry")?;
+        refuse(
+            self.http_timeout.0 <= self.write_deadline.0,
+            "http_timeout",
+            "must be longer than write_deadline; otherwise a request times out before its write has failed or succeeded",
+        )?;
+        let origins = &self.cors_origins.0;
+        refuse(
+            origins.len() > 1 && origins.iter().any(Origin::is_any),
+            "cors_origins",
+            "contains * and other origins; * alone allows all",
+        )?;
+        self.check_cluster()
+    }
+
+    fn check_cluster(&self) -> Result<(), (&'static str, String)> {
+        check_addresses(&self.peers.0).map_err(|problem| ("peers", problem))?;
+        check_addresses(self.advertise.0.as_slice()).map_err(|problem| ("advertise", problem))?;
+        let refuse = |wrong: bool, setting, problem: &str| {
+            if wrong { Err((setting, problem.to_owned())) } else { Ok(()) }
+        };
+        refuse(
+            self.port == 0 && !self.peers.0.is_empty(),
+            "port",
+            "must be the port of this node's entry in peers, not 0",
+        )?;
+        refuse(self.cluster.trim().is_empty(), "cluster", "must not be empty")?;
+        refuse(self.peer_suspect.0 <= self.peer_heartbeat.0, "peer_suspect", "must be longer than peer_heartbeat")?;
+        refuse(
+            self.raft_election.0 < self.raft_heartbeat.0 * 3,
+            "raft_election",
+            "must be at least three times raft_heartbeat; otherwise one late heartbeat causes an election",
+        )?;
+        check_addresses(&self.join.0).map_err(|problem| ("join", problem))?;
+        refuse(
+            !self.join.0.is_empty() && !self.peers.0.is_empty(),
+            "join",
+            "cannot be combined with peers: peers creates a new cluster, join adds this node to a running one",
+        )?;
+        refuse(
+            self.port == 0 && !self.join.0.is_empty(),
+            "port",
+            "must not be 0 with join, because the other nodes need to know the port",
+        )
+    }
+
+    /// Uses the files in the directory `certificates` where no others are set.
+    fn find_certificates(&mut self) -> Result<(), (&'static str, String)> {
+        let Some(dir) = self.certificates.0.take() else { return Ok(()) };
+        let none = |files: &[&OptionalSetting<PathBuf>]| files.iter().all(|file| file.0.is_none());
+        let for_clients = none(&[&self.tls_certificate, &self.tls_key]);
+        let for_nodes = none(&[&self.peer_certificate, &self.peer_key, &self.peer_ca]);
+        if !for_clients && !for_nodes {
+            return Ok(());
+        }
+        let files = NodeFiles::find(&dir).map_err(|problem| ("certificates", problem))?;
+        if for_clients {
+            (self.tls_certificate.0, self.tls_key.0) = (Some(files.certificate.clone()), Some(files.key.clone()));
+        }
+        if for_nodes {
+            (self.peer_certificate.0, self.peer_key.0) = (Some(files.certificate), Some(files.key));
+            self.peer_ca.0 = Some(files.ca);
+        }
+        Ok(())
+    }
+
+    fn tls(&mut self) -> Result<Option<TlsSettings>, (&'static str, String)> {
+        let files = GivenFiles {
+            certificate: self.tls_certificate.0.take(),
+            key: self.tls_key.0.take(),
+            client_ca: self.tls_client_ca.0.take(),
+        };
+        TlsSettings::new(files, self.tls.0, self.tls_client_certificate_required)
+    }
+
+    fn cluster(&mut self) -> Result<ClusterSettings, (&'static str, String)> {
+        let files = GivenFiles {
+            certificate: self.peer_certificate.0.take(),
+            key: self.peer_key.0.take(),
+            client_ca: self.peer_ca.0.take(),
+        };
+        let cluster = ClusterSettings {
+            peers: std::mem::take(&mut self.peers.0),
+            join: std::mem::take(&mut self.join.0),
+            advertise: self.advertise.0.take(),
+            name: std::mem::take(&mut self.cluster),
+            secret: self.peer_secret.0.take(),
+            tls: peer_files(files)?,
+            routes: std::mem::take(&mut self.peer_route.0),
+        };
+        cluster.check_protection(self.host).map_err(|problem| ("host", problem))?;
+        Ok(cluster)
+    }
+
+    fn dns(&mut self) -> Result<Option<DnsSettings>, (&'static str, String)> {
+        let given = GivenDns {
+            port: self.dns,
+            namespaces: std::mem::take(&mut self.dns_namespaces.0),
+            zone: self.dns_zone.clone(),
+            ttl: self.dns_ttl,
+            questions_per_ip: self.dns_questions_per_ip,
+        };
+        given.check()
+    }
+
+    fn recorder(&self) -> Option<RecorderSettings> {
+        let settings = RecorderSettings { bytes: self.recorder_bytes, age: self.recorder_age.0 };
+        Some(settings).filter(|settings| settings.bytes > 0 && !settings.age.is_zero())
+    }
+
+    fn registry(&self) -> registry::RegistryLimits {
+        registry::RegistryLimits {
+            empty_service_expiry: millis(self.empty_service_expiry),
+            encodings: self.encoded_bytes,
+            client: self.client_bytes,
+            metadata: self.metadata_bytes,
+        }
+    }
+
+    fn raft(&self) -> raft::RaftSettings {
+        raft::RaftSettings {
+            write_deadline: self.write_deadline.0,
+            heartbeat: self.raft_heartbeat.0,
+            election: (self.raft_election.0, self.raft_election.0.mul_f64(1.5)),
+            snapshot_entries: self.snapshot_entries,
+            recovery: self.recovery_limit.0,
+            ..raft::RaftSettings::DEFAULT
+        }
+    }
+
+    fn into_settings(mut self, tls: Option<TlsSettings>, cluster: ClusterSettings) -> ServerSettings {
+        let limit = |limit: usize| (limit > 0).then_some(limit);
+        let (recorder, registry, raft) = (self.recorder(), self.registry(), self.raft());
+        ServerSettings {
+            recorder,
+            check_targets: self.check_targets.0.unwrap_or(CheckTargets::default_for(self.host)),
+            cluster,
+            auth: self.auth.0.unwrap_or(if self.host.is_loopback() { AuthMode::Off } else { AuthMode::On }),
+            admin_password: self.admin_password.0.take(),
+            tls,
+            host: self.host,
+            port: self.port,
+            data: self.data,
+            log: self.log,
+            log_format: self.log_format,
+            node: node::NodeSettings {
+                registry,
+                member: MemberSettings {
+                    heartbeat: millis(self.peer_heartbeat),
+                    suspect: millis(self.peer_suspect),
+                    skew: millis(self.clock_skew_max),
+                    sync_window: millis(self.sync_window),
+                },
+                documents: DocumentLimits { one: self.document_bytes, all: self.document_total_bytes },
+                loading_limit: millis(self.loading_limit),
+                removal_brake: Some(self.removal_brake).filter(|percent| *percent > 0),
+                trace: recorder.is_some(),
+                push: push::PushSettings {
+                    window: millis(self.push_window),
+                    window_max: millis(self.push_window_max),
+                    storm_bytes: self.push_storm_bytes,
+                    ack_timeout: millis(self.push_ack_timeout),
+                    retry: millis(self.push_retry),
+                    retry_max: millis(self.push_retry_max),
+                },
+            },
+            connection: connection::ConnectionSettings {
+                liveness: Liveness {
+                    scan: millis(self.connection_scan),
+                    idle: millis(self.connection_idle),
+                    probe_timeout: millis(self.connection_probe_timeout),
+                },
+                limits: Limits { total: limit(self.max_connections), per_ip: limit(self.max_connections_per_ip) },
+                setup_hold: self.setup_hold.0,
+                setup_deadline: self.setup_deadline.0,
+                push_budget: self.push_connection_bytes,
+                connection_budget: self.request_connection_bytes,
+                node_budget: self.request_bytes,
+                metadata: self.metadata_bytes,
+            },
+            raft,
+            http: http::HttpSettings {
+                prometheus_discovery: self.prometheus_discovery,
+                context: self.context_path,
+                browsers: http::BrowserRules { origins: self.cors_origins.0, is_loopback: self.host.is_loopback() },
+                timeout: self.http_timeout.0,
+            },
+            trusted_proxies: self.trusted_proxies.0,
+            http_idle: self.http_idle.0,
+            dns: None,
+            shutdown_grace: self.shutdown_grace.0,
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! Settings for TLS on the ports for clients.
+
+use std::{path::PathBuf, str::FromStr};
+
+use thiserror::Error;
+
+use crate::runtime::tls::TlsFiles;
+
+/// TLS on the ports for clients.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TlsSettings {
+    /// The files with the certificate, its key, and the CAs for certificates of clients.
+    pub files: TlsFiles,
+    /// Clients without TLS are accepted, too.
+    pub accepts_plain: bool,
+    /// Each client needs a certificate.
+    pub requires_certificate: bool,
+}
+
+/// Which clients are accepted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TlsMode {
+    /// Only clients without TLS.
+    Off,
+    /// Clients with and without TLS.
+    Both,
+    /// Only clients with TLS.
+    Only,
+}
+
+/// The text is no [`TlsMode`].
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[error("`{0}` is neither off, both nor only")]
+pub struct TlsModeError(String);
+
+impl FromStr for TlsMode {
+    type Err = TlsModeError;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text {
+            "off" => Ok(Self::Off),
+            "both" => Ok(Self::Both),
+            "only" => Ok(Self::Only),
+            _ => Err(TlsModeError(text.to_owned())),
+        }
+    }
+}
+
+/// The files that were given.
+#[derive(Default)]
+pub(super) struct GivenFiles {
+    pub(super) certificate: Option<PathBuf>,
+    pub(super) key: Option<PathBuf>,
+    pub(super) client_ca: Option<PathBuf>,
+}
+
+impl TlsSettings {
+    /// The settings for TLS, or `None` if it is off. An error names the wrong setting and what is wrong with it.
+    pub(super) fn new(
+        files: GivenFiles,
+        mode: Option<TlsMode>,
+        requires_certificate: bool,
+    ) -> Result<Option<Self>, (&'static str, String)> {
+        let refused = |setting, problem: &str| Err((setting, problem.to_owned()));
+        if requires_certificate && files.client_ca.is_none() {
+            return refused(
+                "tls_client_certificate_required",
+                "needs tls_client_ca, the CAs for certificates of clients",
+            );
+        }
+        if requires_certificate && mode != Some(TlsMode::Only) {
+            return refused(
+                "tls_client_certificate_required",
+                "needs tls = \"only\"; otherwise clients without TLS are accepted, and they have no certificate",
+            );
+        }
+        let (certificate, key) = match (files.certificate, files.key) {
+            (Some(certificate), Some(key)) => (certificate, key),
+            (Some(_), None) => return refused("tls_certificate", "needs tls_key, the file with its private key"),
+            (None, Some(_)) => return refused("tls_key", "needs tls_certificate, the file with the certificate"),
+            (None, None) if files.client_ca.is_some() => {
+                return refused("tls_client_ca", "needs tls_certificate and tls_key, because it is for TLS");
+            }
+            (None, None) if mode.is_none_or(|mode| mode == TlsMode::Off) => return Ok(None),
+            (None, None) => {
+                return refused("tls", "needs tls_certificate and tls_key; `roster cert` creates both files");
+            }
+        };
+        let mode = mode.unwrap_or(TlsMode::Both);
+        Ok((mode != TlsMode::Off).then(|| Self {
+            files: TlsFiles { certificate, key, client_ca: files.client_ca },
+            accepts_plain: mode == TlsMode::Both,
+            requires_certificate,
+        }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn new(given: &str, mode: Option<&str>, required: bool) -> Result<Option<TlsSettings>, &'static str> {
+        let file = |name: &str| given.split(' ').any(|given| given == name).then(|| PathBuf::from(name));
+        let files = GivenFiles { certificate: file("certificate"), key: file("key"), client_ca: file("ca") };
+        let mode = mode.map(|mode| mode.parse().expect("a mode"));
+        TlsSettings::new(files, mode, required).map_err(|(setting, _)| setting)
+    }
+
+    #[test]
+    fn a_certificate_turns_tls_on_and_plain_text_not_off() {
+        assert_eq!(new("", None, false), Ok(None));
+        assert_eq!(new("", Some("off"), false), Ok(None));
+        assert_eq!(new("certificate key", Some("off"), false), Ok(None));
+        for (mode, accepts_plain) in [(None, true), (Some("both"), true), (Some("only"), false)] {
+            let tls = new("certificate key", mode, false).expect("legal").expect("on");
+            assert_eq!((tls.accepts_plain, tls.requires_certificate), (accepts_plain, false));
+        }
+        assert!(new("certificate key ca", Some("only"), true).expect("legal").expect("on").requires_certificate);
+        assert!("Both".parse::<TlsMode>().is_err());
+    }
+
+    #[test]
+    fn settings_that_protect_nothing_are_refused() {
+        assert_eq!(new("certificate", None, false), Err("tls_certificate"));
+        assert_eq!(new("key", None, false), Err("tls_key"));
+        assert_eq!(new("ca", None, false), Err("tls_client_ca"));
+        assert_eq!(new("", Some("only"), false), Err("tls"));
+        assert_eq!(new("certificate key", Some("only"), true), Err("tls_client_certificate_required"));
+        assert_eq!(new("certificate key ca", None, true), Err("tls_client_certificate_required"));
+    }
+}
