@@ -9,11 +9,17 @@ extern crate self as roster;
 
 pub mod api;
 pub mod auth;
-#[cfg(load)]
+#[cfg(feature = "load")]
 pub mod bench;
+pub mod chaos;
+pub mod cli;
 pub mod cluster;
 pub mod engine;
+pub mod model;
 pub mod ops;
+pub mod runtime;
+pub mod server;
+pub mod wire;
 
 pub mod proto {
     //! Generated from `proto/`: the messages of the Nacos gRPC protocol and the messages between nodes.
@@ -22,11 +28,3 @@ pub mod proto {
     pub use self::roster::{operator::v1 as operator, peer::v1 as peer, raft::v1 as raft, watch::v1 as watch};
     pub use envoy::service::discovery::v3 as xds;
 }
-
-#[cfg(load)]
-pub mod chaos;
-pub mod cli;
-pub mod model;
-pub mod runtime;
-pub mod server;
-pub mod wire;

@@ -230,7 +230,8 @@ fn the_sample_file_has_every_setting_with_its_default() {
     let help = roster().args(["server", "--help"]).output().expect("runs");
     let help = String::from_utf8(help.stdout).expect("UTF-8");
     let flags = help.lines().filter_map(|line| line.trim_start().strip_prefix("--")?.split(' ').next());
-    let flags: BTreeSet<String> = flags.filter(|flag| *flag != "config").map(|flag| flag.replace('-', "_")).collect();
+    let flags: BTreeSet<String> =
+        flags.filter(|flag| !["config", "help"].contains(flag)).map(|flag| flag.replace('-', "_")).collect();
     let named: BTreeSet<String> =
         sample.lines().map(|line| line.split(' ').next().unwrap_or_default().into()).collect();
     assert_eq!(named, flags);

@@ -14,7 +14,7 @@ use std::{
     sync::mpsc::sync_channel,
 };
 
-use roster::bench::free_ports;
+use roster::chaos::free_ports;
 use roster_command::roster;
 use running_node::RunningNode;
 use serde_json::Value;
@@ -429,4 +429,21 @@ fn no_other_account_can_read_data_or_backups() {
         assert_eq!(open(data.path()) + &open(&backup), "", "{run}");
         assert!(Command::new("chmod").args(["-R", "go+rX"]).arg(data.path()).status().expect("runs").success());
     }
+}
+
+#[test]
+fn chaos_refuses_a_requested_fault_that_it_cannot_inject() {
+    let data = data();
+    // `LD_PRELOAD` cannot name a path with a space.
+    let report = data.path().join("a b");
+    let error = error_of(roster().args(["chaos", "--faults", "pause,full-disk", "--report"]).arg(&report));
+    assert!(error.starts_with("cannot inject full-disk on this machine"), "{error}");
+    assert!(!report.join("nodes").exists());
+}
+
+#[test]
+fn the_short_help_of_the_server_fits_on_a_screen() {
+    let help = String::from_utf8(roster().args(["server", "-h"]).output().expect("runs").stdout).expect("UTF-8");
+    assert!(help.lines().count() <= 24 && help.lines().all(|line| line.len() <= 100), "{help}");
+    assert!(["--port", "--peers", "--help"].iter().all(|flag| help.contains(flag)), "{help}");
 }

@@ -1,8 +1,12 @@
-//! `roster bench`: puts load on any server that speaks the Nacos naming protocol over gRPC or HTTP, and measures it.
+//! `roster bench`, the load generator (feature `load`). It measures any server that speaks the Nacos naming protocol.
 //!
-//! Failed calls, wrong answers and lost pushes are counted, and make the command fail. Of the server's code, the load generator
-//! uses only the generated protobuf messages, so that it does not repeat the server's mistakes. Read `chaos/client/mod.rs` or
-//! `api/http/mod.rs` for the protocol, then any workload.
+//! - Each workload is a subcommand with its own file. `register.rs` is the simplest one: start there.
+//! - `session.rs` has what all workloads need, `closed_loop.rs` makes calls as fast as they are answered, and `report.rs` prints
+//!   the results.
+//! - The gRPC client is in `chaos/client/`, the HTTP client in `http/`. They share only the generated protobuf messages with the
+//!   server, so that they do not repeat its mistakes.
+//!
+//! Failed calls, wrong responses and lost pushes are counted, and make the command fail.
 
 #![expect(clippy::disallowed_methods, reason = "a load generator measures real time")]
 
@@ -32,7 +36,6 @@ use std::{process::ExitCode, time::Duration};
 
 use anyhow::{Result, ensure};
 
-pub use crate::chaos::ports::free_ports;
 pub use persist::{DiskSpeed, PersistLoad, WriteTarget};
 use report::{Report, Run};
 use session::{Session, Target};

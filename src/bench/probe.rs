@@ -19,14 +19,13 @@ use tokio::{
 };
 
 use super::{
-    free_ports,
     http::{Caller, message},
     persist::TemporaryCluster,
     report::{Run, per},
     scale::first_client,
     session::{Session, Target},
 };
-use crate::chaos::client::message::Instance;
+use crate::chaos::{client::message::Instance, free_ports};
 
 /// Instances in one request.
 const BATCH: usize = 1_000;

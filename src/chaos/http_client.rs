@@ -6,21 +6,27 @@ use anyhow::{Context, Result};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper::{Method, Request};
+use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::{
     client::legacy::{Client, connect::HttpConnector},
     rt::TokioExecutor,
 };
 use serde_json::Value;
 
+use crate::runtime::tls;
+
 /// Longer than a node waits for a majority. With a shorter timeout, the outcome of most writes would be unknown.
 const DEADLINE: Duration = Duration::from_secs(5);
 
 #[derive(Clone)]
-pub struct HttpClient(Client<HttpConnector, Full<Bytes>>);
+pub struct HttpClient(Client<HttpsConnector<HttpConnector>, Full<Bytes>>);
 
 impl HttpClient {
-    pub fn new() -> Self {
-        Self(Client::builder(TokioExecutor::new()).pool_idle_timeout(Duration::from_secs(5)).build_http())
+    pub fn new() -> Result<Self> {
+        // No TLS is needed. But the commands use this type of client, so it is compiled only once.
+        let connector = HttpsConnectorBuilder::new().with_tls_config(tls::client(tls::RootCertStore::empty(), None)?);
+        let connector = connector.https_or_http().enable_http1().build();
+        Ok(Self(Client::builder(TokioExecutor::new()).pool_idle_timeout(Duration::from_secs(5)).build(connector)))
     }
 
     /// Sends a request and returns the status and the body.

@@ -9,17 +9,18 @@ use tokio::time::Instant;
 
 use super::{
     explanation::Explanation,
-    fault::Fault,
+    fault::{Fault, name},
     incident::{self, Incident, Sighting, Violation},
+    progress::Progress,
 };
 
-/// The promises that a cluster must keep.
+/// The promises that a cluster must keep. The report prints their descriptions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum Promise {
-    /// The writes and reads of persistent instances are linearizable, and every acknowledged write is still there at the end.
+    /// No acknowledged persistent write is lost; writes and strong reads are linearizable.
     Linearizable,
-    /// After the faults, all nodes list exactly the instances of the connected clients, and have the same raft state.
+    /// In the end all nodes list exactly the registered instances, and have one Raft state.
     OneView,
     /// No list ever lacks an instance whose client keeps it registered.
     NothingVanishes,
@@ -58,7 +59,7 @@ pub struct Sample {
     /// Number of nodes that are ready.
     pub ready: usize,
     /// Persistent writes and reads since the last sample: how many were answered, and how many failed.
-    pub agreed: u64,
+    pub answered: u64,
     pub failed: u64,
     /// Age in milliseconds of the oldest acknowledged change that a connected subscriber does not have.
     pub lag: u64,
@@ -81,11 +82,12 @@ pub struct Records {
 pub struct Journal {
     began: Instant,
     records: Mutex<Records>,
+    pub progress: Progress,
 }
 
 impl Journal {
-    pub fn begin() -> Self {
-        Self { began: Instant::now(), records: Mutex::default() }
+    pub fn begin(progress: Progress) -> Self {
+        Self { began: Instant::now(), records: Mutex::default(), progress }
     }
 
     pub fn elapsed(&self) -> Duration {
@@ -107,6 +109,9 @@ impl Journal {
     }
 
     pub fn injected(&self, injected: Injected) {
+        let evidence = injected.evidence.as_deref().unwrap_or("it did not take effect");
+        let line = format_args!("{:<17}{}: {evidence}", name(&injected.fault.kind), injected.target);
+        self.progress.line(injected.until, line);
         self.records.lock().injected.push(injected);
     }
 
@@ -135,6 +140,7 @@ impl Journal {
     }
 
     pub fn sample(&self, sample: Sample) {
+        self.progress.bar(&sample);
         self.records.lock().samples.push(sample);
     }
 

@@ -1,12 +1,17 @@
 //! `roster chaos`: runs a real cluster with real load, injects faults, and checks that nothing was lost.
 //!
-//! The run passes if each promise in `journal::Promise` was kept and each requested fault really happened. The same seed
-//! requests the same faults in the same order. Only the report stays on the disk. It needs no privileges: network faults are
-//! made by a proxy between the nodes. Read `fault.rs` for the faults, `workload.rs` for the clients, and `checker.rs` and
-//! `push_checker.rs` for the checks.
+//! - `nodes.rs` starts the nodes as processes, and `workload.rs` the clients. `client/` is their Nacos client.
+//! - `fault.rs` lists the faults, and `inject/` injects them: with signals, with a proxy between the nodes (`proxy.rs`), and with a
+//!   preloaded library (`shim/`). None of it needs privileges. `platform.rs` tests what works on this machine.
+//! - `push_checker.rs` checks each push, `linearizability.rs` the persistent writes and reads, and `checker.rs` the final state.
+//! - `journal.rs` records what happens. `progress.rs`, `report.rs` and `timeline.rs` show it.
+//!
+//! A run passes if each `journal::Promise` was kept and each requested fault really happened. The same seed requests the same
+//! faults in the same order. Start at `break_cluster` below.
 
 mod beats;
 mod checker;
+#[cfg_attr(not(feature = "load"), allow(dead_code, reason = "the load generator uses the rest"))]
 pub(crate) mod client;
 mod connection_owner;
 mod explanation;
@@ -15,12 +20,14 @@ mod http_client;
 mod incident;
 mod inject;
 mod journal;
-#[cfg(load)]
 pub(crate) mod linearizability;
 mod nodes;
 mod persistent;
-pub(crate) mod ports;
+mod platform;
+mod ports;
+#[cfg_attr(not(feature = "load"), allow(dead_code, reason = "the load generator uses the rest"))]
 pub(crate) mod process_stats;
+mod progress;
 pub mod proxy;
 mod push_checker;
 pub(crate) mod random;
@@ -34,25 +41,27 @@ mod workload;
 
 use std::{
     fs, iter,
-    path::{Path, PathBuf},
+    path::PathBuf,
     process::ExitCode,
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
 
 use anyhow::{Context, Result, ensure};
-use clap::ValueEnum;
 use tokio::{
     task::JoinSet,
     time::{Instant, sleep, sleep_until},
 };
 use tokio_util::sync::CancellationToken;
 
+pub use self::ports::free_ports;
 use self::{
     fault::{FaultGroup, FaultKind},
     inject::Injector,
     journal::{Journal, Promise},
     nodes::Nodes,
+    platform::Platform,
+    progress::Progress,
     report::{FAILED, Operations, PASSED, Report},
     sample::Sampler,
     schedule::ScheduledFault,
@@ -61,7 +70,7 @@ use self::{
 use crate::{chaos::random::Chance, runtime::terminal::say};
 
 /// How long the cluster runs before the first fault. Nodes need this time to save what clients published.
-const PEACE: Duration = Duration::from_secs(7);
+const WARM_UP: Duration = Duration::from_secs(7);
 /// How long clients go on after the last fault of a schedule. Nodes need this time to connect again.
 const RECOVERY: Duration = Duration::from_secs(3);
 /// Mean pause between two faults of a group.
@@ -73,20 +82,20 @@ pub struct ChaosArgs {
     /// Number of nodes
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(3..=7))]
     nodes: u16,
-    /// How long to inject faults. Repairing and checking takes additional time
+    /// How long to inject faults; longer if that is needed to inject each one once
     #[arg(long, default_value = "120s", value_parser = humantime::parse_duration)]
     duration: Duration,
     /// Seed of the faults. The same seed gives the same faults in the same order
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Faults to inject, separated by commas [default: all]
+    /// Faults to inject, separated by commas [default: all that work on this machine]
     #[arg(long, value_enum, value_delimiter = ',')]
     faults: Vec<FaultKind>,
     /// Inject only these faults, each as FAULT:NODE@TIME, such as cut-off:3@0s,pause:1@2.5s. A failed run prints its schedule
     #[arg(long, value_delimiter = ',', conflicts_with_all = ["faults", "duration"])]
     schedule: Vec<ScheduledFault>,
-    /// Directory for the report, the timeline and the logs of failed runs. It is created if necessary
-    #[arg(long)]
+    /// Directory for the report, the timeline picture, and the logs of a failed run
+    #[arg(long, value_name = "DIR")]
     report: Option<PathBuf>,
     /// Print one JSON object instead of tables
     #[arg(long)]
@@ -94,25 +103,13 @@ pub struct ChaosArgs {
 }
 
 impl ChaosArgs {
-    /// The faults to inject, and the library that some of them need. Without `rustc` the default is all other faults.
-    fn asked(&self, dir: &Path) -> Result<(Vec<FaultKind>, Option<PathBuf>)> {
-        let all = self.faults.is_empty() && self.schedule.is_empty();
-        let mut asked = if all { FaultKind::value_variants().to_vec() } else { self.faults.clone() };
-        asked.extend(self.schedule.iter().map(|one| one.fault.kind));
-        asked.sort_unstable();
-        asked.dedup();
-        if !asked.iter().any(|kind| kind.needs_shim()) {
-            return Ok((asked, None));
-        }
-        match shim::build(dir) {
-            Ok(library) => Ok((asked, Some(library))),
-            Err(error) if all => {
-                say(format_args!("faults of clocks and disks are left out: {error:#}"));
-                asked.retain(|kind| !kind.needs_shim());
-                Ok((asked, None))
-            }
-            Err(error) => Err(error.context("cannot build the library that these faults need")),
-        }
+    /// The kinds of faults that were asked for by name.
+    fn requested(&self) -> Vec<FaultKind> {
+        let mut kinds = self.faults.clone();
+        kinds.extend(self.schedule.iter().map(|one| one.fault.kind));
+        kinds.sort_unstable();
+        kinds.dedup();
+        kinds
     }
 }
 
@@ -121,36 +118,47 @@ pub async fn run(args: ChaosArgs) -> Result<ExitCode> {
     for one in &args.schedule {
         ensure!(one.fault.node < args.nodes.into(), "--schedule has {one}, but --nodes is {}", args.nodes);
     }
-    let own = std::env::temp_dir().join(format!("roster-chaos-{}", std::process::id()));
-    let dir = args.report.clone().unwrap_or_else(|| own.clone());
-    fs::create_dir_all(&dir).with_context(|| format!("making {}", dir.display()))?;
+    let default = || std::env::temp_dir().join(format!("roster-chaos-{}", std::process::id()));
+    let dir = args.report.clone().unwrap_or_else(default);
+    fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
     let data = dir.join("nodes");
+    let temporary = if args.report.is_some() { &data } else { &dir };
     ensure!(
         !data.exists(),
         "{} exists already, from another run. Remove it, or give another directory",
         data.display()
     );
     fs::create_dir(&data)?;
-    let report = break_cluster(&args, &data).await?;
+    // The preloaded library recognizes the files of a node by their real path.
+    let platform = Platform::test(&data.canonicalize()?);
+    let (kinds, skipped) = platform.select(args.requested()).inspect_err(|_| drop(fs::remove_dir_all(temporary)))?;
+    skipped.iter().for_each(|what| say(format_args!("skipped: {what}")));
+    let report = break_cluster(&args, &platform, &kinds, skipped).await?;
     report.print(args.json)?;
     report.write(&dir)?;
     // The data of the nodes is only useful after a failed run.
-    if report.verdict == PASSED {
-        fs::remove_dir_all(if args.report.is_some() { &data } else { &own })?;
+    if report.result == PASSED {
+        fs::remove_dir_all(temporary)?;
     } else {
         say(format_args!("the report, all faults, and the data and logs of the nodes are in {}", dir.display()));
     }
     Ok(report.exit_code())
 }
 
-async fn break_cluster(args: &ChaosArgs, data: &Path) -> Result<Report> {
-    let (asked, library) = args.asked(data)?;
-    let nodes = Arc::new(Nodes::start(args.nodes.into(), data, library.as_deref()).await?);
+async fn break_cluster(
+    args: &ChaosArgs,
+    platform: &Platform,
+    kinds: &[FaultKind],
+    skipped: Vec<String>,
+) -> Result<Report> {
+    let planned = WARM_UP + args.schedule.iter().map(|one| one.at + RECOVERY).max().unwrap_or(args.duration);
+    say(format_args!("starting {} nodes and their clients; this takes about {} s", args.nodes, planned.as_secs() + 10));
+    let nodes = Arc::new(Nodes::start(args.nodes.into(), platform).await?);
     for number in 0..nodes.all.len() {
         nodes.ready(number).await?;
     }
     nodes.leader().await?;
-    let journal = Arc::new(Journal::begin());
+    let journal = Arc::new(Journal::begin(Progress::new(planned)));
     let mut load = Clients::begin(&nodes, &journal, args.seed).await?;
     let end = CancellationToken::new();
     let sampler = Sampler {
@@ -162,13 +170,14 @@ async fn break_cluster(args: &ChaosArgs, data: &Path) -> Result<Report> {
     };
     let sampling = tokio::spawn(sampler.run(end.clone()));
     let explaining = tokio::spawn(explanation::collect(nodes.clone(), journal.clone(), end.clone()));
-    sleep(PEACE).await;
+    sleep(WARM_UP).await;
     load.shared.steady.lock().is_known = true;
     let outcome = async {
-        inject_all(args, &asked, &nodes, &journal, &load).await?;
+        inject_all(args, kinds, &nodes, &journal, &load).await?;
         for number in 0..nodes.all.len() {
             nodes.ready(number).await?;
         }
+        journal.progress.line(journal.seconds(), format_args!("all faults are repaired; checking"));
         let (truth, held) = load.quiet().await?;
         let converged = checker::converge(&nodes, &load.watches, &truth, &journal).await;
         anyhow::Ok((held, converged, checker::histories(load.callers.clone(), &nodes, &journal).await?))
@@ -180,32 +189,28 @@ async fn break_cluster(args: &ChaosArgs, data: &Path) -> Result<Report> {
     end.cancel();
     sampling.await.context("the sampler task panicked")?;
     explaining.await.context("the task that explains incidents panicked")?;
+    journal.progress.clear();
     checker::logs(&nodes, &journal);
-    checker::coverage(&asked, &journal);
+    checker::coverage(kinds, &journal);
     let journal::Records { injected, incidents, samples } = journal.read();
-    let checks = checker::checks(&incidents);
-    let most = |value: fn(&journal::Sample) -> u64| samples.iter().map(value).max().unwrap_or(0);
-    let mut faults = std::collections::BTreeMap::new();
-    for one in injected.iter().filter(|one| one.evidence.is_some()) {
-        *faults.entry(fault::name(&one.fault.kind)).or_default() += 1;
-    }
+    let mut checks = checker::checks(&incidents);
+    checks.retain(|check| check.promise != Promise::Bounded || platform.measures_processes);
+    let operations = Operations {
+        checked,
+        answered: load.callers.answered.load(Relaxed),
+        failed: load.callers.failed.load(Relaxed),
+        connects: held.iter().map(|sdk| sdk.connects).sum(),
+        converged: converged.map(|took| took.as_secs_f64()),
+        ..Operations::peaks(&samples)
+    };
     Ok(Report {
-        verdict: if checks.iter().all(|check| check.kept) { PASSED } else { FAILED },
+        result: if checks.iter().all(|check| check.kept) { PASSED } else { FAILED },
         seed: args.seed,
         nodes: nodes.all.len(),
         seconds: journal.seconds(),
-        faults,
-        operations: Operations {
-            checked,
-            answered: load.callers.answered.load(Relaxed),
-            failed: load.callers.failed.load(Relaxed),
-            connects: held.iter().map(|sdk| sdk.connects).sum(),
-            converged: converged.map(|took| took.as_secs_f64()),
-            slowest_push: most(|sample| sample.push),
-            largest_lag: most(|sample| sample.lag),
-            resident: most(|sample| sample.resident),
-            descriptors: samples.iter().map(|sample| sample.descriptors).max().unwrap_or(0),
-        },
+        faults: report::count_by_kind(&injected),
+        skipped,
+        operations,
         checks,
         incidents,
         injected,
@@ -216,13 +221,13 @@ async fn break_cluster(args: &ChaosArgs, data: &Path) -> Result<Report> {
 /// Injects the schedule. Without one, injects the faults of all groups until the time is over, and each fault at least once.
 async fn inject_all(
     args: &ChaosArgs,
-    asked: &[FaultKind],
+    kinds: &[FaultKind],
     nodes: &Arc<Nodes>,
     journal: &Arc<Journal>,
     load: &Clients,
 ) -> Result<()> {
     let start = Instant::now();
-    let mut lanes = JoinSet::new();
+    let mut groups = JoinSet::new();
     for (number, group) in FaultGroup::ALL.into_iter().enumerate() {
         let injector = Injector {
             nodes: nodes.clone(),
@@ -231,14 +236,14 @@ async fn inject_all(
             chance: Chance::new(args.seed, 2_000 + number as u64),
         };
         if args.schedule.is_empty() {
-            let kinds = asked.iter().copied().filter(|kind| kind.group() == group);
-            lanes.spawn(inject_random(injector, kinds.collect(), start + args.duration));
+            let kinds = kinds.iter().copied().filter(|kind| kind.group() == group);
+            groups.spawn(inject_random(injector, kinds.collect(), start + args.duration));
         } else {
             let faults = args.schedule.iter().copied().filter(|one| one.fault.kind.group() == group);
-            lanes.spawn(inject_scheduled(injector, faults.collect(), start));
+            groups.spawn(inject_scheduled(injector, faults.collect(), start));
         }
     }
-    while let Some(group) = lanes.join_next().await {
+    while let Some(group) = groups.join_next().await {
         group.context("a task that injects faults panicked")??;
     }
     Ok(())
@@ -260,8 +265,9 @@ async fn inject_scheduled(mut injector: Injector, mut faults: Vec<ScheduledFault
 
 async fn inject_random(mut injector: Injector, kinds: Vec<FaultKind>, until: Instant) -> Result<()> {
     // Inject each fault once, then repeat them according to their frequency.
-    let mut round = kinds.clone();
-    while !kinds.is_empty() && Instant::now() < until {
+    let (mut round, mut count) = (kinds.clone(), 0);
+    while !kinds.is_empty() && (count < kinds.len() || Instant::now() < until) {
+        count += 1;
         if round.is_empty() {
             round = kinds.iter().flat_map(|kind| iter::repeat_n(*kind, kind.frequency())).collect();
         }
@@ -269,7 +275,8 @@ async fn inject_random(mut injector: Injector, kinds: Vec<FaultKind>, until: Ins
         let fault = injector.draw(kind).await?;
         injector.inject(fault).await?;
         let pause = PAUSE.mul_f64(0.3 + injector.chance.below(140) as f64 / 100.0);
-        sleep_until(until.min(Instant::now() + pause)).await;
+        let next = Instant::now() + pause;
+        sleep_until(if count < kinds.len() { next } else { next.min(until) }).await;
     }
     Ok(())
 }

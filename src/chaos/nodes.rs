@@ -5,7 +5,7 @@
 use std::{
     fs::File,
     net::{Ipv4Addr, SocketAddr},
-    path::{Path, PathBuf},
+    path::PathBuf,
     process::{Child, Command, ExitStatus, Stdio},
     sync::Arc,
     time::Duration,
@@ -13,12 +13,12 @@ use std::{
 
 use anyhow::{Context, Result, bail, ensure};
 use parking_lot::Mutex;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
-use super::{http_client::HttpClient, proxy::Links, shim::Shim};
-use crate::{bench::free_ports, server::settings::PEER_OFFSET};
+use super::{free_ports, http_client::HttpClient, platform::Platform, proxy::Links, shim::Shim};
+use crate::server::settings::PEER_OFFSET;
 
 /// Longest wait for a node to be ready. Nodes may wait 30 s for the data of other nodes.
 pub const READY: Duration = Duration::from_secs(60);
@@ -49,20 +49,21 @@ pub struct Nodes {
 }
 
 impl Nodes {
-    /// Starts the nodes, with their data in `dir`. If a library is given, it is preloaded into each of them.
-    pub async fn start(count: usize, dir: &Path, library: Option<&Path>) -> Result<Self> {
+    /// Starts the nodes. They use the proxy and the preloaded library if these work here.
+    pub async fn start(count: usize, platform: &Platform) -> Result<Self> {
         let ports = free_ports(count)?;
         let links = Links::new(count);
-        let known = |number: usize| format!("{}:{}", Links::host(number), ports[number]);
+        let (library, has_proxy) = (platform.library.as_ref().ok(), platform.proxy.is_ok());
+        let host = |number: usize| if has_proxy { Links::host(number) } else { Ipv4Addr::LOCALHOST.into() };
+        let known = |number: usize| format!("{}:{}", host(number), ports[number]);
         let peers = (0..count).map(known).collect::<Vec<_>>().join(",");
         let mut all = Vec::new();
         for (number, port) in ports.iter().copied().enumerate() {
             let real = SocketAddr::from((Ipv4Addr::LOCALHOST, port + PEER_OFFSET));
-            links
-                .serve(number, port + PEER_OFFSET, real)
-                .await
-                .context("cannot listen for connections between nodes")?;
-            let data = dir.join(format!("node{}", number + 1));
+            if has_proxy {
+                links.serve(number, real.port(), real).await.context("cannot listen for connections between nodes")?;
+            }
+            let data = platform.dir.join(format!("node{}", number + 1));
             let arguments = ["--port", &port.to_string(), "--peers", &peers, "--advertise", &known(number)];
             all.push(Node {
                 number,
@@ -77,7 +78,7 @@ impl Nodes {
                 child: Mutex::default(),
             });
         }
-        let nodes = Self { all, links, http: HttpClient::new() };
+        let nodes = Self { all, links, http: HttpClient::new()? };
         for number in 0..count {
             nodes.launch(number)?;
         }
@@ -149,6 +150,13 @@ impl Node {
         let guard = self.child.lock();
         let child = guard.as_ref().context("the node is not running")?;
         Ok(kill_process(Pid::from_child(child), signal)?)
+    }
+
+    /// Whether the kernel reports the process as stopped by a signal.
+    pub fn is_paused(&self) -> bool {
+        let Some(pid) = self.child.lock().as_ref().map(Pid::from_child) else { return false };
+        let options = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+        matches!(waitid(WaitId::Pid(pid), options), Ok(Some(status)) if status.stopped())
     }
 
     /// The exit status if the process exited by itself.

@@ -2,7 +2,7 @@
 //!
 //! Each node is known to the others by an address of this proxy. While a link is cut, its data waits and is delivered later, as
 //! with TCP. New connections over a cut link are accepted but get no data. Data is never lost, reordered or changed. This needs
-//! no privileges, so it works on every machine.
+//! no privileges.
 
 use std::{
     io,

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, fs, path::Path, process::ExitCode};
 
 use anyhow::{Context, Result};
+use clap::ValueEnum;
 use comfy_table::{Table, presets};
 use serde::Serialize;
 
@@ -19,12 +20,14 @@ use crate::runtime::terminal::print;
 #[derive(Debug, Serialize)]
 pub struct Report {
     /// `passed` or `failed`.
-    pub verdict: &'static str,
+    pub result: &'static str,
     pub seed: u64,
     pub nodes: usize,
     pub seconds: f64,
     /// How often each fault happened.
     pub faults: BTreeMap<String, usize>,
+    /// The faults and checks that do not work on this machine, with the reason.
+    pub skipped: Vec<String>,
     pub operations: Operations,
     pub checks: Vec<Check>,
     pub incidents: Vec<Incident>,
@@ -33,7 +36,7 @@ pub struct Report {
     pub samples: Vec<Sample>,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 pub struct Operations {
     /// Number of persistent writes and reads in the checked histories.
     pub checked: usize,
@@ -50,6 +53,29 @@ pub struct Operations {
     /// Resident memory in bytes, and open files, of the node with the most.
     pub resident: u64,
     pub descriptors: usize,
+}
+
+impl Operations {
+    /// The highest values of all samples.
+    pub fn peaks(samples: &[Sample]) -> Self {
+        let most = |value: fn(&Sample) -> u64| samples.iter().map(value).max().unwrap_or(0);
+        Self {
+            slowest_push: most(|sample| sample.push),
+            largest_lag: most(|sample| sample.lag),
+            resident: most(|sample| sample.resident),
+            descriptors: samples.iter().map(|sample| sample.descriptors).max().unwrap_or(0),
+            ..Self::default()
+        }
+    }
+}
+
+/// How often each kind of fault really happened.
+pub fn count_by_kind(injected: &[Injected]) -> BTreeMap<String, usize> {
+    let mut counts = BTreeMap::new();
+    for one in injected.iter().filter(|one| one.evidence.is_some()) {
+        *counts.entry(name(&one.fault.kind)).or_default() += 1;
+    }
+    counts
 }
 
 impl Report {
@@ -82,30 +108,36 @@ impl Report {
         let mut checks = table(&["PROMISE", "KEPT", ""]);
         for check in &self.checks {
             let kept = if check.kept { "yes" } else { "NO" };
-            checks.add_row([name(&check.promise), kept.into(), check.says.join("\n")]);
+            let help = check.promise.to_possible_value().and_then(|value| value.get_help().map(ToString::to_string));
+            let text = if check.kept { help.unwrap_or_default() } else { check.says.join("\n") };
+            checks.add_row([name(&check.promise), kept.into(), text]);
         }
         let did = &self.operations;
-        print(format_args!("{}\n", checks.trim_fmt()))?;
+        print(format_args!("\n{}\n", checks.trim_fmt()))?;
         for incident in &self.incidents {
             let details = self.details(incident).join("\n  ");
             if !details.is_empty() {
                 print(format_args!("{} at {:.1} s\n  {details}\n", name(&incident.promise), incident.from))?;
             }
         }
+        for what in &self.skipped {
+            print(format_args!("skipped: {what}"))?;
+        }
         print(format_args!("{} faults of {} kinds happened", self.faults.values().sum::<usize>(), self.faults.len()))?;
         print(format_args!(
-            "{} persistent operations checked ({} answered, {} failed while nodes were broken), {} connections of clients",
+            "{} persistent operations checked ({} answered, {} failed during faults), {} client connections",
             did.checked, did.answered, did.failed, did.connects
         ))?;
         print(format_args!(
-            "slowest push {} ms, largest lag {} ms, all views agreed after {}; largest node {} MiB, {} descriptors",
+            "slowest push {} ms, largest lag {} ms, all lists converged after {}",
             did.slowest_push,
             did.largest_lag,
             did.converged.map_or_else(|| "never".into(), |took| format!("{took:.1} s")),
-            did.resident >> 20,
-            did.descriptors
         ))?;
-        print(format_args!("{}: seed {}, {:.0} s", self.verdict, self.seed, self.seconds))?;
+        if did.resident > 0 {
+            print(format_args!("a node used at most {} MiB and {} open files", did.resident >> 20, did.descriptors))?;
+        }
+        print(format_args!("{}: seed {}, {:.0} s", self.result, self.seed, self.seconds))?;
         Ok(())
     }
 
@@ -134,7 +166,7 @@ impl Report {
     }
 
     pub fn exit_code(&self) -> ExitCode {
-        if self.verdict == PASSED { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+        if self.result == PASSED { ExitCode::SUCCESS } else { ExitCode::FAILURE }
     }
 }
 

@@ -46,7 +46,7 @@ impl Sampler {
             let mut sample = Sample { at: self.journal.seconds(), ..Sample::default() };
             (sample.resident, sample.descriptors) = self.sizes();
             let (now_answered, now_failed) = (self.callers.answered.load(Relaxed), self.callers.failed.load(Relaxed));
-            (sample.agreed, sample.failed) = (now_answered - answered, now_failed - failed);
+            (sample.answered, sample.failed) = (now_answered - answered, now_failed - failed);
             (answered, failed) = (now_answered, now_failed);
             let now = self.journal.millis();
             sample.lag = self.watches.iter().filter_map(|watch| watch.lag(now)).max().unwrap_or(0);

@@ -1,4 +1,12 @@
-//! The command line.
+//! The command line: one file for each command of `roster`.
+//!
+//! - `server.rs` runs a node, and `dev/` a cluster on this machine.
+//! - `service.rs`, `instance.rs`, `config.rs`, `cluster.rs`, `users.rs` and most others call the native API of a running node
+//!   through `client.rs`, and print the response as a table or as JSON.
+//! - `cert.rs` and `xds.rs` need no node.
+//! - `roster chaos` and `roster bench` have their own folders in `src/`.
+//!
+//! Start at `Subcommands` below. Its doc comments, and those of the arguments, are the help texts.
 
 mod audit;
 mod cert;
@@ -13,7 +21,7 @@ mod health;
 mod instance;
 mod new_file;
 mod node_address;
-#[cfg(not(load))]
+#[cfg(not(feature = "load"))]
 mod not_built;
 mod probe;
 mod server;
@@ -30,15 +38,15 @@ use clap::{Args, Parser, Subcommand};
 use node_address::NodeAddress;
 use serde_json::Value;
 
-use crate::{model::HostPort, runtime::terminal::say};
-
-#[cfg(load)]
+#[cfg(feature = "load")]
+use crate::bench::{self, BenchArgs};
 use crate::{
-    bench::{self, BenchArgs},
     chaos::{self, ChaosArgs},
+    model::HostPort,
+    runtime::terminal::say,
 };
-#[cfg(not(load))]
-use not_built::{self as bench, self as chaos, NotBuilt as BenchArgs, NotBuilt as ChaosArgs};
+#[cfg(not(feature = "load"))]
+use not_built::{self as bench, IgnoredArgs as BenchArgs};
 
 /// A service registry that speaks the Nacos naming protocol.
 #[derive(Parser)]
@@ -80,9 +88,9 @@ enum Command {
     Role(users::RoleCommand),
     Audit(audit::AuditArgs),
     Cert(cert::CertArgs),
-    /// Load-test a Nacos-compatible server and print the results.
+    /// Load-test a Nacos-compatible server. Needs a build with `--features load`.
     Bench(Box<BenchArgs>),
-    /// Test a local cluster: cause failures while clients use it, and check that no data is lost.
+    /// Run a cluster on this machine, inject faults while clients use it, and check that nothing is lost.
     Chaos(ChaosArgs),
 }
 

@@ -1,4 +1,4 @@
-//! Replaces `roster bench` and `roster chaos` in builds without the feature `load`, and says how to get them.
+//! Replaces `roster bench` in builds without the feature `load`, and says how to get it.
 
 use std::{ffi::OsString, process::ExitCode};
 
@@ -8,11 +8,11 @@ use clap::Args;
 /// Accepts any arguments.
 #[derive(Args)]
 #[command(disable_help_flag = true)]
-pub(super) struct NotBuilt {
+pub(super) struct IgnoredArgs {
     #[arg(hide = true, trailing_var_arg = true, allow_hyphen_values = true)]
     _arguments: Vec<OsString>,
 }
 
-pub(super) async fn run(_: NotBuilt) -> anyhow::Result<ExitCode> {
-    bail!("this build has no `bench` and no `chaos`; build them with `cargo build --release --features load`")
+pub(super) async fn run(_: IgnoredArgs) -> anyhow::Result<ExitCode> {
+    bail!("this build has no load generator; use `cargo run --release --features load -- bench`")
 }

@@ -3,7 +3,7 @@
 use std::{os::fd::AsFd, path::PathBuf, process::ExitCode, sync::Arc};
 
 use anyhow::Context;
-use clap::Args;
+use clap::{ArgAction, Args};
 use tokio::{
     net::unix::pipe,
     signal::unix::{SignalKind, signal},
@@ -11,27 +11,46 @@ use tokio::{
 
 use crate::{
     auth::AuthMode,
-    runtime::{Log, terminal::say},
+    runtime::{
+        Log,
+        terminal::{print, say},
+    },
     server::{
         Server,
         settings::{LogFormat, RawSettings, ServerSettings},
     },
 };
 
-/// Run a node. Any setting can also be given as an environment variable ROSTER_NAME, or as `name = value` in the file.
+const SOURCES: &str = "A setting is a flag (--push-window 1s), an environment variable (ROSTER_PUSH_WINDOW=1s),
+or a line in the settings file (push_window = \"1s\"). The first of these wins.";
+
+/// Run a node.
 #[derive(Args)]
+#[command(disable_help_flag = true, after_help = SOURCES)]
 pub(super) struct ServerArgs {
-    /// TOML file with settings. An example with all settings is deploy/roster.toml.
-    #[arg(long)]
+    /// Settings file in TOML; deploy/roster.toml explains all settings.
+    #[arg(long, value_name = "PATH")]
     config: Option<PathBuf>,
     /// Stop when standard input is closed, which happens when the parent process ends.
     #[arg(long, hide = true)]
     exit_with_parent: bool,
     #[command(flatten)]
     settings: RawSettings,
+    /// Print the common settings.
+    #[arg(short = 'h')]
+    short_help: bool,
+    /// Print all settings.
+    #[arg(long, action = ArgAction::HelpShort)]
+    help: Option<bool>,
 }
 
 pub(super) async fn run(args: ServerArgs) -> anyhow::Result<ExitCode> {
+    if args.short_help {
+        let all = ServerArgs::augment_args(clap::Command::new("roster server"));
+        let mut common = all.mut_args(|arg| if arg.get_help_heading().is_some() { arg.hide(true) } else { arg });
+        print(format_args!("{}", common.render_help().to_string().trim_end()))?;
+        return Ok(ExitCode::SUCCESS);
+    }
     let settings = args.settings.load(args.config.as_deref())?;
     let log = Arc::new(Log::install(&settings.log, settings.log_format == LogFormat::Json)?);
     // Install the signal handlers before the node opens its ports, so that no signal is missed.

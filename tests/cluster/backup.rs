@@ -8,7 +8,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-use roster::bench::free_ports;
+use roster::chaos::free_ports;
 
 use crate::support::{
     Cluster, DEADLINE, Launch, Node, Ports, WriteOutcome, all_show, group, leader, put, roster, same_state, until,

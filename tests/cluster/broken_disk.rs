@@ -98,7 +98,7 @@ async fn check_serves_everything_else(node: &Node, others: &[&Node], port: u16) 
 #[ignore = "half a minute; run by .ci/run"]
 async fn a_broken_disk_only_stops_persistent_writes_on_its_own_node() {
     let dir = tempfile::tempdir().expect("a directory");
-    let shim = shim::build(dir.path()).expect("a library");
+    let shim = shim::install(dir.path()).expect("a library");
     let patient: &[&str] = &["--write-deadline", "10s"];
     let mut cluster = Cluster::launch_with(&[patient, patient, patient], Some(&shim));
     cluster.wait_until_whole().await;

@@ -4,7 +4,7 @@ use std::{fs, net::SocketAddr, path::Path, sync::Arc};
 
 use prost::Message;
 use roster::{
-    bench::free_ports,
+    chaos::free_ports,
     proto::peer::{Handshake, handshake::Step},
     runtime::{
         tls,

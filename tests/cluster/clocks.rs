@@ -9,7 +9,7 @@ const DAY: i64 = 24 * 3_600;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_node_takes_persistent_writes_while_a_clock_is_wrong() {
     let library = tempfile::tempdir().expect("a directory");
-    let built = shim::build(library.path()).expect("rustc builds it");
+    let built = shim::install(library.path()).expect("a library");
     // A slow machine must not make the test fail.
     let patient: &[&str] = &["--write-deadline", "10s"];
     let cluster = Cluster::launch_with(&[patient; 3], Some(&built));

@@ -1,45 +1,30 @@
 //! Incidents: a provider is killed, an instance sends no heartbeats, and a node is cut off. Each node that is alive names the cause.
 
-use std::process::{Child, Stdio};
-
-use roster::chaos::proxy::LinkCondition;
+use roster::{chaos::proxy::LinkCondition, server::settings::GRPC_OFFSET};
 use serde_json::Value;
+use tokio::{
+    io::copy_bidirectional,
+    net::{TcpListener, TcpStream},
+    task::JoinHandle,
+};
 
-use crate::support::{Cluster, DEADLINE, Node, PATIENCE, Ports, RawClient, all_show, call, roster, until};
+use crate::support::{Cluster, DEADLINE, Node, PATIENCE, Ports, RawClient, all_show, call, until};
 
 /// An SDK with a short lease.
 const JAVA: &str = "Nacos-Java-Client:v2.5.1";
 
-/// A program that registers an instance, in a process of its own.
-struct Provider(Child);
-
-impl Provider {
-    /// Starts it. Returns the name of its service, too.
-    async fn start(node: &Node) -> (Self, String) {
-        let mut command = roster();
-        command.args(["bench", "hold", "--connections", "1", "--instances-per-connection", "1", "--services", "1"]);
-        command.args(["--duration", "1h", "--server", &node.address]).stdout(Stdio::null()).stderr(Stdio::null());
-        let provider = Self(command.spawn().expect("starts"));
-        let service = until("the provider registers", DEADLINE, async || {
-            let services = node.get("/roster/v1/services").await?;
-            let names = services.as_array()?.iter().filter_map(|service| service["name"].as_str());
-            names.into_iter().find(|name| name.starts_with("bench-")).map(str::to_owned)
-        });
-        (provider, service.await)
-    }
-
-    fn kill(&mut self) {
-        self.0.kill().expect("a process");
-        self.0.wait().expect("a process");
-    }
-}
-
-impl Drop for Provider {
-    fn drop(&mut self) {
-        // This fails if the process was killed already.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
+/// Registers an instance through a relay. When its task is aborted, the socket closes without a word, as if the client was killed.
+async fn provider(node: &Node, service: &str) -> (RawClient, JoinHandle<()>) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let port = listener.local_addr().expect("an address").port();
+    let mut to_node = TcpStream::connect(("127.0.0.1", node.launch.port + GRPC_OFFSET)).await.expect("connects");
+    let relay = tokio::spawn(async move {
+        let (mut to_client, _) = listener.accept().await.expect("a client");
+        let _ = copy_bidirectional(&mut to_client, &mut to_node).await;
+    });
+    let client = RawClient::connect(port - GRPC_OFFSET, JAVA).await.expect("connects");
+    client.register(service, 80).await;
+    (client, relay)
 }
 
 /// The story of a service. A node refuses to tell it while it joins the Raft group.
@@ -69,7 +54,8 @@ async fn all_blame(nodes: &[&Node], service: &str, cause: &str, words: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_node_names_the_cause_of_an_incident() {
     let (mut cluster, links) = Cluster::start_linked().await;
-    let (mut provider, killed) = Provider::start(&cluster.nodes[0]).await;
+    let (_client, relay) = provider(&cluster.nodes[0], "killed").await;
+    all_show(&cluster.all(), "killed", &Ports::from([80]), DEADLINE).await;
     let labels = r#"{"preserved.heart.beat.interval":"500","preserved.heart.beat.timeout":"1000","preserved.ip.delete.timeout":"5000"}"#;
     let silent = form_urlencoded::Serializer::new(String::new())
         .extend_pairs([("serviceName", "silent"), ("ip", "10.0.0.7"), ("port", "80"), ("metadata", labels)])
@@ -84,8 +70,8 @@ async fn each_node_names_the_cause_of_an_incident() {
         assert!(told["answer"][0].as_str().expect("a sentence").contains("is registered and healthy"), "{told}");
     }
 
-    provider.kill();
-    all_blame(&cluster.all(), &killed, "transport_broke", "killed or crashed").await;
+    relay.abort();
+    all_blame(&cluster.all(), "killed", "transport_broke", "killed or crashed").await;
     all_blame(&cluster.all(), "silent", "no_heartbeat", "sent no heartbeat for 5 s").await;
 
     let between = [(0, 2), (2, 0), (1, 2), (2, 1)];
@@ -102,5 +88,5 @@ async fn each_node_names_the_cause_of_an_incident() {
 
     // The others know why, also when the node of the client is gone.
     cluster.nodes[0].kill();
-    all_blame(&cluster.all()[1..], &killed, "transport_broke", "killed or crashed").await;
+    all_blame(&cluster.all()[1..], "killed", "transport_broke", "killed or crashed").await;
 }

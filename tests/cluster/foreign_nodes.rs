@@ -1,6 +1,6 @@
 //! Nodes of different clusters refuse each other and share nothing.
 
-use roster::bench::free_ports;
+use roster::chaos::free_ports;
 use serde_json::json;
 
 use crate::support::{Cluster, DEADLINE, Ports, call, roster, until};

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use roster::bench::free_ports;
+use roster::chaos::free_ports;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 

@@ -10,7 +10,7 @@ use std::{
 
 use anyhow::{Context, Result};
 
-use crate::{bench::free_ports, runtime::terminal::say};
+use crate::{chaos::free_ports, runtime::terminal::say};
 
 pub struct TemporaryCluster {
     dir: PathBuf,

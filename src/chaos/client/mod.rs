@@ -68,22 +68,11 @@ impl Client {
         let channel = endpoint.connect_timeout(address.timeout).connect().await;
         let channel =
             channel.map_err(|error| CallError::Failed(format!("connect to {}: {}", address.uri, chain(&error))))?;
-        Self::over(channel, address.timeout, address.token.clone(), tally, on_push).await
-    }
-
-    /// Sets up a client over an existing connection.
-    pub async fn over(
-        channel: Channel,
-        timeout: Duration,
-        token: Option<String>,
-        tally: Arc<Tally>,
-        on_push: OnPush,
-    ) -> Result<Self, CallError> {
-        let deadline = time::Instant::now() + timeout;
+        let deadline = time::Instant::now() + address.timeout;
         let calls = Arc::new(Calls {
             grpc: RequestClient::new(channel.clone()).max_decoding_message_size(MESSAGE_LIMIT),
-            timeout,
-            token,
+            timeout: address.timeout,
+            token: address.token.clone(),
             tally: Arc::clone(&tally),
             born: Instant::now(),
             last_call: AtomicU64::new(0),

@@ -1,25 +1,16 @@
 //! Clients that behave badly.
 
-use std::{
-    io,
-    pin::Pin,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
-    task::{Context, Poll},
-    time::Duration,
-};
+use std::{future::pending, io, sync::Arc, time::Duration};
 
-use anyhow::{Context as _, Result};
-use hyper_util::rt::TokioIo;
+use anyhow::{Context, Result};
 use tokio::{
-    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf},
-    net::TcpStream,
+    io::{AsyncReadExt, AsyncWriteExt, copy},
+    net::{TcpListener, TcpStream},
     task::JoinSet,
     time::{sleep, timeout},
 };
-use tonic::transport::{Channel, Endpoint};
+use tokio_util::sync::CancellationToken;
+use tonic::transport::Endpoint;
 
 use super::{Injection, Injector, name};
 use crate::{
@@ -71,18 +62,18 @@ impl Injector {
 
     /// Subscribes to services that change all the time, and does not read from its socket.
     pub(super) async fn slow_subscriber(&mut self, node: usize) -> Result<Injection> {
-        let is_frozen = Arc::new(AtomicBool::new(false));
-        let Ok(channel) = freezing(&self.servers[node], is_frozen.clone()).await else {
+        let frozen = CancellationToken::new();
+        let Ok(relay) = relay(&self.servers[node], frozen.clone()).await else {
             return Ok(Injection { target: name(node), evidence: None });
         };
-        let Ok(client) = Client::over(channel, PATIENCE, None, Arc::default(), ignore_pushes()).await else {
+        let Ok(client) = Client::connect(&relay, Arc::default(), ignore_pushes()).await else {
             return Ok(Injection { target: name(node), evidence: None });
         };
         let mut watched = 0;
         for number in 0..6 {
             watched += usize::from(client.subscribe(&format!("chaos-steady-{number}")).await.is_ok());
         }
-        is_frozen.store(true, Relaxed);
+        frozen.cancel();
         sleep(SLOW).await;
         let evidence = (watched > 0).then(|| format!("subscribed to {watched} services and read nothing for {SLOW:?}"));
         Ok(Injection { target: name(node), evidence })
@@ -133,43 +124,23 @@ async fn say(address: &str, bytes: &[u8]) -> io::Result<()> {
     Ok(())
 }
 
-/// Opens a connection that can be frozen. Then it reads nothing any more.
-async fn freezing(address: &Address, is_frozen: Arc<AtomicBool>) -> Result<Channel> {
-    let target = address.uri.trim_start_matches("http://").to_owned();
-    let connect = move |_| {
-        let (target, is_frozen) = (target.clone(), is_frozen.clone());
-        async move { io::Result::Ok(TokioIo::new(Freezing { socket: TcpStream::connect(target).await?, is_frozen })) }
-    };
-    let endpoint = Endpoint::from_shared(address.uri.clone())?;
-    Ok(endpoint.connect_timeout(PATIENCE).connect_with_connector(tower::service_fn(connect)).await?)
-}
-
-struct Freezing {
-    socket: TcpStream,
-    is_frozen: Arc<AtomicBool>,
-}
-
-impl AsyncRead for Freezing {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        // A frozen connection stays frozen, so no waker is needed.
-        if self.is_frozen.load(Relaxed) { Poll::Pending } else { Pin::new(&mut self.socket).poll_read(context, buffer) }
-    }
-}
-
-impl AsyncWrite for Freezing {
-    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.socket).poll_write(context, bytes)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.socket).poll_flush(context)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.socket).poll_shutdown(context)
-    }
+/// Relays one connection to a node until the client closes it. Once `frozen` is cancelled, nothing is read from the node.
+async fn relay(node: &Address, frozen: CancellationToken) -> io::Result<Address> {
+    let (mut from_node, mut to_node) = TcpStream::connect(node.uri.trim_start_matches("http://")).await?.into_split();
+    let listener = TcpListener::bind("127.0.0.1:0").await?;
+    let uri = format!("http://{}", listener.local_addr()?);
+    tokio::spawn(async move {
+        let Ok((client, _)) = listener.accept().await else { return };
+        let (mut from_client, mut to_client) = client.into_split();
+        let responses = async {
+            if frozen.run_until_cancelled(copy(&mut from_node, &mut to_client)).await.is_none() {
+                pending::<()>().await;
+            }
+        };
+        tokio::select! {
+            _ = copy(&mut from_client, &mut to_node) => {}
+            () = responses => {}
+        }
+    });
+    Ok(Address { uri, timeout: PATIENCE, token: None })
 }

@@ -1,6 +1,6 @@
 //! Faults of processes, clocks and disks.
 
-use std::{fs, os::unix::process::ExitStatusExt, time::Duration};
+use std::{os::unix::process::ExitStatusExt, time::Duration};
 
 use anyhow::{Context, Result, ensure};
 use rustix::process::Signal;
@@ -28,10 +28,10 @@ impl Injector {
     }
 
     pub(super) async fn kill(&mut self, nodes: &[usize], away: Duration) -> Result<Injection> {
-        let mut killed = Vec::new();
+        let mut were_killed = true;
         for node in nodes {
             let status = self.nodes.all[*node].kill()?;
-            killed.extend(status.signal().filter(|signal| *signal == Signal::KILL.as_raw()).map(|_| name(*node)));
+            were_killed &= status.signal() == Some(Signal::KILL.as_raw());
         }
         sleep(away).await;
         for node in nodes {
@@ -40,8 +40,8 @@ impl Injector {
         for node in nodes {
             self.nodes.ready(*node).await?;
         }
-        let evidence = format!("SIGKILL ended {}", killed.join(", "));
-        Ok(Injection { target: names(nodes), evidence: (killed.len() == nodes.len()).then_some(evidence) })
+        let evidence = "killed with SIGKILL, and ready again".to_owned();
+        Ok(Injection { target: names(nodes), evidence: were_killed.then_some(evidence) })
     }
 
     pub(super) async fn terminate(&mut self, node: usize) -> Result<Injection> {
@@ -49,20 +49,17 @@ impl Injector {
         self.nodes.launch(node)?;
         self.nodes.ready(node).await?;
         ensure!(status.success(), "{} exited with {status}", name(node));
-        Ok(Injection { target: name(node), evidence: Some(format!("it exited with {status}")) })
+        Ok(Injection { target: name(node), evidence: Some("stopped with SIGTERM, and ready again".into()) })
     }
 
     pub(super) async fn pause(&mut self, node: usize) -> Result<Injection> {
         let process = &self.nodes.all[node];
         process.signal(Signal::STOP)?;
         sleep(PAUSED).await;
-        let state = process.pid().and_then(state);
+        let was_paused = process.is_paused();
         process.signal(Signal::CONT)?;
         self.nodes.ready(node).await?;
-        Ok(Injection {
-            target: name(node),
-            evidence: (state == Some('T')).then(|| "the kernel reports it as stopped".into()),
-        })
+        Ok(Injection { target: name(node), evidence: was_paused.then(|| "SIGSTOP stopped it".into()) })
     }
 
     pub(super) async fn empty(&mut self, node: usize) -> Result<Injection> {
@@ -125,12 +122,6 @@ impl Injector {
             raft["voters"].as_array()?.iter().any(|member| member["id"] == raft["id"] && member["votes"] == true);
         raft["id"].as_u64().filter(|_| votes)
     }
-}
-
-/// The state of a process as the kernel reports it.
-fn state(pid: u32) -> Option<char> {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    stat.rsplit_once(") ")?.1.chars().next()
 }
 
 fn names(nodes: &[usize]) -> String {

@@ -1,8 +1,7 @@
 //! A library that is preloaded into a node (LD_PRELOAD). It lets disks fail and clocks jump while the node runs.
 //!
-//! Its source is embedded in this program, and `rustc` compiles it when it is needed. Tests use it too, and build other
-//! libraries with `shim/real.rs`. The current fault is stored in a page of memory that the library shares with this program, so
-//! a check of it costs almost nothing.
+//! `build.rs` compiles `source.rs`, and the result is embedded in this binary. The current fault is stored in a page of memory
+//! that the library shares with the chaos runner, so a check of it costs almost nothing.
 
 use std::{
     fs::{self, File},
@@ -13,7 +12,8 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 
-const SOURCES: [(&str, &str); 2] = [("shim.rs", include_str!("source.rs")), ("real.rs", include_str!("real.rs"))];
+/// Empty if the library could not be built for this platform.
+const LIBRARY: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/shim.so"));
 /// Environment variables of the library: the file with the shared page, and the directory whose files fail.
 const PAGE: &str = "CHAOS_PAGE";
 const ROOT: &str = "CHAOS_ROOT";
@@ -31,15 +31,15 @@ pub enum ShimFault {
     Clock(i64),
 }
 
-/// Builds the library in a directory and returns its path.
-pub fn build(dir: &Path) -> Result<PathBuf> {
-    for (name, text) in SOURCES {
-        fs::write(dir.join(name), text)?;
-    }
-    compile(&dir.join("shim.rs"), dir)
+/// Writes the library to a directory and returns its path.
+pub fn install(dir: &Path) -> Result<PathBuf> {
+    ensure!(!LIBRARY.is_empty(), "this build has no library to preload, which needs Linux with glibc");
+    let library = dir.join("shim.so");
+    fs::write(&library, LIBRARY)?;
+    Ok(library)
 }
 
-/// Compiles a preloaded library into a directory and returns its path.
+/// For tests with a preloaded library of their own: compiles it into a directory and returns its path. It may use `real.rs`.
 pub fn compile(source: &Path, dir: &Path) -> Result<PathBuf> {
     let library = dir.join("shim.so");
     let rustc = std::env::var("RUSTC").unwrap_or_else(|_| "rustc".into());

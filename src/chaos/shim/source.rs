@@ -1,4 +1,4 @@
-//! The preloaded library. It is not part of this program: see `shim.rs`. The shared page contains the fault, its parameter, and
+//! The preloaded library. `build.rs` compiles it on its own. The shared page contains the fault, its parameter, and
 //! how often it happened.
 
 #[macro_use]

@@ -52,25 +52,35 @@ pub enum LogFormat {
 /// For limits of memory. With 0 everything would be refused.
 const BYTES: RangeInclusive<usize> = 1..=usize::MAX / 4;
 
-/// Each setting is `name: type = default`, and then the range of its values, unless all values of the type work.
+/// How the help names a value of this type.
+fn value_name(kind: &str) -> &'static str {
+    let names = [("List", "LIST"), ("Duration", "TIME"), ("PathBuf", "PATH"), ("bool", "BOOL"), ("Mode", "MODE")];
+    let other = if kind.starts_with('u') { "N" } else { "TEXT" };
+    names.into_iter().find(|(part, _)| kind.contains(part)).map_or(other, |(_, name)| name)
+}
+
+/// Each setting is `name: type = default`, and then the range of its values, unless all values of the type work. `[heading]` begins
+/// a section of `--help`. `-h` shows only the settings without a heading.
 macro_rules! settings {
-    ($($(#[doc = $help:literal])+ $(#[arg($($shown:tt)+)])? $name:ident: $kind:ty = $default:expr $(, $range:expr)?;)*) => {
+    ($([$heading:expr] $(
+        $(#[doc = $help:literal])+ $(#[arg($($shown:tt)+)])? $name:ident: $kind:ty = $default:expr $(, $range:expr)?;
+    )*)*) => {
         /// Every setting as it was given. `None` if it was not given.
         #[derive(Args, Clone, Debug, Default)]
         pub struct RawSettings {
-            $($(#[doc = $help])+
-            #[arg(long $(, $($shown)+)?)]
-            pub $name: Option<$kind>,)*
+            $($($(#[doc = $help])+
+            #[arg(long, help_heading = $heading, value_name = value_name(stringify!($kind)) $(, $($shown)+)?)]
+            pub $name: Option<$kind>,)*)*
         }
 
         /// Every setting, with the default where none was given.
-        struct Complete { $($name: $kind,)* }
+        struct Complete { $($($name: $kind,)*)* }
 
         impl Complete {
             /// Flags have priority over `given`, and `given` over the defaults.
             fn merge(flags: RawSettings, given: &mut Given) -> Result<Self, ConfigError> {
-                let all = Self { $($name: given.read(stringify!($name), flags.$name)?.unwrap_or_else(|| $default),)* };
-                $($(given.check(stringify!($name), &all.$name, &$range)?;)?)*
+                let all = Self { $($($name: given.read(stringify!($name), flags.$name)?.unwrap_or_else(|| $default),)*)* };
+                $($($(given.check(stringify!($name), &all.$name, &$range)?;)?)*)*
                 Ok(all)
             }
         }
@@ -78,37 +88,42 @@ macro_rules! settings {
 }
 
 settings! {
-    /// Address to listen on: 127.0.0.1 for this machine only, 0.0.0.0 for all [default: 127.0.0.1]
+    [None::<&str>]
+    /// Address to listen on; 0.0.0.0 for all [default: 127.0.0.1]
     host: IpAddr = IpAddr::from([127, 0, 0, 1]);
-    /// Main port, for HTTP; gRPC clients use this port + 1000, other nodes use it + 1001; 0 chooses free ports [default: 8848]
+    /// HTTP port; gRPC uses +1000, other nodes +1001 [default: 8848]
     port: u16 = 8_848;
-    /// Data directory of this node [default: roster-data]
+    /// Data directory [default: roster-data]
     data: PathBuf = PathBuf::from("roster-data");
-    /// Log level: error, warn, info, debug or trace; or a filter by module [default: info]
-    log: String = "info".to_owned();
-    /// Format of log lines [default: text]
-    log_format: LogFormat = LogFormat::Text;
-    /// Directory with ca.pem and the two files of this node from `roster cert`; turns on TLS for clients and between nodes, unless
-    /// other files are set [default: none]
+    /// HOST:PORT of all nodes of a new cluster, separated by commas
+    peers: ListSetting<HostPort> = ListSetting::default();
+    /// HOST:PORT by which the other nodes know this one
+    advertise: OptionalSetting<HostPort> = OptionalSetting(None);
+    /// HOST:PORT of members of a running cluster to join
+    join: ListSetting<HostPort> = ListSetting::default();
+    /// Directory with files from `roster cert`; turns on TLS
     certificates: OptionalSetting<PathBuf> = OptionalSetting(None);
+    /// Authorization: off, observe or on [default: on, but off on loopback]
+    #[arg(hide_possible_values = true)]
+    auth: OptionalSetting<AuthMode> = OptionalSetting(None);
+    /// Log level, or a filter by module [default: info]
+    log: String = "info".to_owned();
+
+    [Some("Security")]
+    /// Password of the first admin, `nacos`, of a new cluster; use ROSTER_ADMIN_PASSWORD or the file [default: a random one]
+    admin_password: OptionalSetting<Secret> = OptionalSetting(None);
+    /// Shared secret of the cluster nodes; use ROSTER_PEER_SECRET or the file, because other users of this machine can see flags
+    peer_secret: OptionalSetting<Secret> = OptionalSetting(None);
+    /// Accept clients with TLS: off, both (with and without), or only [default: both if there is a certificate, otherwise off]
+    tls: OptionalSetting<TlsMode> = OptionalSetting(None);
     /// PEM file with the certificate of this node and those of its issuers; turns on TLS for clients [default: none]
     tls_certificate: OptionalSetting<PathBuf> = OptionalSetting(None);
     /// PEM file with the private key of the certificate [default: none]
     tls_key: OptionalSetting<PathBuf> = OptionalSetting(None);
-    /// Accept clients with TLS: off, both (with and without), or only [default: both if there is a certificate, otherwise off]
-    tls: OptionalSetting<TlsMode> = OptionalSetting(None);
     /// PEM file with the CAs for certificates of clients; a client may have none, but not one of another CA [default: none]
     tls_client_ca: OptionalSetting<PathBuf> = OptionalSetting(None);
     /// Refuse clients without a certificate; the Rust SDK cannot have one [default: false]
     tls_client_certificate_required: bool = false;
-    /// Main addresses of all nodes of a new cluster, including this one, separated by commas [default: none, a single node]
-    peers: ListSetting<HostPort> = ListSetting::default();
-    /// This node's own entry in --peers, if the node cannot find it; without --peers, the address that others use for this node
-    advertise: OptionalSetting<HostPort> = OptionalSetting(None);
-    /// Name of the cluster; nodes with another cluster name are refused [default: roster]
-    cluster: String = "roster".to_owned();
-    /// Shared secret of the cluster nodes; use ROSTER_PEER_SECRET or the file, because other users of this machine can see flags
-    peer_secret: OptionalSetting<Secret> = OptionalSetting(None);
     /// PEM file with the certificate of this node for other nodes; turns on TLS between nodes, with certificates for both sides
     /// [default: none]
     peer_certificate: OptionalSetting<PathBuf> = OptionalSetting(None);
@@ -116,11 +131,10 @@ settings! {
     peer_key: OptionalSetting<PathBuf> = OptionalSetting(None);
     /// PEM file with the CA of all nodes; nodes without a certificate of this CA are refused [default: none]
     peer_ca: OptionalSetting<PathBuf> = OptionalSetting(None);
-    /// Whether requests need permissions: off, observe (allow all, and list who would be refused) or on [default: off if host is
-    /// a loopback address, otherwise on]
-    auth: OptionalSetting<AuthMode> = OptionalSetting(None);
-    /// Password of the first admin, `nacos`, of a new cluster; use ROSTER_ADMIN_PASSWORD or the file [default: a random one]
-    admin_password: OptionalSetting<Secret> = OptionalSetting(None);
+
+    [Some("Cluster")]
+    /// Name of the cluster; nodes with another cluster name are refused [default: roster]
+    cluster: String = "roster".to_owned();
     /// Connect to the cluster port of a node through another address: ID=HOST:PORT or HOST:PORT=HOST:PORT, separated by commas
     #[arg(hide = true)]
     peer_route: ListSetting<Route> = ListSetting::default();
@@ -132,8 +146,8 @@ settings! {
     peer_heartbeat: DurationSetting = DurationSetting(Duration::from_millis(500)), SHORT_POSITIVE;
     /// Suspect a node after this long without a heartbeat [default: 2s]
     peer_suspect: DurationSetting = DurationSetting(Duration::from_secs(2)), SHORT_POSITIVE;
-    /// Main addresses of members of a running cluster that this node shall join, separated by commas [default: none]
-    join: ListSetting<HostPort> = ListSetting::default();
+    /// While starting, wait at most this long for the instances that other nodes know [default: 30s]
+    loading_limit: DurationSetting = DurationSetting(Duration::from_secs(30));
     /// Timeout for changes of persistent instances; SDKs give up after 3s [default: 2500ms]
     write_deadline: DurationSetting = DurationSetting(Duration::from_millis(2_500)), SHORT_POSITIVE;
     /// Interval between heartbeats of the Raft leader [default: 200ms]
@@ -144,13 +158,15 @@ settings! {
     snapshot_entries: u64 = 20_000, 1..=1_000_000_000;
     /// While starting, refuse lists of persistent instances for at most this long if they may be outdated [default: 5s]
     recovery_limit: DurationSetting = DurationSetting(Duration::from_secs(5));
-    /// While starting, wait at most this long for the instances that other nodes know [default: 30s]
-    loading_limit: DurationSetting = DurationSetting(Duration::from_secs(30));
+
+    [Some("Registry and pushes")]
     /// At most this percentage of a service may expire within 10s; the rest expires up to 3m later; 0 for no limit [default: 0]
     removal_brake: u8 = 0, 0..=100;
     /// Addresses for health checks: loopback, remote (all but loopback and link-local ones) or all [default: all if host is a
     /// loopback address, otherwise remote]
     check_targets: OptionalSetting<CheckTargets> = OptionalSetting(None);
+    /// Remove a service from lists after it had no instances for this long [default: 1m]
+    empty_service_expiry: DurationSetting = DurationSetting(Duration::from_secs(60));
     /// After a push, wait this long and send all further changes of the service as one push; Nacos waits 500ms [default: 100ms]
     push_window: DurationSetting = DurationSetting(Duration::from_millis(100)), SHORT;
     /// Longest push window, used when a service causes too much push traffic [default: 1s]
@@ -163,6 +179,26 @@ settings! {
     push_retry: DurationSetting = DurationSetting(Duration::from_secs(1)), POSITIVE;
     /// Longest wait before a push is retried [default: 30s]
     push_retry_max: DurationSetting = DurationSetting(Duration::from_secs(30)), POSITIVE;
+
+    [Some("Connections")]
+    /// Interval between checks for silent clients [default: 3s]
+    connection_scan: DurationSetting = DurationSetting(Duration::from_secs(3)), POSITIVE;
+    /// Probe a client after it was silent for this long [default: 20s]
+    connection_idle: DurationSetting = DurationSetting(Duration::from_secs(20)), POSITIVE;
+    /// Disconnect a probed client that does not respond within this time [default: 5s]
+    connection_probe_timeout: DurationSetting = DurationSetting(Duration::from_secs(5)), POSITIVE;
+    /// When a request arrives before its connection is set up, wait up to this long for the set-up [default: 300ms]
+    setup_hold: DurationSetting = DurationSetting(Duration::from_millis(300)), SHORT;
+    /// Close a gRPC connection that is not set up within this time [default: 1m]
+    setup_deadline: DurationSetting = DurationSetting(Duration::from_secs(60)), POSITIVE;
+    /// Limit for client connections; 0 for no limit [default: 0]
+    max_connections: usize = 0;
+    /// Limit for client connections from one IP address; 0 for no limit [default: 0]
+    max_connections_per_ip: usize = 0;
+    /// When the node stops, close its connections gradually over this long [default: 1s]
+    shutdown_grace: DurationSetting = DurationSetting(Duration::from_secs(1)), SHORT;
+
+    [Some("Size limits")]
     /// Disconnect a client when more than this many bytes of pushes wait for it; one list has at most 10 MiB [default: 67108864]
     push_connection_bytes: usize = 64 * 1024 * 1024, BYTES;
     /// Limit for requests and responses in progress on one connection, in bytes; more are refused [default: 67108864]
@@ -179,26 +215,8 @@ settings! {
     document_total_bytes: usize = 256 * 1024 * 1024, BYTES;
     /// Size of the cache for encoded instance lists, in bytes [default: 67108864]
     encoded_bytes: usize = 64 * 1024 * 1024;
-    /// Size of the files for `roster explain`, in bytes; 0 for none [default: 67108864]
-    recorder_bytes: u64 = 64 * 1024 * 1024;
-    /// How long events are kept for `roster explain`; 0s for not at all [default: 1d]
-    recorder_age: DurationSetting = DurationSetting(Duration::from_secs(24 * 3_600));
-    /// Remove a service from lists after it had no instances for this long [default: 1m]
-    empty_service_expiry: DurationSetting = DurationSetting(Duration::from_secs(60));
-    /// Interval between checks for silent clients [default: 3s]
-    connection_scan: DurationSetting = DurationSetting(Duration::from_secs(3)), POSITIVE;
-    /// Probe a client after it was silent for this long [default: 20s]
-    connection_idle: DurationSetting = DurationSetting(Duration::from_secs(20)), POSITIVE;
-    /// Disconnect a probed client that does not respond within this time [default: 5s]
-    connection_probe_timeout: DurationSetting = DurationSetting(Duration::from_secs(5)), POSITIVE;
-    /// When a request arrives before its connection is set up, wait up to this long for the set-up [default: 300ms]
-    setup_hold: DurationSetting = DurationSetting(Duration::from_millis(300)), SHORT;
-    /// Close a gRPC connection that is not set up within this time [default: 1m]
-    setup_deadline: DurationSetting = DurationSetting(Duration::from_secs(60)), POSITIVE;
-    /// Limit for client connections; 0 for no limit [default: 0]
-    max_connections: usize = 0;
-    /// Limit for client connections from one IP address; 0 for no limit [default: 0]
-    max_connections_per_ip: usize = 0;
+
+    [Some("HTTP")]
     /// Timeout for HTTP requests [default: 30s]
     http_timeout: DurationSetting = DurationSetting(Duration::from_secs(30)), POSITIVE;
     /// Close an HTTP/1.1 connection that sends no request, or does not read a response, for this long [default: 1m]
@@ -212,6 +230,8 @@ settings! {
     cors_origins: ListSetting<Origin> = ListSetting::default();
     /// Networks of proxies whose X-Forwarded-For names the client, such as 192.0.2.5/32, separated by commas [default: none]
     trusted_proxies: ListSetting<ipnet::IpNet> = ListSetting::default();
+
+    [Some("DNS")]
     /// Port for DNS, over UDP and TCP, such as 8853; 0 turns DNS off [default: 0]
     dns: u16 = 0;
     /// Namespaces that DNS serves to everybody, separated by commas; names without a namespace use the first [default: public]
@@ -222,8 +242,14 @@ settings! {
     dns_ttl: DurationSetting = DurationSetting(Duration::from_secs(1));
     /// Limit for DNS questions over UDP from one IP address per second; more get no answer; 0 for no limit [default: 20000]
     dns_questions_per_ip: u32 = 20_000;
-    /// When the node stops, close its connections gradually over this long [default: 1s]
-    shutdown_grace: DurationSetting = DurationSetting(Duration::from_secs(1)), SHORT;
+
+    [Some("Log and flight recorder")]
+    /// Format of log lines [default: text]
+    log_format: LogFormat = LogFormat::Text;
+    /// Size of the files for `roster explain`, in bytes; 0 for none [default: 67108864]
+    recorder_bytes: u64 = 64 * 1024 * 1024;
+    /// How long events are kept for `roster explain`; 0s for not at all [default: 1d]
+    recorder_age: DurationSetting = DurationSetting(Duration::from_secs(24 * 3_600));
 }
 
 impl RawSettings {

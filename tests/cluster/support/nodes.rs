@@ -9,8 +9,8 @@ use std::{
 };
 
 use roster::{
-    bench::free_ports,
     chaos::{
+        free_ports,
         proxy::Links,
         shim::{Shim, ShimFault},
     },

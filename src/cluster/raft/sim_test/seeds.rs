@@ -14,7 +14,7 @@ const AT_ONCE: usize = 2;
 /// What people run, and what a process of a seed runs.
 const TESTS: [&str; 2] = ["raft::sim_test::one", "raft::sim_test::in_this_process"];
 /// The source of a library that takes the system's random numbers from the seed.
-const RANDOM: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/raft/sim_test/random.rs");
+const RANDOM: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/cluster/raft/sim_test/random.rs");
 
 struct Ran {
     seed: u64,
