@@ -10,23 +10,23 @@ use tokio::{task::JoinSet, time};
 
 use super::{
     closed_loop,
-    closed_loop::Worker,
+    closed_loop::LoopWorker,
     http::{
-        Caller, HttpLoad, each,
-        message::{HttpRequest, Publication, check_beat},
+        HttpCaller, HttpLoad, each,
+        message::{HttpInstance, HttpRequest, check_beat},
         write_all,
     },
     http_query::read,
-    report::{Latencies, Run, latencies, per, record},
-    session::Session,
+    report::{Latencies, RunResult, latencies, per, record},
+    session::BenchSession,
 };
 use crate::chaos::client::{
-    message::Instance,
-    tally::{CallError, Tally},
+    message::ClientInstance,
+    tally::{CallCounters, CallError},
 };
 
 #[derive(Clone, Debug, clap::Args)]
-pub struct Args {
+pub struct BeatWorkload {
     #[command(flatten)]
     load: HttpLoad,
     /// Number of instances that beat
@@ -49,7 +49,7 @@ pub struct Args {
     settle: Duration,
 }
 
-impl Args {
+impl BeatWorkload {
     fn check(&self) -> Result<()> {
         self.load.check()?;
         ensure!(self.services > 0, "--services must be at least 1");
@@ -59,25 +59,25 @@ impl Args {
         Ok(())
     }
 
-    fn ask(&self) -> fn(&Publication) -> HttpRequest {
-        if self.full { Publication::full_beat } else { Publication::light_beat }
+    fn ask(&self) -> fn(&HttpInstance) -> HttpRequest {
+        if self.full { HttpInstance::full_beat } else { HttpInstance::light_beat }
     }
 }
 
-pub async fn run(session: &Session, args: &Args) -> Result<Run> {
+pub async fn run(session: &BenchSession, args: &BeatWorkload) -> Result<RunResult> {
     args.check()?;
-    let published = |number: usize| Publication {
+    let published = |number: usize| HttpInstance {
         service: session.service(number % args.services),
-        instance: Instance::new(number, 8080, 1),
+        instance: ClientInstance::new(number, 8080, 1),
     };
-    let all: Arc<Vec<Publication>> = Arc::new((0..args.instances).map(published).collect());
-    write_all(session, "registering", args.load.callers(session), &all, Publication::register).await?;
+    let all: Arc<Vec<HttpInstance>> = Arc::new((0..args.instances).map(published).collect());
+    write_all(session, "registering", args.load.callers(session), &all, HttpInstance::register).await?;
     let run = if args.hold { hold(session, args, &all).await? } else { closed(session, args, &all).await? };
-    write_all(session, "taking back", args.load.callers(session), &all, Publication::deregister).await?;
+    write_all(session, "taking back", args.load.callers(session), &all, HttpInstance::deregister).await?;
     Ok(session.finish(run))
 }
 
-async fn closed(session: &Session, args: &Args, all: &Arc<Vec<Publication>>) -> Result<Run> {
+async fn closed(session: &BenchSession, args: &BeatWorkload, all: &Arc<Vec<HttpInstance>>) -> Result<RunResult> {
     let callers = args.load.callers(session).into_iter().enumerate();
     let beating =
         callers.map(|(first, caller)| BeatSender { caller, all: Arc::clone(all), next: first, ask: args.ask() });
@@ -85,13 +85,13 @@ async fn closed(session: &Session, args: &Args, all: &Arc<Vec<Publication>>) -> 
     closed_loop::measure(session, &args.load.length, workers).await
 }
 
-async fn hold(session: &Session, args: &Args, all: &Arc<Vec<Publication>>) -> Result<Run> {
+async fn hold(session: &BenchSession, args: &BeatWorkload, all: &Arc<Vec<HttpInstance>>) -> Result<RunResult> {
     session.phase("settling", 0);
     time::sleep(args.settle).await;
     session.phase("beating", 0);
     let meter = session.meter()?;
     let begin = time::Instant::now();
-    let pace = Pace { begin, end: begin + args.load.length.duration, interval: args.interval };
+    let pace = BeatSchedule { begin, end: begin + args.load.length.duration, interval: args.interval };
     let mut running = JoinSet::new();
     for (first, caller) in args.load.callers(session).into_iter().enumerate() {
         let beating = BeatSender { caller, all: Arc::clone(all), next: first, ask: args.ask() };
@@ -104,7 +104,7 @@ async fn hold(session: &Session, args: &Args, all: &Arc<Vec<Publication>>) -> Re
     }
     let usage = meter.read();
     look_for_lost(session, args).await?;
-    let mut run = Run::new(&session.target.name, beats.len(), &usage, &session.tally).with_latencies(&beats);
+    let mut run = RunResult::new(&session.target.name, beats.len(), &usage, &session.tally).with_latencies(&beats);
     run.count("instances", args.instances as u64);
     run.figure("beats_per_second", per(beats.len() as f64, usage.elapsed.as_secs_f64()));
     if let Some(cpu) = usage.cpu {
@@ -114,10 +114,10 @@ async fn hold(session: &Session, args: &Args, all: &Arc<Vec<Publication>>) -> Re
 }
 
 /// Counts an instance as lost if it beat all the time and is not healthy.
-async fn look_for_lost(session: &Session, args: &Args) -> Result<()> {
+async fn look_for_lost(session: &BenchSession, args: &BeatWorkload) -> Result<()> {
     let (instances, services, tally) = (args.instances, args.services, Arc::clone(&session.tally));
     let names: Arc<Vec<String>> = Arc::new((0..services).map(|number| session.service(number)).collect());
-    let look = move |number: usize, mut caller: Caller| {
+    let look = move |number: usize, mut caller: HttpCaller| {
         let (names, tally) = (Arc::clone(&names), Arc::clone(&tally));
         async move {
             let expected = instances / services + usize::from(number < instances % services);
@@ -131,10 +131,10 @@ async fn look_for_lost(session: &Session, args: &Args) -> Result<()> {
 
 /// A caller, and the instances that it sends beats for.
 struct BeatSender {
-    caller: Caller,
-    all: Arc<Vec<Publication>>,
+    caller: HttpCaller,
+    all: Arc<Vec<HttpInstance>>,
     next: usize,
-    ask: fn(&Publication) -> HttpRequest,
+    ask: fn(&HttpInstance) -> HttpRequest,
 }
 
 impl BeatSender {
@@ -149,7 +149,7 @@ struct BeatWorker {
     step: usize,
 }
 
-impl Worker for BeatWorker {
+impl LoopWorker for BeatWorker {
     async fn step(&mut self) -> Result<(), CallError> {
         let done = self.beating.beat().await;
         self.beating.next += self.step;
@@ -159,20 +159,20 @@ impl Worker for BeatWorker {
 
 /// When beats are due. The beats of all instances are spread evenly over the interval.
 #[derive(Clone, Copy)]
-struct Pace {
+struct BeatSchedule {
     begin: time::Instant,
     end: time::Instant,
     interval: Duration,
 }
 
-impl Pace {
+impl BeatSchedule {
     /// Returns when a beat is due. `number` counts the beats of all instances.
     fn due(&self, number: usize, instances: usize) -> time::Instant {
         self.begin + self.interval.mul_f64(number as f64 / instances as f64)
     }
 
     /// Sends beats until the end. Latencies are measured from when a beat was due, so a slow server cannot hide its delays.
-    async fn keep(self, mut beating: BeatSender, step: usize, tally: Arc<Tally>) -> Latencies {
+    async fn keep(self, mut beating: BeatSender, step: usize, tally: Arc<CallCounters>) -> Latencies {
         let mut own = latencies();
         loop {
             let due = self.due(beating.next, beating.all.len());
@@ -196,7 +196,7 @@ mod tests {
     #[test]
     fn every_instance_beats_once_an_interval() {
         let begin = time::Instant::now();
-        let pace = Pace { begin, end: begin, interval: Duration::from_secs(5) };
+        let pace = BeatSchedule { begin, end: begin, interval: Duration::from_secs(5) };
         assert_eq!(pace.due(0, 100), begin);
         assert_eq!(pace.due(50, 100), begin + Duration::from_millis(2_500));
         assert_eq!(pace.due(150, 100), pace.due(50, 100) + Duration::from_secs(5));

@@ -16,10 +16,10 @@ use anyhow::{Context, Result, ensure};
 use tokio::{task::JoinSet, time};
 
 use super::{
-    report::{Latencies, Run, latencies, per, record},
-    session::Session,
+    report::{Latencies, RunResult, latencies, per, record},
+    session::BenchSession,
 };
-use crate::chaos::client::tally::{CallError, Tally};
+use crate::chaos::client::tally::{CallCounters, CallError};
 
 /// Pause after a failed call. Without it, the loop would flood a broken server.
 const PAUSE_AFTER_FAULT: Duration = Duration::from_millis(10);
@@ -34,12 +34,12 @@ pub struct GrpcLoad {
     #[arg(long, default_value_t = 8)]
     pub in_flight: usize,
     #[command(flatten)]
-    pub length: Length,
+    pub length: RunLength,
 }
 
 /// When a measurement ends.
 #[derive(Clone, Debug, clap::Args)]
-pub struct Length {
+pub struct RunLength {
     /// How long to measure
     #[arg(long, default_value = "10s", value_parser = humantime::parse_duration)]
     pub duration: Duration,
@@ -56,17 +56,17 @@ impl GrpcLoad {
 }
 
 /// Makes one call after the other.
-pub trait Worker: Send + 'static {
+pub trait LoopWorker: Send + 'static {
     fn step(&mut self) -> impl Future<Output = Result<(), CallError>> + Send;
 }
 
-struct Budget {
+struct CallBudget {
     deadline: Option<Instant>,
     operations: Option<u64>,
     taken: AtomicU64,
 }
 
-impl Budget {
+impl CallBudget {
     fn take(&self) -> bool {
         if self.deadline.is_some_and(|deadline| Instant::now() >= deadline) {
             return false;
@@ -77,7 +77,11 @@ impl Budget {
 }
 
 /// Runs all workers. Each makes one call before the measurement begins, because the first call may create things.
-pub async fn measure<W: Worker>(session: &Session, length: &Length, mut workers: Vec<W>) -> Result<Run> {
+pub async fn measure<W: LoopWorker>(
+    session: &BenchSession,
+    length: &RunLength,
+    mut workers: Vec<W>,
+) -> Result<RunResult> {
     for worker in &mut workers {
         if let Err(error) = worker.step().await {
             session.tally.failure(&error);
@@ -86,7 +90,7 @@ pub async fn measure<W: Worker>(session: &Session, length: &Length, mut workers:
     session.phase("measuring", length.count.unwrap_or(0));
     let before = session.tally.counts();
     let meter = session.meter()?;
-    let budget = Arc::new(Budget {
+    let budget = Arc::new(CallBudget {
         deadline: length.count.is_none().then(|| Instant::now() + length.duration),
         operations: length.count,
         taken: AtomicU64::new(0),
@@ -102,12 +106,18 @@ pub async fn measure<W: Worker>(session: &Session, length: &Length, mut workers:
     }
     let usage = meter.read();
     let counts = session.tally.counts().since(before);
-    let mut run = Run::new(&session.target.name, all.len(), &usage, &session.tally).with_rate().with_latencies(&all);
+    let mut run =
+        RunResult::new(&session.target.name, all.len(), &usage, &session.tally).with_rate().with_latencies(&all);
     run.figure("reply_bytes", per(counts.reply_bytes as f64, counts.replies as f64));
     Ok(session.finish(run))
 }
 
-async fn repeat<W: Worker>(mut worker: W, budget: &Budget, tally: &Tally, progress: impl Fn()) -> Latencies {
+async fn repeat<W: LoopWorker>(
+    mut worker: W,
+    budget: &CallBudget,
+    tally: &CallCounters,
+    progress: impl Fn(),
+) -> Latencies {
     let mut own = latencies();
     while budget.take() {
         let asked = Instant::now();
@@ -131,13 +141,13 @@ mod tests {
 
     #[test]
     fn a_counted_budget_gives_exactly_its_operations() {
-        let budget = Budget { deadline: None, operations: Some(3), taken: AtomicU64::new(0) };
+        let budget = CallBudget { deadline: None, operations: Some(3), taken: AtomicU64::new(0) };
         assert_eq!((0..10).filter(|_| budget.take()).count(), 3);
     }
 
     #[test]
     fn a_passed_deadline_gives_nothing() {
-        let budget = Budget { deadline: Some(Instant::now()), operations: None, taken: AtomicU64::new(0) };
+        let budget = CallBudget { deadline: Some(Instant::now()), operations: None, taken: AtomicU64::new(0) };
         assert!(!budget.take());
     }
 }

@@ -14,20 +14,20 @@ use tokio::{task::JoinSet, time};
 
 use super::{
     push::{Inbox, quiet},
-    report::{Latencies, Run, latencies, record},
-    session::Session,
+    report::{Latencies, RunResult, latencies, record},
+    session::BenchSession,
 };
 use crate::chaos::client::{
-    Client,
-    message::Instance,
-    stream::{Push, ignore_pushes},
+    NacosClient,
+    message::ClientInstance,
+    stream::{ReceivedPush, ignore_pushes},
 };
 
 /// About the bytes of one instance in a list.
 const HOST_BYTES: usize = 320;
 
 #[derive(Clone, Debug, clap::Args)]
-pub struct Args {
+pub struct ConfigWorkload {
     /// Number of connections that subscribe to the service and listen to the document
     #[arg(long, default_value_t = 1_000)]
     listeners: usize,
@@ -51,7 +51,7 @@ pub struct Args {
     wait: Duration,
 }
 
-impl Args {
+impl ConfigWorkload {
     fn text(&self, version: u64) -> String {
         let mut text = version.to_string();
         text.extend(std::iter::repeat_n('.', self.bytes.saturating_sub(text.len())));
@@ -60,7 +60,7 @@ impl Args {
 }
 
 /// Returns one run for the changes of the service, and one for those of the document.
-pub async fn run(session: &Session, args: &Args) -> Result<Vec<Run>> {
+pub async fn run(session: &BenchSession, args: &ConfigWorkload) -> Result<Vec<RunResult>> {
     ensure!(
         args.listeners > 0 && args.documents >= args.listened && args.listened > 0,
         "there is nothing to listen to"
@@ -79,8 +79,8 @@ pub async fn run(session: &Session, args: &Args) -> Result<Vec<Run>> {
     quiet(session).await?;
     let memory = memory.read();
 
-    let instances: Vec<Instance> =
-        (1..(args.bytes / HOST_BYTES).max(1)).map(|number| Instance::new(number, 8080, 0)).collect();
+    let instances: Vec<ClientInstance> =
+        (1..(args.bytes / HOST_BYTES).max(1)).map(|number| ClientInstance::new(number, 8080, 0)).collect();
     clients[0].batch(&service, &instances).await?;
     let mut runs = Vec::new();
     let mut times = [latencies(), latencies()];
@@ -91,7 +91,7 @@ pub async fn run(session: &Session, args: &Args) -> Result<Vec<Run>> {
             time::sleep(args.pause).await;
             inbox.clear();
             if kind == 0 {
-                publisher.register(&service, &Instance::new(0, 8080, round)).await?;
+                publisher.register(&service, &ClientInstance::new(0, 8080, round)).await?;
             } else {
                 publisher.publish_document(&service, &args.text(round)).await?;
             }
@@ -101,7 +101,7 @@ pub async fn run(session: &Session, args: &Args) -> Result<Vec<Run>> {
     }
     let usage = meter.read();
     for (name, times) in ["service", "document"].into_iter().zip(&times) {
-        let run = Run::new(&session.target.name, args.rounds, &usage, &session.tally);
+        let run = RunResult::new(&session.target.name, args.rounds, &usage, &session.tally);
         runs.push(run.with_latencies(times).headed(name.to_owned()));
     }
     if let (Some(before), Some(after)) = (memory.resident_before, memory.resident_after) {
@@ -112,7 +112,12 @@ pub async fn run(session: &Session, args: &Args) -> Result<Vec<Run>> {
 }
 
 /// Subscribes each client to the service, and has it listen to some documents.
-async fn listen(session: &Session, args: &Args, clients: Vec<Client>, service: &str) -> Result<Vec<Client>> {
+async fn listen(
+    session: &BenchSession,
+    args: &ConfigWorkload,
+    clients: Vec<NacosClient>,
+    service: &str,
+) -> Result<Vec<NacosClient>> {
     let mut tasks = JoinSet::new();
     for (number, client) in clients.into_iter().enumerate() {
         let others = (1..args.listened).map(|other| 1 + (number * args.listened + other) % (args.documents - 1).max(1));
@@ -128,7 +133,7 @@ async fn listen(session: &Session, args: &Args, clients: Vec<Client>, service: &
 }
 
 /// Waits until all clients are told of the last change, and records how long it took.
-async fn told(session: &Session, args: &Args, inbox: &Inbox, of_document: bool, times: &mut Latencies) {
+async fn told(session: &BenchSession, args: &ConfigWorkload, inbox: &Inbox, of_document: bool, times: &mut Latencies) {
     let replied = Instant::now();
     let until = time::Instant::from_std(replied + args.wait);
     let mut heard = vec![false; args.listeners];
@@ -138,7 +143,7 @@ async fn told(session: &Session, args: &Args, inbox: &Inbox, of_document: bool, 
         if pushes.is_empty() {
             break;
         }
-        for (client, Push { arrived, kind, .. }) in pushes {
+        for (client, ReceivedPush { arrived, kind, .. }) in pushes {
             if (kind == "ConfigChangeNotifyRequest") == of_document && !std::mem::replace(&mut heard[client], true) {
                 record(times, arrived.saturating_duration_since(replied));
                 missing -= 1;

@@ -9,12 +9,12 @@ use anyhow::{Result, ensure};
 
 use super::{
     push::{self, SubscriberNodes},
-    report::Run,
-    session::Session,
+    report::RunResult,
+    session::BenchSession,
 };
 
 #[derive(Clone, Debug, clap::Args)]
-pub struct Args {
+pub struct ConvergenceWorkload {
     /// Number of subscribers on each of the other nodes
     #[arg(long, default_value_t = 1)]
     subscribers: usize,
@@ -32,10 +32,10 @@ pub struct Args {
     wait: Duration,
 }
 
-pub async fn run(session: &Session, args: &Args) -> Result<Run> {
+pub async fn run(session: &BenchSession, args: &ConvergenceWorkload) -> Result<RunResult> {
     let others = session.target.size() - 1;
     ensure!(others > 0, "convergence needs several nodes: --servers a,b,c");
-    let Args { subscribers, instances, rounds, pause, wait } = *args;
-    let args = push::Args { subscribers: subscribers * others, instances, rounds, pause, wait };
+    let ConvergenceWorkload { subscribers, instances, rounds, pause, wait } = *args;
+    let args = push::PushWorkload { subscribers: subscribers * others, instances, rounds, pause, wait };
     push::measure(session, &args, SubscriberNodes::OtherNodes).await
 }

@@ -8,14 +8,14 @@ use anyhow::{Context, Result, ensure};
 use tokio::{task::JoinSet, time};
 
 use super::{
-    http::{Caller, message},
-    report::{Latencies, Run, latencies, per, record},
-    session::Session,
-    spread::Spread,
+    http::{HttpCaller, message},
+    report::{Latencies, RunResult, latencies, per, record},
+    session::BenchSession,
+    spread::InstanceDistribution,
 };
 use crate::chaos::{
-    client::{Client, message::Instance, stream::ignore_pushes, tally::CallError},
-    process_stats::{Meter, ProcessStats, Usage},
+    client::{NacosClient, message::ClientInstance, stream::ignore_pushes, tally::CallError},
+    process_stats::{ProcessStats, ResourceMeter, ResourceUsage},
 };
 
 const REGISTERING_CLIENTS: usize = 32;
@@ -24,7 +24,7 @@ const FIRST_PORT: u16 = 8080;
 const LARGEST_BATCH: usize = 50_000;
 
 #[derive(Clone, Debug, clap::Args)]
-pub struct Args {
+pub struct HoldWorkload {
     /// Number of connections
     #[arg(long, default_value_t = 1000)]
     connections: usize,
@@ -45,7 +45,7 @@ pub struct Args {
     read: bool,
 }
 
-pub async fn run(session: &Session, args: &Args) -> Result<Run> {
+pub async fn run(session: &BenchSession, args: &HoldWorkload) -> Result<RunResult> {
     ensure!(args.connections > 0 && args.services > 0, "--connections and --services must be at least 1");
     let batch = args.instances_per_connection.div_ceil(args.services);
     ensure!(batch <= LARGEST_BATCH, "--services would leave {batch} instances of one connection to one service");
@@ -54,7 +54,7 @@ pub async fn run(session: &Session, args: &Args) -> Result<Run> {
     let clients = session.connect_all(args.connections, |_| ignore_pushes()).await?;
     let connected = resident()?;
     let loading = session.meter()?;
-    let spread = Spread::new(args.connections, args.instances_per_connection, args.services);
+    let spread = InstanceDistribution::new(args.connections, args.instances_per_connection, args.services);
     let (clients, registering) = publish(session, spread, args.services, clients).await?;
     let load = loading.read();
     if args.instances_per_connection > 0 {
@@ -66,7 +66,7 @@ pub async fn run(session: &Session, args: &Args) -> Result<Run> {
     let read = if args.read { read_all(session, args, &clients).await.and_then(|()| resident())? } else { None };
     let idle = hold(session, args).await?;
     let usage = idle.read();
-    let mut run = Run::new(&session.target.name, 0, &usage, &session.tally).with_latencies(&registering);
+    let mut run = RunResult::new(&session.target.name, 0, &usage, &session.tally).with_latencies(&registering);
     memory(
         &mut run,
         args,
@@ -85,8 +85,8 @@ pub async fn run(session: &Session, args: &Args) -> Result<Run> {
 }
 
 /// The longest time in microseconds that the server held its registry lock since it started. None if it has no such metric.
-async fn longest_lock_hold(session: &Session) -> Option<u64> {
-    let page = Caller::new(session, 0).call(message::metrics()).await.ok()?;
+async fn longest_lock_hold(session: &BenchSession) -> Option<u64> {
+    let page = HttpCaller::new(session, 0).call(message::metrics()).await.ok()?;
     let page = String::from_utf8_lossy(&page);
     let seconds = page.lines().find_map(|line| line.strip_prefix("roster_lock_hold_seconds_max "))?;
     Some((seconds.parse::<f64>().ok()? * 1e6) as u64)
@@ -102,7 +102,7 @@ struct ResidentMemory {
     held: Option<u64>,
 }
 
-fn memory(run: &mut Run, args: &Args, bytes: &ResidentMemory) {
+fn memory(run: &mut RunResult, args: &HoldWorkload, bytes: &ResidentMemory) {
     let mut each = |name: &str, from: Option<u64>, to: Option<u64>, count: usize| {
         if let (Some(from), Some(to), true) = (from, to, count > 0) {
             run.figure(name, (to as f64 - from as f64) / count as f64);
@@ -123,7 +123,7 @@ fn memory(run: &mut Run, args: &Args, bytes: &ResidentMemory) {
     run.maybe("rss_bytes_settled", bytes.settled);
 }
 
-fn loading_cost(run: &mut Run, args: &Args, load: &Usage) {
+fn loading_cost(run: &mut RunResult, args: &HoldWorkload, load: &ResourceUsage) {
     run.count("connections", args.connections as u64);
     let instances = args.connections * args.instances_per_connection;
     if instances == 0 {
@@ -137,7 +137,7 @@ fn loading_cost(run: &mut Run, args: &Args, load: &Usage) {
     }
 }
 
-async fn hold(session: &Session, args: &Args) -> Result<Meter> {
+async fn hold(session: &BenchSession, args: &HoldWorkload) -> Result<ResourceMeter> {
     session.phase("holding", args.duration.as_secs());
     let meter = session.meter()?;
     let until = time::Instant::now() + args.duration;
@@ -150,17 +150,17 @@ async fn hold(session: &Session, args: &Args) -> Result<Meter> {
 
 /// Registers the share of each client. Several clients work at the same time, and each makes one call after the other.
 pub async fn publish(
-    session: &Session,
-    spread: Spread,
+    session: &BenchSession,
+    spread: InstanceDistribution,
     services: usize,
-    clients: Vec<Client>,
-) -> Result<(Vec<Client>, Latencies)> {
+    clients: Vec<NacosClient>,
+) -> Result<(Vec<NacosClient>, Latencies)> {
     let spread = Arc::new(spread);
     let names: Arc<Vec<String>> = Arc::new((0..services).map(|number| session.service(number)).collect());
     session.phase("registering", clients.len() as u64);
     let mut done = Vec::with_capacity(clients.len());
     let mut all = latencies();
-    let mut running: JoinSet<Result<(Client, Latencies), CallError>> = JoinSet::new();
+    let mut running: JoinSet<Result<(NacosClient, Latencies), CallError>> = JoinSet::new();
     let mut waiting = clients.into_iter().enumerate();
     loop {
         while running.len() < REGISTERING_CLIENTS
@@ -182,15 +182,15 @@ pub async fn publish(
 }
 
 async fn publish_share(
-    client: &Client,
+    client: &NacosClient,
     number: usize,
-    spread: &Spread,
+    spread: &InstanceDistribution,
     names: &[String],
 ) -> Result<Latencies, CallError> {
     let mut own = latencies();
     for (service, count) in spread.of(number) {
-        let instances: Vec<Instance> =
-            (FIRST_PORT..=u16::MAX).take(*count).map(|port| Instance::new(number, port, 1)).collect();
+        let instances: Vec<ClientInstance> =
+            (FIRST_PORT..=u16::MAX).take(*count).map(|port| ClientInstance::new(number, port, 1)).collect();
         let asked = std::time::Instant::now();
         match instances.as_slice() {
             [one] => client.register(&names[*service], one).await?,
@@ -202,14 +202,14 @@ async fn publish_share(
 }
 
 /// Queries one service, to notice a server that confirms registrations and forgets them.
-async fn spot_check(session: &Session, args: &Args, clients: &[Client]) -> Result<()> {
+async fn spot_check(session: &BenchSession, args: &HoldWorkload, clients: &[NacosClient]) -> Result<()> {
     let instances = args.connections * args.instances_per_connection;
     let expected = instances / args.services + usize::from(!instances.is_multiple_of(args.services));
     let client = clients.first().context("no client is left to ask")?;
     session.visible(client, &session.service(0), expected).await
 }
 
-async fn read_all(session: &Session, args: &Args, clients: &[Client]) -> Result<()> {
+async fn read_all(session: &BenchSession, args: &HoldWorkload, clients: &[NacosClient]) -> Result<()> {
     let client = clients.first().context("no client is left to read")?;
     session.phase("reading", args.services as u64);
     for service in 0..args.services {

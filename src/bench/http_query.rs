@@ -8,13 +8,13 @@ use tokio::time;
 
 use super::{
     closed_loop,
-    closed_loop::Worker,
-    http::{Caller, HttpLoad, message, message::Publication, write_all},
-    report::Run,
-    session::Session,
+    closed_loop::LoopWorker,
+    http::{HttpCaller, HttpLoad, message, message::HttpInstance, write_all},
+    report::RunResult,
+    session::BenchSession,
 };
 use crate::chaos::client::{
-    message::{Instance, View},
+    message::{ClientInstance, ListedService},
     tally::CallError,
 };
 
@@ -22,7 +22,7 @@ use crate::chaos::client::{
 const POLL: Duration = Duration::from_millis(20);
 
 #[derive(Clone, Debug, clap::Args)]
-pub struct Args {
+pub struct HttpQueryWorkload {
     #[command(flatten)]
     load: HttpLoad,
     /// Number of instances of the service
@@ -30,31 +30,31 @@ pub struct Args {
     instances: usize,
 }
 
-pub async fn run(session: &Session, args: &Args) -> Result<Run> {
+pub async fn run(session: &BenchSession, args: &HttpQueryWorkload) -> Result<RunResult> {
     args.load.check()?;
     let service = session.service(0);
-    let published = |number| Publication { service: service.clone(), instance: Instance::new(number, 8080, 1) };
-    let all: Arc<Vec<Publication>> = Arc::new((0..args.instances).map(published).collect());
-    write_all(session, "registering", args.load.callers(session), &all, Publication::register).await?;
-    let reading = |caller| QueryWorker { caller, service: service.clone(), hosts: args.instances };
-    let mut workers: Vec<QueryWorker> = args.load.callers(session).into_iter().map(reading).collect();
+    let published = |number| HttpInstance { service: service.clone(), instance: ClientInstance::new(number, 8080, 1) };
+    let all: Arc<Vec<HttpInstance>> = Arc::new((0..args.instances).map(published).collect());
+    write_all(session, "registering", args.load.callers(session), &all, HttpInstance::register).await?;
+    let reading = |caller| HttpQueryWorker { caller, service: service.clone(), hosts: args.instances };
+    let mut workers: Vec<HttpQueryWorker> = args.load.callers(session).into_iter().map(reading).collect();
     for worker in workers.iter_mut().take(session.target.size()) {
         worker.visible(session).await?;
     }
     let run = closed_loop::measure(session, &args.load.length, workers).await?;
-    write_all(session, "taking back", args.load.callers(session), &all, Publication::deregister).await?;
+    write_all(session, "taking back", args.load.callers(session), &all, HttpInstance::deregister).await?;
     Ok(session.finish(run))
 }
 
-struct QueryWorker {
-    caller: Caller,
+struct HttpQueryWorker {
+    caller: HttpCaller,
     service: String,
     hosts: usize,
 }
 
-impl QueryWorker {
+impl HttpQueryWorker {
     /// Waits until this caller's node has the instances that were registered at other nodes.
-    async fn visible(&mut self, session: &Session) -> Result<()> {
+    async fn visible(&mut self, session: &BenchSession) -> Result<()> {
         let deadline = time::Instant::now() + session.target.timeout;
         loop {
             let found = read(&mut self.caller, &self.service, false).await?;
@@ -67,7 +67,7 @@ impl QueryWorker {
     }
 }
 
-impl Worker for QueryWorker {
+impl LoopWorker for HttpQueryWorker {
     async fn step(&mut self) -> Result<(), CallError> {
         let found = read(&mut self.caller, &self.service, false).await?;
         if found == self.hosts {
@@ -78,9 +78,9 @@ impl Worker for QueryWorker {
 }
 
 /// Returns the number of instances that a service has.
-pub async fn read(caller: &mut Caller, service: &str, healthy_only: bool) -> Result<usize, CallError> {
+pub async fn read(caller: &mut HttpCaller, service: &str, healthy_only: bool) -> Result<usize, CallError> {
     let body = caller.call(message::list(service, healthy_only)).await?;
-    let view: View =
+    let view: ListedService =
         serde_json::from_slice(&body).map_err(|error| CallError::Wrong(format!("a list cannot be read: {error}")))?;
     if view.name != message::grouped(service) {
         return Err(CallError::Wrong(format!("asked for {service}, got {}", view.name)));

@@ -8,20 +8,20 @@ use anyhow::{Result, ensure};
 
 use super::{
     closed_loop,
-    closed_loop::{Length, Worker},
+    closed_loop::{LoopWorker, RunLength},
     http::{
-        Caller, HttpLoad,
+        HttpCaller, HttpLoad,
         instance_cycle::{InstanceCycle, publication},
-        message::Publication,
+        message::HttpInstance,
         write_all,
     },
-    report::Run,
-    session::Session,
+    report::RunResult,
+    session::BenchSession,
 };
 use crate::chaos::client::tally::CallError;
 
 #[derive(Clone, Debug, clap::Args)]
-pub struct Args {
+pub struct HttpRegisterWorkload {
     #[command(flatten)]
     load: HttpLoad,
     /// Number of different instances. They are registered in turn
@@ -35,42 +35,42 @@ pub struct Args {
     same: bool,
 }
 
-impl Args {
+impl HttpRegisterWorkload {
     /// The defaults, for a measurement of this length.
-    pub fn of(length: Length) -> Self {
+    pub fn of(length: RunLength) -> Self {
         Self { load: HttpLoad { connections: 32, length }, instances: 10_000, services: 1_000, same: false }
     }
 }
 
-pub async fn run(session: &Session, args: &Args) -> Result<Run> {
+pub async fn run(session: &BenchSession, args: &HttpRegisterWorkload) -> Result<RunResult> {
     args.load.check()?;
     let step = args.load.connections;
     ensure!(args.services > 0, "--services must be at least 1");
     ensure!(args.instances >= step, "--instances must be at least --connections");
     let names: Arc<Vec<String>> = Arc::new((0..args.services).map(|number| session.service(number)).collect());
     let published = |number: usize| publication(&names, number, 0);
-    let all: Arc<Vec<Publication>> = Arc::new((0..args.instances).map(published).collect());
+    let all: Arc<Vec<HttpInstance>> = Arc::new((0..args.instances).map(published).collect());
     if args.same {
-        write_all(session, "registering", args.load.callers(session), &all, Publication::register).await?;
+        write_all(session, "registering", args.load.callers(session), &all, HttpInstance::register).await?;
     }
-    let registering = |(first, caller)| RegisterWorker {
+    let registering = |(first, caller)| HttpRegisterWorker {
         caller,
         cycle: InstanceCycle::new(&names, first, step, args.instances),
         same: args.same,
     };
     let workers = args.load.callers(session).into_iter().enumerate().map(registering).collect();
     let run = closed_loop::measure(session, &args.load.length, workers).await?;
-    write_all(session, "taking back", args.load.callers(session), &all, Publication::deregister).await?;
+    write_all(session, "taking back", args.load.callers(session), &all, HttpInstance::deregister).await?;
     Ok(session.finish(run))
 }
 
-struct RegisterWorker {
-    caller: Caller,
+struct HttpRegisterWorker {
+    caller: HttpCaller,
     cycle: InstanceCycle,
     same: bool,
 }
 
-impl Worker for RegisterWorker {
+impl LoopWorker for HttpRegisterWorker {
     async fn step(&mut self) -> Result<(), CallError> {
         let ask = self.cycle.next(!self.same).register();
         self.caller.write(ask).await

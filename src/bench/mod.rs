@@ -37,8 +37,8 @@ use std::{process::ExitCode, time::Duration};
 use anyhow::{Result, ensure};
 
 pub use persist::{DiskSpeed, PersistLoad, WriteTarget};
-use report::{Report, Run};
-use session::{Session, Target};
+use report::{BenchReport, RunResult};
+use session::{BenchSession, BenchTarget};
 
 use crate::api::http::ContextPath;
 
@@ -46,13 +46,13 @@ use crate::api::http::ContextPath;
 #[derive(Clone, Debug, clap::Args)]
 pub struct BenchArgs {
     #[command(flatten)]
-    common: Common,
+    common: CommonBenchArgs,
     #[command(subcommand)]
     workload: Workload,
 }
 
 #[derive(Clone, Debug, clap::Args)]
-struct Common {
+struct CommonBenchArgs {
     /// host:port of the server (main port). The gRPC port is 1000 higher. Give it several times to compare servers with `storm`
     #[arg(long, global = true, default_value = "127.0.0.1:8848")]
     server: Vec<String>,
@@ -76,38 +76,38 @@ struct Common {
 #[derive(Clone, Debug, clap::Subcommand)]
 enum Workload {
     /// Register changed instances over gRPC, as fast as the server answers
-    Register(register::Args),
+    Register(register::RegisterWorkload),
     /// Query one service over gRPC, as fast as the server answers
-    Query(query::Args),
+    Query(query::QueryWorkload),
     /// Register instances over HTTP, as fast as the server answers
-    HttpRegister(http_register::Args),
+    HttpRegister(http_register::HttpRegisterWorkload),
     /// Query one service over HTTP, as fast as the server answers
-    HttpQuery(http_query::Args),
+    HttpQuery(http_query::HttpQueryWorkload),
     /// Send heart beats over HTTP, as fast as the server answers or at the pace of real clients
-    Beat(beat::Args),
+    Beat(beat::BeatWorkload),
     /// Change an instance and measure when each subscriber gets the push
-    Push(push::Args),
+    Push(push::PushWorkload),
     /// Change an instance on the first node of --servers and measure when subscribers on the other nodes get the push
-    Convergence(convergence::Args),
+    Convergence(convergence::ConvergenceWorkload),
     /// Change a document and an instance, and compare when clients are told of each
-    Document(config::Args),
+    Document(config::ConfigWorkload),
     /// Compare xDS streams with Nacos subscribers on temporary nodes: when they are told of a new instance, and their memory
-    Xds(xds::Args),
+    Xds(xds::XdsWorkload),
     /// Compare the CPU time of a health check by a temporary node with that of a bare loop that only connects
-    Check(probe::Args),
+    Check(probe::ProbeWorkload),
     /// Compare the CPU time of registrations on temporary nodes with and without the flight recorder
-    Recorder(recorder::Args),
+    Recorder(recorder::RecorderWorkload),
     /// Write persistent instances through all nodes of --servers, or of a temporary cluster, and compare with the speed of
     /// fdatasync
-    Persist(persist::Args),
+    Persist(persist::PersistWorkload),
     /// Make random changes and subscriptions, then compare what each client got with what was published
-    Churn(churn::Args),
+    Churn(churn::ChurnWorkload),
     /// Keep idle connections open, with or without instances, and measure what they cost
-    Hold(hold::Args),
+    Hold(hold::HoldWorkload),
     /// Fill a temporary node with very many instances and measure what a few changes cost
-    Scale(scale::Args),
+    Scale(scale::ScaleWorkload),
     /// Start many clients at once. With several --server, compare them
-    Storm(storm::Args),
+    Storm(storm::StormWorkload),
 }
 
 impl Workload {
@@ -133,7 +133,7 @@ impl Workload {
     }
 
     /// Runs the workload. Some workloads have several runs, each of another size.
-    async fn run(&self, session: &Session) -> Result<Vec<Run>> {
+    async fn run(&self, session: &BenchSession) -> Result<Vec<RunResult>> {
         let run = match self {
             Self::Document(args) => return config::run(session, args).await,
             Self::Xds(args) => return xds::run(session, args).await,
@@ -184,12 +184,12 @@ pub async fn run(mut args: BenchArgs) -> Result<ExitCode> {
     let mut runs = Vec::new();
     for mut target in targets {
         target.context = args.common.context_path.clone();
-        let mut session = Session::new(target, args.common.json);
+        let mut session = BenchSession::new(target, args.common.json);
         session.log_in().await?;
         runs.extend(args.workload.run(&session).await?);
     }
     let name = args.workload.name();
-    let mut report = if compares { Report::new(name, runs) } else { Report::apart(name, runs) };
+    let mut report = if compares { BenchReport::new(name, runs) } else { BenchReport::apart(name, runs) };
     if let Workload::Scale(_) = args.workload {
         report.goals = scale::GOALS;
     }
@@ -197,8 +197,8 @@ pub async fn run(mut args: BenchArgs) -> Result<ExitCode> {
     Ok(report.exit_code())
 }
 
-impl Common {
-    fn targets(&self) -> Result<Vec<Target>> {
+impl CommonBenchArgs {
+    fn targets(&self) -> Result<Vec<BenchTarget>> {
         let given = if self.servers.is_empty() { &self.server } else { &self.servers };
         let (servers, pids) = (given.len(), self.server_pid.len());
         ensure!(
@@ -206,10 +206,10 @@ impl Common {
             "there are {servers} servers but {pids} --server-pid. Give one for each server, or none"
         );
         if !self.servers.is_empty() {
-            return Ok(vec![Target::parse(&self.servers, self.server_pid.clone(), self.timeout)?]);
+            return Ok(vec![BenchTarget::parse(&self.servers, self.server_pid.clone(), self.timeout)?]);
         }
         let pids = self.server_pid.iter().map(|pid| vec![*pid]).chain(std::iter::repeat(Vec::new()));
         let each = self.server.chunks(1).zip(pids);
-        each.map(|(server, pids)| Target::parse(server, pids, self.timeout)).collect()
+        each.map(|(server, pids)| BenchTarget::parse(server, pids, self.timeout)).collect()
     }
 }

@@ -19,13 +19,13 @@ use tokio::{
 };
 
 use super::{
-    http::{Caller, message},
+    http::{HttpCaller, message},
     persist::TemporaryCluster,
-    report::{Run, per},
+    report::{RunResult, per},
     scale::first_client,
-    session::{Session, Target},
+    session::{BenchSession, BenchTarget},
 };
-use crate::chaos::{client::message::Instance, free_ports};
+use crate::chaos::{client::message::ClientInstance, free_ports};
 
 /// Instances in one request.
 const BATCH: usize = 1_000;
@@ -34,7 +34,7 @@ const START: Duration = Duration::from_secs(10);
 const RETRY: Duration = Duration::from_millis(20);
 
 #[derive(Clone, Debug, clap::Args)]
-pub struct Args {
+pub struct ProbeWorkload {
     /// Number of instances that are checked
     #[arg(long, default_value_t = 50_000)]
     instances: usize,
@@ -50,23 +50,23 @@ pub struct Args {
 }
 
 /// Returns one run for the bare loop, and one for the node.
-pub async fn run(session: &Session, args: &Args) -> Result<Vec<Run>> {
+pub async fn run(session: &BenchSession, args: &ProbeWorkload) -> Result<Vec<RunResult>> {
     if let Some(port) = args.accept_on {
         accept(port).await?;
         return Ok(Vec::new());
     }
     ensure!(args.instances > 0 && !args.duration.is_zero(), "--instances and --duration must be above 0");
     let port = free_ports(1)?[0];
-    let _listener = Listener::start(port).await?;
+    let _listener = ListenerProcess::start(port).await?;
     let (checks, node) = check(session, args, port).await?;
     ensure!(checks > 0, "the node made no checks");
     Ok(vec![connect(session, args, port, checks).await?, node])
 }
 
 /// The process that accepts all connections. It ends with this value.
-struct Listener(Child);
+struct ListenerProcess(Child);
 
-impl Listener {
+impl ListenerProcess {
     async fn start(port: u16) -> Result<Self> {
         let mut command = Command::new(std::env::current_exe().context("cannot find the file of this program")?);
         command.args(["bench", "check", "--accept-on", &port.to_string()]);
@@ -81,7 +81,7 @@ impl Listener {
     }
 }
 
-impl Drop for Listener {
+impl Drop for ListenerProcess {
     fn drop(&mut self) {
         // This fails if the process has ended already.
         let _ = self.0.kill();
@@ -107,13 +107,14 @@ async fn accept(port: u16) -> Result<()> {
 }
 
 /// Has a node check the instances. Also returns how many checks it made.
-async fn check(session: &Session, args: &Args, port: u16) -> Result<(u64, Run)> {
+async fn check(session: &BenchSession, args: &ProbeWorkload, port: u16) -> Result<(u64, RunResult)> {
     let binary = std::env::current_exe().context("cannot find the file of this program")?;
     let node = TemporaryCluster::start(&binary, 1, &std::env::temp_dir(), &[])?;
     let mut own = session.again(1);
-    own.target = Target::parse(&node.addresses(), node.pids(), session.target.timeout)?;
+    own.target = BenchTarget::parse(&node.addresses(), node.pids(), session.target.timeout)?;
     let client = first_client(&own).await?;
-    let all: Vec<Instance> = (0..args.instances).map(|number| Instance::checked(address(number), port)).collect();
+    let all: Vec<ClientInstance> =
+        (0..args.instances).map(|number| ClientInstance::checked(address(number), port)).collect();
     own.phase("registering", args.instances as u64);
     for (number, some) in all.chunks(BATCH).enumerate() {
         client.batch(&own.service(number), some).await?;
@@ -121,26 +122,26 @@ async fn check(session: &Session, args: &Args, port: u16) -> Result<(u64, Run)> 
     }
     own.phase("checking", 0);
     time::sleep(args.settle).await;
-    let mut caller = Caller::new(&own, 0);
-    let (meter, before) = (own.meter()?, Checks::read(&mut caller).await?);
+    let mut caller = HttpCaller::new(&own, 0);
+    let (meter, before) = (own.meter()?, ProbeCounts::read(&mut caller).await?);
     time::sleep(args.duration).await;
-    let (usage, after) = (meter.read(), Checks::read(&mut caller).await?);
+    let (usage, after) = (meter.read(), ProbeCounts::read(&mut caller).await?);
     let checks = after.passed - before.passed;
-    let mut run = Run::new(&own.target.name, checks, &usage, &own.tally).headed("Roster".to_owned());
+    let mut run = RunResult::new(&own.target.name, checks, &usage, &own.tally).headed("Roster".to_owned());
     run.figure("cpu_us_per_check", per(usage.cpu.unwrap_or_default().as_secs_f64() * 1e6, checks as f64));
     run.count("other_results", after.other - before.other);
     Ok((checks, own.finish(run)))
 }
 
 /// Connects as often as the node did.
-async fn connect(session: &Session, args: &Args, port: u16, checks: u64) -> Result<Run> {
+async fn connect(session: &BenchSession, args: &ProbeWorkload, port: u16, checks: u64) -> Result<RunResult> {
     session.phase("connecting", 0);
     let meter = session.meter()?;
     for number in (0..args.instances).cycle().take(usize::try_from(checks)?) {
         drop(TcpStream::connect((address(number), port)).await?);
     }
     let usage = meter.read();
-    let mut run = Run::new("bare loop", checks, &usage, &session.tally).headed("bare loop".to_owned());
+    let mut run = RunResult::new("bare loop", checks, &usage, &session.tally).headed("bare loop".to_owned());
     run.figure("cpu_us_per_check", per(usage.own_cpu.unwrap_or_default().as_secs_f64() * 1e6, checks as f64));
     Ok(session.finish(run))
 }
@@ -152,13 +153,13 @@ fn address(number: usize) -> Ipv4Addr {
 }
 
 /// Results of checks since the start of the node.
-struct Checks {
+struct ProbeCounts {
     passed: u64,
     other: u64,
 }
 
-impl Checks {
-    async fn read(caller: &mut Caller) -> Result<Self> {
+impl ProbeCounts {
+    async fn read(caller: &mut HttpCaller) -> Result<Self> {
         let page = caller.call(message::metrics()).await?;
         let page = std::str::from_utf8(&page)?;
         let mut checks = Self { passed: 0, other: 0 };

@@ -17,13 +17,13 @@ use parking_lot::Mutex;
 use tokio::{sync::Notify, task::JoinSet, time};
 
 use super::{
-    report::{Latencies, Run, latencies, per, record},
-    session::Session,
+    report::{Latencies, RunResult, latencies, per, record},
+    session::BenchSession,
 };
 use crate::chaos::client::{
-    Client,
-    message::{Host, Instance},
-    stream::{OnPush, Push, ignore_pushes},
+    NacosClient,
+    message::{ClientInstance, ListedInstance},
+    stream::{PushCallback, ReceivedPush, ignore_pushes},
 };
 
 /// How long no push may arrive before the first change, because the server also pushes after a new subscription.
@@ -31,7 +31,7 @@ const QUIET_BEFORE_START: Duration = Duration::from_secs(1);
 const WAIT_FOR_QUIET: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Debug, clap::Args)]
-pub struct Args {
+pub struct PushWorkload {
     /// Number of connections that subscribe to the service
     #[arg(long, default_value_t = 100)]
     pub subscribers: usize,
@@ -68,17 +68,17 @@ impl SubscriberNodes {
     }
 }
 
-pub async fn run(session: &Session, args: &Args) -> Result<Run> {
+pub async fn run(session: &BenchSession, args: &PushWorkload) -> Result<RunResult> {
     measure(session, args, SubscriberNodes::AllNodes).await
 }
 
-pub async fn measure(session: &Session, args: &Args, placing: SubscriberNodes) -> Result<Run> {
+pub async fn measure(session: &BenchSession, args: &PushWorkload, placing: SubscriberNodes) -> Result<RunResult> {
     ensure!(args.subscribers > 0 && args.instances > 0, "--subscribers and --instances must be at least 1");
     let participants = Participants::connect(session, args, placing).await?;
     session.phase("rounds", args.rounds);
     let before = session.tally.counts();
     let meter = session.meter()?;
-    let mut times = Times { from_reply: latencies(), from_request: latencies(), last: latencies() };
+    let mut times = PushLatencies { from_reply: latencies(), from_request: latencies(), last: latencies() };
     for round in 1..=args.rounds {
         time::sleep(args.pause).await;
         participants.round(session, args, round, &mut times).await;
@@ -88,7 +88,7 @@ pub async fn measure(session: &Session, args: &Args, placing: SubscriberNodes) -
     let counts = session.tally.counts().since(before);
     let expected = args.rounds * args.subscribers as u64;
     let mut run =
-        Run::new(&session.target.name, counts.pushes, &usage, &session.tally).with_latencies(&times.from_reply);
+        RunResult::new(&session.target.name, counts.pushes, &usage, &session.tally).with_latencies(&times.from_reply);
     run.count("pushes_expected", expected);
     run.figure("push_bytes", per(counts.push_bytes as f64, counts.pushes as f64));
     run.percentiles("from_request", &times.from_request);
@@ -96,7 +96,7 @@ pub async fn measure(session: &Session, args: &Args, placing: SubscriberNodes) -
     Ok(session.finish(run))
 }
 
-struct Times {
+struct PushLatencies {
     from_reply: Latencies,
     from_request: Latencies,
     /// For each change, the time of the slowest subscriber.
@@ -106,23 +106,23 @@ struct Times {
 /// The connected publishers and subscribers.
 struct Participants {
     service: String,
-    publisher: Client,
+    publisher: NacosClient,
     inbox: Arc<Inbox>,
     // Keeps their connections open.
-    _others: Vec<Client>,
+    _others: Vec<NacosClient>,
 }
 
 /// Pushes that have arrived and are not parsed yet, each with its subscriber.
 #[derive(Default)]
 pub(crate) struct Inbox {
-    arrived: Mutex<Vec<(usize, Push)>>,
+    arrived: Mutex<Vec<(usize, ReceivedPush)>>,
     /// The reader is woken when this many pushes have arrived.
     wanted: AtomicUsize,
     enough: Notify,
 }
 
 impl Inbox {
-    pub(crate) fn push_handler(self: &Arc<Self>, subscriber: usize) -> OnPush {
+    pub(crate) fn push_handler(self: &Arc<Self>, subscriber: usize) -> PushCallback {
         let inbox = Arc::clone(self);
         Arc::new(move |push| {
             let mut arrived = inbox.arrived.lock();
@@ -138,7 +138,7 @@ impl Inbox {
     }
 
     /// Takes all pushes, once there are `wanted` or at `until`.
-    pub(crate) async fn take(&self, wanted: usize, until: time::Instant) -> Vec<(usize, Push)> {
+    pub(crate) async fn take(&self, wanted: usize, until: time::Instant) -> Vec<(usize, ReceivedPush)> {
         self.wanted.store(wanted, SeqCst);
         while self.arrived.lock().len() < wanted {
             if time::timeout_at(until, self.enough.notified()).await.is_err() {
@@ -150,7 +150,7 @@ impl Inbox {
 }
 
 impl Participants {
-    async fn connect(session: &Session, args: &Args, placing: SubscriberNodes) -> Result<Self> {
+    async fn connect(session: &BenchSession, args: &PushWorkload, placing: SubscriberNodes) -> Result<Self> {
         let target = &session.target;
         let service = session.service(0);
         let inbox = Arc::new(Inbox::default());
@@ -163,7 +163,8 @@ impl Participants {
         if args.instances > 1 {
             // The instance that changes has its own connection, so that the change is not part of a batch.
             let filler = session.connect(ignore_pushes()).await?;
-            let rest: Vec<Instance> = (1..args.instances).map(|number| Instance::new(number, 8080, 0)).collect();
+            let rest: Vec<ClientInstance> =
+                (1..args.instances).map(|number| ClientInstance::new(number, 8080, 0)).collect();
             filler.batch(&service, &rest).await?;
             others.push(filler);
         }
@@ -183,7 +184,7 @@ impl Participants {
         Ok(Self { service, publisher, inbox, _others: others })
     }
 
-    async fn round(&self, session: &Session, args: &Args, round: u64, times: &mut Times) {
+    async fn round(&self, session: &BenchSession, args: &PushWorkload, round: u64, times: &mut PushLatencies) {
         self.inbox.clear();
         let instance = changed(round);
         let requested = Instant::now();
@@ -217,12 +218,12 @@ impl Participants {
     }
 }
 
-fn changed(version: u64) -> Instance {
-    Instance::new(0, 8080, 1_000_000 + version)
+fn changed(version: u64) -> ClientInstance {
+    ClientInstance::new(0, 8080, 1_000_000 + version)
 }
 
 /// Checks a push with the changed instance. It must contain all other instances too.
-fn shows(session: &Session, push: &Push, change: &Host, instances: usize) -> bool {
+fn shows(session: &BenchSession, push: &ReceivedPush, change: &ListedInstance, instances: usize) -> bool {
     let view = match push.view() {
         Ok(view) => view,
         Err(error) => {
@@ -238,7 +239,7 @@ fn shows(session: &Session, push: &Push, change: &Host, instances: usize) -> boo
 }
 
 /// Waits until no push arrives for a while.
-pub(crate) async fn quiet(session: &Session) -> Result<()> {
+pub(crate) async fn quiet(session: &BenchSession) -> Result<()> {
     let deadline = Instant::now() + WAIT_FOR_QUIET;
     loop {
         let before = session.tally.counts().pushes;

@@ -7,14 +7,14 @@ use anyhow::Result;
 
 use super::{
     closed_loop,
-    closed_loop::{GrpcLoad, Worker},
-    report::Run,
-    session::Session,
+    closed_loop::{GrpcLoad, LoopWorker},
+    report::RunResult,
+    session::BenchSession,
 };
-use crate::chaos::client::{Client, message::Instance, stream::ignore_pushes, tally::CallError};
+use crate::chaos::client::{NacosClient, message::ClientInstance, stream::ignore_pushes, tally::CallError};
 
 #[derive(Clone, Debug, clap::Args)]
-pub struct Args {
+pub struct QueryWorkload {
     #[command(flatten)]
     pub load: GrpcLoad,
     /// Number of instances of the service
@@ -22,11 +22,12 @@ pub struct Args {
     pub instances: usize,
 }
 
-pub async fn run(session: &Session, args: &Args) -> Result<Run> {
+pub async fn run(session: &BenchSession, args: &QueryWorkload) -> Result<RunResult> {
     args.load.check()?;
     let service = session.service(0);
     let publisher = session.connect(ignore_pushes()).await?;
-    let instances: Vec<Instance> = (0..args.instances).map(|number| Instance::new(number, 8080, 1)).collect();
+    let instances: Vec<ClientInstance> =
+        (0..args.instances).map(|number| ClientInstance::new(number, 8080, 1)).collect();
     publisher.batch(&service, &instances).await?;
     let clients = session.connect_all(args.load.connections, |_| ignore_pushes()).await?;
     // Check each node, because the readers are spread over them.
@@ -37,19 +38,23 @@ pub async fn run(session: &Session, args: &Args) -> Result<Run> {
     for client in clients {
         let client = Arc::new(client);
         for _ in 0..args.load.in_flight {
-            workers.push(QueryWorker { client: Arc::clone(&client), service: service.clone(), hosts: args.instances });
+            workers.push(GrpcQueryWorker {
+                client: Arc::clone(&client),
+                service: service.clone(),
+                hosts: args.instances,
+            });
         }
     }
     closed_loop::measure(session, &args.load.length, workers).await
 }
 
-struct QueryWorker {
-    client: Arc<Client>,
+struct GrpcQueryWorker {
+    client: Arc<NacosClient>,
     service: String,
     hosts: usize,
 }
 
-impl Worker for QueryWorker {
+impl LoopWorker for GrpcQueryWorker {
     async fn step(&mut self) -> Result<(), CallError> {
         let found = self.client.query(&self.service).await?.hosts.len();
         if found == self.hosts {

@@ -9,16 +9,16 @@ use super::{
     http_register,
     persist::TemporaryCluster,
     register,
-    report::Run,
+    report::RunResult,
     scale::first_client,
-    session::{Session, Target},
+    session::{BenchSession, BenchTarget},
 };
 
 #[derive(Clone, Debug, clap::Args)]
 #[group(id = "recorder")]
-pub struct Args {
+pub struct RecorderWorkload {
     #[command(flatten)]
-    register: register::Args,
+    register: register::RegisterWorkload,
     /// Register over HTTP and not over gRPC
     #[arg(long)]
     http: bool,
@@ -28,14 +28,14 @@ pub struct Args {
 }
 
 /// Returns one run without the recorder, and one with it.
-pub async fn run(session: &Session, args: &Args) -> Result<Vec<Run>> {
+pub async fn run(session: &BenchSession, args: &RecorderWorkload) -> Result<Vec<RunResult>> {
     ensure!(args.rounds > 0, "--rounds must be at least 1");
-    let over_http = http_register::Args::of(args.register.load.length.clone());
-    let measure = async |side: &Side| match args.http {
+    let over_http = http_register::HttpRegisterWorkload::of(args.register.load.length.clone());
+    let measure = async |side: &ComparedNode| match args.http {
         true => http_register::run(&side.session, &over_http).await,
         false => register::run(&side.session, &args.register).await,
     };
-    let (off, on) = (Side::start(session, false).await?, Side::start(session, true).await?);
+    let (off, on) = (ComparedNode::start(session, false).await?, ComparedNode::start(session, true).await?);
     let mut rounds = Vec::new();
     for round in 0..args.rounds {
         // Who is first changes, so that a machine that becomes slower prefers nobody.
@@ -47,26 +47,26 @@ pub async fn run(session: &Session, args: &Args) -> Result<Vec<Run>> {
             (measure(&off).await?, on)
         });
     }
-    let ratio = |(off, on): &(Run, Run)| on.cpu_per_operation() / off.cpu_per_operation();
+    let ratio = |(off, on): &(RunResult, RunResult)| on.cpu_per_operation() / off.cpu_per_operation();
     rounds.sort_by(|a, b| ratio(a).total_cmp(&ratio(b)));
     let (off, on) = rounds.swap_remove(args.rounds / 2);
     Ok(vec![off.headed("recorder off".to_owned()), on.headed("recorder on".to_owned())])
 }
 
 /// One of the two nodes.
-struct Side {
-    session: Session,
+struct ComparedNode {
+    session: BenchSession,
     _node: TemporaryCluster,
 }
 
-impl Side {
-    async fn start(session: &Session, is_on: bool) -> Result<Self> {
+impl ComparedNode {
+    async fn start(session: &BenchSession, is_on: bool) -> Result<Self> {
         let binary = std::env::current_exe().context("cannot find the file of this program")?;
         let off = ["--recorder-bytes".to_owned(), "0".to_owned()];
         let more = if is_on { &[][..] } else { &off[..] };
         let node = TemporaryCluster::start(&binary, 1, &std::env::temp_dir(), more)?;
         let mut own = session.again(usize::from(is_on));
-        own.target = Target::parse(&node.addresses(), node.pids(), session.target.timeout)?;
+        own.target = BenchTarget::parse(&node.addresses(), node.pids(), session.target.timeout)?;
         // Returns when the node answers.
         first_client(&own).await?;
         Ok(Self { session: own, _node: node })

@@ -7,14 +7,14 @@ use anyhow::{Result, ensure};
 
 use super::{
     closed_loop,
-    closed_loop::{GrpcLoad, Worker},
-    report::Run,
-    session::Session,
+    closed_loop::{GrpcLoad, LoopWorker},
+    report::RunResult,
+    session::BenchSession,
 };
-use crate::chaos::client::{Client, message::Instance, stream::ignore_pushes, tally::CallError};
+use crate::chaos::client::{NacosClient, message::ClientInstance, stream::ignore_pushes, tally::CallError};
 
 #[derive(Clone, Debug, clap::Args)]
-pub struct Args {
+pub struct RegisterWorkload {
     #[command(flatten)]
     pub load: GrpcLoad,
     /// Number of services that the registrations are spread over [default: --in-flight, which is the smallest possible]
@@ -22,7 +22,7 @@ pub struct Args {
     services: Option<usize>,
 }
 
-pub async fn run(session: &Session, args: &Args) -> Result<Run> {
+pub async fn run(session: &BenchSession, args: &RegisterWorkload) -> Result<RunResult> {
     let GrpcLoad { connections, in_flight, .. } = args.load;
     args.load.check()?;
     // A connection has one entry for each service, so calls in flight at the same time need different services.
@@ -34,24 +34,24 @@ pub async fn run(session: &Session, args: &Args) -> Result<Run> {
         let client = Arc::new(client);
         for slot in 0..in_flight {
             let service = session.service((number * in_flight + slot) % services);
-            workers.push(RegisterWorker { client: Arc::clone(&client), service, number, version: 0 });
+            workers.push(GrpcRegisterWorker { client: Arc::clone(&client), service, number, version: 0 });
         }
     }
     closed_loop::measure(session, &args.load.length, workers).await
 }
 
-struct RegisterWorker {
-    client: Arc<Client>,
+struct GrpcRegisterWorker {
+    client: Arc<NacosClient>,
     service: String,
     number: usize,
     version: u64,
 }
 
-impl Worker for RegisterWorker {
+impl LoopWorker for GrpcRegisterWorker {
     async fn step(&mut self) -> Result<(), CallError> {
         self.version += 1;
         // All versions have seven digits, so that all requests have the same size.
-        let instance = Instance::new(self.number, 8080, 1_000_000 + self.version);
+        let instance = ClientInstance::new(self.number, 8080, 1_000_000 + self.version);
         self.client.register(&self.service, &instance).await
     }
 }

@@ -9,7 +9,7 @@ use serde::{Serialize, Serializer};
 use serde_json::{Map, Value};
 
 use crate::{
-    chaos::{client::tally::Tally, process_stats::Usage},
+    chaos::{client::tally::CallCounters, process_stats::ResourceUsage},
     runtime::terminal::print,
 };
 
@@ -28,9 +28,9 @@ pub fn record(latencies: &mut Latencies, took: Duration) {
 
 /// The results of a workload, for one server or for several.
 #[derive(Debug, Serialize)]
-pub struct Report {
+pub struct BenchReport {
     pub workload: &'static str,
-    pub runs: Vec<Run>,
+    pub runs: Vec<RunResult>,
     /// The values of each later run divided by those of the first run.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     ratios: Vec<Map<String, Value>>,
@@ -41,7 +41,7 @@ pub struct Report {
 
 /// The results of one run. The names of additional figures contain their unit.
 #[derive(Debug, Serialize)]
-pub struct Run {
+pub struct RunResult {
     pub server: String,
     pub seconds: f64,
     pub ops: u64,
@@ -97,9 +97,9 @@ impl Percentiles {
     }
 }
 
-impl Run {
+impl RunResult {
     /// Creates the results. `usage` must cover the same time as `ops`.
-    pub fn new(server: &str, ops: u64, usage: &Usage, tally: &Tally) -> Self {
+    pub fn new(server: &str, ops: u64, usage: &ResourceUsage, tally: &CallCounters) -> Self {
         let seconds = usage.elapsed.as_secs_f64();
         let (errors, wrong, lost) = tally.failures();
         let mut run = Self {
@@ -206,14 +206,14 @@ impl Run {
     }
 }
 
-impl Report {
-    pub fn new(workload: &'static str, runs: Vec<Run>) -> Self {
+impl BenchReport {
+    pub fn new(workload: &'static str, runs: Vec<RunResult>) -> Self {
         let ratios = runs.split_first().map(|(first, rest)| rest.iter().map(|run| ratios(first, run)).collect());
         Self { workload, runs, ratios: ratios.unwrap_or_default(), goals: &[] }
     }
 
     /// Creates a report whose runs are not compared with each other.
-    pub fn apart(workload: &'static str, runs: Vec<Run>) -> Self {
+    pub fn apart(workload: &'static str, runs: Vec<RunResult>) -> Self {
         Self { workload, runs, ratios: Vec::new(), goals: &[] }
     }
 
@@ -232,7 +232,7 @@ impl Report {
     }
 
     pub fn exit_code(&self) -> ExitCode {
-        if self.runs.iter().any(Run::failed) { ExitCode::FAILURE } else { ExitCode::SUCCESS }
+        if self.runs.iter().any(RunResult::failed) { ExitCode::FAILURE } else { ExitCode::SUCCESS }
     }
 
     fn table(&self) -> Table {
@@ -243,7 +243,7 @@ impl Report {
         header.extend((2..2 + self.ratios.len()).map(|number| format!("{number} to 1")));
         header.extend((!self.goals.is_empty()).then(|| "required".to_owned()));
         table.set_header(header);
-        let columns: Vec<Vec<(String, f64)>> = self.runs.iter().map(Run::values).collect();
+        let columns: Vec<Vec<(String, f64)>> = self.runs.iter().map(RunResult::values).collect();
         let Some(first) = columns.first() else { return table };
         let later = columns.iter().skip(1).flatten().map(|(name, _)| name);
         let mut names: Vec<&String> = first.iter().map(|(name, _)| name).collect();
@@ -271,7 +271,7 @@ impl Report {
     }
 }
 
-fn ratios(first: &Run, run: &Run) -> Map<String, Value> {
+fn ratios(first: &RunResult, run: &RunResult) -> Map<String, Value> {
     let base = first.values();
     run.values()
         .into_iter()
@@ -313,20 +313,20 @@ fn rounded(value: f64) -> f64 {
 mod tests {
     use super::*;
 
-    fn run(ops: u64, cpu_ms: Option<u64>, tally: &Tally) -> Run {
-        let usage = Usage {
+    fn run(ops: u64, cpu_ms: Option<u64>, tally: &CallCounters) -> RunResult {
+        let usage = ResourceUsage {
             elapsed: Duration::from_secs(2),
             cpu: cpu_ms.map(Duration::from_millis),
             own_cpu: None,
             resident_before: None,
             resident_after: None,
         };
-        Run::new("a:1", ops, &usage, tally)
+        RunResult::new("a:1", ops, &usage, tally)
     }
 
     #[test]
     fn rates_and_costs_are_per_operation() {
-        let json = serde_json::to_value(run(1000, Some(50), &Tally::default()).with_rate()).unwrap();
+        let json = serde_json::to_value(run(1000, Some(50), &CallCounters::default()).with_rate()).unwrap();
         assert_eq!(json["ops_per_second"], 500.0);
         assert_eq!(json["server_cpu_us_per_op"], 50.0);
         assert!(json.get("server_rss_bytes_before").is_none());
@@ -335,7 +335,7 @@ mod tests {
 
     #[test]
     fn no_operation_has_no_cost() {
-        let json = serde_json::to_value(run(0, Some(50), &Tally::default())).unwrap();
+        let json = serde_json::to_value(run(0, Some(50), &CallCounters::default())).unwrap();
         assert!(json.get("ops_per_second").is_none());
         assert!(json.get("server_cpu_us_per_op").is_none());
     }
@@ -353,8 +353,8 @@ mod tests {
 
     #[test]
     fn later_runs_are_compared_with_the_first() {
-        let tally = Tally::default();
-        let report = Report::new("storm", vec![run(1000, Some(50), &tally), run(500, Some(100), &tally)]);
+        let tally = CallCounters::default();
+        let report = BenchReport::new("storm", vec![run(1000, Some(50), &tally), run(500, Some(100), &tally)]);
         assert_eq!(report.ratios[0]["ops"], 0.5);
         assert_eq!(report.ratios[0]["server_cpu_us_per_op"], 4.0);
         assert!(report.ratios[0].get("errors").is_none());
@@ -363,9 +363,9 @@ mod tests {
 
     #[test]
     fn any_failure_fails_the_process() {
-        let tally = Tally::default();
+        let tally = CallCounters::default();
         tally.lost("push 3");
-        assert_eq!(Report::new("push", vec![run(1, None, &tally)]).exit_code(), ExitCode::FAILURE);
+        assert_eq!(BenchReport::new("push", vec![run(1, None, &tally)]).exit_code(), ExitCode::FAILURE);
     }
 
     #[test]

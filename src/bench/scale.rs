@@ -10,16 +10,16 @@ use anyhow::{Context, Result, ensure};
 use tokio::time::{self, Instant};
 
 use super::{
-    closed_loop::{GrpcLoad, Length},
+    closed_loop::{GrpcLoad, RunLength},
     hold,
     persist::TemporaryCluster,
     query,
-    report::{Run, per},
-    session::{Session, Target},
-    spread::Spread,
+    report::{RunResult, per},
+    session::{BenchSession, BenchTarget},
+    spread::InstanceDistribution,
 };
 use crate::chaos::{
-    client::{Client, message::Instance, stream::ignore_pushes, tally::CallError},
+    client::{NacosClient, message::ClientInstance, stream::ignore_pushes, tally::CallError},
     process_stats::{ProcessStats, written_bytes},
 };
 
@@ -40,7 +40,7 @@ const RETRY: Duration = Duration::from_millis(50);
 const PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug, clap::Args)]
-pub struct Args {
+pub struct ScaleWorkload {
     /// Number of connections that publish
     #[arg(long, default_value_t = 200)]
     connections: usize,
@@ -71,7 +71,7 @@ pub struct Args {
 }
 
 /// Does one run for each binary. It starts its own nodes, and uses only the timeout of the session.
-pub async fn run(session: &Session, args: &Args) -> Result<Vec<Run>> {
+pub async fn run(session: &BenchSession, args: &ScaleWorkload) -> Result<Vec<RunResult>> {
     ensure!(args.connections > 0 && args.services > 0, "--connections and --services must be at least 1");
     ensure!(args.instances_per_connection > 0, "--instances-per-connection must be at least 1");
     ensure!(!args.duration.is_zero(), "--duration must be above 0");
@@ -81,17 +81,17 @@ pub async fn run(session: &Session, args: &Args) -> Result<Vec<Run>> {
     for binary in args.against.iter().chain([&binary]) {
         let node = TemporaryCluster::start(binary, 1, &args.dir.clone().unwrap_or_else(std::env::temp_dir), &[])?;
         let mut own = session.again(runs.len());
-        own.target = Target::parse(&node.addresses(), node.pids(), session.target.timeout)?;
+        own.target = BenchTarget::parse(&node.addresses(), node.pids(), session.target.timeout)?;
         runs.push(one(&own, args).await?.headed(binary.display().to_string()));
     }
     Ok(runs)
 }
 
-async fn one(session: &Session, args: &Args) -> Result<Run> {
+async fn one(session: &BenchSession, args: &ScaleWorkload) -> Result<RunResult> {
     let publisher = first_client(session).await?;
     let idle = resident(session, args.settle).await?;
     let clients = session.connect_all(args.connections, |_| ignore_pushes()).await?;
-    let spread = Spread::new(args.connections, args.instances_per_connection, args.services);
+    let spread = InstanceDistribution::new(args.connections, args.instances_per_connection, args.services);
     let (clients, registering) = hold::publish(session, spread, args.services, clients).await?;
     let full = resident(session, args.settle).await?;
 
@@ -104,10 +104,10 @@ async fn one(session: &Session, args: &Args) -> Result<Run> {
     };
     beside_changes(&publisher, &changed, quiet).await?;
     let (usage, written) = (meter.read(), disk_bytes(session)? - written);
-    let length = Length { duration: args.duration, count: Some(args.queries) };
+    let length = RunLength { duration: args.duration, count: Some(args.queries) };
     let beside = beside_changes(&publisher, &changed, slowest_query(session, 1, length)).await?;
 
-    let length = Length { duration: args.duration, count: None };
+    let length = RunLength { duration: args.duration, count: None };
     let loss = async {
         time::sleep(PAUSE).await;
         // On a thread of its own, because it would delay the queries.
@@ -117,7 +117,7 @@ async fn one(session: &Session, args: &Args) -> Result<Run> {
 
     let instances = args.connections * args.instances_per_connection;
     let seconds = usage.elapsed.as_secs_f64();
-    let mut run = Run::new(&session.target.name, 0, &usage, &session.tally);
+    let mut run = RunResult::new(&session.target.name, 0, &usage, &session.tally);
     run.count("instances", instances as u64);
     run.count("idle_rss_bytes", idle);
     run.count("load_slowest_registration_us", registering.max());
@@ -130,7 +130,7 @@ async fn one(session: &Session, args: &Args) -> Result<Run> {
 }
 
 /// Connects to a node that may still be starting.
-pub(crate) async fn first_client(session: &Session) -> Result<Client> {
+pub(crate) async fn first_client(session: &BenchSession) -> Result<NacosClient> {
     session.phase("starting", 0);
     let until = Instant::now() + START;
     loop {
@@ -143,21 +143,21 @@ pub(crate) async fn first_client(session: &Session) -> Result<Client> {
 }
 
 /// The memory of the node, after a pause.
-pub(crate) async fn resident(session: &Session, settle: Duration) -> Result<u64> {
+pub(crate) async fn resident(session: &BenchSession, settle: Duration) -> Result<u64> {
     session.phase("settling", 0);
     time::sleep(settle).await;
     Ok(ProcessStats::of(&session.target.pids)?.context("the process id of the node is missing")?.resident_bytes)
 }
 
-fn disk_bytes(session: &Session) -> Result<u64> {
+fn disk_bytes(session: &BenchSession) -> Result<u64> {
     session.target.pids.iter().map(|pid| written_bytes(*pid)).sum()
 }
 
 /// Does some work while one instance changes every second.
-async fn beside_changes<T>(client: &Client, service: &str, work: impl Future<Output = Result<T>>) -> Result<T> {
+async fn beside_changes<T>(client: &NacosClient, service: &str, work: impl Future<Output = Result<T>>) -> Result<T> {
     let changes = async {
         for version in 1.. {
-            client.register(service, &Instance::new(0, 8080, version)).await?;
+            client.register(service, &ClientInstance::new(0, 8080, version)).await?;
             time::sleep(PAUSE).await;
         }
         Ok::<_, CallError>(())
@@ -169,9 +169,9 @@ async fn beside_changes<T>(client: &Client, service: &str, work: impl Future<Out
 }
 
 /// Returns the slowest query in microseconds. Each `part` of a run needs another number, so that each has its own service.
-async fn slowest_query(session: &Session, part: usize, length: Length) -> Result<Option<u64>> {
+async fn slowest_query(session: &BenchSession, part: usize, length: RunLength) -> Result<Option<u64>> {
     let mut own = session.again(part);
     own.tally = session.tally.clone();
-    let args = query::Args { load: GrpcLoad { connections: 2, in_flight: 1, length }, instances: 10 };
+    let args = query::QueryWorkload { load: GrpcLoad { connections: 2, in_flight: 1, length }, instances: 10 };
     Ok(query::run(&own, &args).await?.latency_us.map(|latencies| latencies.max))
 }

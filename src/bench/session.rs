@@ -12,18 +12,18 @@ use indicatif::{ProgressBar, ProgressStyle};
 use tokio::{task::JoinSet, time};
 
 use super::{
-    http::{Caller, message},
-    report::Run,
+    http::{HttpCaller, message},
+    report::RunResult,
 };
 use crate::{
     api::http::ContextPath,
     chaos::{
         client::{
-            Address, Client,
-            stream::OnPush,
-            tally::{CallError, Tally},
+            NacosClient, ServerEndpoint,
+            stream::PushCallback,
+            tally::{CallCounters, CallError},
         },
-        process_stats::Meter,
+        process_stats::ResourceMeter,
     },
     server::settings::login_of_commands,
 };
@@ -36,9 +36,9 @@ const CONNECTING_AT_ONCE: usize = 32;
 
 /// The servers to measure: one server, or the nodes of one cluster.
 #[derive(Clone, Debug)]
-pub struct Target {
+pub struct BenchTarget {
     pub name: String,
-    nodes: Vec<Node>,
+    nodes: Vec<BenchNode>,
     /// Context path of their HTTP API.
     pub context: ContextPath,
     pub timeout: Duration,
@@ -48,14 +48,15 @@ pub struct Target {
 
 /// The addresses of a server.
 #[derive(Clone, Debug)]
-pub struct Node {
+pub struct BenchNode {
     pub name: String,
-    pub address: Address,
+    pub address: ServerEndpoint,
 }
 
-impl Target {
+impl BenchTarget {
     pub fn parse(servers: &[String], pids: Vec<u32>, timeout: Duration) -> Result<Self> {
-        let nodes: Vec<Node> = servers.iter().map(|server| Node::parse(server, timeout)).collect::<Result<_>>()?;
+        let nodes: Vec<BenchNode> =
+            servers.iter().map(|server| BenchNode::parse(server, timeout)).collect::<Result<_>>()?;
         ensure!(!nodes.is_empty(), "no server is given");
         let names: Vec<&str> = nodes.iter().map(|node| node.name.as_str()).collect();
         Ok(Self { name: names.join(","), nodes, context: ContextPath::default(), timeout, pids })
@@ -67,12 +68,12 @@ impl Target {
     }
 
     /// Returns a node. Numbers above the last node start again at the first.
-    pub fn node(&self, number: usize) -> &Node {
+    pub fn node(&self, number: usize) -> &BenchNode {
         &self.nodes[number % self.nodes.len()]
     }
 }
 
-impl Node {
+impl BenchNode {
     /// Parses `host[:port]` with the main port.
     fn parse(server: &str, timeout: Duration) -> Result<Self> {
         let (host, port) = match server.rsplit_once(':') {
@@ -85,21 +86,21 @@ impl Node {
             bail!("--server {server}: the main port must be lower, because the gRPC port is {GRPC_OFFSET} above it");
         };
         ensure!(!host.is_empty(), "--server {server}: the host is missing");
-        let address = Address { uri: format!("http://{host}:{grpc_port}"), timeout, token: None };
+        let address = ServerEndpoint { uri: format!("http://{host}:{grpc_port}"), timeout, token: None };
         Ok(Self { name: format!("{host}:{port}"), address })
     }
 }
 
 /// One run against one server or cluster.
-pub struct Session {
-    pub target: Target,
-    pub tally: Arc<Tally>,
+pub struct BenchSession {
+    pub target: BenchTarget,
+    pub tally: Arc<CallCounters>,
     pub progress: ProgressBar,
     id: String,
 }
 
-impl Session {
-    pub fn new(target: Target, quiet: bool) -> Self {
+impl BenchSession {
+    pub fn new(target: BenchTarget, quiet: bool) -> Self {
         let progress =
             if quiet || !std::io::stderr().is_terminal() { ProgressBar::hidden() } else { ProgressBar::new(0) };
         let millis = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |age| age.as_millis());
@@ -116,7 +117,7 @@ impl Session {
     /// Logs in like the commands of `roster`. Without a login, requests have no token.
     pub async fn log_in(&mut self) -> Result<()> {
         let Some((user, password)) = login_of_commands() else { return Ok(()) };
-        let answer = Caller::new(self, 0).call(message::login(&user, &password)).await.context("cannot log in")?;
+        let answer = HttpCaller::new(self, 0).call(message::login(&user, &password)).await.context("cannot log in")?;
         let token = message::token(&answer)?;
         self.target.nodes.iter_mut().for_each(|node| node.address.token = Some(token.clone()));
         Ok(())
@@ -126,8 +127,8 @@ impl Session {
         format!("bench-{}-{number:05}", self.id)
     }
 
-    pub fn meter(&self) -> Result<Meter> {
-        Meter::start(&self.target.pids)
+    pub fn meter(&self) -> Result<ResourceMeter> {
+        ResourceMeter::start(&self.target.pids)
     }
 
     /// Shows a new phase with its number of steps. 0 means that the number is unknown.
@@ -142,12 +143,12 @@ impl Session {
     }
 
     /// Connects to the first node.
-    pub async fn connect(&self, on_push: OnPush) -> Result<Client> {
-        Ok(Client::connect(&self.target.node(0).address, Arc::clone(&self.tally), on_push).await?)
+    pub async fn connect(&self, on_push: PushCallback) -> Result<NacosClient> {
+        Ok(NacosClient::connect(&self.target.node(0).address, Arc::clone(&self.tally), on_push).await?)
     }
 
     /// Opens connections, spread over all nodes. Fails if one of them fails, because fewer clients would be another workload.
-    pub async fn connect_all(&self, count: usize, on_push: impl Fn(usize) -> OnPush) -> Result<Vec<Client>> {
+    pub async fn connect_all(&self, count: usize, on_push: impl Fn(usize) -> PushCallback) -> Result<Vec<NacosClient>> {
         self.connect_to(count, |index| self.target.node(index), on_push).await
     }
 
@@ -155,18 +156,18 @@ impl Session {
     pub async fn connect_to<'a>(
         &self,
         count: usize,
-        node: impl Fn(usize) -> &'a Node,
-        on_push: impl Fn(usize) -> OnPush,
-    ) -> Result<Vec<Client>> {
+        node: impl Fn(usize) -> &'a BenchNode,
+        on_push: impl Fn(usize) -> PushCallback,
+    ) -> Result<Vec<NacosClient>> {
         self.phase("connecting", count as u64);
-        let mut clients: Vec<Option<Client>> = (0..count).map(|_| None).collect();
+        let mut clients: Vec<Option<NacosClient>> = (0..count).map(|_| None).collect();
         let mut opening = JoinSet::new();
         for index in 0..count {
             if opening.len() >= CONNECTING_AT_ONCE {
                 self.keep(opening.join_next().await, &mut clients)?;
             }
             let (address, tally, on_push) = (node(index).address.clone(), Arc::clone(&self.tally), on_push(index));
-            opening.spawn(async move { (index, Client::connect(&address, tally, on_push).await) });
+            opening.spawn(async move { (index, NacosClient::connect(&address, tally, on_push).await) });
         }
         while !opening.is_empty() {
             self.keep(opening.join_next().await, &mut clients)?;
@@ -174,7 +175,7 @@ impl Session {
         Ok(clients.into_iter().flatten().collect())
     }
 
-    fn keep(&self, opened: Opened, clients: &mut [Option<Client>]) -> Result<()> {
+    fn keep(&self, opened: ConnectResult, clients: &mut [Option<NacosClient>]) -> Result<()> {
         let Some(opened) = opened else { return Ok(()) };
         let (index, client) = opened.context("a connecting task panicked")?;
         clients[index] = Some(client.with_context(|| format!("connection {index}"))?);
@@ -183,7 +184,7 @@ impl Session {
     }
 
     /// Waits until a query returns that many instances. The Java server answers a registration before queries show it.
-    pub async fn visible(&self, client: &Client, service: &str, hosts: usize) -> Result<()> {
+    pub async fn visible(&self, client: &NacosClient, service: &str, hosts: usize) -> Result<()> {
         let deadline = time::Instant::now() + self.target.timeout;
         loop {
             let found = client.query(service).await?.hosts.len();
@@ -195,20 +196,20 @@ impl Session {
         }
     }
 
-    pub fn finish(&self, run: Run) -> Run {
+    pub fn finish(&self, run: RunResult) -> RunResult {
         self.progress.finish_and_clear();
         run
     }
 }
 
-type Opened = Option<Result<(usize, Result<Client, CallError>), tokio::task::JoinError>>;
+type ConnectResult = Option<Result<(usize, Result<NacosClient, CallError>), tokio::task::JoinError>>;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn uri(server: &str) -> Result<String> {
-        Node::parse(server, Duration::from_secs(1)).map(|node| node.address.uri)
+        BenchNode::parse(server, Duration::from_secs(1)).map(|node| node.address.uri)
     }
 
     #[test]
@@ -227,15 +228,15 @@ mod tests {
 
     #[test]
     fn nodes_are_taken_in_turn() {
-        let target = Target::parse(&["a".into(), "b:7".into()], Vec::new(), Duration::ZERO).unwrap();
+        let target = BenchTarget::parse(&["a".into(), "b:7".into()], Vec::new(), Duration::ZERO).unwrap();
         assert_eq!((target.name.as_str(), target.size()), ("a:8848,b:7", 2));
         assert_eq!([0, 1, 2].map(|number| target.node(number).name.as_str()), ["a:8848", "b:7", "a:8848"]);
-        assert!(Target::parse(&[], Vec::new(), Duration::ZERO).is_err());
+        assert!(BenchTarget::parse(&[], Vec::new(), Duration::ZERO).is_err());
     }
 
     #[test]
     fn names_of_a_run_are_distinct() {
-        let session = Session::new(Target::parse(&["h".into()], Vec::new(), Duration::ZERO).unwrap(), true);
+        let session = BenchSession::new(BenchTarget::parse(&["h".into()], Vec::new(), Duration::ZERO).unwrap(), true);
         assert_ne!(session.service(1), session.service(2));
     }
 }

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 /// For each connection, the number of instances by service.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Spread(Vec<BTreeMap<usize, usize>>);
+pub struct InstanceDistribution(Vec<BTreeMap<usize, usize>>);
 
-impl Spread {
+impl InstanceDistribution {
     /// Instance k belongs to service k modulo `services`. Each connection gets the next `per_connection` instances.
     pub fn new(connections: usize, per_connection: usize, services: usize) -> Self {
         let share = |connection: usize| {
@@ -31,7 +31,7 @@ mod tests {
 
     #[test]
     fn shares_are_equal_on_both_sides() {
-        let spread = Spread::new(20, 100, 200);
+        let spread = InstanceDistribution::new(20, 100, 200);
         let mut by_service = BTreeMap::new();
         for connection in 0..20 {
             assert_eq!(spread.of(connection).values().sum::<usize>(), 100);
@@ -46,7 +46,7 @@ mod tests {
 
     #[test]
     fn a_small_number_of_services_makes_batches() {
-        let spread = Spread::new(2, 5, 2);
+        let spread = InstanceDistribution::new(2, 5, 2);
         assert_eq!(spread.of(0), &BTreeMap::from([(0, 3), (1, 2)]));
         assert_eq!(spread.of(1), &BTreeMap::from([(0, 2), (1, 3)]));
     }

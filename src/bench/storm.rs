@@ -15,20 +15,20 @@ use parking_lot::Mutex;
 use tokio::{sync::Barrier, task::JoinSet, time};
 
 use super::{
-    report::{Latencies, Run, latencies, per, record},
-    session::Session,
+    report::{Latencies, RunResult, latencies, per, record},
+    session::BenchSession,
 };
 use crate::chaos::client::{
-    Client,
-    message::{Host, Instance, View},
-    stream::OnPush,
-    tally::{CallError, Tally},
+    NacosClient,
+    message::{ClientInstance, ListedInstance, ListedService},
+    stream::PushCallback,
+    tally::{CallCounters, CallError},
 };
 
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
 #[derive(Clone, Debug, clap::Args)]
-pub struct Args {
+pub struct StormWorkload {
     /// Number of clients that start at once. Each has one instance
     #[arg(long, default_value_t = 1000)]
     clients: usize,
@@ -46,7 +46,7 @@ pub struct Args {
     settle: Duration,
 }
 
-pub async fn run(session: &Session, args: &Args) -> Result<Run> {
+pub async fn run(session: &BenchSession, args: &StormWorkload) -> Result<RunResult> {
     ensure!(args.clients > 0 && args.services > 0, "--clients and --services must be at least 1");
     let per_client = args.subscribers.div_ceil(args.clients);
     ensure!(per_client <= args.services, "--subscribers must be at most --clients times --services");
@@ -64,8 +64,9 @@ pub async fn run(session: &Session, args: &Args) -> Result<Run> {
     let counts = session.tally.counts().since(before);
     judge(session, args, &watching);
     drop(clients);
-    let mut run = Run::new(&session.target.name, (args.clients + args.subscribers) as u64, &usage, &session.tally)
-        .with_latencies(&calls);
+    let mut run =
+        RunResult::new(&session.target.name, (args.clients + args.subscribers) as u64, &usage, &session.tally)
+            .with_latencies(&calls);
     run.count("pushes", counts.pushes);
     run.count("pushed_bytes", counts.push_bytes);
     run.figure("push_bytes", per(counts.push_bytes as f64, counts.pushes as f64));
@@ -83,32 +84,32 @@ pub async fn run(session: &Session, args: &Args) -> Result<Run> {
 
 /// The subscriptions of one client, by service name.
 struct ClientViews {
-    views: Mutex<HashMap<String, SubscribedView>>,
+    views: Mutex<HashMap<String, StormView>>,
 }
 
-struct SubscribedView {
+struct StormView {
     service: usize,
     expected: usize,
-    view: View,
+    view: ListedService,
     complete_since: Option<Instant>,
 }
 
 impl ClientViews {
     /// Subscription s belongs to client s modulo `clients`. Each subscription of a client is to another service.
-    fn new(session: &Session, args: &Args, client: usize) -> Self {
+    fn new(session: &BenchSession, args: &StormWorkload, client: usize) -> Self {
         let own = (client..args.subscribers).step_by(args.clients).enumerate();
         let views = own.map(|(turn, _)| {
             let service = (client + 1 + turn) % args.services;
             let expected = publishers(args, service).count();
             (
                 session.service(service),
-                SubscribedView { service, expected, view: View::default(), complete_since: None },
+                StormView { service, expected, view: ListedService::default(), complete_since: None },
             )
         });
         Self { views: Mutex::new(views.collect()) }
     }
 
-    fn push_handler(self: &Arc<Self>, tally: &Arc<Tally>) -> OnPush {
+    fn push_handler(self: &Arc<Self>, tally: &Arc<CallCounters>) -> PushCallback {
         let (watching, tally) = (Arc::clone(self), Arc::clone(tally));
         Arc::new(move |push| match push.view() {
             Ok(view) => watching.offer(view, push.arrived),
@@ -116,7 +117,7 @@ impl ClientViews {
         })
     }
 
-    fn offer(&self, offered: View, at: Instant) {
+    fn offer(&self, offered: ListedService, at: Instant) {
         let mut views = self.views.lock();
         let Some(watched) = views.get_mut(offered.name.as_str()) else { return };
         if watched.view.accept(offered) {
@@ -128,20 +129,20 @@ impl ClientViews {
 }
 
 /// The clients that register in a service. Client c registers in service c modulo `services`.
-fn publishers(args: &Args, service: usize) -> impl Iterator<Item = usize> {
+fn publishers(args: &StormWorkload, service: usize) -> impl Iterator<Item = usize> {
     (service..args.clients).step_by(args.services)
 }
 
-fn instance(client: usize) -> Instance {
-    Instance::new(client, 8080, 1)
+fn instance(client: usize) -> ClientInstance {
+    ClientInstance::new(client, 8080, 1)
 }
 
 async fn start(
-    session: &Session,
-    args: &Args,
-    clients: Vec<Client>,
+    session: &BenchSession,
+    args: &StormWorkload,
+    clients: Vec<NacosClient>,
     watching: &[Arc<ClientViews>],
-) -> Result<(Instant, Vec<Client>, Latencies)> {
+) -> Result<(Instant, Vec<NacosClient>, Latencies)> {
     let gate = Arc::new(Barrier::new(args.clients + 1));
     let mut starting = JoinSet::new();
     for (number, (client, watching)) in clients.into_iter().zip(watching).enumerate() {
@@ -170,7 +171,7 @@ async fn start(
     Ok((started, clients, all))
 }
 
-async fn subscribe_all(client: &Client, watching: &ClientViews, tally: &Tally, calls: &mut Latencies) {
+async fn subscribe_all(client: &NacosClient, watching: &ClientViews, tally: &CallCounters, calls: &mut Latencies) {
     let names: Vec<String> = watching.views.lock().keys().cloned().collect();
     for name in names {
         if let Some(view) = timed(calls, tally, client.subscribe(&name)).await {
@@ -179,7 +180,11 @@ async fn subscribe_all(client: &Client, watching: &ClientViews, tally: &Tally, c
     }
 }
 
-async fn timed<T>(calls: &mut Latencies, tally: &Tally, call: impl Future<Output = Result<T, CallError>>) -> Option<T> {
+async fn timed<T>(
+    calls: &mut Latencies,
+    tally: &CallCounters,
+    call: impl Future<Output = Result<T, CallError>>,
+) -> Option<T> {
     let asked = Instant::now();
     match call.await {
         Ok(reply) => {
@@ -194,7 +199,7 @@ async fn timed<T>(calls: &mut Latencies, tally: &Tally, call: impl Future<Output
 }
 
 /// Waits until each list is complete, at most `--wait`. Returns how long after the start each one was complete.
-async fn settle_views(args: &Args, watching: &[Arc<ClientViews>], started: Instant) -> Vec<Duration> {
+async fn settle_views(args: &StormWorkload, watching: &[Arc<ClientViews>], started: Instant) -> Vec<Duration> {
     let until = started + args.wait;
     loop {
         let complete: Vec<Duration> = watching
@@ -210,10 +215,11 @@ async fn settle_views(args: &Args, watching: &[Arc<ClientViews>], started: Insta
 }
 
 /// Counts incomplete lists as lost pushes, and complete lists with other instances as wrong answers.
-fn judge(session: &Session, args: &Args, watching: &[Arc<ClientViews>]) {
-    let expected: Vec<Vec<Host>> = (0..args.services)
+fn judge(session: &BenchSession, args: &StormWorkload, watching: &[Arc<ClientViews>]) {
+    let expected: Vec<Vec<ListedInstance>> = (0..args.services)
         .map(|service| {
-            let mut hosts: Vec<Host> = publishers(args, service).map(|client| instance(client).host()).collect();
+            let mut hosts: Vec<ListedInstance> =
+                publishers(args, service).map(|client| instance(client).host()).collect();
             hosts.sort_unstable();
             hosts
         })

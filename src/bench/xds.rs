@@ -19,19 +19,19 @@ use tonic::{Streaming, transport::Endpoint};
 use super::{
     persist::TemporaryCluster,
     push::{Inbox, quiet},
-    report::{Latencies, Run, latencies, record},
+    report::{Latencies, RunResult, latencies, record},
     scale::{first_client, resident},
-    session::{Session, Target},
+    session::{BenchSession, BenchTarget},
 };
 use crate::{
     chaos::{
         client::{
-            Address, Client,
-            message::Instance,
-            stream::{OnPush, Push},
-            tally::Tally,
+            NacosClient, ServerEndpoint,
+            message::ClientInstance,
+            stream::{PushCallback, ReceivedPush},
+            tally::CallCounters,
         },
-        process_stats::Usage,
+        process_stats::ResourceUsage,
     },
     proto::xds::{
         ClusterLoadAssignment, DiscoveryRequest, DiscoveryResponse, address,
@@ -47,7 +47,7 @@ const REQUESTS_WAITING: usize = 2;
 const FIRST_PORT: u16 = 10_000;
 
 #[derive(Clone, Debug, clap::Args)]
-pub struct Args {
+pub struct XdsWorkload {
     /// Number of clients of each kind
     #[arg(long, default_value_t = 1_000)]
     clients: usize,
@@ -66,10 +66,11 @@ pub struct Args {
 }
 
 /// Returns one run for the Nacos subscribers, and one for the xDS streams.
-pub async fn run(session: &Session, args: &Args) -> Result<Vec<Run>> {
+pub async fn run(session: &BenchSession, args: &XdsWorkload) -> Result<Vec<RunResult>> {
     ensure!(args.clients > 0 && args.rounds > 0, "--clients and --rounds must be at least 1");
     ensure!(args.rounds < u16::MAX - FIRST_PORT, "--rounds is too high, because each round needs a port");
-    let mut sides = [Side::start(session, args, false).await?, Side::start(session, args, true).await?];
+    let mut sides =
+        [ComparedClients::start(session, args, false).await?, ComparedClients::start(session, args, true).await?];
     session.phase("rounds", args.rounds.into());
     let meters = [sides[0].session.meter()?, sides[1].session.meter()?];
     for round in 1..=args.rounds {
@@ -84,13 +85,13 @@ pub async fn run(session: &Session, args: &Args) -> Result<Vec<Run>> {
 }
 
 /// The clients of one kind, and their node.
-struct Side {
-    session: Session,
-    publisher: Client,
+struct ComparedClients {
+    session: BenchSession,
+    publisher: NacosClient,
     service: String,
     inbox: Arc<Inbox>,
     /// One of the two is empty.
-    subscribers: Vec<Client>,
+    subscribers: Vec<NacosClient>,
     _streams: JoinSet<()>,
     memory: u64,
     times: Latencies,
@@ -98,12 +99,12 @@ struct Side {
     _node: TemporaryCluster,
 }
 
-impl Side {
-    async fn start(session: &Session, args: &Args, with_xds: bool) -> Result<Self> {
+impl ComparedClients {
+    async fn start(session: &BenchSession, args: &XdsWorkload, with_xds: bool) -> Result<Self> {
         let binary = std::env::current_exe().context("cannot find the file of this program")?;
         let node = TemporaryCluster::start(&binary, 1, &std::env::temp_dir(), &[])?;
         let mut own = session.again(usize::from(with_xds));
-        own.target = Target::parse(&node.addresses(), node.pids(), session.target.timeout)?;
+        own.target = BenchTarget::parse(&node.addresses(), node.pids(), session.target.timeout)?;
         let (publisher, service) = (first_client(&own).await?, own.service(0));
         publisher.register(&service, &instance(0)).await?;
         let inbox = Arc::new(Inbox::default());
@@ -133,7 +134,7 @@ impl Side {
     }
 
     /// Replaces the instance, and waits until all clients are told.
-    async fn round(&mut self, args: &Args, round: u16) -> Result<()> {
+    async fn round(&mut self, args: &XdsWorkload, round: u16) -> Result<()> {
         self.inbox.clear();
         let instance = instance(round);
         self.publisher.register(&self.service, &instance).await?;
@@ -161,10 +162,10 @@ impl Side {
         Ok(())
     }
 
-    fn finish(self, args: &Args, usage: &Usage) -> Run {
+    fn finish(self, args: &XdsWorkload, usage: &ResourceUsage) -> RunResult {
         let name = if self.subscribers.is_empty() { "xDS" } else { "Nacos" };
         let pushes = u64::from(args.rounds) * args.clients as u64;
-        let run = Run::new(&self.session.target.name, pushes, usage, &self.session.tally);
+        let run = RunResult::new(&self.session.target.name, pushes, usage, &self.session.tally);
         let mut run = run.with_latencies(&self.times).headed(name.to_owned());
         run.count("rss_bytes_per_client", self.memory / args.clients as u64);
         run
@@ -172,12 +173,12 @@ impl Side {
 }
 
 /// The only instance of the service after this round.
-fn instance(round: u16) -> Instance {
-    Instance::new(0, FIRST_PORT + round, 0)
+fn instance(round: u16) -> ClientInstance {
+    ClientInstance::new(0, FIRST_PORT + round, 0)
 }
 
 /// Whether a push has the instance, and no other one.
-fn shows(tally: &Tally, push: &Push, instance: &Instance) -> bool {
+fn shows(tally: &CallCounters, push: &ReceivedPush, instance: &ClientInstance) -> bool {
     let ports = if push.kind == ENDPOINTS {
         ClusterLoadAssignment::decode(push.body.clone()).map(|found| ports(&found)).map_err(|error| error.to_string())
     } else {
@@ -205,12 +206,17 @@ fn ports(endpoints: &ClusterLoadAssignment) -> Vec<u16> {
 }
 
 /// Opens the streams one after the other. Each has its own connection, like those of gRPC clients in different processes.
-async fn open_streams(session: &Session, args: &Args, service: &str, inbox: &Arc<Inbox>) -> Result<JoinSet<()>> {
+async fn open_streams(
+    session: &BenchSession,
+    args: &XdsWorkload,
+    service: &str,
+    inbox: &Arc<Inbox>,
+) -> Result<JoinSet<()>> {
     session.phase("connecting", args.clients as u64);
     let name = format!("public~DEFAULT_GROUP~{service}");
     let mut streams = JoinSet::new();
     for number in 0..args.clients {
-        let opened = Stream::open(&session.target.node(0).address, &name);
+        let opened = XdsClientStream::open(&session.target.node(0).address, &name);
         let stream = time::timeout(session.target.timeout, opened).await.context("an xDS client got no answer")??;
         streams.spawn(stream.follow(Arc::clone(&session.tally), inbox.push_handler(number)));
         session.progress.inc(1);
@@ -219,14 +225,14 @@ async fn open_streams(session: &Session, args: &Args, service: &str, inbox: &Arc
 }
 
 /// An xDS stream that asks for one service, like a gRPC client with one target.
-struct Stream {
+struct XdsClientStream {
     name: String,
     requests: mpsc::Sender<DiscoveryRequest>,
     responses: Streaming<DiscoveryResponse>,
 }
 
-impl Stream {
-    async fn open(address: &Address, name: &str) -> Result<Self> {
+impl XdsClientStream {
+    async fn open(address: &ServerEndpoint, name: &str) -> Result<Self> {
         let channel = Endpoint::from_shared(address.uri.clone())?.connect().await?;
         let (requests, outgoing) = mpsc::channel(REQUESTS_WAITING);
         let outgoing = futures_util::stream::unfold(outgoing, |mut outgoing| async {
@@ -257,7 +263,7 @@ impl Stream {
     }
 
     /// Acknowledges changes and hands them on, until the task is aborted.
-    async fn follow(mut self, tally: Arc<Tally>, on_push: OnPush) {
+    async fn follow(mut self, tally: Arc<CallCounters>, on_push: PushCallback) {
         loop {
             let mut response = match self.responses.message().await {
                 Ok(Some(response)) => response,
@@ -270,7 +276,7 @@ impl Stream {
             if let Err(error) = self.ask(response).await {
                 return tally.error(&error.to_string());
             }
-            bodies.into_iter().for_each(|body| on_push(Push { arrived, kind: ENDPOINTS, body }));
+            bodies.into_iter().for_each(|body| on_push(ReceivedPush { arrived, kind: ENDPOINTS, body }));
         }
     }
 }

@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     http_client::HttpClient,
-    push_checker::{InstanceAddress, SharedChecks},
+    push_checker::{ServiceAndAddress, SharedChecks},
     workload::beat_address,
 };
 
@@ -21,7 +21,7 @@ const AGAIN: Duration = Duration::from_millis(200);
 const UNKNOWN: &[u8] = b"20404";
 
 pub struct BeatingInstance {
-    place: InstanceAddress,
+    place: ServiceAndAddress,
     /// The time of the registration, in milliseconds since the start of the run.
     version: u64,
     nodes: Arc<Vec<String>>,
@@ -68,7 +68,7 @@ impl BeatingInstance {
     }
 }
 
-fn query((service, ip, port): &InstanceAddress, version: u64) -> String {
+fn query((service, ip, port): &ServiceAndAddress, version: u64) -> String {
     let mut query = form_urlencoded::Serializer::new(String::new());
     query.extend_pairs([("serviceName", service.as_str()), ("ip", ip), ("port", &port.to_string())]);
     query.append_pair("metadata", &format!(r#"{{"version":"{version}"}}"#)).finish()

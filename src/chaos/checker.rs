@@ -11,13 +11,13 @@ use tokio::time::{Instant, sleep};
 use super::{
     fault::{FaultKind, name},
     incident::Incident,
-    journal::{Injected, Journal, Promise},
-    nodes::Nodes,
-    persistent::Callers,
-    push_checker::Watch,
-    workload::Truth,
+    journal::{InjectedFault, Promise, RunJournal},
+    nodes::ChaosCluster,
+    persistent::PersistentWorkload,
+    push_checker::CheckedSubscriber,
+    workload::ExpectedLists,
 };
-use crate::chaos::client::message::{Host, View};
+use crate::chaos::client::message::{ListedInstance, ListedService};
 
 /// Longest wait until all nodes agree: the lease of lost connections, and half as much again.
 const BOUND: Duration = Duration::from_secs(60);
@@ -25,7 +25,7 @@ const LOOK: Duration = Duration::from_millis(250);
 
 /// Whether a promise was kept.
 #[derive(Clone, Debug, Serialize)]
-pub struct Check {
+pub struct PromiseResult {
     pub promise: Promise,
     pub kept: bool,
     /// The summary of each incident.
@@ -33,7 +33,12 @@ pub struct Check {
 }
 
 /// Compares all lists with the expected state until they agree. Returns how long that took.
-pub async fn converge(nodes: &Nodes, watches: &[Arc<Watch>], truth: &Truth, journal: &Journal) -> Option<Duration> {
+pub async fn converge(
+    nodes: &ChaosCluster,
+    watches: &[Arc<CheckedSubscriber>],
+    truth: &ExpectedLists,
+    journal: &RunJournal,
+) -> Option<Duration> {
     let began = Instant::now();
     loop {
         let (lists, pushes) = (lists(nodes, truth).await, pushes(watches, truth));
@@ -51,13 +56,13 @@ pub async fn converge(nodes: &Nodes, watches: &[Arc<Watch>], truth: &Truth, jour
 }
 
 /// Returns the differences between the lists of the nodes and the expected state.
-async fn lists(nodes: &Nodes, truth: &Truth) -> Vec<String> {
+async fn lists(nodes: &ChaosCluster, truth: &ExpectedLists) -> Vec<String> {
     let mut other = Vec::new();
     for node in &nodes.all {
         for (service, hosts) in truth {
             let target = format!("/nacos/v1/ns/instance/list?serviceName={service}");
             let shown = nodes.http.get(&node.main, &target).await;
-            let shown = shown.and_then(|value| serde_json::from_value::<View>(value).ok());
+            let shown = shown.and_then(|value| serde_json::from_value::<ListedService>(value).ok());
             match shown {
                 Some(view) if view.sorted_hosts() == *hosts => {}
                 Some(view) => {
@@ -72,7 +77,7 @@ async fn lists(nodes: &Nodes, truth: &Truth) -> Vec<String> {
 }
 
 /// Returns the differences between the lists of the subscribers and the expected state.
-fn pushes(watches: &[Arc<Watch>], truth: &Truth) -> Vec<String> {
+fn pushes(watches: &[Arc<CheckedSubscriber>], truth: &ExpectedLists) -> Vec<String> {
     let each = watches.iter().flat_map(|watch| truth.iter().map(move |(service, hosts)| (watch, service, hosts)));
     let other = each.filter_map(|(watch, service, hosts)| {
         let shown = watch.hosts(service).unwrap_or_default();
@@ -81,8 +86,8 @@ fn pushes(watches: &[Arc<Watch>], truth: &Truth) -> Vec<String> {
     other.collect()
 }
 
-fn differ(who: &str, service: &str, shown: &[Host], truth: &[Host]) -> String {
-    let only = |these: &[Host], those: &[Host]| {
+fn differ(who: &str, service: &str, shown: &[ListedInstance], truth: &[ListedInstance]) -> String {
+    let only = |these: &[ListedInstance], those: &[ListedInstance]| {
         let only = these.iter().filter(|host| !those.contains(host));
         only.map(|host| format!("{}:{}@{}", host.ip, host.port, host.metadata.version)).collect::<Vec<_>>().join(" ")
     };
@@ -94,7 +99,7 @@ fn differ(who: &str, service: &str, shown: &[Host], truth: &[Host]) -> String {
 }
 
 /// Checks that all nodes have the same raft state. Returns the difference if not.
-async fn one_state(nodes: &Nodes) -> Option<String> {
+async fn one_state(nodes: &ChaosCluster) -> Option<String> {
     let mut seen = BTreeSet::new();
     for number in 0..nodes.all.len() {
         let cluster = nodes.cluster(number).await;
@@ -108,7 +113,7 @@ async fn one_state(nodes: &Nodes) -> Option<String> {
 }
 
 /// Checks the histories of persistent instances and documents. Returns the number of operations.
-pub async fn histories(callers: Arc<Callers>, nodes: &Nodes, journal: &Journal) -> Result<usize> {
+pub async fn histories(callers: Arc<PersistentWorkload>, nodes: &ChaosCluster, journal: &RunJournal) -> Result<usize> {
     for node in &nodes.all {
         callers.read_all(&node.main).await?;
     }
@@ -121,11 +126,11 @@ pub async fn histories(callers: Arc<Callers>, nodes: &Nodes, journal: &Journal) 
 }
 
 /// Searches the logs of the nodes for errors and panics.
-pub fn logs(nodes: &Nodes, journal: &Journal) {
+pub fn logs(nodes: &ChaosCluster, journal: &RunJournal) {
     let injected = journal.read().injected;
     for node in &nodes.all {
         let name = format!("node {}", node.number + 1);
-        let is_broken = |one: &Injected| {
+        let is_broken = |one: &InjectedFault| {
             matches!(one.fault.kind, FaultKind::FullDisk | FaultKind::FailingSync) && one.target == name
         };
         let disk_broke = injected.iter().any(is_broken);
@@ -145,7 +150,7 @@ fn is_alarming(line: &str, disk_broke: bool) -> bool {
 }
 
 /// Records the requested faults that did not happen.
-pub fn coverage(asked: &[FaultKind], journal: &Journal) {
+pub fn coverage(asked: &[FaultKind], journal: &RunJournal) {
     let injected = journal.read().injected;
     for kind in asked {
         if !injected.iter().any(|one| one.fault.kind == *kind && one.evidence.is_some()) {
@@ -155,11 +160,11 @@ pub fn coverage(asked: &[FaultKind], journal: &Journal) {
 }
 
 /// Returns the result for each promise.
-pub fn checks(incidents: &[Incident]) -> Vec<Check> {
+pub fn checks(incidents: &[Incident]) -> Vec<PromiseResult> {
     let check = |promise| {
         let of_it = incidents.iter().filter(|incident| incident.promise == promise);
         let says: Vec<String> = of_it.map(Incident::summary).collect();
-        Check { promise, kept: says.is_empty(), says }
+        PromiseResult { promise, kept: says.is_empty(), says }
     };
     Promise::value_variants().iter().copied().map(check).collect()
 }

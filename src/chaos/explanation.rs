@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use tokio::{task::JoinSet, time::sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::{incident::Sighting, journal::Journal, nodes::Nodes};
+use super::{incident::Sighting, journal::RunJournal, nodes::ChaosCluster};
 
 /// The pause between two looks for new incidents, and before each attempt to ask.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -25,12 +25,12 @@ const AFTER: usize = 2;
 #[serde(rename_all(deserialize = "camelCase"))]
 pub struct Explanation {
     answer: Vec<String>,
-    events: Vec<Event>,
+    events: Vec<ExplainedEvent>,
     silent_nodes: Vec<String>,
 }
 
 #[derive(Clone, Debug, Deserialize, Serialize)]
-struct Event {
+struct ExplainedEvent {
     /// Nodes send milliseconds since 1970. `ask` changes that to seconds since the start.
     at: f64,
     /// None if the event is not about the instance.
@@ -44,11 +44,13 @@ struct Event {
 impl Explanation {
     /// The answer, and what happened to the instance around a time. Of several updates in a row only the last is told.
     pub fn lines(&self, at: f64) -> Vec<String> {
-        let mut events: Vec<&Event> = self.events.iter().filter(|event| event.ip.is_some()).collect();
+        let mut events: Vec<&ExplainedEvent> = self.events.iter().filter(|event| event.ip.is_some()).collect();
         events.sort_by(|a, b| a.at.total_cmp(&b.at));
-        let is_repeated = |a: &&Event, b: &&Event| a.event == "changed" && b.event == "changed" && a.nodes == b.nodes;
+        let is_repeated = |a: &&ExplainedEvent, b: &&ExplainedEvent| {
+            a.event == "changed" && b.event == "changed" && a.nodes == b.nodes
+        };
         let (before, after) = events.split_at(events.partition_point(|event| event.at <= at));
-        let before: Vec<&&Event> = before.chunk_by(is_repeated).filter_map(<[_]>::last).collect();
+        let before: Vec<&&ExplainedEvent> = before.chunk_by(is_repeated).filter_map(<[_]>::last).collect();
         let shown = before[before.len().saturating_sub(BEFORE)..].iter().copied().chain(after.iter().take(AFTER));
         let mut lines = self.answer.clone();
         lines.extend(shown.map(|event| format!("{:.1} s: {} [{}]", event.at, event.text, event.nodes.join(", "))));
@@ -58,7 +60,7 @@ impl Explanation {
 }
 
 /// Adds an explanation to each incident that begins before `end`.
-pub async fn collect(nodes: Arc<Nodes>, journal: Arc<Journal>, end: CancellationToken) {
+pub async fn collect(nodes: Arc<ChaosCluster>, journal: Arc<RunJournal>, end: CancellationToken) {
     let (mut asking, mut next, mut goes_on) = (JoinSet::new(), 0, true);
     while goes_on {
         goes_on = end.run_until_cancelled(sleep(PAUSE)).await.is_some();
@@ -73,7 +75,7 @@ pub async fn collect(nodes: Arc<Nodes>, journal: Arc<Journal>, end: Cancellation
 }
 
 /// Asks one node after the other. Keeps the first response with the most nodes.
-async fn explain(nodes: Arc<Nodes>, journal: Arc<Journal>, incident: usize, sighting: Sighting) {
+async fn explain(nodes: Arc<ChaosCluster>, journal: Arc<RunJournal>, incident: usize, sighting: Sighting) {
     let (service, ip, port) = sighting.instance;
     let target = format!("/roster/v1/explain?service={service}&ip={ip}&port={port}&limit={ASKED}");
     let mut silent = nodes.all.len();
@@ -91,7 +93,7 @@ async fn explain(nodes: Arc<Nodes>, journal: Arc<Journal>, incident: usize, sigh
 }
 
 /// Returns the response with the names and times that the rest of the report uses.
-async fn ask(nodes: &Nodes, journal: &Journal, main: &str, target: &str) -> Option<Explanation> {
+async fn ask(nodes: &ChaosCluster, journal: &RunJournal, main: &str, target: &str) -> Option<Explanation> {
     let text = nodes.http.get(main, target).await?.to_string();
     let text =
         nodes.all.iter().fold(text, |text, node| text.replace(&node.advertised, &format!("node {}", node.number + 1)));

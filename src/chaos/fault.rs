@@ -11,7 +11,7 @@ pub const LARGEST_JUMP: usize = 600;
 
 /// A fault with all that is needed to repeat it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-pub struct Fault {
+pub struct TargetedFault {
     pub kind: FaultKind,
     /// Counts from 0. A fault of several nodes hits this one and those after it.
     #[serde(skip)]

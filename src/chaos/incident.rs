@@ -8,8 +8,8 @@ use serde::Serialize;
 
 use super::{
     explanation::Explanation,
-    journal::{Injected, Promise},
-    push_checker::InstanceAddress,
+    journal::{InjectedFault, Promise},
+    push_checker::ServiceAndAddress,
     schedule::ScheduledFault,
 };
 
@@ -25,7 +25,7 @@ const WINDOW: f64 = 15.0;
 pub struct Sighting {
     /// Counts from 0.
     pub node: usize,
-    pub instance: InstanceAddress,
+    pub instance: ServiceAndAddress,
 }
 
 /// A violation of a promise.
@@ -93,7 +93,7 @@ impl Incident {
     }
 
     /// The faults of the last seconds. Empty if the promise is checked at the end: then the time says nothing about the cause.
-    pub fn window<'a>(&self, injected: &'a [Injected]) -> Vec<&'a Injected> {
+    pub fn window<'a>(&self, injected: &'a [InjectedFault]) -> Vec<&'a InjectedFault> {
         if !matches!(self.promise, Promise::NothingVanishes | Promise::NeverBack | Promise::Bounded | Promise::Recovers)
         {
             return Vec::new();
@@ -106,7 +106,7 @@ impl Incident {
 }
 
 /// The value of `--schedule` that repeats these faults. They must be sorted by their start.
-pub fn schedule(window: &[&Injected]) -> String {
+pub fn schedule(window: &[&InjectedFault]) -> String {
     let each = window.iter().map(|one| {
         ScheduledFault { fault: one.fault, at: Duration::from_secs_f64(one.from - window[0].from) }.to_string()
     });
@@ -116,12 +116,12 @@ pub fn schedule(window: &[&Injected]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::chaos::fault::{Fault, FaultKind};
+    use crate::chaos::fault::{FaultKind, TargetedFault};
 
     fn incidents(violations: impl IntoIterator<Item = (Promise, f64)>) -> Vec<Incident> {
         let mut all = Vec::new();
         for (number, (promise, at)) in violations.into_iter().enumerate() {
-            let sighting = Some(Sighting { node: number % 2, instance: InstanceAddress::default() });
+            let sighting = Some(Sighting { node: number % 2, instance: ServiceAndAddress::default() });
             record(&mut all, Violation { promise, at, what: format!("wrong {number}"), sighting });
         }
         all
@@ -151,8 +151,8 @@ mod tests {
             (FaultKind::KillLeader, 1, 99.8, 102.0),
             (FaultKind::OneWay, 0, 100.1, 108.1),
         ];
-        let injected = injected.map(|(kind, node, from, until)| Injected {
-            fault: Fault { kind, node, jump: 0 },
+        let injected = injected.map(|(kind, node, from, until)| InjectedFault {
+            fault: TargetedFault { kind, node, jump: 0 },
             from,
             until,
             target: String::new(),

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::{
     explanation::Explanation,
-    fault::{Fault, name},
+    fault::{TargetedFault, name},
     incident::{self, Incident, Sighting, Violation},
     progress::Progress,
 };
@@ -40,9 +40,9 @@ pub enum Promise {
 
 /// An injected fault. Times are in seconds since the start.
 #[derive(Clone, Debug, Serialize)]
-pub struct Injected {
+pub struct InjectedFault {
     #[serde(flatten)]
-    pub fault: Fault,
+    pub fault: TargetedFault,
     pub from: f64,
     /// When the fault was repaired.
     pub until: f64,
@@ -54,7 +54,7 @@ pub struct Injected {
 
 /// Measurements at one moment.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
-pub struct Sample {
+pub struct RunSample {
     pub at: f64,
     /// Number of nodes that are ready.
     pub ready: usize,
@@ -72,20 +72,20 @@ pub struct Sample {
 
 /// All records.
 #[derive(Clone, Default)]
-pub struct Records {
+pub struct RunRecords {
     /// Sorted by their start.
-    pub injected: Vec<Injected>,
+    pub injected: Vec<InjectedFault>,
     pub incidents: Vec<Incident>,
-    pub samples: Vec<Sample>,
+    pub samples: Vec<RunSample>,
 }
 
-pub struct Journal {
+pub struct RunJournal {
     began: Instant,
-    records: Mutex<Records>,
+    records: Mutex<RunRecords>,
     pub progress: Progress,
 }
 
-impl Journal {
+impl RunJournal {
     pub fn begin(progress: Progress) -> Self {
         Self { began: Instant::now(), records: Mutex::default(), progress }
     }
@@ -108,7 +108,7 @@ impl Journal {
         u64::try_from(self.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
-    pub fn injected(&self, injected: Injected) {
+    pub fn injected(&self, injected: InjectedFault) {
         let evidence = injected.evidence.as_deref().unwrap_or("it did not take effect");
         let line = format_args!("{:<17}{}: {evidence}", name(&injected.fault.kind), injected.target);
         self.progress.line(injected.until, line);
@@ -139,13 +139,13 @@ impl Journal {
         self.records.lock().incidents[incident].explanation = Some(explanation);
     }
 
-    pub fn sample(&self, sample: Sample) {
+    pub fn sample(&self, sample: RunSample) {
         self.progress.bar(&sample);
         self.records.lock().samples.push(sample);
     }
 
     /// Returns a copy of all records.
-    pub fn read(&self) -> Records {
+    pub fn read(&self) -> RunRecords {
         let mut records = self.records.lock().clone();
         records.injected.sort_by(|a, b| a.from.total_cmp(&b.from));
         records

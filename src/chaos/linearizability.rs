@@ -20,38 +20,38 @@ use todc_utils::{
 
 /// An operation on a register. A read contains its answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Operation {
+pub enum RegisterOperation {
     Put(u64),
     Delete,
     Read(Option<u64>),
 }
 
 /// Contains a version, or nothing.
-struct Register;
+struct RegisterModel;
 
-impl Specification for Register {
+impl Specification for RegisterModel {
     type State = Option<u64>;
-    type Operation = Operation;
+    type Operation = RegisterOperation;
 
     fn init() -> Self::State {
         None
     }
 
-    fn apply(operation: &Operation, state: &Self::State) -> (bool, Self::State) {
+    fn apply(operation: &RegisterOperation, state: &Self::State) -> (bool, Self::State) {
         match operation {
-            Operation::Put(version) => (true, Some(*version)),
-            Operation::Delete => (true, None),
-            Operation::Read(seen) => (seen == state, *state),
+            RegisterOperation::Put(version) => (true, Some(*version)),
+            RegisterOperation::Delete => (true, None),
+            RegisterOperation::Read(seen) => (seen == state, *state),
         }
     }
 }
 
 /// The calls and answers of one register, each with its caller.
-type Actions = Vec<(usize, Action<Operation>)>;
+type RegisterHistory = Vec<(usize, Action<RegisterOperation>)>;
 
 /// The calls and answers of all registers, in the order in which they happened.
 pub struct Histories<K> {
-    actions: Mutex<BTreeMap<K, Actions>>,
+    actions: Mutex<BTreeMap<K, RegisterHistory>>,
     callers: AtomicUsize,
 }
 
@@ -68,12 +68,12 @@ impl<K: Copy + Ord> Histories<K> {
     }
 
     /// Records that a caller makes a call.
-    pub fn called(&self, key: K, caller: usize, operation: Operation) {
+    pub fn called(&self, key: K, caller: usize, operation: RegisterOperation) {
         self.actions.lock().entry(key).or_default().push((caller, Action::Call(operation)));
     }
 
     /// Records the answer to the last call of a caller.
-    pub fn answered(&self, key: K, caller: usize, operation: Operation) {
+    pub fn answered(&self, key: K, caller: usize, operation: RegisterOperation) {
         self.actions.lock().entry(key).or_default().push((caller, Action::Response(operation)));
     }
 
@@ -99,13 +99,13 @@ impl<K: Copy + Ord> Histories<K> {
     }
 }
 
-fn is_linearizable(actions: &Actions) -> bool {
+fn is_linearizable(actions: &RegisterHistory) -> bool {
     let actions = completed(actions.clone());
-    actions.is_empty() || WGLChecker::<Register>::is_linearizable(History::from_actions(actions))
+    actions.is_empty() || WGLChecker::<RegisterModel>::is_linearizable(History::from_actions(actions))
 }
 
 /// Completes a history: a write without an answer is answered at the end, and a read without an answer is removed.
-fn completed(mut actions: Actions) -> Actions {
+fn completed(mut actions: RegisterHistory) -> RegisterHistory {
     let mut unanswered: BTreeMap<usize, usize> = BTreeMap::new();
     for (index, (caller, action)) in actions.iter().enumerate() {
         match action {
@@ -117,7 +117,7 @@ fn completed(mut actions: Actions) -> Actions {
     let indices = BTreeSet::from_iter(unanswered.into_values());
     for index in indices.into_iter().rev() {
         match actions[index] {
-            (caller, Action::Call(write @ (Operation::Put(_) | Operation::Delete))) => {
+            (caller, Action::Call(write @ (RegisterOperation::Put(_) | RegisterOperation::Delete))) => {
                 actions.push((caller, Action::Response(write)));
             }
             _ => drop(actions.remove(index)),
@@ -132,21 +132,21 @@ mod tests {
 
     #[test]
     fn a_lost_write_is_found_and_an_unknown_outcome_is_allowed() {
-        let check = |actions: &[(usize, Action<Operation>)]| is_linearizable(&actions.to_vec());
+        let check = |actions: &[(usize, Action<RegisterOperation>)]| is_linearizable(&actions.to_vec());
         let whole = |caller, operation| [(caller, Action::Call(operation)), (caller, Action::Response(operation))];
-        let acknowledged = whole(0, Operation::Put(1));
-        let lost = whole(1, Operation::Read(None));
-        let found = whole(1, Operation::Read(Some(1)));
+        let acknowledged = whole(0, RegisterOperation::Put(1));
+        let lost = whole(1, RegisterOperation::Read(None));
+        let found = whole(1, RegisterOperation::Read(Some(1)));
         assert!(!check(&[&acknowledged[..], &lost].concat()), "an acknowledged write must be visible");
         assert!(check(&[&acknowledged[..], &found].concat()));
-        let open = [(0, Action::Call(Operation::Put(1)))];
+        let open = [(0, Action::Call(RegisterOperation::Put(1)))];
         assert!(
             check(&[&open[..], &lost].concat()) && check(&[&open[..], &found].concat()),
             "either outcome is possible"
         );
-        let silent = [(0, Action::Call(Operation::Read(None)))];
+        let silent = [(0, Action::Call(RegisterOperation::Read(None)))];
         assert!(!check(&[&acknowledged[..], &silent, &lost].concat()), "a read without an answer changes nothing");
-        let again = whole(2, Operation::Read(None));
+        let again = whole(2, RegisterOperation::Read(None));
         assert!(!check(&[&open[..], &found, &again].concat()), "a write that was read stays");
         assert!(check(&silent));
     }

@@ -58,16 +58,16 @@ pub use self::ports::free_ports;
 use self::{
     fault::{FaultGroup, FaultKind},
     inject::Injector,
-    journal::{Journal, Promise},
-    nodes::Nodes,
+    journal::{Promise, RunJournal},
+    nodes::ChaosCluster,
     platform::Platform,
     progress::Progress,
-    report::{FAILED, Operations, PASSED, Report},
+    report::{ChaosReport, FAILED, PASSED, RunStatistics},
     sample::Sampler,
     schedule::ScheduledFault,
-    workload::Clients,
+    workload::ChaosWorkload,
 };
-use crate::{chaos::random::Chance, runtime::terminal::say};
+use crate::{chaos::random::SeededRng, runtime::terminal::say};
 
 /// How long the cluster runs before the first fault. Nodes need this time to save what clients published.
 const WARM_UP: Duration = Duration::from_secs(7);
@@ -150,16 +150,16 @@ async fn break_cluster(
     platform: &Platform,
     kinds: &[FaultKind],
     skipped: Vec<String>,
-) -> Result<Report> {
+) -> Result<ChaosReport> {
     let planned = WARM_UP + args.schedule.iter().map(|one| one.at + RECOVERY).max().unwrap_or(args.duration);
     say(format_args!("starting {} nodes and their clients; this takes about {} s", args.nodes, planned.as_secs() + 10));
-    let nodes = Arc::new(Nodes::start(args.nodes.into(), platform).await?);
+    let nodes = Arc::new(ChaosCluster::start(args.nodes.into(), platform).await?);
     for number in 0..nodes.all.len() {
         nodes.ready(number).await?;
     }
     nodes.leader().await?;
-    let journal = Arc::new(Journal::begin(Progress::new(planned)));
-    let mut load = Clients::begin(&nodes, &journal, args.seed).await?;
+    let journal = Arc::new(RunJournal::begin(Progress::new(planned)));
+    let mut load = ChaosWorkload::begin(&nodes, &journal, args.seed).await?;
     let end = CancellationToken::new();
     let sampler = Sampler {
         nodes: nodes.clone(),
@@ -192,18 +192,18 @@ async fn break_cluster(
     journal.progress.clear();
     checker::logs(&nodes, &journal);
     checker::coverage(kinds, &journal);
-    let journal::Records { injected, incidents, samples } = journal.read();
+    let journal::RunRecords { injected, incidents, samples } = journal.read();
     let mut checks = checker::checks(&incidents);
     checks.retain(|check| check.promise != Promise::Bounded || platform.measures_processes);
-    let operations = Operations {
+    let operations = RunStatistics {
         checked,
         answered: load.callers.answered.load(Relaxed),
         failed: load.callers.failed.load(Relaxed),
         connects: held.iter().map(|sdk| sdk.connects).sum(),
         converged: converged.map(|took| took.as_secs_f64()),
-        ..Operations::peaks(&samples)
+        ..RunStatistics::peaks(&samples)
     };
-    Ok(Report {
+    Ok(ChaosReport {
         result: if checks.iter().all(|check| check.kept) { PASSED } else { FAILED },
         seed: args.seed,
         nodes: nodes.all.len(),
@@ -222,9 +222,9 @@ async fn break_cluster(
 async fn inject_all(
     args: &ChaosArgs,
     kinds: &[FaultKind],
-    nodes: &Arc<Nodes>,
-    journal: &Arc<Journal>,
-    load: &Clients,
+    nodes: &Arc<ChaosCluster>,
+    journal: &Arc<RunJournal>,
+    load: &ChaosWorkload,
 ) -> Result<()> {
     let start = Instant::now();
     let mut groups = JoinSet::new();
@@ -233,7 +233,7 @@ async fn inject_all(
             nodes: nodes.clone(),
             journal: journal.clone(),
             servers: load.servers.clone(),
-            chance: Chance::new(args.seed, 2_000 + number as u64),
+            chance: SeededRng::new(args.seed, 2_000 + number as u64),
         };
         if args.schedule.is_empty() {
             let kinds = kinds.iter().copied().filter(|kind| kind.group() == group);

@@ -17,7 +17,7 @@ use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
-use super::{free_ports, http_client::HttpClient, platform::Platform, proxy::Links, shim::Shim};
+use super::{free_ports, http_client::HttpClient, platform::Platform, proxy::ProxyLinks, shim::Shim};
 use crate::server::settings::PEER_OFFSET;
 
 /// Longest wait for a node to be ready. Nodes may wait 30 s for the data of other nodes.
@@ -27,7 +27,7 @@ const LOOK: Duration = Duration::from_millis(50);
 const STOPPING: Duration = Duration::from_secs(30);
 
 /// A node and its process.
-pub struct Node {
+pub struct ChaosNode {
     /// Counts from 0.
     pub number: usize,
     /// Host and main port for clients.
@@ -42,19 +42,19 @@ pub struct Node {
 }
 
 /// All nodes.
-pub struct Nodes {
-    pub all: Vec<Node>,
-    pub links: Arc<Links>,
+pub struct ChaosCluster {
+    pub all: Vec<ChaosNode>,
+    pub links: Arc<ProxyLinks>,
     pub http: HttpClient,
 }
 
-impl Nodes {
+impl ChaosCluster {
     /// Starts the nodes. They use the proxy and the preloaded library if these work here.
     pub async fn start(count: usize, platform: &Platform) -> Result<Self> {
         let ports = free_ports(count)?;
-        let links = Links::new(count);
+        let links = ProxyLinks::new(count);
         let (library, has_proxy) = (platform.library.as_ref().ok(), platform.proxy.is_ok());
-        let host = |number: usize| if has_proxy { Links::host(number) } else { Ipv4Addr::LOCALHOST.into() };
+        let host = |number: usize| if has_proxy { ProxyLinks::host(number) } else { Ipv4Addr::LOCALHOST.into() };
         let known = |number: usize| format!("{}:{}", host(number), ports[number]);
         let peers = (0..count).map(known).collect::<Vec<_>>().join(",");
         let mut all = Vec::new();
@@ -65,7 +65,7 @@ impl Nodes {
             }
             let data = platform.dir.join(format!("node{}", number + 1));
             let arguments = ["--port", &port.to_string(), "--peers", &peers, "--advertise", &known(number)];
-            all.push(Node {
+            all.push(ChaosNode {
                 number,
                 main: format!("127.0.0.1:{port}"),
                 advertised: known(number),
@@ -128,7 +128,7 @@ impl Nodes {
     }
 }
 
-impl Node {
+impl ChaosNode {
     fn spawn(&self) -> Result<Child> {
         let log = File::options().create(true).append(true).open(&self.log)?;
         let mut command = Command::new(std::env::current_exe().context("cannot find the file of this program")?);
@@ -193,7 +193,7 @@ impl Node {
     }
 }
 
-impl Drop for Node {
+impl Drop for ChaosNode {
     fn drop(&mut self) {
         if let Some(mut child) = self.child.lock().take() {
             // This fails if the process has exited already.

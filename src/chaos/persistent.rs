@@ -14,12 +14,12 @@ use hyper::Method;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::{http_client::HttpClient, journal::Journal};
+use super::{http_client::HttpClient, journal::RunJournal};
 use crate::{
     chaos::{
-        client::message::View,
-        linearizability::{Histories, Operation},
-        random::Chance,
+        client::message::ListedService,
+        linearizability::{Histories, RegisterOperation},
+        random::SeededRng,
     },
     cluster::peer::is_refused,
 };
@@ -38,13 +38,13 @@ const IP: &str = "127.0.2.1";
 
 /// What is written: an instance, with its port, or a document.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Kind {
+pub enum RegisterKind {
     Instance,
     Document,
 }
 
 /// An instance or a document: its kind, the number of its service or group, and its own number.
-type Key = (Kind, usize, u16);
+type RegisterKey = (RegisterKind, usize, u16);
 
 /// The outcome of a call.
 enum CallOutcome {
@@ -55,28 +55,30 @@ enum CallOutcome {
 }
 
 /// The state that all callers share.
-pub struct Callers {
+pub struct PersistentWorkload {
     pub nodes: Vec<String>,
     pub http: HttpClient,
-    pub journal: Arc<Journal>,
-    pub histories: Histories<Key>,
+    pub journal: Arc<RunJournal>,
+    pub histories: Histories<RegisterKey>,
     pub versions: AtomicU64,
     pub answered: AtomicU64,
     pub failed: AtomicU64,
 }
 
-impl Callers {
+impl PersistentWorkload {
     /// Makes one call after the other until `quiet`.
-    pub async fn act(self: Arc<Self>, mut chance: Chance, quiet: CancellationToken) {
+    pub async fn act(self: Arc<Self>, mut chance: SeededRng, quiet: CancellationToken) {
         let mut caller = self.histories.caller();
         while !quiet.is_cancelled() {
             let era = (self.journal.elapsed().as_secs() / ERA.as_secs()) as usize;
-            let kind = if chance.below(3) == 0 { Kind::Document } else { Kind::Instance };
+            let kind = if chance.below(3) == 0 { RegisterKind::Document } else { RegisterKind::Instance };
             let key = (kind, era, 1 + chance.below(INSTANCES) as u16);
             let node = &self.nodes[chance.below(self.nodes.len())];
             let outcome = match chance.below(10) {
-                0..5 => self.write(node, key, caller, Operation::Put(self.versions.fetch_add(1, Relaxed))).await,
-                5..7 => self.write(node, key, caller, Operation::Delete).await,
+                0..5 => {
+                    self.write(node, key, caller, RegisterOperation::Put(self.versions.fetch_add(1, Relaxed))).await
+                }
+                5..7 => self.write(node, key, caller, RegisterOperation::Delete).await,
                 _ => self.read(node, key, caller).await,
             };
             let counted = if matches!(outcome, CallOutcome::Done) { &self.answered } else { &self.failed };
@@ -88,8 +90,8 @@ impl Callers {
         }
     }
 
-    async fn write(&self, node: &str, key: Key, caller: usize, operation: Operation) -> CallOutcome {
-        let method = if matches!(operation, Operation::Put(_)) { Method::POST } else { Method::DELETE };
+    async fn write(&self, node: &str, key: RegisterKey, caller: usize, operation: RegisterOperation) -> CallOutcome {
+        let method = if matches!(operation, RegisterOperation::Put(_)) { Method::POST } else { Method::DELETE };
         let target = target(key, operation);
         self.histories.called(key, caller, operation);
         let outcome = match self.http.call(method, node, &target, Bytes::new()).await {
@@ -108,15 +110,15 @@ impl Callers {
         outcome
     }
 
-    async fn read(&self, node: &str, key: Key, caller: usize) -> CallOutcome {
-        self.histories.called(key, caller, Operation::Read(None));
+    async fn read(&self, node: &str, key: RegisterKey, caller: usize) -> CallOutcome {
+        self.histories.called(key, caller, RegisterOperation::Read(None));
         let seen = match key {
-            (Kind::Instance, service, port) => self.list(node, service).await.map(|view| version(&view, port)),
-            (Kind::Document, ..) => self.document(node, key).await,
+            (RegisterKind::Instance, service, port) => self.list(node, service).await.map(|view| version(&view, port)),
+            (RegisterKind::Document, ..) => self.document(node, key).await,
         };
         match seen {
             Ok(version) => {
-                self.histories.answered(key, caller, Operation::Read(version));
+                self.histories.answered(key, caller, RegisterOperation::Read(version));
                 CallOutcome::Done
             }
             // The read stays in the history without an answer.
@@ -125,8 +127,8 @@ impl Callers {
     }
 
     /// Reads the version of a document with a strong read.
-    async fn document(&self, node: &str, key: Key) -> Result<Option<u64>> {
-        let target = target(key, Operation::Read(None));
+    async fn document(&self, node: &str, key: RegisterKey) -> Result<Option<u64>> {
+        let target = target(key, RegisterOperation::Read(None));
         match self.http.call(Method::GET, node, &target, Bytes::new()).await? {
             (404, _) => Ok(None),
             (200, body) => {
@@ -138,7 +140,7 @@ impl Callers {
     }
 
     /// Reads all instances of a service with a strong read. It shows all writes that were acknowledged before the call.
-    async fn list(&self, node: &str, number: usize) -> Result<View> {
+    async fn list(&self, node: &str, number: usize) -> Result<ListedService> {
         let target = format!("/nacos/v1/ns/instance/list?serviceName={}&consistency=strong", service(number));
         let (status, body) = self.http.call(Method::GET, node, &target, Bytes::new()).await?;
         ensure!(status == 200, "{status}");
@@ -148,10 +150,10 @@ impl Callers {
     /// Reads all instances at a node and records the reads. Repeats a read, because a node that has just started refuses it.
     pub async fn read_all(&self, node: &str) -> Result<()> {
         let caller = self.histories.caller();
-        let mut last: Option<(usize, View)> = None;
+        let mut last: Option<(usize, ListedService)> = None;
         for key @ (kind, number, port) in self.histories.keys() {
-            self.histories.called(key, caller, Operation::Read(None));
-            let seen = if kind == Kind::Document {
+            self.histories.called(key, caller, RegisterOperation::Read(None));
+            let seen = if kind == RegisterKind::Document {
                 patiently(async || self.document(node, key).await).await
             } else {
                 let view = match last.take() {
@@ -161,7 +163,7 @@ impl Callers {
                 view.map(|view| version(&last.insert((number, view)).1, port))
             };
             let seen = seen.with_context(|| format!("{node} does not answer strong reads"))?;
-            self.histories.answered(key, caller, Operation::Read(seen));
+            self.histories.answered(key, caller, RegisterOperation::Read(seen));
         }
         Ok(())
     }
@@ -182,31 +184,33 @@ fn service(number: usize) -> String {
     format!("chaos-history-{number}")
 }
 
-fn version(view: &View, port: u16) -> Option<u64> {
+fn version(view: &ListedService, port: u16) -> Option<u64> {
     view.hosts.iter().find(|host| host.port == port)?.metadata.version.parse().ok()
 }
 
 /// The path and the parameters of a request.
-fn target((kind, group, number): Key, operation: Operation) -> String {
+fn target((kind, group, number): RegisterKey, operation: RegisterOperation) -> String {
     let mut query = form_urlencoded::Serializer::new(String::new());
     let path = match kind {
-        Kind::Instance => {
+        RegisterKind::Instance => {
             query.append_pair("serviceName", &service(group)).append_pair("ip", IP);
             query.append_pair("port", &number.to_string()).append_pair("ephemeral", "false");
             "/nacos/v2/ns/instance"
         }
-        Kind::Document => {
+        RegisterKind::Document => {
             query.append_pair("group", &service(group)).append_pair("dataId", &number.to_string());
             "/nacos/v2/cs/config"
         }
     };
     match (kind, operation) {
-        (Kind::Instance, Operation::Put(version)) => {
+        (RegisterKind::Instance, RegisterOperation::Put(version)) => {
             query.append_pair("metadata", &format!(r#"{{"version":"{version}"}}"#));
         }
-        (Kind::Document, Operation::Put(version)) => drop(query.append_pair("content", &version.to_string())),
-        (_, Operation::Read(_)) => drop(query.append_pair("consistency", "strong")),
-        (_, Operation::Delete) => {}
+        (RegisterKind::Document, RegisterOperation::Put(version)) => {
+            drop(query.append_pair("content", &version.to_string()))
+        }
+        (_, RegisterOperation::Read(_)) => drop(query.append_pair("consistency", "strong")),
+        (_, RegisterOperation::Delete) => {}
     }
     format!("{path}?{}", query.finish())
 }

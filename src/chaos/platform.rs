@@ -17,7 +17,7 @@ use super::{
     connection_owner::connecting_process,
     fault::{FaultGroup, FaultKind, name},
     process_stats::ProcessStats,
-    proxy::Links,
+    proxy::ProxyLinks,
     shim::{self, Shim, ShimFault},
 };
 
@@ -86,7 +86,7 @@ fn test_library(dir: &Path) -> Result<PathBuf> {
 
 /// Connects to an address of the proxy, and expects that the connection is traced to this process.
 fn test_proxy() -> Result<()> {
-    let host = Links::host(0);
+    let host = ProxyLinks::host(0);
     let listener = TcpListener::bind((host, 0)).with_context(|| format!("the proxy cannot listen on {host}"))?;
     let socket = TcpStream::connect(listener.local_addr()?)?;
     let owner = connecting_process(socket.local_addr()?, listener.local_addr()?, &[process::id()]);

@@ -98,7 +98,7 @@ fn resident_bytes(status: &str) -> Option<u64> {
 
 /// Measures one phase of a workload.
 #[derive(Debug)]
-pub struct Meter {
+pub struct ResourceMeter {
     pids: Vec<u32>,
     start: Option<ProcessStats>,
     own_start: Option<ProcessStats>,
@@ -107,7 +107,7 @@ pub struct Meter {
 
 /// The time, CPU time and memory that a phase took.
 #[derive(Clone, Copy, Debug)]
-pub struct Usage {
+pub struct ResourceUsage {
     pub elapsed: Duration,
     pub cpu: Option<Duration>,
     /// CPU time of the load generator. On the same machine it takes this time from the server.
@@ -116,7 +116,7 @@ pub struct Usage {
     pub resident_after: Option<u64>,
 }
 
-impl Meter {
+impl ResourceMeter {
     pub fn start(pids: &[u32]) -> Result<Self> {
         let start = ProcessStats::of(pids)?;
         let own_start = ProcessStats::take(std::process::id()).ok();
@@ -124,11 +124,11 @@ impl Meter {
     }
 
     /// Ends the phase. If the process is gone, its values are missing; the failed calls show that it ended.
-    pub fn read(&self) -> Usage {
+    pub fn read(&self) -> ResourceUsage {
         let elapsed = self.began.elapsed();
         let own = ProcessStats::take(std::process::id()).ok();
         let now = ProcessStats::of(&self.pids).ok().flatten();
-        Usage {
+        ResourceUsage {
             elapsed,
             cpu: now.as_ref().zip(self.start.as_ref()).map(|(now, start)| now.cpu_since(start)),
             own_cpu: own.zip(self.own_start.as_ref()).map(|(now, start)| now.cpu_since(start)),

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use super::journal::Sample;
+use super::journal::RunSample;
 use crate::runtime::terminal::say;
 
 const WIDTH: usize = 30;
@@ -28,7 +28,7 @@ impl Progress {
         say(format_args!("{}{seconds:>5.0} s  {text}", self.erase.unwrap_or_default()));
     }
 
-    pub fn bar(&self, Sample { at, ready, .. }: &Sample) {
+    pub fn bar(&self, RunSample { at, ready, .. }: &RunSample) {
         // The last repairs and the checks come after the planned time.
         let done = ((at / self.planned.as_secs_f64() * WIDTH as f64) as usize).min(WIDTH - 1);
         self.replace_bar(format_args!("{at:>5.0} s  [{:<WIDTH$}] {ready} nodes ready", "#".repeat(done)));

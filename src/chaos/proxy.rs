@@ -23,7 +23,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::connection_owner;
-use crate::chaos::random::Chance;
+use crate::chaos::random::SeededRng;
 
 const CHUNK: usize = 16 * 1024;
 /// How long data is delayed if it is "lost" and must be sent again.
@@ -42,23 +42,23 @@ pub struct LinkCondition {
     pub rate: Option<u32>,
 }
 
-struct Link {
+struct ProxyLink {
     condition: watch::Sender<LinkCondition>,
     /// Number of chunks that arrived while the link had a fault.
     held: AtomicU64,
 }
 
 /// The links between all nodes, by sender and receiver.
-pub struct Links {
-    lines: Vec<Vec<Link>>,
+pub struct ProxyLinks {
+    lines: Vec<Vec<ProxyLink>>,
     pids: Vec<AtomicU32>,
     stop: CancellationToken,
 }
 
-impl Links {
+impl ProxyLinks {
     /// Links between so many nodes, without a fault.
     pub fn new(nodes: usize) -> Arc<Self> {
-        let line = || Link { condition: watch::Sender::new(LinkCondition::default()), held: AtomicU64::new(0) };
+        let line = || ProxyLink { condition: watch::Sender::new(LinkCondition::default()), held: AtomicU64::new(0) };
         Arc::new(Self {
             lines: (0..nodes).map(|_| (0..nodes).map(|_| line()).collect()).collect(),
             pids: (0..nodes).map(|_| AtomicU32::new(0)).collect(),
@@ -131,7 +131,7 @@ impl Links {
     async fn pump(&self, from: usize, to: usize, mut read: tcp::OwnedReadHalf, mut write: tcp::OwnedWriteHalf) {
         let line = &self.lines[from][to];
         let mut condition = line.condition.subscribe();
-        let mut chance = Chance::new(from as u64, to as u64);
+        let mut chance = SeededRng::new(from as u64, to as u64);
         let mut buffer = vec![0; CHUNK];
         while let Ok(length @ 1..) = read.read(&mut buffer).await {
             let now = *condition.borrow_and_update();
@@ -154,7 +154,7 @@ impl Links {
     }
 }
 
-impl Drop for Links {
+impl Drop for ProxyLinks {
     fn drop(&mut self) {
         self.stop.cancel();
     }

@@ -13,29 +13,29 @@ use parking_lot::Mutex;
 
 use super::{
     incident::Sighting,
-    journal::{Journal, Promise},
+    journal::{Promise, RunJournal},
 };
 use crate::chaos::client::{
-    message::{Host, View},
-    stream::OnPush,
+    message::{ListedInstance, ListedService},
+    stream::PushCallback,
 };
 
 /// Service, IP address and port of an instance.
-pub type InstanceAddress = (CompactString, CompactString, u16);
+pub type ServiceAndAddress = (CompactString, CompactString, u16);
 
 /// The instances that their clients never deregister.
 #[derive(Default)]
-pub struct KeptInstances {
+pub struct SteadyInstances {
     /// The newest acknowledged version of each, in milliseconds since the start.
-    pub acknowledged: BTreeMap<InstanceAddress, u64>,
+    pub acknowledged: BTreeMap<ServiceAndAddress, u64>,
     /// Whether all nodes have had enough time to get the instances. From then on every list must contain them.
     pub is_known: bool,
 }
 
 /// What the checks of all subscribers share.
 pub struct SharedChecks {
-    pub journal: Arc<Journal>,
-    pub steady: Mutex<KeptInstances>,
+    pub journal: Arc<RunJournal>,
+    pub steady: Mutex<SteadyInstances>,
     /// The slowest push since the last sample, in milliseconds.
     pub slowest: Mutex<u64>,
 }
@@ -43,13 +43,13 @@ pub struct SharedChecks {
 impl SharedChecks {
     /// Whether the client never deregisters the instance. Other instances may appear again for a while: an earlier connection
     /// of their client may not have ended for all nodes.
-    fn is_kept(&self, view: &View, host: &Host) -> bool {
+    fn is_kept(&self, view: &ListedService, host: &ListedInstance) -> bool {
         self.steady.lock().acknowledged.contains_key(&(view.name.clone(), host.ip.clone(), host.port))
     }
 }
 
 /// A subscriber with all its connections, one after the other.
-pub struct Watch {
+pub struct CheckedSubscriber {
     name: String,
     shared: Arc<SharedChecks>,
     now: Mutex<Option<Weak<ConnectionViews>>>,
@@ -58,25 +58,25 @@ pub struct Watch {
 /// The lists that one connection has got.
 struct ConnectionViews {
     node: usize,
-    views: Mutex<BTreeMap<CompactString, View>>,
+    views: Mutex<BTreeMap<CompactString, ListedService>>,
 }
 
 /// Checks one connection of a subscriber.
-pub struct ConnectionWatch {
+pub struct ConnectionChecker {
     shown: Arc<ConnectionViews>,
-    watch: Arc<Watch>,
+    watch: Arc<CheckedSubscriber>,
 }
 
-impl Watch {
+impl CheckedSubscriber {
     pub fn new(name: String, shared: Arc<SharedChecks>) -> Arc<Self> {
         Arc::new(Self { name, shared, now: Mutex::default() })
     }
 
     /// Begins a new connection to a node, without any lists.
-    pub fn open(self: &Arc<Self>, node: usize) -> ConnectionWatch {
+    pub fn open(self: &Arc<Self>, node: usize) -> ConnectionChecker {
         let shown = Arc::new(ConnectionViews { node, views: Mutex::default() });
         *self.now.lock() = Some(Arc::downgrade(&shown));
-        ConnectionWatch { shown, watch: self.clone() }
+        ConnectionChecker { shown, watch: self.clone() }
     }
 
     /// The name of the subscriber, with its node if it is connected.
@@ -90,15 +90,15 @@ impl Watch {
     }
 
     /// The last list of a service, if the subscriber is connected.
-    pub fn hosts(&self, service: &str) -> Option<Vec<Host>> {
+    pub fn hosts(&self, service: &str) -> Option<Vec<ListedInstance>> {
         let shown = self.now.lock().as_ref().and_then(Weak::upgrade)?;
         let views = shown.views.lock();
-        views.get(service).map(View::sorted_hosts)
+        views.get(service).map(ListedService::sorted_hosts)
     }
 }
 
-impl ConnectionWatch {
-    pub fn on_push(&self) -> OnPush {
+impl ConnectionChecker {
+    pub fn on_push(&self) -> PushCallback {
         let (shown, watch) = (self.shown.clone(), self.watch.clone());
         Arc::new(move |push| match push.view() {
             Ok(view) => shown.take(&watch, &view, true),
@@ -107,13 +107,13 @@ impl ConnectionWatch {
     }
 
     /// Checks the response to a subscription.
-    pub fn seen(&self, view: &View) {
+    pub fn seen(&self, view: &ListedService) {
         self.shown.take(&self.watch, view, false);
     }
 }
 
 impl ConnectionViews {
-    fn take(&self, watch: &Watch, view: &View, pushed: bool) {
+    fn take(&self, watch: &CheckedSubscriber, view: &ListedService, pushed: bool) {
         let now = watch.shared.journal.millis();
         let mut views = self.views.lock();
         let known = views.entry(view.name.clone()).or_default();
@@ -145,9 +145,9 @@ impl ConnectionViews {
     }
 }
 
-impl Watch {
+impl CheckedSubscriber {
     /// Checks that a list contains all instances that it must contain.
-    fn judge(&self, node: usize, view: &View) {
+    fn judge(&self, node: usize, view: &ListedService) {
         let steady = self.shared.steady.lock();
         if !steady.is_known {
             return;
@@ -177,10 +177,10 @@ impl Watch {
     }
 }
 
-fn find<'a>(view: &'a View, host: &Host) -> Option<&'a Host> {
+fn find<'a>(view: &'a ListedService, host: &ListedInstance) -> Option<&'a ListedInstance> {
     view.hosts.iter().find(|known| known.ip == host.ip && known.port == host.port)
 }
 
-fn version(host: &Host) -> u64 {
+fn version(host: &ListedInstance) -> u64 {
     host.metadata.version.parse().unwrap_or(0)
 }

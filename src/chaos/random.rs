@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 #[derive(Clone, Debug)]
-pub struct Chance(u64);
+pub struct SeededRng(u64);
 
-impl Chance {
+impl SeededRng {
     /// Creates a generator. The same seed with another `stream` gives unrelated numbers.
     pub fn new(seed: u64, stream: u64) -> Self {
         let mut chance = Self(seed ^ stream.wrapping_mul(0xD1B5_4A32_D192_ED03));
@@ -38,7 +38,7 @@ mod tests {
     #[test]
     fn a_seed_repeats_itself_and_streams_differ() {
         let draw = |seed, stream| {
-            let mut chance = Chance::new(seed, stream);
+            let mut chance = SeededRng::new(seed, stream);
             (0..20).map(|_| chance.below(1000)).collect::<Vec<_>>()
         };
         assert_eq!(draw(7, 1), draw(7, 1));

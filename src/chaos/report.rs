@@ -8,17 +8,17 @@ use comfy_table::{Table, presets};
 use serde::Serialize;
 
 use super::{
-    checker::Check,
+    checker::PromiseResult,
     fault::name,
     incident,
     incident::Incident,
-    journal::{Injected, Sample},
+    journal::{InjectedFault, RunSample},
     timeline,
 };
 use crate::runtime::terminal::print;
 
 #[derive(Debug, Serialize)]
-pub struct Report {
+pub struct ChaosReport {
     /// `passed` or `failed`.
     pub result: &'static str,
     pub seed: u64,
@@ -28,16 +28,16 @@ pub struct Report {
     pub faults: BTreeMap<String, usize>,
     /// The faults and checks that do not work on this machine, with the reason.
     pub skipped: Vec<String>,
-    pub operations: Operations,
-    pub checks: Vec<Check>,
+    pub operations: RunStatistics,
+    pub checks: Vec<PromiseResult>,
     pub incidents: Vec<Incident>,
-    pub injected: Vec<Injected>,
+    pub injected: Vec<InjectedFault>,
     #[serde(skip)]
-    pub samples: Vec<Sample>,
+    pub samples: Vec<RunSample>,
 }
 
 #[derive(Debug, Default, Serialize)]
-pub struct Operations {
+pub struct RunStatistics {
     /// Number of persistent writes and reads in the checked histories.
     pub checked: usize,
     /// Number of persistent calls that were answered and that failed during the faults.
@@ -55,10 +55,10 @@ pub struct Operations {
     pub descriptors: usize,
 }
 
-impl Operations {
+impl RunStatistics {
     /// The highest values of all samples.
-    pub fn peaks(samples: &[Sample]) -> Self {
-        let most = |value: fn(&Sample) -> u64| samples.iter().map(value).max().unwrap_or(0);
+    pub fn peaks(samples: &[RunSample]) -> Self {
+        let most = |value: fn(&RunSample) -> u64| samples.iter().map(value).max().unwrap_or(0);
         Self {
             slowest_push: most(|sample| sample.push),
             largest_lag: most(|sample| sample.lag),
@@ -70,7 +70,7 @@ impl Operations {
 }
 
 /// How often each kind of fault really happened.
-pub fn count_by_kind(injected: &[Injected]) -> BTreeMap<String, usize> {
+pub fn count_by_kind(injected: &[InjectedFault]) -> BTreeMap<String, usize> {
     let mut counts = BTreeMap::new();
     for one in injected.iter().filter(|one| one.evidence.is_some()) {
         *counts.entry(name(&one.fault.kind)).or_default() += 1;
@@ -78,7 +78,7 @@ pub fn count_by_kind(injected: &[Injected]) -> BTreeMap<String, usize> {
     counts
 }
 
-impl Report {
+impl ChaosReport {
     /// Writes `report.json`, `faults.txt` and `timeline.svg`.
     pub fn write(&self, dir: &Path) -> Result<()> {
         let failed = || format!("cannot write to {}", dir.display());
@@ -155,7 +155,7 @@ impl Report {
         let window = incident.window(&self.injected);
         if !window.is_empty() {
             lines.push("Faults of the last seconds:".into());
-            for Injected { fault, from, until, target, .. } in &window {
+            for InjectedFault { fault, from, until, target, .. } in &window {
                 lines.push(format!("  {from:.1} s to {until:.1} s: {}, {target}", name(&fault.kind)));
             }
             let schedule = incident::schedule(&window);

@@ -10,10 +10,10 @@ use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    journal::{Journal, Promise, Sample},
-    nodes::Nodes,
-    persistent::Callers,
-    push_checker::{SharedChecks, Watch},
+    journal::{Promise, RunJournal, RunSample},
+    nodes::ChaosCluster,
+    persistent::PersistentWorkload,
+    push_checker::{CheckedSubscriber, SharedChecks},
 };
 use crate::chaos::process_stats::ProcessStats;
 
@@ -25,11 +25,11 @@ const DESCRIPTORS: usize = 1_500;
 
 /// What the sampler reads.
 pub struct Sampler {
-    pub nodes: Arc<Nodes>,
-    pub journal: Arc<Journal>,
+    pub nodes: Arc<ChaosCluster>,
+    pub journal: Arc<RunJournal>,
     pub shared: Arc<SharedChecks>,
-    pub watches: Vec<Arc<Watch>>,
-    pub callers: Arc<Callers>,
+    pub watches: Vec<Arc<CheckedSubscriber>>,
+    pub callers: Arc<PersistentWorkload>,
 }
 
 impl Sampler {
@@ -43,7 +43,7 @@ impl Sampler {
                 () = end.cancelled() => return,
                 _ = ticks.tick() => {}
             }
-            let mut sample = Sample { at: self.journal.seconds(), ..Sample::default() };
+            let mut sample = RunSample { at: self.journal.seconds(), ..RunSample::default() };
             (sample.resident, sample.descriptors) = self.sizes();
             let (now_answered, now_failed) = (self.callers.answered.load(Relaxed), self.callers.failed.load(Relaxed));
             (sample.answered, sample.failed) = (now_answered - answered, now_failed - failed);
@@ -63,7 +63,7 @@ impl Sampler {
         }
     }
 
-    fn judge(&self, sample: &Sample) {
+    fn judge(&self, sample: &RunSample) {
         if sample.resident > RESIDENT {
             self.journal.violated(Promise::Bounded, format!("a node uses {} MiB of memory", sample.resident >> 20));
         }

@@ -7,7 +7,7 @@ use std::{fmt, str::FromStr, time::Duration};
 use anyhow::{Context, Result, anyhow, ensure};
 use clap::ValueEnum;
 
-use super::fault::{Fault, FaultKind, LARGEST_JUMP, name};
+use super::fault::{FaultKind, LARGEST_JUMP, TargetedFault, name};
 
 /// The latest start of a fault.
 const LATEST: Duration = Duration::from_secs(24 * 3_600);
@@ -15,7 +15,7 @@ const LATEST: Duration = Duration::from_secs(24 * 3_600);
 /// A fault, and when it starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ScheduledFault {
-    pub fault: Fault,
+    pub fault: TargetedFault,
     pub at: Duration,
 }
 
@@ -30,7 +30,7 @@ impl FromStr for ScheduledFault {
         let named = parts.next().unwrap_or_default();
         let kind = FaultKind::from_str(named, false)
             .map_err(|_| anyhow!("there is no fault `{named}`; --help lists all faults"))?;
-        let mut fault = Fault { kind, node: 0, jump: 0 };
+        let mut fault = TargetedFault { kind, node: 0, jump: 0 };
         if kind.has_node() {
             let node = parts.next().and_then(|node| node.parse::<usize>().ok()?.checked_sub(1));
             fault.node = node.with_context(|| format!("{named} needs a node, as in {named}:1. The first node is 1"))?;
@@ -49,7 +49,7 @@ impl FromStr for ScheduledFault {
 
 impl fmt::Display for ScheduledFault {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Fault { kind, node, jump } = self.fault;
+        let TargetedFault { kind, node, jump } = self.fault;
         write!(out, "{}", name(&kind))?;
         if kind.has_node() {
             write!(out, ":{}", node + 1)?;
@@ -69,7 +69,7 @@ mod tests {
     fn each_fault_is_read_as_it_was_printed() {
         for kind in FaultKind::value_variants().iter().copied() {
             let jump = if kind == FaultKind::ClockJump { -30 } else { 0 };
-            let fault = Fault { kind, node: usize::from(kind.has_node()), jump };
+            let fault = TargetedFault { kind, node: usize::from(kind.has_node()), jump };
             let scheduled = ScheduledFault { fault, at: Duration::from_millis(2_730) };
             assert_eq!(scheduled.to_string().parse().ok(), Some(scheduled));
         }

@@ -8,15 +8,15 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::push_checker::{ConnectionWatch, Watch};
+use super::push_checker::{CheckedSubscriber, ConnectionChecker};
 use crate::chaos::{
     client::{
-        Address, Client,
-        message::Instance,
+        NacosClient, ServerEndpoint,
+        message::ClientInstance,
         stream::ignore_pushes,
-        tally::{CallError, Tally},
+        tally::{CallCounters, CallError},
     },
-    random::Chance,
+    random::SeededRng,
 };
 
 /// Pauses between attempts to connect. They double from the first to the longest.
@@ -25,37 +25,42 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(3);
 
 /// The instances and subscriptions of a client.
 #[derive(Default)]
-pub struct Holdings {
-    pub published: BTreeMap<String, Vec<Instance>>,
+pub struct SdkState {
+    pub published: BTreeMap<String, Vec<ClientInstance>>,
     pub watched: Vec<String>,
 }
 
-pub struct Sdk {
-    servers: Arc<Vec<Address>>,
+pub struct ReconnectingClient {
+    servers: Arc<Vec<ServerEndpoint>>,
     next: usize,
-    chance: Chance,
-    tally: Arc<Tally>,
-    watch: Option<Arc<Watch>>,
-    client: Option<(Client, Option<ConnectionWatch>)>,
-    pub holds: Holdings,
+    chance: SeededRng,
+    tally: Arc<CallCounters>,
+    watch: Option<Arc<CheckedSubscriber>>,
+    client: Option<(NacosClient, Option<ConnectionChecker>)>,
+    pub holds: SdkState,
     pub connects: u64,
 }
 
-impl Sdk {
-    pub fn new(servers: Arc<Vec<Address>>, number: usize, seed: u64, watch: Option<Arc<Watch>>) -> Self {
+impl ReconnectingClient {
+    pub fn new(
+        servers: Arc<Vec<ServerEndpoint>>,
+        number: usize,
+        seed: u64,
+        watch: Option<Arc<CheckedSubscriber>>,
+    ) -> Self {
         Self {
             servers,
             next: number,
-            chance: Chance::new(seed, number as u64),
+            chance: SeededRng::new(seed, number as u64),
             tally: Arc::default(),
             watch,
             client: None,
-            holds: Holdings::default(),
+            holds: SdkState::default(),
             connects: 0,
         }
     }
 
-    pub fn chance(&mut self) -> &mut Chance {
+    pub fn chance(&mut self) -> &mut SeededRng {
         &mut self.chance
     }
 
@@ -88,8 +93,8 @@ impl Sdk {
         self.next += 1;
         let node = self.next % self.servers.len();
         let connection = self.watch.as_ref().map(|watch| watch.open(node));
-        let on_push = connection.as_ref().map_or_else(ignore_pushes, ConnectionWatch::on_push);
-        let client = Client::connect(&self.servers[node], self.tally.clone(), on_push).await?;
+        let on_push = connection.as_ref().map_or_else(ignore_pushes, ConnectionChecker::on_push);
+        let client = NacosClient::connect(&self.servers[node], self.tally.clone(), on_push).await?;
         for (service, instances) in &self.holds.published {
             publish(&client, service, instances).await?;
         }
@@ -109,7 +114,7 @@ impl Sdk {
     }
 
     /// Publishes instances, and remembers them even if the call fails. Returns whether the server acknowledged them.
-    pub async fn publish(&mut self, service: &str, instances: Vec<Instance>) -> bool {
+    pub async fn publish(&mut self, service: &str, instances: Vec<ClientInstance>) -> bool {
         self.holds.published.insert(service.to_owned(), instances.clone());
         let Some((client, _)) = &self.client else { return false };
         let done = publish(client, service, &instances).await;
@@ -140,7 +145,7 @@ impl Sdk {
     }
 }
 
-async fn publish(client: &Client, service: &str, instances: &[Instance]) -> Result<(), CallError> {
+async fn publish(client: &NacosClient, service: &str, instances: &[ClientInstance]) -> Result<(), CallError> {
     match instances {
         [one] => client.register(service, one).await,
         several => client.batch(service, several).await,

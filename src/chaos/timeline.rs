@@ -4,8 +4,8 @@ use std::fmt::Write;
 
 use super::{
     fault::{FaultGroup, FaultKind, name},
-    journal::{Injected, Sample},
-    report::Report,
+    journal::{InjectedFault, RunSample},
+    report::ChaosReport,
 };
 
 const WIDTH: f64 = 880.0;
@@ -20,7 +20,7 @@ const RIGHT: f64 = WIDTH - 24.0;
 struct Curve {
     title: &'static str,
     colour: &'static str,
-    value: fn(&Sample) -> f64,
+    value: fn(&RunSample) -> f64,
 }
 
 const CURVES: [Curve; 4] = [
@@ -38,7 +38,7 @@ const CURVES: [Curve; 4] = [
 ];
 
 /// Returns the SVG document.
-pub fn draw(report: &Report) -> String {
+pub fn draw(report: &ChaosReport) -> String {
     let end = report.samples.last().map_or(1.0, |last| last.at.max(1.0));
     let x = |at: f64| LEFT + (RIGHT - LEFT) * at / end;
     let mut kinds: Vec<FaultKind> = report.injected.iter().map(|one| one.fault.kind).collect();
@@ -74,7 +74,7 @@ pub fn draw(report: &Report) -> String {
     )
 }
 
-fn bars(out: &mut String, y: f64, kind: FaultKind, injected: &[Injected], x: impl Fn(f64) -> f64) {
+fn bars(out: &mut String, y: f64, kind: FaultKind, injected: &[InjectedFault], x: impl Fn(f64) -> f64) {
     text(out, LEFT - 8.0, y + BAR - 4.0, "end", &name(&kind));
     for one in injected.iter().filter(|one| one.fault.kind == kind) {
         let (from, until) = (x(one.from), x(one.until));
@@ -94,7 +94,7 @@ fn bars(out: &mut String, y: f64, kind: FaultKind, injected: &[Injected], x: imp
     }
 }
 
-fn curve(out: &mut String, y: f64, curve: &Curve, samples: &[Sample], x: impl Fn(f64) -> f64) {
+fn curve(out: &mut String, y: f64, curve: &Curve, samples: &[RunSample], x: impl Fn(f64) -> f64) {
     let most = samples.iter().map(curve.value).fold(1.0, f64::max);
     text(out, LEFT - 8.0, y + 22.0, "end", curve.title);
     text(out, LEFT - 8.0, y + 37.0, "end", &format!("0 to {most:.0}"));

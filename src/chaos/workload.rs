@@ -11,18 +11,18 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     beats::BeatingInstance,
-    journal::Journal,
-    nodes::Nodes,
-    persistent::Callers,
-    push_checker::{InstanceAddress, SharedChecks, Watch},
-    sdk::Sdk,
+    journal::RunJournal,
+    nodes::ChaosCluster,
+    persistent::PersistentWorkload,
+    push_checker::{CheckedSubscriber, ServiceAndAddress, SharedChecks},
+    sdk::ReconnectingClient,
 };
 use crate::chaos::{
     client::{
-        Address,
-        message::{Host, HostMetadata, Instance},
+        ServerEndpoint,
+        message::{ClientInstance, ListedInstance, ListedMetadata},
     },
-    random::Chance,
+    random::SeededRng,
 };
 
 /// Number of clients that keep their instances, and of the services that each has an instance in.
@@ -42,35 +42,35 @@ const PAUSE: Duration = Duration::from_millis(800);
 const BEGINNING: Duration = Duration::from_secs(30);
 
 /// The instances that each service must have in the end, sorted.
-pub type Truth = BTreeMap<String, Vec<Host>>;
+pub type ExpectedLists = BTreeMap<String, Vec<ListedInstance>>;
 
-pub struct Clients {
+pub struct ChaosWorkload {
     pub shared: Arc<SharedChecks>,
-    pub watches: Vec<Arc<Watch>>,
-    pub callers: Arc<Callers>,
-    pub servers: Arc<Vec<Address>>,
-    clients: JoinSet<Sdk>,
-    subscribers: JoinSet<Sdk>,
+    pub watches: Vec<Arc<CheckedSubscriber>>,
+    pub callers: Arc<PersistentWorkload>,
+    pub servers: Arc<Vec<ServerEndpoint>>,
+    clients: JoinSet<ReconnectingClient>,
+    subscribers: JoinSet<ReconnectingClient>,
     beating: JoinSet<()>,
     calling: JoinSet<()>,
-    beats: Vec<InstanceAddress>,
+    beats: Vec<ServiceAndAddress>,
     quiet: CancellationToken,
     end: CancellationToken,
 }
 
-impl Clients {
+impl ChaosWorkload {
     /// Starts all clients, and waits until those that keep their instances have registered.
-    pub async fn begin(nodes: &Nodes, journal: &Arc<Journal>, seed: u64) -> Result<Self> {
+    pub async fn begin(nodes: &ChaosCluster, journal: &Arc<RunJournal>, seed: u64) -> Result<Self> {
         let shared =
             Arc::new(SharedChecks { journal: journal.clone(), steady: Mutex::default(), slowest: Mutex::default() });
-        let address = |main: &String| -> Result<Address> {
+        let address = |main: &String| -> Result<ServerEndpoint> {
             let (host, port) = main.rsplit_once(':').context("host:port")?;
             let grpc = port.parse::<u16>()? + crate::server::settings::GRPC_OFFSET;
-            Ok(Address { uri: format!("http://{host}:{grpc}"), timeout: PATIENCE, token: None })
+            Ok(ServerEndpoint { uri: format!("http://{host}:{grpc}"), timeout: PATIENCE, token: None })
         };
         let mains: Vec<String> = nodes.all.iter().map(|node| node.main.clone()).collect();
         let servers = Arc::new(mains.iter().map(address).collect::<Result<Vec<_>>>()?);
-        let callers = Arc::new(Callers {
+        let callers = Arc::new(PersistentWorkload {
             nodes: mains.clone(),
             http: nodes.http.clone(),
             journal: journal.clone(),
@@ -105,14 +105,14 @@ impl Clients {
         Ok(load)
     }
 
-    fn spawn(&mut self, nodes: &Nodes, mains: Vec<String>, seed: u64) {
+    fn spawn(&mut self, nodes: &ChaosCluster, mains: Vec<String>, seed: u64) {
         let mains = Arc::new(mains);
         for number in 0..STEADY {
-            let sdk = Sdk::new(self.servers.clone(), number, seed, None);
+            let sdk = ReconnectingClient::new(self.servers.clone(), number, seed, None);
             self.clients.spawn(steady(sdk, number, self.shared.clone(), self.quiet.clone()));
         }
         for number in 0..CHURNING {
-            let sdk = Sdk::new(self.servers.clone(), STEADY + number, seed, None);
+            let sdk = ReconnectingClient::new(self.servers.clone(), STEADY + number, seed, None);
             self.clients.spawn(churning(sdk, number, self.shared.journal.clone(), self.quiet.clone()));
         }
         for number in 0..BEATING {
@@ -121,25 +121,25 @@ impl Clients {
             self.beating.spawn(beating.beat(self.shared.clone(), self.end.clone()));
         }
         for number in 0..SUBSCRIBERS_A_NODE * self.servers.len() {
-            let watch = Watch::new(format!("subscriber {number}"), self.shared.clone());
+            let watch = CheckedSubscriber::new(format!("subscriber {number}"), self.shared.clone());
             self.watches.push(watch.clone());
-            let mut sdk = Sdk::new(self.servers.clone(), number, seed, Some(watch));
+            let mut sdk = ReconnectingClient::new(self.servers.clone(), number, seed, Some(watch));
             sdk.holds.watched = services();
             self.subscribers.spawn(subscribing(sdk, self.quiet.clone()));
         }
         for number in 0..CALLERS {
-            let chance = Chance::new(seed, 1_000 + number as u64);
+            let chance = SeededRng::new(seed, 1_000 + number as u64);
             self.calling.spawn(self.callers.clone().act(chance, self.quiet.clone()));
         }
     }
 
     /// Stops all changes. Connected clients keep their instances, and these are returned as the expected state.
-    pub async fn quiet(&mut self) -> Result<(Truth, Vec<Sdk>)> {
+    pub async fn quiet(&mut self) -> Result<(ExpectedLists, Vec<ReconnectingClient>)> {
         self.quiet.cancel();
         while let Some(ended) = self.calling.join_next().await {
             ended.context("a caller task panicked")?;
         }
-        let mut truth: Truth = services().into_iter().map(|service| (service, Vec::new())).collect();
+        let mut truth: ExpectedLists = services().into_iter().map(|service| (service, Vec::new())).collect();
         let mut held = Vec::new();
         let never = CancellationToken::new();
         let mut all = std::mem::take(&mut self.clients);
@@ -153,13 +153,13 @@ impl Clients {
             let connected = tokio::time::timeout(BEGINNING, sdk.connected(&never)).await;
             connected.context("a client cannot connect, although all faults are repaired")?;
             for (service, instances) in &sdk.holds.published {
-                truth.entry(service.clone()).or_default().extend(instances.iter().map(Instance::host));
+                truth.entry(service.clone()).or_default().extend(instances.iter().map(ClientInstance::host));
             }
         }
         let steady = self.shared.steady.lock();
         for place @ (service, ip, port) in &self.beats {
             let version = format_compact!("{}", steady.acknowledged.get(place).copied().unwrap_or_default());
-            let host = Host { ip: ip.clone(), port: *port, metadata: HostMetadata { version } };
+            let host = ListedInstance { ip: ip.clone(), port: *port, metadata: ListedMetadata { version } };
             truth.entry(service.to_string()).or_default().push(host);
         }
         drop(steady);
@@ -168,7 +168,7 @@ impl Clients {
     }
 }
 
-impl Drop for Clients {
+impl Drop for ChaosWorkload {
     fn drop(&mut self) {
         self.end.cancel();
         self.quiet.cancel();
@@ -195,12 +195,17 @@ fn beat_service(number: usize) -> String {
 }
 
 /// Publishes new versions in its services, and never deregisters.
-async fn steady(mut sdk: Sdk, number: usize, shared: Arc<SharedChecks>, quiet: CancellationToken) -> Sdk {
+async fn steady(
+    mut sdk: ReconnectingClient,
+    number: usize,
+    shared: Arc<SharedChecks>,
+    quiet: CancellationToken,
+) -> ReconnectingClient {
     let names = [steady_service(number), steady_service(number + 1)];
     for name in &names {
-        sdk.holds.published.insert(name.clone(), vec![Instance::new(number + 1, 8_000, shared.journal.millis())]);
+        sdk.holds.published.insert(name.clone(), vec![ClientInstance::new(number + 1, 8_000, shared.journal.millis())]);
     }
-    let note = |name: &str, instance: &Instance| {
+    let note = |name: &str, instance: &ClientInstance| {
         let place = (name.into(), instance.ip.clone(), instance.port);
         let version = instance.metadata.version.parse().unwrap_or(0);
         shared.steady.lock().acknowledged.insert(place, version);
@@ -215,7 +220,7 @@ async fn steady(mut sdk: Sdk, number: usize, shared: Arc<SharedChecks>, quiet: C
             break;
         }
         let name = &names[sdk.chance().below(names.len())];
-        let instance = Instance::new(number + 1, 8_000, shared.journal.millis());
+        let instance = ClientInstance::new(number + 1, 8_000, shared.journal.millis());
         if sdk.publish(name, vec![instance.clone()]).await {
             note(name, &instance);
         }
@@ -224,14 +229,19 @@ async fn steady(mut sdk: Sdk, number: usize, shared: Arc<SharedChecks>, quiet: C
 }
 
 /// Registers, deregisters, disconnects and reconnects at random.
-async fn churning(mut sdk: Sdk, number: usize, journal: Arc<Journal>, quiet: CancellationToken) -> Sdk {
+async fn churning(
+    mut sdk: ReconnectingClient,
+    number: usize,
+    journal: Arc<RunJournal>,
+    quiet: CancellationToken,
+) -> ReconnectingClient {
     while sdk.connected(&quiet).await {
         pause(&mut sdk).await;
         if quiet.is_cancelled() {
             break;
         }
         let service = churned_service(sdk.chance().below(SERVICES));
-        let instance = |place: usize| Instance::new(1_000 + number, 9_000 + place as u16, journal.millis());
+        let instance = |place: usize| ClientInstance::new(1_000 + number, 9_000 + place as u16, journal.millis());
         match sdk.chance().below(20) {
             0..9 => drop(sdk.publish(&service, vec![instance(0)]).await),
             9..12 => drop(sdk.publish(&service, (0..4).map(instance).collect()).await),
@@ -247,7 +257,7 @@ async fn churning(mut sdk: Sdk, number: usize, journal: Arc<Journal>, quiet: Can
 }
 
 /// Keeps its subscriptions. It queries now and then to notice a node that does not answer any more.
-async fn subscribing(mut sdk: Sdk, quiet: CancellationToken) -> Sdk {
+async fn subscribing(mut sdk: ReconnectingClient, quiet: CancellationToken) -> ReconnectingClient {
     while sdk.connected(&quiet).await {
         pause(&mut sdk).await;
         if quiet.is_cancelled() {
@@ -258,12 +268,12 @@ async fn subscribing(mut sdk: Sdk, quiet: CancellationToken) -> Sdk {
     sdk
 }
 
-async fn pause(sdk: &mut Sdk) {
+async fn pause(sdk: &mut ReconnectingClient) {
     let pause = sdk.chance().around(PAUSE);
     sleep(pause).await;
 }
 
 /// The address of an instance with heart beats.
-pub fn beat_address(number: usize, service: &str) -> InstanceAddress {
+pub fn beat_address(number: usize, service: &str) -> ServiceAndAddress {
     (service.into(), format_compact!("127.0.3.{}", number + 1), 7_000)
 }

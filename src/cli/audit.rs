@@ -7,7 +7,7 @@ use hyper::Method;
 use serde_json::Value;
 
 use crate::{
-    cli::{Target, address, client::call, moment, printable, say_missing, table},
+    cli::{ApiArgs, address, client::call, moment, printable, say_missing, table},
     runtime::terminal::print,
 };
 
@@ -33,7 +33,7 @@ pub(super) struct AuditArgs {
     #[arg(long, default_value_t = 100)]
     limit: usize,
     #[command(flatten)]
-    target: Target,
+    target: ApiArgs,
 }
 
 pub(super) async fn run(args: AuditArgs) -> anyhow::Result<ExitCode> {

@@ -19,7 +19,7 @@ use rcgen::{
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime, pem::PemObject};
 
 use crate::{
-    cli::new_file::{NewFile, Readers},
+    cli::new_file::{FileAccess, NewFile},
     runtime::{durable, terminal::print, tls::NODE_NAME},
 };
 
@@ -75,16 +75,16 @@ impl NodeNames {
 }
 
 /// A CA that can create certificates.
-struct Authority {
+struct CertificateAuthority {
     certificate: CertificateDer<'static>,
     issuer: Issuer<'static, KeyPair>,
 }
 
 /// A file that is to be created.
-struct Planned {
+struct PlannedFile {
     path: PathBuf,
     content: String,
-    readers: Readers,
+    readers: FileAccess,
 }
 
 pub(super) async fn run(args: CertArgs) -> anyhow::Result<ExitCode> {
@@ -95,17 +95,17 @@ pub(super) async fn run(args: CertArgs) -> anyhow::Result<ExitCode> {
         let params = if args.clients { client(names) } else { node(names)? };
         let certificate = certificate(params, &key, &authority)?;
         let path = |extension| args.dir.join(format!("{}.{extension}", names.file_name()));
-        files.push(Planned { path: path("key"), content: key.serialize_pem(), readers: Readers::Owner });
-        files.push(Planned { path: path("pem"), content: certificate.pem(), readers: Readers::All });
+        files.push(PlannedFile { path: path("key"), content: key.serialize_pem(), readers: FileAccess::Owner });
+        files.push(PlannedFile { path: path("pem"), content: certificate.pem(), readers: FileAccess::All });
     }
     let mut seen = BTreeSet::new();
-    for Planned { path, .. } in &files {
+    for PlannedFile { path, .. } in &files {
         if path.symlink_metadata().is_ok() || !seen.insert(path) {
             bail!("{} exists already; remove it, or choose another directory with --dir", path.display());
         }
     }
     DirBuilder::new().recursive(true).mode(0o755).create(&args.dir)?;
-    for Planned { path, content, readers } in &files {
+    for PlannedFile { path, content, readers } in &files {
         let mut file = NewFile::create(path, *readers)?;
         file.write(content.as_bytes()).await?;
         file.finish().await?;
@@ -115,7 +115,7 @@ pub(super) async fn run(args: CertArgs) -> anyhow::Result<ExitCode> {
 }
 
 /// The CA in this directory. If there is none, its files are added to `files`.
-fn authority(dir: &Path, files: &mut Vec<Planned>) -> anyhow::Result<Authority> {
+fn authority(dir: &Path, files: &mut Vec<PlannedFile>) -> anyhow::Result<CertificateAuthority> {
     let [certificate, key] = ["ca.pem", "ca.key"].map(|name| dir.join(name));
     let read = |path: &Path| durable::read(path).with_context(|| format!("cannot read {}", path.display()));
     match (read(&certificate)?, read(&key)?) {
@@ -124,15 +124,15 @@ fn authority(dir: &Path, files: &mut Vec<Planned>) -> anyhow::Result<Authority> 
                 .with_context(|| format!("{} has no usable key", key.display()))?;
             let pem = CertificateDer::from_pem_slice(&pem)
                 .with_context(|| format!("{} has no certificate", certificate.display()))?;
-            Ok(Authority { certificate: pem, issuer: Issuer::new(ca(&secret), secret) })
+            Ok(CertificateAuthority { certificate: pem, issuer: Issuer::new(ca(&secret), secret) })
         }
         (None, None) => {
             let secret = KeyPair::generate()?;
             let ca = ca(&secret);
             let created = ca.self_signed(&secret)?;
-            files.push(Planned { path: key, content: secret.serialize_pem(), readers: Readers::Owner });
-            files.push(Planned { path: certificate, content: created.pem(), readers: Readers::All });
-            Ok(Authority { certificate: created.der().clone(), issuer: Issuer::new(ca, secret) })
+            files.push(PlannedFile { path: key, content: secret.serialize_pem(), readers: FileAccess::Owner });
+            files.push(PlannedFile { path: certificate, content: created.pem(), readers: FileAccess::All });
+            Ok(CertificateAuthority { certificate: created.der().clone(), issuer: Issuer::new(ca, secret) })
         }
         (Some(_), None) => bail!("{} is missing, which is needed to create more certificates", key.display()),
         (None, Some(_)) => bail!("{} is missing, which belongs to {}", certificate.display(), key.display()),
@@ -168,7 +168,11 @@ fn client(names: &NodeNames) -> CertificateParams {
     client
 }
 
-fn certificate(mut params: CertificateParams, key: &KeyPair, authority: &Authority) -> anyhow::Result<Certificate> {
+fn certificate(
+    mut params: CertificateParams,
+    key: &KeyPair,
+    authority: &CertificateAuthority,
+) -> anyhow::Result<Certificate> {
     params.is_ca = IsCa::ExplicitNoCa;
     params.use_authority_key_identifier_extension = true;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];

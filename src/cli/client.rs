@@ -15,7 +15,7 @@ use serde_json::Value;
 use crate::{
     api::http,
     cli::{
-        new_file::{NewFile, Readers},
+        new_file::{FileAccess, NewFile},
         node_address::NodeAddress,
     },
     server::settings::login_of_commands,
@@ -94,7 +94,7 @@ fn refused<T>(status: StatusCode, body: &[u8]) -> anyhow::Result<T> {
 /// Downloads `path` of the node at `server` to a new file and returns its length in bytes. If the download fails, no file is
 /// left.
 pub(super) async fn download(server: &NodeAddress, path: &str, file: &Path) -> anyhow::Result<u64> {
-    let mut out = NewFile::create(file, Readers::Owner)?;
+    let mut out = NewFile::create(file, FileAccess::Owner)?;
     let mut request = Request::get(server.url(&format!("/roster/v1{path}"))).body(Full::<Bytes>::default())?;
     add_login(&mut request)?;
     let client = server.client()?;

@@ -11,7 +11,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::{
     cli::{
-        Target,
+        ApiArgs,
         client::{OPERATION, call, call_for, download},
         table,
     },
@@ -25,45 +25,45 @@ pub(super) enum ClusterCommand {
     /// Show the state of all nodes, as the asked node sees them.
     Status {
         #[command(flatten)]
-        target: Target,
+        target: ApiArgs,
     },
     /// Add a new node to the cluster. Start it first, with `--join` and an empty data directory.
     Join {
         /// Main address of the new node.
         address: HostPort,
         #[command(flatten)]
-        target: Target,
+        target: ApiArgs,
     },
     /// Remove the asked node from the cluster. If it is the Raft leader, another node takes over. The node then stops.
     Leave {
         #[command(flatten)]
-        target: Target,
+        target: ApiArgs,
     },
     /// Remove a node that will not come back.
     Remove {
         /// Main address of the member.
         address: HostPort,
         #[command(flatten)]
-        target: Target,
+        target: ApiArgs,
     },
     /// Make another node the Raft leader.
     TransferLeader {
         /// Main address of the new leader [default: any other node]
         address: Option<HostPort>,
         #[command(flatten)]
-        target: Target,
+        target: ApiArgs,
     },
     /// Write a Raft snapshot on the asked node, so that it can delete old log entries.
     Snapshot {
         #[command(flatten)]
-        target: Target,
+        target: ApiArgs,
     },
     /// Save all persistent instances and settings of the running cluster to a file.
     Backup {
         /// File to create.
         file: PathBuf,
         #[command(flatten)]
-        target: Target,
+        target: ApiArgs,
     },
     /// Restore a backup into an empty data directory. Then start a node with it, and let other nodes join.
     Restore {
@@ -148,7 +148,7 @@ pub(super) async fn run(command: ClusterCommand) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-async fn status(target: &Target) -> anyhow::Result<()> {
+async fn status(target: &ApiArgs) -> anyhow::Result<()> {
     let cluster = call(&target.server, Method::GET, "/cluster", &[], None).await?;
     if target.json {
         print(format_args!("{cluster}"))?;
@@ -160,7 +160,7 @@ async fn status(target: &Target) -> anyhow::Result<()> {
 
 /// Changes the members of the cluster. Returns the Raft id of the member that the node names in its response.
 async fn change(
-    target: &Target,
+    target: &ApiArgs,
     method: Method,
     path: &str,
     query: &[(&str, &str)],

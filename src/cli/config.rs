@@ -12,7 +12,7 @@ use hyper::Method;
 use serde_json::{Value, json};
 
 use crate::{
-    cli::{Target, client::call, moment, printable, table},
+    cli::{ApiArgs, client::call, moment, printable, table},
     runtime::terminal::print,
 };
 
@@ -26,7 +26,7 @@ pub(super) enum DocumentCommand {
         #[arg(long)]
         revision: Option<u64>,
         #[command(flatten)]
-        target: Target,
+        target: ApiArgs,
     },
     /// Create a document, or replace its text.
     Set {
@@ -41,14 +41,14 @@ pub(super) enum DocumentCommand {
         #[arg(long, value_name = "MD5")]
         expected: Option<String>,
         #[command(flatten)]
-        target: Target,
+        target: ApiArgs,
     },
     /// Remove a document. Its versions stay, and `roster document restore` brings it back.
     Remove {
         #[command(flatten)]
         name: DocumentName,
         #[command(flatten)]
-        target: Target,
+        target: ApiArgs,
     },
     /// List the documents of a namespace.
     List {
@@ -62,14 +62,14 @@ pub(super) enum DocumentCommand {
         #[arg(long, default_value = crate::model::DEFAULT_NAMESPACE)]
         namespace: String,
         #[command(flatten)]
-        target: Target,
+        target: ApiArgs,
     },
     /// List the versions of a document, the newest first.
     History {
         #[command(flatten)]
         name: DocumentName,
         #[command(flatten)]
-        target: Target,
+        target: ApiArgs,
     },
     /// Give a document the text of an earlier version.
     Restore {
@@ -79,7 +79,7 @@ pub(super) enum DocumentCommand {
         #[arg(long)]
         revision: u64,
         #[command(flatten)]
-        target: Target,
+        target: ApiArgs,
     },
 }
 
@@ -148,7 +148,7 @@ pub(super) async fn run(command: DocumentCommand) -> anyhow::Result<ExitCode> {
     }
 }
 
-async fn get(name: &DocumentName, revision: Option<u64>, target: &Target) -> anyhow::Result<ExitCode> {
+async fn get(name: &DocumentName, revision: Option<u64>, target: &ApiArgs) -> anyhow::Result<ExitCode> {
     let revision = revision.map(|revision| revision.to_string());
     let mut query = name.query().to_vec();
     query.extend(revision.as_deref().map(|revision| ("revision", revision)));
@@ -171,7 +171,7 @@ fn read(file: &Path) -> anyhow::Result<String> {
     Ok(text)
 }
 
-fn report(target: &Target, answer: &Value, done: std::fmt::Arguments<'_>) -> anyhow::Result<ExitCode> {
+fn report(target: &ApiArgs, answer: &Value, done: std::fmt::Arguments<'_>) -> anyhow::Result<ExitCode> {
     if target.json {
         print(format_args!("{answer}"))?;
     } else {
@@ -192,7 +192,7 @@ fn who(changed: &Value) -> String {
 
 /// Prints versions of documents. `first` returns the first columns.
 fn show(
-    target: &Target,
+    target: &ApiArgs,
     all: &Value,
     first: &[&str],
     cells: impl Fn(&Value) -> Vec<String>,

@@ -7,7 +7,7 @@ use hyper::Method;
 use serde_json::Value;
 
 use crate::{
-    cli::{Target, client::call_for, printable, texts},
+    cli::{ApiArgs, client::call_for, printable, texts},
     runtime::terminal::print,
 };
 
@@ -19,7 +19,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 #[derive(Args)]
 pub(super) struct DoctorArgs {
     #[command(flatten)]
-    target: Target,
+    target: ApiArgs,
 }
 
 pub(super) async fn run(args: DoctorArgs) -> anyhow::Result<ExitCode> {

@@ -6,7 +6,7 @@ use hyper::Method;
 use serde_json::{Value, json};
 
 use crate::{
-    cli::{ServiceGroup, Target, client::call_for, printable, table, texts},
+    cli::{ApiArgs, ServiceGroup, client::call_for, printable, table, texts},
     model::HostPort,
     runtime::terminal::print,
 };
@@ -21,7 +21,7 @@ pub(super) async fn run(
     grace: Duration,
     undo: bool,
     place: &ServiceGroup,
-    target: &Target,
+    target: &ApiArgs,
 ) -> anyhow::Result<ExitCode> {
     let body = json!({
         "namespace": place.namespace,

@@ -8,7 +8,7 @@ use hyper::Method;
 use serde_json::Value;
 
 use crate::{
-    cli::{ServiceGroup, Target, address, client::call, printable, say_missing},
+    cli::{ApiArgs, ServiceGroup, address, client::call, printable, say_missing},
     model::HostPort,
     runtime::terminal::print,
 };
@@ -30,18 +30,18 @@ pub(super) struct ExplainArgs {
     #[command(flatten)]
     place: ServiceGroup,
     #[command(flatten)]
-    target: Target,
+    target: ApiArgs,
 }
 
 /// What the arguments name.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Named<'a> {
+struct ExplainSubject<'a> {
     service: Option<&'a str>,
     host: String,
     port: Option<u16>,
 }
 
-impl<'a> Named<'a> {
+impl<'a> ExplainSubject<'a> {
     fn parse(what: &'a [String]) -> anyhow::Result<Self> {
         match what {
             [service, address] => match Self::address(address) {
@@ -64,7 +64,7 @@ impl<'a> Named<'a> {
 }
 
 pub(super) async fn run(args: ExplainArgs) -> anyhow::Result<ExitCode> {
-    let Named { service, host, port } = Named::parse(&args.what)?;
+    let ExplainSubject { service, host, port } = ExplainSubject::parse(&args.what)?;
     let (port, within) = (port.map(|port| port.to_string()), args.since.as_millis().to_string());
     let query = [
         ("namespace", args.place.namespace.as_str()),
@@ -119,7 +119,9 @@ mod tests {
     fn services_and_addresses_are_told_apart() {
         let named = |what: &[&str]| {
             let what: Vec<String> = what.iter().map(|text| (*text).to_owned()).collect();
-            Named::parse(&what).map(|Named { service, host, port }| (service.map(str::to_owned), host, port)).ok()
+            ExplainSubject::parse(&what)
+                .map(|ExplainSubject { service, host, port }| (service.map(str::to_owned), host, port))
+                .ok()
         };
         let orders = || Some("orders".to_owned());
         assert_eq!(named(&["orders"]), Some((orders(), "".into(), None)));

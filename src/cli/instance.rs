@@ -7,7 +7,7 @@ use hyper::Method;
 use serde_json::{Map, Value, json};
 
 use crate::{
-    cli::{ServiceGroup, Target, client::call, drain, moment, printable, table},
+    cli::{ApiArgs, ServiceGroup, client::call, drain, moment, printable, table},
     model::HostPort,
     runtime::terminal::print,
 };
@@ -27,7 +27,7 @@ pub(super) enum InstanceCommand {
         #[command(flatten)]
         place: ServiceGroup,
         #[command(flatten)]
-        target: Target,
+        target: ApiArgs,
     },
     /// Register an instance that needs no heartbeats. It stays until it is deregistered.
     Register(Box<RegisterArgs>),
@@ -52,26 +52,26 @@ pub(super) enum InstanceCommand {
         #[command(flatten)]
         place: ServiceGroup,
         #[command(flatten)]
-        target: Target,
+        target: ApiArgs,
     },
     /// Deregister an instance that was registered with `roster instance register`.
     Deregister {
         /// Name of the service, without its group.
         service: String,
         #[command(flatten)]
-        address: Address,
+        address: InstanceArgs,
         /// The instance is persistent.
         #[arg(long)]
         persistent: bool,
         #[command(flatten)]
         place: ServiceGroup,
         #[command(flatten)]
-        target: Target,
+        target: ApiArgs,
     },
 }
 
 #[derive(Args)]
-pub(super) struct Address {
+pub(super) struct InstanceArgs {
     /// IP or host name of the instance.
     #[arg(long)]
     ip: String,
@@ -85,7 +85,7 @@ pub(super) struct RegisterArgs {
     /// Name of the service, without its group.
     service: String,
     #[command(flatten)]
-    address: Address,
+    address: InstanceArgs,
     /// Cluster of the instance.
     #[arg(long, default_value = crate::model::DEFAULT_CLUSTER)]
     cluster: String,
@@ -101,7 +101,7 @@ pub(super) struct RegisterArgs {
     #[command(flatten)]
     place: ServiceGroup,
     #[command(flatten)]
-    target: Target,
+    target: ApiArgs,
 }
 
 fn label(text: &str) -> Result<(String, String), String> {
@@ -129,7 +129,7 @@ async fn list(
     clusters: &str,
     healthy: bool,
     place: &ServiceGroup,
-    target: &Target,
+    target: &ApiArgs,
 ) -> anyhow::Result<ExitCode> {
     let query = [
         ("service", service),
@@ -196,10 +196,10 @@ async fn register(args: RegisterArgs) -> anyhow::Result<ExitCode> {
 
 async fn deregister(
     service: &str,
-    address: &Address,
+    address: &InstanceArgs,
     persistent: bool,
     place: &ServiceGroup,
-    target: &Target,
+    target: &ApiArgs,
 ) -> anyhow::Result<ExitCode> {
     let port = address.port.to_string();
     let query = [

@@ -53,11 +53,11 @@ use not_built::{self as bench, IgnoredArgs as BenchArgs};
 #[command(name = "roster", version, about)]
 pub struct Cli {
     #[command(subcommand)]
-    command: Command,
+    command: Subcommands,
 }
 
 #[derive(Subcommand)]
-enum Command {
+enum Subcommands {
     /// Run a node.
     Server(Box<server::ServerArgs>),
     /// Run a test cluster on this machine.
@@ -96,7 +96,7 @@ enum Command {
 
 /// The node that a command talks to, and the format of its output.
 #[derive(Args)]
-struct Target {
+struct ApiArgs {
     #[command(flatten)]
     server: NodeAddress,
     /// Print JSON instead of a table.
@@ -124,22 +124,22 @@ pub fn run(cli: Cli) -> anyhow::Result<ExitCode> {
 
 async fn execute(cli: Cli) -> anyhow::Result<ExitCode> {
     match cli.command {
-        Command::Server(args) => server::run(*args).await,
-        Command::Dev(args) => dev::run(args).await,
-        Command::Health(args) => health::run(args).await,
-        Command::Doctor(args) => doctor::run(args).await,
-        Command::Cluster(command) => cluster::run(command).await,
-        Command::Service(command) => service::run(command).await,
-        Command::Instance(command) => instance::run(command).await,
-        Command::Explain(args) => explain::run(args).await,
-        Command::Document(command) => config::run(command).await,
-        Command::Xds(command) => xds::run(&command),
-        Command::User(command) => users::run_user(command).await,
-        Command::Role(command) => users::run_role(command).await,
-        Command::Audit(args) => audit::run(args).await,
-        Command::Cert(args) => cert::run(args).await,
-        Command::Bench(args) => bench::run(*args).await,
-        Command::Chaos(args) => chaos::run(args).await,
+        Subcommands::Server(args) => server::run(*args).await,
+        Subcommands::Dev(args) => dev::run(args).await,
+        Subcommands::Health(args) => health::run(args).await,
+        Subcommands::Doctor(args) => doctor::run(args).await,
+        Subcommands::Cluster(command) => cluster::run(command).await,
+        Subcommands::Service(command) => service::run(command).await,
+        Subcommands::Instance(command) => instance::run(command).await,
+        Subcommands::Explain(args) => explain::run(args).await,
+        Subcommands::Document(command) => config::run(command).await,
+        Subcommands::Xds(command) => xds::run(&command),
+        Subcommands::User(command) => users::run_user(command).await,
+        Subcommands::Role(command) => users::run_role(command).await,
+        Subcommands::Audit(args) => audit::run(args).await,
+        Subcommands::Cert(args) => cert::run(args).await,
+        Subcommands::Bench(args) => bench::run(*args).await,
+        Subcommands::Chaos(args) => chaos::run(args).await,
     }
 }
 

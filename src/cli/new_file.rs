@@ -14,7 +14,7 @@ use crate::runtime::durable;
 
 /// Who may read a new file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Readers {
+pub(super) enum FileAccess {
     /// Only the user who runs the command.
     Owner,
     /// Everybody, unless the umask forbids it.
@@ -30,8 +30,8 @@ pub(super) struct NewFile {
 
 impl NewFile {
     /// Creates the temporary file, or overwrites one that a killed process left. Fails if `path` exists.
-    pub(super) fn create(path: &Path, readers: Readers) -> anyhow::Result<Self> {
-        let mode = if readers == Readers::Owner { 0o600 } else { 0o644 };
+    pub(super) fn create(path: &Path, readers: FileAccess) -> anyhow::Result<Self> {
+        let mode = if readers == FileAccess::Owner { 0o600 } else { 0o644 };
         refuse_existing(path)?;
         let beside = durable::beside(path);
         let failed = || format!("cannot write {}", beside.display());
@@ -42,7 +42,7 @@ impl NewFile {
             // Some file systems do not support locks.
             Ok(()) | Err(TryLockError::Error(_)) => {}
         }
-        if readers == Readers::Owner {
+        if readers == FileAccess::Owner {
             // A file that was left has its old mode.
             file.set_permissions(fs::Permissions::from_mode(mode)).with_context(failed)?;
         }

@@ -7,7 +7,7 @@ use hyper::Method;
 use serde_json::{Map, Value, json};
 
 use crate::{
-    cli::{ServiceGroup, Target, client::call, printable},
+    cli::{ApiArgs, ServiceGroup, client::call, printable},
     runtime::terminal::print,
 };
 
@@ -21,7 +21,7 @@ pub(super) struct CheckArgs {
     #[arg(long, default_value = crate::model::DEFAULT_CLUSTER)]
     cluster: String,
     #[command(flatten)]
-    kind: Kind,
+    kind: CheckTypeArgs,
     /// Port to check [default: the port of the instance]
     #[arg(long, requires = "Kind")]
     port: Option<u16>,
@@ -52,7 +52,7 @@ pub(super) struct CheckArgs {
     #[command(flatten)]
     place: ServiceGroup,
     #[command(flatten)]
-    target: Target,
+    target: ApiArgs,
 }
 
 /// The API joins headers with `|`, so none may contain it.
@@ -63,7 +63,7 @@ fn header(text: &str) -> Result<String, String> {
 /// What a check does.
 #[derive(Args)]
 #[group(multiple = false)]
-struct Kind {
+struct CheckTypeArgs {
     /// Open a TCP connection. This is the default check.
     #[arg(long)]
     tcp: bool,
@@ -82,15 +82,15 @@ impl CheckArgs {
     /// The checker as the API takes it. None if nothing is to be changed.
     fn checker(&self) -> Option<Value> {
         let mut checker = match &self.kind {
-            Kind { http: Some(path), .. } => {
+            CheckTypeArgs { http: Some(path), .. } => {
                 json!({"type": "HTTP", "path": path, "headers": self.header.join("|"), "expectedResponseCode": self.expect})
             }
-            Kind { tcp: true, .. } => json!({"type": "TCP"}),
-            Kind { mysql: true, .. } => {
+            CheckTypeArgs { tcp: true, .. } => json!({"type": "TCP"}),
+            CheckTypeArgs { mysql: true, .. } => {
                 let password = std::env::var("ROSTER_CHECK_PASSWORD").ok();
                 json!({"type": "MYSQL", "user": self.user, "pwd": password, "cmd": self.query})
             }
-            Kind { none: true, .. } => json!({"type": "NONE"}),
+            CheckTypeArgs { none: true, .. } => json!({"type": "NONE"}),
             _ => return None,
         };
         for (name, value) in [("interval", &self.interval), ("timeout", &self.timeout)] {

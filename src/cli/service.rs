@@ -7,7 +7,7 @@ use hyper::Method;
 use serde_json::{Value, json};
 
 use crate::{
-    cli::{ServiceGroup, Target, client::call, printable, probe, probe::CheckArgs, table},
+    cli::{ApiArgs, ServiceGroup, client::call, printable, probe, probe::CheckArgs, table},
     model::limits,
     runtime::terminal::print,
 };
@@ -20,7 +20,7 @@ pub(super) enum ServiceCommand {
         #[arg(long, default_value = crate::model::DEFAULT_NAMESPACE)]
         namespace: String,
         #[command(flatten)]
-        target: Target,
+        target: ApiArgs,
     },
     /// Find services by the beginnings of words: in their names, the addresses of instances, and metadata such as zone=b.
     Search {
@@ -36,7 +36,7 @@ pub(super) enum ServiceCommand {
         #[arg(long, default_value_t = 50)]
         most: usize,
         #[command(flatten)]
-        target: Target,
+        target: ApiArgs,
     },
     /// Set the protection threshold of a service. When too few instances are healthy, clients see all of them as healthy.
     Protect {
@@ -48,7 +48,7 @@ pub(super) enum ServiceCommand {
         #[command(flatten)]
         place: ServiceGroup,
         #[command(flatten)]
-        target: Target,
+        target: ApiArgs,
     },
     Check(Box<CheckArgs>),
 }
@@ -75,7 +75,7 @@ pub(super) async fn run(command: ServiceCommand) -> anyhow::Result<ExitCode> {
     }
 }
 
-async fn list(namespace: &str, target: &Target) -> anyhow::Result<ExitCode> {
+async fn list(namespace: &str, target: &ApiArgs) -> anyhow::Result<ExitCode> {
     let services = call(&target.server, Method::GET, "/services", &[("namespace", namespace)], None).await?;
     if target.json {
         print(format_args!("{services}"))?;
@@ -96,7 +96,7 @@ async fn list(namespace: &str, target: &Target) -> anyhow::Result<ExitCode> {
 }
 
 /// Asks for pages until there are enough services.
-async fn search(text: &str, namespace: &str, failing: bool, most: usize, target: &Target) -> anyhow::Result<ExitCode> {
+async fn search(text: &str, namespace: &str, failing: bool, most: usize, target: &ApiArgs) -> anyhow::Result<ExitCode> {
     let (failing, mut found, mut after) = (failing.to_string(), Vec::new(), Some(String::new()));
     while let Some(next) = after.take().filter(|_| found.len() < most) {
         let size = (most - found.len()).min(limits::FOUND).to_string();

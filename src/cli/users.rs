@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::{
     auth::{Authorizer, check_new_password},
     cli::{
-        Target,
+        ApiArgs,
         client::{call, call_account},
         printable, table,
     },
@@ -22,7 +22,7 @@ pub(super) enum UserCommand {
     /// List the users with their roles.
     List {
         #[command(flatten)]
-        target: Target,
+        target: ApiArgs,
     },
     /// Create a user.
     Add {
@@ -31,7 +31,7 @@ pub(super) enum UserCommand {
         #[command(flatten)]
         password: PasswordSource,
         #[command(flatten)]
-        target: Target,
+        target: ApiArgs,
     },
     /// Set the password of a user. This ends its logins and disconnects its clients.
     Password {
@@ -40,19 +40,19 @@ pub(super) enum UserCommand {
         #[command(flatten)]
         password: PasswordSource,
         #[command(flatten)]
-        target: Target,
+        target: ApiArgs,
     },
     /// Delete a user and take away its roles.
     Remove {
         /// Name of the user.
         name: String,
         #[command(flatten)]
-        target: Target,
+        target: ApiArgs,
     },
     /// List the requests that were refused, or would be refused if the node had the setting `auth = on`.
     Refused {
         #[command(flatten)]
-        target: Target,
+        target: ApiArgs,
     },
     /// Sign tokens with another key. Old tokens stay valid until they expire.
     TokenKey {
@@ -64,7 +64,7 @@ pub(super) enum UserCommand {
         #[arg(long)]
         revoke: bool,
         #[command(flatten)]
-        target: Target,
+        target: ApiArgs,
     },
 }
 
@@ -84,7 +84,7 @@ impl PasswordSource {
     }
 
     /// Says what was done. A random password is printed, because nobody else knows it.
-    fn report(&self, target: &Target, what: &str, password: &str) -> anyhow::Result<()> {
+    fn report(&self, target: &ApiArgs, what: &str, password: &str) -> anyhow::Result<()> {
         match (target.json, self.stdin) {
             (true, given) => {
                 print(format_args!("{}", json!({"changed": true, "password": (!given).then_some(password)})))?;
@@ -101,7 +101,7 @@ pub(super) enum RoleCommand {
     /// List the roles with their users and permissions.
     List {
         #[command(flatten)]
-        target: Target,
+        target: ApiArgs,
     },
     /// Give a role to a user. Users with the role ROLE_ADMIN may do everything.
     Add {
@@ -110,7 +110,7 @@ pub(super) enum RoleCommand {
         /// Name of the user.
         user: String,
         #[command(flatten)]
-        target: Target,
+        target: ApiArgs,
     },
     /// Take a role from a user.
     Remove {
@@ -119,7 +119,7 @@ pub(super) enum RoleCommand {
         /// Name of the user.
         user: String,
         #[command(flatten)]
-        target: Target,
+        target: ApiArgs,
     },
     /// Let the users of a role read or change services.
     Allow(PermissionArgs),
@@ -136,7 +136,7 @@ pub(super) struct PermissionArgs {
     /// r to read, w to change, rw for both.
     action: String,
     #[command(flatten)]
-    target: Target,
+    target: ApiArgs,
 }
 
 fn read_line() -> anyhow::Result<String> {
@@ -204,7 +204,7 @@ impl PermissionArgs {
 
 /// Makes a change, and prints what it did.
 async fn change(
-    target: &Target,
+    target: &ApiArgs,
     method: Method,
     path: &str,
     params: &[(&str, &str)],
@@ -229,7 +229,7 @@ async fn change(
 }
 
 /// All entries of a list.
-async fn entries(target: &Target, path: &str) -> anyhow::Result<Vec<Value>> {
+async fn entries(target: &ApiArgs, path: &str) -> anyhow::Result<Vec<Value>> {
     let all = [("pageNo", "1"), ("pageSize", "100000")];
     let mut page = call_account(&target.server, Method::GET, path, &all).await?;
     Ok(match page["pageItems"].take() {
@@ -242,7 +242,7 @@ fn text(entry: &Value, name: &str) -> String {
     printable(entry[name].as_str().unwrap_or_default())
 }
 
-async fn list_users(target: &Target) -> anyhow::Result<()> {
+async fn list_users(target: &ApiArgs) -> anyhow::Result<()> {
     let (users, roles) = (entries(target, "/user/list").await?, entries(target, "/role/list").await?);
     let of = |user: &Value| -> Vec<String> {
         let own = roles.iter().filter(|role| role["username"] == user["username"]);
@@ -261,7 +261,7 @@ async fn list_users(target: &Target) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn list_roles(target: &Target) -> anyhow::Result<()> {
+async fn list_roles(target: &ApiArgs) -> anyhow::Result<()> {
     let (roles, permissions) = (entries(target, "/role/list").await?, entries(target, "/permission/list").await?);
     if target.json {
         print(format_args!("{}", json!({"roles": roles, "permissions": permissions})))?;
@@ -284,7 +284,7 @@ async fn list_roles(target: &Target) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn list_refused(target: &Target) -> anyhow::Result<()> {
+async fn list_refused(target: &ApiArgs) -> anyhow::Result<()> {
     let refusals = call(&target.server, Method::GET, "/access/refusals", &[], None).await?;
     if target.json {
         print(format_args!("{refusals}"))?;

@@ -17,12 +17,12 @@ use crate::{
     bench::report::{Latencies, latencies, record},
     chaos::{
         client::{
-            Address, Client,
-            message::{Host, Instance, View},
-            stream::OnPush,
-            tally::{CallError, Tally},
+            NacosClient, ServerEndpoint,
+            message::{ClientInstance, ListedInstance, ListedService},
+            stream::PushCallback,
+            tally::{CallCounters, CallError},
         },
-        random::Chance,
+        random::SeededRng,
     },
 };
 
@@ -31,24 +31,24 @@ const PAUSE_AFTER_FAULT: Duration = Duration::from_millis(10);
 
 /// The subscribed services of one client, each with the newest list from a response or a push.
 #[derive(Default)]
-pub struct Views {
-    open: Mutex<HashMap<String, SubscribedView>>,
+pub struct ActorViews {
+    open: Mutex<HashMap<String, ActorView>>,
     not_newer: AtomicU64,
 }
 
 #[derive(Default)]
-struct SubscribedView {
-    view: View,
+struct ActorView {
+    view: ListedService,
     last_push: i64,
 }
 
-impl Views {
+impl ActorViews {
     /// Removes all subscriptions after the connection ended. The counter stays.
     fn after(previous: &Self) -> Self {
         Self { open: Mutex::default(), not_newer: previous.not_newer().into() }
     }
 
-    pub fn push_handler(self: &Arc<Self>, tally: &Arc<Tally>) -> OnPush {
+    pub fn push_handler(self: &Arc<Self>, tally: &Arc<CallCounters>) -> PushCallback {
         let (views, tally) = (Arc::clone(self), Arc::clone(tally));
         Arc::new(move |push| match push.view() {
             Ok(view) => views.pushed(view),
@@ -66,7 +66,7 @@ impl Views {
     }
 
     /// Takes a list if the client is still subscribed. A push may arrive after the client has unsubscribed.
-    fn pushed(&self, offered: View) {
+    fn pushed(&self, offered: ListedService) {
         let mut open = self.open.lock();
         let Some(watched) = open.get_mut(offered.name.as_str()) else { return };
         if offered.last_ref_time <= watched.last_push {
@@ -76,7 +76,7 @@ impl Views {
         watched.view.accept(offered);
     }
 
-    fn replied(&self, offered: View) {
+    fn replied(&self, offered: ListedService) {
         if let Some(watched) = self.open.lock().get_mut(offered.name.as_str()) {
             watched.view.accept(offered);
         }
@@ -87,36 +87,36 @@ impl Views {
         self.not_newer.load(Relaxed)
     }
 
-    pub fn hosts(&self, service: &str) -> Option<Vec<Host>> {
+    pub fn hosts(&self, service: &str) -> Option<Vec<ListedInstance>> {
         self.open.lock().get(service).map(|watched| watched.view.sorted_hosts())
     }
 }
 
 /// What all clients of a run share.
-pub struct SharedState {
-    pub address: Address,
-    pub tally: Arc<Tally>,
+pub struct ChurnState {
+    pub address: ServerEndpoint,
+    pub tally: Arc<CallCounters>,
     pub names: Arc<Vec<String>>,
     pub reconnects: usize,
 }
 
-pub struct Actor {
+pub struct ChurnActor {
     pub number: usize,
-    pub client: Client,
-    pub views: Arc<Views>,
-    pub published: BTreeMap<usize, Vec<Host>>,
+    pub client: NacosClient,
+    pub views: Arc<ActorViews>,
+    pub published: BTreeMap<usize, Vec<ListedInstance>>,
     pub subscribed: BTreeSet<usize>,
     /// Services with a failed change. Nobody knows which instances they have.
     pub unknown: BTreeSet<usize>,
     pub latencies: Latencies,
     pub reconnections: u64,
-    shared: SharedState,
-    chance: Chance,
+    shared: ChurnState,
+    chance: SeededRng,
     version: u64,
 }
 
-impl Actor {
-    pub fn new(number: usize, client: Client, views: Arc<Views>, shared: SharedState, seed: u64) -> Self {
+impl ChurnActor {
+    pub fn new(number: usize, client: NacosClient, views: Arc<ActorViews>, shared: ChurnState, seed: u64) -> Self {
         Self {
             number,
             client,
@@ -127,7 +127,7 @@ impl Actor {
             latencies: latencies(),
             reconnections: 0,
             shared,
-            chance: Chance::new(seed, number as u64),
+            chance: SeededRng::new(seed, number as u64),
             version: 0,
         }
     }
@@ -165,9 +165,9 @@ impl Actor {
             }
             40..55 => {
                 let count = 1 + self.chance.below(LARGEST_BATCH);
-                let batch: Vec<Instance> = (0..count).map(|place| self.instance(place)).collect();
+                let batch: Vec<ClientInstance> = (0..count).map(|place| self.instance(place)).collect();
                 self.client.batch(&name, &batch).await?;
-                self.published.insert(service, batch.iter().map(Instance::host).collect());
+                self.published.insert(service, batch.iter().map(ClientInstance::host).collect());
             }
             55..70 => {
                 let instance = self.instance(0);
@@ -192,9 +192,9 @@ impl Actor {
     /// Connects as a new client. The server removes what the old one had published and subscribed to.
     async fn reconnect(&mut self) {
         // The old stream may still get pushes, so the new one gets its own views.
-        let views = Arc::new(Views::after(&self.views));
+        let views = Arc::new(ActorViews::after(&self.views));
         let on_push = views.push_handler(&self.shared.tally);
-        match Client::connect(&self.shared.address, Arc::clone(&self.shared.tally), on_push).await {
+        match NacosClient::connect(&self.shared.address, Arc::clone(&self.shared.tally), on_push).await {
             Ok(client) => {
                 self.client = client;
                 self.views = views;
@@ -206,8 +206,8 @@ impl Actor {
         }
     }
 
-    fn instance(&self, place: usize) -> Instance {
+    fn instance(&self, place: usize) -> ClientInstance {
         let port = 8000 + u16::try_from(place).unwrap_or(u16::MAX - 8000);
-        Instance::new(self.number, port, self.version)
+        ClientInstance::new(self.number, port, self.version)
     }
 }

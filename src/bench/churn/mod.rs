@@ -15,17 +15,17 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use tokio::{task::JoinSet, time};
 
-use self::actor::{Actor, SharedState, Views};
+use self::actor::{ActorViews, ChurnActor, ChurnState};
 use super::{
-    report::{Run, latencies},
-    session::Session,
+    report::{RunResult, latencies},
+    session::BenchSession,
 };
-use crate::chaos::client::message::Host;
+use crate::chaos::client::message::ListedInstance;
 
 const COMPARE_EVERY: Duration = Duration::from_millis(50);
 
 #[derive(Clone, Debug, clap::Args)]
-pub struct Args {
+pub struct ChurnWorkload {
     /// Number of connections
     #[arg(long, default_value_t = 32)]
     connections: usize,
@@ -49,13 +49,13 @@ pub struct Args {
     seed: u64,
 }
 
-/// The instances that each service must have, sorted like `View::sorted_hosts`. A service that is absent must be empty.
-type Truth = BTreeMap<usize, Vec<Host>>;
+/// The instances that each service must have, sorted like `ListedService::sorted_hosts`. A service that is absent must be empty.
+type PublishedLists = BTreeMap<usize, Vec<ListedInstance>>;
 
-pub async fn run(session: &Session, args: &Args) -> Result<Run> {
+pub async fn run(session: &BenchSession, args: &ChurnWorkload) -> Result<RunResult> {
     ensure!(args.connections > 0 && args.services > 0, "--connections and --services must be at least 1");
     let names: Arc<Vec<String>> = Arc::new((0..args.services).map(|number| session.service(number)).collect());
-    let views: Vec<Arc<Views>> = (0..args.connections).map(|_| Arc::default()).collect();
+    let views: Vec<Arc<ActorViews>> = (0..args.connections).map(|_| Arc::default()).collect();
     let clients = session.connect_all(args.connections, |index| views[index].push_handler(&session.tally)).await?;
     session.phase("acting", 0);
     let before = session.tally.counts();
@@ -63,13 +63,13 @@ pub async fn run(session: &Session, args: &Args) -> Result<Run> {
     let until = Instant::now() + args.duration;
     let mut acting = JoinSet::new();
     for (number, (client, views)) in clients.into_iter().zip(views).enumerate() {
-        let shared = SharedState {
+        let shared = ChurnState {
             address: session.target.node(number).address.clone(),
             tally: Arc::clone(&session.tally),
             names: Arc::clone(&names),
             reconnects: args.reconnects.into(),
         };
-        acting.spawn(Actor::new(number, client, views, shared, args.seed).act(until, args.pause));
+        acting.spawn(ChurnActor::new(number, client, views, shared, args.seed).act(until, args.pause));
     }
     let mut actors = Vec::with_capacity(args.connections);
     let mut all = latencies();
@@ -86,7 +86,8 @@ pub async fn run(session: &Session, args: &Args) -> Result<Run> {
     let converged = stopped.elapsed();
     verify(session, &actors, &names, &truth, &unknown, stopped + args.wait).await?;
     let counts = session.tally.counts().since(before);
-    let mut run = Run::new(&session.target.name, all.len(), &usage, &session.tally).with_rate().with_latencies(&all);
+    let mut run =
+        RunResult::new(&session.target.name, all.len(), &usage, &session.tally).with_rate().with_latencies(&all);
     run.count("pushes", counts.pushes);
     run.count("pushed_bytes", counts.push_bytes);
     run.count("reconnections", actors.iter().map(|actor| actor.reconnections).sum());
@@ -100,8 +101,8 @@ pub async fn run(session: &Session, args: &Args) -> Result<Run> {
     Ok(session.finish(run))
 }
 
-fn truth(actors: &[Actor]) -> Truth {
-    let mut truth = Truth::new();
+fn truth(actors: &[ChurnActor]) -> PublishedLists {
+    let mut truth = PublishedLists::new();
     for (service, hosts) in actors.iter().flat_map(|actor| &actor.published) {
         truth.entry(*service).or_default().extend(hosts.iter().cloned());
     }
@@ -114,14 +115,14 @@ fn truth(actors: &[Actor]) -> Truth {
 /// Waits until every subscription shows the published instances, and counts each one that never does as a lost push.
 /// Returns how many subscriptions were compared, and how many of them were wrong.
 async fn converge(
-    session: &Session,
-    args: &Args,
-    actors: &[Actor],
+    session: &BenchSession,
+    args: &ChurnWorkload,
+    actors: &[ChurnActor],
     names: &[String],
-    truth: &Truth,
+    truth: &PublishedLists,
     unknown: &BTreeSet<usize>,
 ) -> (u64, u64) {
-    let mut open: Vec<(&Actor, usize)> = actors
+    let mut open: Vec<(&ChurnActor, usize)> = actors
         .iter()
         .flat_map(|actor| actor.subscribed.iter().map(move |service| (actor, *service)))
         .filter(|(_, service)| !unknown.contains(service))
@@ -153,10 +154,10 @@ async fn converge(
 /// Queries all services. Each query is repeated until the answer is right or the time is up, because the Java server updates
 /// what queries read only after its pushes.
 async fn verify(
-    session: &Session,
-    actors: &[Actor],
+    session: &BenchSession,
+    actors: &[ChurnActor],
     names: &[String],
-    truth: &Truth,
+    truth: &PublishedLists,
     unknown: &BTreeSet<usize>,
     until: Instant,
 ) -> Result<()> {

@@ -3,14 +3,14 @@
 
 use std::sync::Arc;
 
-use crate::{bench::http::message::Publication, chaos::client::message::Instance};
+use crate::{bench::http::message::HttpInstance, chaos::client::message::ClientInstance};
 
 const PORT: u16 = 8080;
 
 /// An instance with the metadata of a round. Versions always have seven digits, so all requests have the same size.
-pub fn publication(names: &[String], number: usize, round: u64) -> Publication {
-    let instance = Instance::new(number, PORT, 1_000_000 + round);
-    Publication { service: names[number % names.len()].clone(), instance }
+pub fn publication(names: &[String], number: usize, round: u64) -> HttpInstance {
+    let instance = ClientInstance::new(number, PORT, 1_000_000 + round);
+    HttpInstance { service: names[number % names.len()].clone(), instance }
 }
 
 pub struct InstanceCycle {
@@ -29,7 +29,7 @@ impl InstanceCycle {
     }
 
     /// The next instance. After the last comes the first again; if `changes` is set, it gets other metadata.
-    pub fn next(&mut self, changes: bool) -> Publication {
+    pub fn next(&mut self, changes: bool) -> HttpInstance {
         let publication = publication(&self.names, self.next, self.round);
         self.next += self.step;
         if self.next >= self.count {

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     api::http::ContextPath,
     chaos::client::{
-        message::{GROUP, Instance, InstanceMetadata, NAMESPACE},
+        message::{ClientInstance, GROUP, InstanceMetadata, NAMESPACE},
         tally::CallError,
     },
 };
@@ -33,9 +33,9 @@ pub struct HttpRequest {
 
 /// An instance and its service.
 #[derive(Clone, Debug)]
-pub struct Publication {
+pub struct HttpInstance {
     pub service: String,
-    pub instance: Instance,
+    pub instance: ClientInstance,
 }
 
 #[derive(Serialize)]
@@ -54,12 +54,12 @@ struct BeatInfo<'a> {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct LoggedIn {
+struct LoginResponse {
     access_token: String,
 }
 
 #[derive(Deserialize)]
-struct Coded {
+struct CodeResponse {
     code: u32,
 }
 
@@ -71,7 +71,7 @@ impl HttpRequest {
     }
 }
 
-impl Publication {
+impl HttpInstance {
     pub fn register(&self) -> HttpRequest {
         let metadata = serde_json::to_string(&self.instance.metadata).expect("texts only");
         let more = [
@@ -160,15 +160,15 @@ pub fn login(user: &str, password: &str) -> HttpRequest {
 
 /// Reads the token from the answer to a login.
 pub fn token(body: &[u8]) -> Result<String, CallError> {
-    let login = serde_json::from_slice::<LoggedIn>(body);
+    let login = serde_json::from_slice::<LoginResponse>(body);
     login.map(|login| login.access_token).map_err(|error| CallError::Wrong(format!("cannot parse a login: {error}")))
 }
 
 /// Checks the answer of API v2 to a write.
 pub fn check_done(body: &[u8]) -> Result<(), CallError> {
     match serde_json::from_slice(body) {
-        Ok(Coded { code: 0 }) => Ok(()),
-        Ok(Coded { code }) => Err(CallError::Wrong(format!("a write was answered with code {code}"))),
+        Ok(CodeResponse { code: 0 }) => Ok(()),
+        Ok(CodeResponse { code }) => Err(CallError::Wrong(format!("a write was answered with code {code}"))),
         Err(error) => Err(CallError::Wrong(format!("cannot parse the answer to a write: {error}"))),
     }
 }
@@ -176,8 +176,8 @@ pub fn check_done(body: &[u8]) -> Result<(), CallError> {
 /// Checks the answer to a beat. If the server does not know the instance, the answer is wrong.
 pub fn check_beat(body: &[u8]) -> Result<(), CallError> {
     match serde_json::from_slice(body) {
-        Ok(Coded { code: BEAT_OK }) => Ok(()),
-        Ok(Coded { code }) => Err(CallError::Wrong(format!("a beat was answered with code {code}"))),
+        Ok(CodeResponse { code: BEAT_OK }) => Ok(()),
+        Ok(CodeResponse { code }) => Err(CallError::Wrong(format!("a beat was answered with code {code}"))),
         Err(error) => Err(CallError::Wrong(format!("cannot parse the answer to a beat: {error}"))),
     }
 }
@@ -201,8 +201,8 @@ fn ask(method: Method, path: &str, query: &str) -> HttpRequest {
 mod tests {
     use super::*;
 
-    fn one() -> Publication {
-        Publication { service: "orders".into(), instance: Instance::new(258, 8080, 7) }
+    fn one() -> HttpInstance {
+        HttpInstance { service: "orders".into(), instance: ClientInstance::new(258, 8080, 7) }
     }
 
     #[test]

@@ -19,15 +19,15 @@ use hyper::{
 use hyper_util::rt::TokioIo;
 use tokio::{net::TcpStream, task::JoinSet, time};
 
-use super::{closed_loop::Length, session::Session};
+use super::{closed_loop::RunLength, session::BenchSession};
 use crate::{
     api::http::ContextPath,
     chaos::client::{
         chain,
-        tally::{CallError, Tally},
+        tally::{CallCounters, CallError},
     },
 };
-use message::{HttpRequest, Publication};
+use message::{HttpInstance, HttpRequest};
 
 /// The number of callers, and when the measurement ends.
 #[derive(Clone, Debug, clap::Args)]
@@ -36,7 +36,7 @@ pub struct HttpLoad {
     #[arg(long, default_value_t = 32)]
     pub connections: usize,
     #[command(flatten)]
-    pub length: Length,
+    pub length: RunLength,
 }
 
 impl HttpLoad {
@@ -45,24 +45,24 @@ impl HttpLoad {
         Ok(())
     }
 
-    pub fn callers(&self, session: &Session) -> Vec<Caller> {
-        (0..self.connections).map(|number| Caller::new(session, number)).collect()
+    pub fn callers(&self, session: &BenchSession) -> Vec<HttpCaller> {
+        (0..self.connections).map(|number| HttpCaller::new(session, number)).collect()
     }
 }
 
-pub struct Caller {
+pub struct HttpCaller {
     /// Host and main port.
     address: String,
     context: ContextPath,
     timeout: Duration,
     token: Option<String>,
-    tally: Arc<Tally>,
+    tally: Arc<CallCounters>,
     sender: Option<SendRequest<Full<Bytes>>>,
 }
 
-impl Caller {
+impl HttpCaller {
     /// Creates a caller. The callers are spread over all nodes by their number.
-    pub fn new(session: &Session, number: usize) -> Self {
+    pub fn new(session: &BenchSession, number: usize) -> Self {
         Self {
             address: session.target.node(number).name.clone(),
             context: session.target.context.clone(),
@@ -135,14 +135,14 @@ impl Caller {
 
 /// Does `count` steps, divided among the callers. Each caller does one after the other. Stops at the first error.
 pub async fn each<F>(
-    session: &Session,
+    session: &BenchSession,
     phase: &'static str,
-    callers: Vec<Caller>,
+    callers: Vec<HttpCaller>,
     count: usize,
-    act: impl Fn(usize, Caller) -> F + Clone + Send + 'static,
+    act: impl Fn(usize, HttpCaller) -> F + Clone + Send + 'static,
 ) -> Result<()>
 where
-    F: Future<Output = Result<Caller, CallError>> + Send,
+    F: Future<Output = Result<HttpCaller, CallError>> + Send,
 {
     session.phase(phase, count as u64);
     let mut running = JoinSet::new();
@@ -165,14 +165,14 @@ where
 
 /// Sends the same kind of request for all publications, for example to register them.
 pub async fn write_all(
-    session: &Session,
+    session: &BenchSession,
     phase: &'static str,
-    callers: Vec<Caller>,
-    all: &Arc<Vec<Publication>>,
-    ask: fn(&Publication) -> HttpRequest,
+    callers: Vec<HttpCaller>,
+    all: &Arc<Vec<HttpInstance>>,
+    ask: fn(&HttpInstance) -> HttpRequest,
 ) -> Result<()> {
     let shared = Arc::clone(all);
-    let act = move |number: usize, mut caller: Caller| {
+    let act = move |number: usize, mut caller: HttpCaller| {
         let ask = ask(&shared[number]);
         async move { caller.write(ask).await.map(|()| caller) }
     };

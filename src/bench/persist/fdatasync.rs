@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::{Context, Result};
 
-use crate::bench::report::{Latencies, Run, latencies, per, record};
+use crate::bench::report::{Latencies, RunResult, latencies, per, record};
 
 /// About the size of a log entry.
 const BYTES: [u8; 200] = [b'x'; 200];
@@ -55,7 +55,7 @@ impl DiskSpeed {
         self.each.value_at_quantile(0.99)
     }
 
-    pub(crate) fn report(&self, run: &mut Run) {
+    pub(crate) fn report(&self, run: &mut RunResult) {
         run.figure("fdatasync_per_second", per(self.each.len() as f64, self.seconds));
         run.percentiles("fdatasync", &self.each);
     }

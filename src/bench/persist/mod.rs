@@ -14,10 +14,10 @@ use anyhow::{Context, Result, ensure};
 
 use super::{
     closed_loop,
-    closed_loop::{Length, Worker},
-    http::{Caller, instance_cycle::InstanceCycle, message::check_done},
-    report::{Run, per},
-    session::Session,
+    closed_loop::{LoopWorker, RunLength},
+    http::{HttpCaller, instance_cycle::InstanceCycle, message::check_done},
+    report::{RunResult, per},
+    session::BenchSession,
 };
 use crate::{
     api::http::ContextPath,
@@ -34,7 +34,7 @@ const SETTLE: Duration = Duration::from_secs(1);
 const NODES: usize = 3;
 
 #[derive(Clone, Debug, clap::Args)]
-pub struct Args {
+pub struct PersistWorkload {
     #[command(flatten)]
     load: PersistLoad,
     /// How long each run measures
@@ -45,7 +45,7 @@ pub struct Args {
     snapshot_entries: Option<u64>,
 }
 
-impl Args {
+impl PersistWorkload {
     /// Starts a temporary cluster. It stops when the returned value is dropped.
     pub fn start_nodes(&self, context: &ContextPath) -> Result<TemporaryCluster> {
         let mut more = vec!["--context-path".to_owned(), format!("{}/", context.prefix())];
@@ -57,7 +57,7 @@ impl Args {
     }
 }
 
-pub async fn run(session: &Session, args: &Args) -> Result<Vec<Run>> {
+pub async fn run(session: &BenchSession, args: &PersistWorkload) -> Result<Vec<RunResult>> {
     args.load.check()?;
     raft_status::settled(session).await?;
     let mut runs = Vec::new();
@@ -67,7 +67,7 @@ pub async fn run(session: &Session, args: &Args) -> Result<Vec<Run>> {
     Ok(runs)
 }
 
-async fn one(session: &Session, load: &PersistLoad, duration: Duration, writers: usize) -> Result<Run> {
+async fn one(session: &BenchSession, load: &PersistLoad, duration: Duration, writers: usize) -> Result<RunResult> {
     tokio::time::sleep(SETTLE).await;
     let idle = resident(&session.target.pids)?;
     let dir = load.dir();
@@ -76,11 +76,11 @@ async fn one(session: &Session, load: &PersistLoad, duration: Duration, writers:
     let asked = asked(&raft_status::of_all(session).await?, load.at)?;
     let names: Arc<Vec<String>> = Arc::new((0..load.services).map(|number| session.service(number)).collect());
     let writing = |first: usize| WriteWorker {
-        caller: Caller::new(session, asked[first % asked.len()]),
+        caller: HttpCaller::new(session, asked[first % asked.len()]),
         cycle: InstanceCycle::new(&names, first, writers, load.instances),
     };
     let watch = SnapshotCounter::start(session);
-    let length = Length { duration, count: None };
+    let length = RunLength { duration, count: None };
     let mut run = closed_loop::measure(session, &length, (0..writers).map(writing).collect()).await?;
     let (snapshots, purges) = watch.end().await?;
     run.count("writers", writers as u64);
@@ -111,11 +111,11 @@ fn resident(pids: &[u32]) -> Result<Vec<u64>> {
 }
 
 struct WriteWorker {
-    caller: Caller,
+    caller: HttpCaller,
     cycle: InstanceCycle,
 }
 
-impl Worker for WriteWorker {
+impl LoopWorker for WriteWorker {
     async fn step(&mut self) -> Result<(), CallError> {
         // The metadata must change, because a write that changes nothing is not proposed.
         let ask = self.cycle.next(true).persist();

@@ -12,8 +12,8 @@ use tokio::{
 
 use crate::{
     bench::{
-        http::{Caller, message},
-        session::Session,
+        http::{HttpCaller, message},
+        session::BenchSession,
     },
     chaos::client::tally::CallError,
 };
@@ -33,7 +33,7 @@ pub struct RaftStatus {
 }
 
 impl RaftStatus {
-    async fn of(caller: &mut Caller) -> Result<Self, CallError> {
+    async fn of(caller: &mut HttpCaller) -> Result<Self, CallError> {
         let body = caller.call(message::cluster()).await?;
         let cluster: Value = serde_json::from_slice(&body)
             .map_err(|error| CallError::Wrong(format!("cannot parse the state of the cluster: {error}")))?;
@@ -47,16 +47,16 @@ impl RaftStatus {
     }
 }
 
-pub async fn of_all(session: &Session) -> Result<Vec<RaftStatus>> {
+pub async fn of_all(session: &BenchSession) -> Result<Vec<RaftStatus>> {
     let mut all = Vec::new();
     for number in 0..session.target.size() {
-        all.push(RaftStatus::of(&mut Caller::new(session, number)).await?);
+        all.push(RaftStatus::of(&mut HttpCaller::new(session, number)).await?);
     }
     Ok(all)
 }
 
 /// Waits until all nodes know the leader and are ready.
-pub async fn settled(session: &Session) -> Result<()> {
+pub async fn settled(session: &BenchSession) -> Result<()> {
     session.phase("waiting for a leader", 0);
     let until = Instant::now() + SETTLING;
     loop {
@@ -76,9 +76,9 @@ pub async fn settled(session: &Session) -> Result<()> {
     }
 }
 
-async fn all_ready(session: &Session) -> bool {
+async fn all_ready(session: &BenchSession) -> bool {
     for number in 0..session.target.size() {
-        if Caller::new(session, number).call(message::ready()).await.is_err() {
+        if HttpCaller::new(session, number).call(message::ready()).await.is_err() {
             return false;
         }
     }
@@ -92,8 +92,8 @@ pub struct SnapshotCounter {
 }
 
 impl SnapshotCounter {
-    pub fn start(session: &Session) -> Self {
-        let callers = (0..session.target.size()).map(|number| Caller::new(session, number)).collect();
+    pub fn start(session: &BenchSession) -> Self {
+        let callers = (0..session.target.size()).map(|number| HttpCaller::new(session, number)).collect();
         let (end, ended) = oneshot::channel();
         Self { end, task: tokio::spawn(count(callers, ended)) }
     }
@@ -106,7 +106,7 @@ impl SnapshotCounter {
     }
 }
 
-async fn count(mut callers: Vec<Caller>, mut ended: oneshot::Receiver<()>) -> Result<(u64, u64), CallError> {
+async fn count(mut callers: Vec<HttpCaller>, mut ended: oneshot::Receiver<()>) -> Result<(u64, u64), CallError> {
     let (mut known, mut snapshots, mut purges) = (vec![None::<RaftStatus>; callers.len()], 0, 0);
     loop {
         let last = timeout(LOOK, &mut ended).await.is_ok();

@@ -12,7 +12,7 @@ pub const GROUP: &str = "DEFAULT_GROUP";
 /// An instance to publish. Workloads change the `version` in its metadata.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Instance {
+pub struct ClientInstance {
     pub ip: CompactString,
     pub port: u16,
     weight: f64,
@@ -32,7 +32,7 @@ pub struct InstanceMetadata {
     check: Option<&'static str>,
 }
 
-impl Instance {
+impl ClientInstance {
     /// Creates the instance of a publisher. Numbers below 16 million give different addresses. They are loopback addresses,
     /// because servers connect to persistent instances to check them.
     pub fn new(number: usize, port: u16, version: u64) -> Self {
@@ -56,23 +56,27 @@ impl Instance {
         instance
     }
 
-    pub fn host(&self) -> Host {
-        Host { ip: self.ip.clone(), port: self.port, metadata: HostMetadata { version: self.metadata.version.clone() } }
+    pub fn host(&self) -> ListedInstance {
+        ListedInstance {
+            ip: self.ip.clone(),
+            port: self.port,
+            metadata: ListedMetadata { version: self.metadata.version.clone() },
+        }
     }
 }
 
 /// A request of a client. `service` is the name without the group.
 #[derive(Clone, Copy, Debug)]
-pub struct Request<'a> {
+pub struct ClientRequest<'a> {
     pub service: &'a str,
-    pub action: Action<'a>,
+    pub action: ClientAction<'a>,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub enum Action<'a> {
-    Register(&'a Instance),
-    Deregister(&'a Instance),
-    Batch(&'a [Instance]),
+pub enum ClientAction<'a> {
+    Register(&'a ClientInstance),
+    Deregister(&'a ClientInstance),
+    Batch(&'a [ClientInstance]),
     Query,
     Subscribe(bool),
 }
@@ -82,45 +86,45 @@ struct EmptyHeaders {}
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Body<'a> {
+struct ClientRequestBody<'a> {
     headers: EmptyHeaders,
     namespace: &'static str,
     service_name: &'a str,
     group_name: &'static str,
     #[serde(flatten)]
-    fields: Fields<'a>,
+    fields: ClientRequestFields<'a>,
     module: &'static str,
 }
 
 #[derive(Serialize)]
 #[serde(untagged, rename_all_fields = "camelCase")]
-enum Fields<'a> {
-    One { r#type: &'static str, instance: &'a Instance },
-    Batch { r#type: &'static str, instances: &'a [Instance] },
+enum ClientRequestFields<'a> {
+    One { r#type: &'static str, instance: &'a ClientInstance },
+    Batch { r#type: &'static str, instances: &'a [ClientInstance] },
     Query { cluster: &'static str, healthy_only: bool, udp_port: u16 },
     Subscribe { subscribe: bool, clusters: &'static str },
 }
 
-impl Request<'_> {
+impl ClientRequest<'_> {
     /// The types of the request and of its response.
     pub fn types(&self) -> (&'static str, &'static str) {
         match self.action {
-            Action::Register(_) | Action::Deregister(_) => ("InstanceRequest", "InstanceResponse"),
-            Action::Batch(_) => ("BatchInstanceRequest", "BatchInstanceResponse"),
-            Action::Query => ("ServiceQueryRequest", "QueryServiceResponse"),
-            Action::Subscribe(_) => ("SubscribeServiceRequest", "SubscribeServiceResponse"),
+            ClientAction::Register(_) | ClientAction::Deregister(_) => ("InstanceRequest", "InstanceResponse"),
+            ClientAction::Batch(_) => ("BatchInstanceRequest", "BatchInstanceResponse"),
+            ClientAction::Query => ("ServiceQueryRequest", "QueryServiceResponse"),
+            ClientAction::Subscribe(_) => ("SubscribeServiceRequest", "SubscribeServiceResponse"),
         }
     }
 
     pub fn body(&self) -> serde_json::Result<Vec<u8>> {
         let fields = match self.action {
-            Action::Register(instance) => Fields::One { r#type: "registerInstance", instance },
-            Action::Deregister(instance) => Fields::One { r#type: "deregisterInstance", instance },
-            Action::Batch(instances) => Fields::Batch { r#type: "batchRegisterInstance", instances },
-            Action::Query => Fields::Query { cluster: "", healthy_only: false, udp_port: 0 },
-            Action::Subscribe(subscribe) => Fields::Subscribe { subscribe, clusters: "" },
+            ClientAction::Register(instance) => ClientRequestFields::One { r#type: "registerInstance", instance },
+            ClientAction::Deregister(instance) => ClientRequestFields::One { r#type: "deregisterInstance", instance },
+            ClientAction::Batch(instances) => ClientRequestFields::Batch { r#type: "batchRegisterInstance", instances },
+            ClientAction::Query => ClientRequestFields::Query { cluster: "", healthy_only: false, udp_port: 0 },
+            ClientAction::Subscribe(subscribe) => ClientRequestFields::Subscribe { subscribe, clusters: "" },
         };
-        serde_json::to_vec(&Body {
+        serde_json::to_vec(&ClientRequestBody {
             headers: EmptyHeaders {},
             namespace: NAMESPACE,
             service_name: self.service,
@@ -134,11 +138,11 @@ impl Request<'_> {
 /// The fields that all responses have, and the service that some of them have.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Reply {
+pub struct ServerResponse {
     pub result_code: i64,
     pub error_code: i64,
     pub message: Option<String>,
-    pub service_info: Option<View>,
+    pub service_info: Option<ListedService>,
 }
 
 /// The only field of a server's request that is needed to acknowledge it.
@@ -151,22 +155,22 @@ pub struct PushHead {
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct PushBody {
-    pub service_info: View,
+    pub service_info: ListedService,
 }
 
 /// The instances of a service, as a subscriber gets them.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct View {
+pub struct ListedService {
     pub name: CompactString,
     #[serde(default)]
     pub last_ref_time: i64,
-    pub hosts: Vec<Host>,
+    pub hosts: Vec<ListedInstance>,
 }
 
-impl View {
+impl ListedService {
     /// Takes the offered data if it is newer, and returns whether it was. The Go and Python clients do the same.
-    pub fn accept(&mut self, offered: View) -> bool {
+    pub fn accept(&mut self, offered: ListedService) -> bool {
         let newer = offered.last_ref_time > self.last_ref_time;
         if newer {
             *self = offered;
@@ -174,7 +178,7 @@ impl View {
         newer
     }
 
-    pub fn sorted_hosts(&self) -> Vec<Host> {
+    pub fn sorted_hosts(&self) -> Vec<ListedInstance> {
         let mut hosts = self.hosts.clone();
         hosts.sort_unstable();
         hosts
@@ -184,15 +188,15 @@ impl View {
 /// An instance in a response: its address, and the version by which changes are told apart.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq, PartialOrd, Ord)]
 #[serde(default)]
-pub struct Host {
+pub struct ListedInstance {
     pub ip: CompactString,
     pub port: u16,
-    pub metadata: HostMetadata,
+    pub metadata: ListedMetadata,
 }
 
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq, PartialOrd, Ord)]
 #[serde(default)]
-pub struct HostMetadata {
+pub struct ListedMetadata {
     pub version: CompactString,
 }
 
@@ -202,8 +206,8 @@ mod tests {
 
     #[test]
     fn a_registration_has_the_shape_of_the_java_client() {
-        let instance = Instance::new(258, 8080, 7);
-        let body = Request { service: "orders", action: Action::Register(&instance) }.body().unwrap();
+        let instance = ClientInstance::new(258, 8080, 7);
+        let body = ClientRequest { service: "orders", action: ClientAction::Register(&instance) }.body().unwrap();
         let json: serde_json::Value = serde_json::from_slice(&body).unwrap();
         assert_eq!(json["type"], "registerInstance");
         assert_eq!(json["serviceName"], "orders");
@@ -215,20 +219,20 @@ mod tests {
 
     #[test]
     fn each_action_fills_its_own_fields() {
-        let text = |action| String::from_utf8(Request { service: "s", action }.body().unwrap()).unwrap();
-        assert!(text(Action::Query).contains(r#""healthyOnly":false"#));
-        assert!(text(Action::Subscribe(true)).contains(r#""subscribe":true,"clusters":"""#));
-        assert!(text(Action::Batch(&[])).contains(r#""type":"batchRegisterInstance","instances":[]"#));
+        let text = |action| String::from_utf8(ClientRequest { service: "s", action }.body().unwrap()).unwrap();
+        assert!(text(ClientAction::Query).contains(r#""healthyOnly":false"#));
+        assert!(text(ClientAction::Subscribe(true)).contains(r#""subscribe":true,"clusters":"""#));
+        assert!(text(ClientAction::Batch(&[])).contains(r#""type":"batchRegisterInstance","instances":[]"#));
     }
 
     #[test]
     fn a_view_takes_only_newer_data() {
-        let parse = |time: i64| -> View {
+        let parse = |time: i64| -> ListedService {
             let text =
                 format!(r#"{{"name":"s","lastRefTime":{time},"hosts":[{{"ip":"1.1.1.1","port":1,"weight":1.0}}]}}"#);
             serde_json::from_str(&text).unwrap()
         };
-        let mut view = View::default();
+        let mut view = ListedService::default();
         assert!(view.accept(parse(5)));
         assert!(!view.accept(parse(5)));
         assert!(!view.accept(parse(4)));

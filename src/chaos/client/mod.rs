@@ -24,9 +24,9 @@ use tonic::transport::{Channel, Endpoint};
 
 use super::client::{
     envelope::{MESSAGE_LIMIT, open, payload},
-    message::{Action, GROUP, Instance, Reply, Request, View},
-    stream::OnPush,
-    tally::{CallError, Tally},
+    message::{ClientAction, ClientInstance, ClientRequest, GROUP, ListedService, ServerResponse},
+    stream::PushCallback,
+    tally::{CallCounters, CallError},
 };
 use crate::proto::request_client::RequestClient;
 
@@ -36,7 +36,7 @@ const COMMON_BODY: &[u8] = br#"{"headers":{},"module":"internal"}"#;
 
 /// The address of a server, and the longest wait for a connection or a response.
 #[derive(Clone, Debug)]
-pub struct Address {
+pub struct ServerEndpoint {
     pub uri: String,
     pub timeout: Duration,
     /// The token of a login, which all requests carry.
@@ -45,31 +45,35 @@ pub struct Address {
 
 /// A client that is connected and set up. The server removes its instances and subscriptions when it is dropped.
 #[derive(Debug)]
-pub struct Client {
-    calls: Arc<Calls>,
+pub struct NacosClient {
+    calls: Arc<UnaryCalls>,
     tasks: [JoinHandle<()>; 2],
 }
 
 #[derive(Debug)]
-struct Calls {
+struct UnaryCalls {
     grpc: RequestClient<Channel>,
     timeout: Duration,
     token: Option<String>,
-    tally: Arc<Tally>,
+    tally: Arc<CallCounters>,
     born: Instant,
     /// In milliseconds since `born`.
     last_call: AtomicU64,
 }
 
-impl Client {
-    pub async fn connect(address: &Address, tally: Arc<Tally>, on_push: OnPush) -> Result<Self, CallError> {
+impl NacosClient {
+    pub async fn connect(
+        address: &ServerEndpoint,
+        tally: Arc<CallCounters>,
+        on_push: PushCallback,
+    ) -> Result<Self, CallError> {
         let endpoint = Endpoint::from_shared(address.uri.clone())
             .map_err(|error| CallError::Failed(format!("{}: {error}", address.uri)))?;
         let channel = endpoint.connect_timeout(address.timeout).connect().await;
         let channel =
             channel.map_err(|error| CallError::Failed(format!("connect to {}: {}", address.uri, chain(&error))))?;
         let deadline = time::Instant::now() + address.timeout;
-        let calls = Arc::new(Calls {
+        let calls = Arc::new(UnaryCalls {
             grpc: RequestClient::new(channel.clone()).max_decoding_message_size(MESSAGE_LIMIT),
             timeout: address.timeout,
             token: address.token.clone(),
@@ -101,30 +105,30 @@ impl Client {
         }
     }
 
-    pub async fn register(&self, service: &str, instance: &Instance) -> Result<(), CallError> {
-        self.send(Request { service, action: Action::Register(instance) }).await.map(drop)
+    pub async fn register(&self, service: &str, instance: &ClientInstance) -> Result<(), CallError> {
+        self.send(ClientRequest { service, action: ClientAction::Register(instance) }).await.map(drop)
     }
 
-    pub async fn deregister(&self, service: &str, instance: &Instance) -> Result<(), CallError> {
-        self.send(Request { service, action: Action::Deregister(instance) }).await.map(drop)
+    pub async fn deregister(&self, service: &str, instance: &ClientInstance) -> Result<(), CallError> {
+        self.send(ClientRequest { service, action: ClientAction::Deregister(instance) }).await.map(drop)
     }
 
-    pub async fn batch(&self, service: &str, instances: &[Instance]) -> Result<(), CallError> {
-        self.send(Request { service, action: Action::Batch(instances) }).await.map(drop)
+    pub async fn batch(&self, service: &str, instances: &[ClientInstance]) -> Result<(), CallError> {
+        self.send(ClientRequest { service, action: ClientAction::Batch(instances) }).await.map(drop)
     }
 
-    pub async fn query(&self, service: &str) -> Result<View, CallError> {
-        let reply = self.send(Request { service, action: Action::Query }).await?;
+    pub async fn query(&self, service: &str) -> Result<ListedService, CallError> {
+        let reply = self.send(ClientRequest { service, action: ClientAction::Query }).await?;
         view(reply, service)
     }
 
-    pub async fn subscribe(&self, service: &str) -> Result<View, CallError> {
-        let reply = self.send(Request { service, action: Action::Subscribe(true) }).await?;
+    pub async fn subscribe(&self, service: &str) -> Result<ListedService, CallError> {
+        let reply = self.send(ClientRequest { service, action: ClientAction::Subscribe(true) }).await?;
         view(reply, service)
     }
 
     pub async fn unsubscribe(&self, service: &str) -> Result<(), CallError> {
-        self.send(Request { service, action: Action::Subscribe(false) }).await.map(drop)
+        self.send(ClientRequest { service, action: ClientAction::Subscribe(false) }).await.map(drop)
     }
 
     /// Sets the text of a document.
@@ -142,14 +146,14 @@ impl Client {
         self.calls.call("ConfigBatchListenRequest", "ConfigChangeBatchListenResponse", body.to_string()).await.map(drop)
     }
 
-    async fn send(&self, request: Request<'_>) -> Result<Reply, CallError> {
+    async fn send(&self, request: ClientRequest<'_>) -> Result<ServerResponse, CallError> {
         let (kind, reply_kind) = request.types();
         let body = request.body().map_err(|error| CallError::Failed(format!("{kind} cannot be written: {error}")))?;
         self.calls.call(kind, reply_kind, body).await
     }
 }
 
-impl Drop for Client {
+impl Drop for NacosClient {
     fn drop(&mut self) {
         // Abort the listener first, or it counts the end of the stream as an error.
         for task in &self.tasks {
@@ -158,8 +162,13 @@ impl Drop for Client {
     }
 }
 
-impl Calls {
-    async fn call(&self, kind: &'static str, reply_kind: &str, body: impl Into<Bytes>) -> Result<Reply, CallError> {
+impl UnaryCalls {
+    async fn call(
+        &self,
+        kind: &'static str,
+        reply_kind: &str,
+        body: impl Into<Bytes>,
+    ) -> Result<ServerResponse, CallError> {
         self.last_call.store(elapsed_ms(self.born), Relaxed);
         let mut grpc = self.grpc.clone();
         let mut payload = payload(kind, body);
@@ -176,7 +185,7 @@ impl Calls {
         check(kind, reply_kind, &found, &body)
     }
 
-    async fn health_check(&self) -> Result<Reply, CallError> {
+    async fn health_check(&self) -> Result<ServerResponse, CallError> {
         self.call("HealthCheckRequest", "HealthCheckResponse", COMMON_BODY).await
     }
 
@@ -197,8 +206,8 @@ impl Calls {
 }
 
 /// Parses a response. A refusal is a failed call, and a response of another type is a wrong answer.
-fn check(kind: &str, reply_kind: &str, found: &str, body: &[u8]) -> Result<Reply, CallError> {
-    let reply: Reply = serde_json::from_slice(body)
+fn check(kind: &str, reply_kind: &str, found: &str, body: &[u8]) -> Result<ServerResponse, CallError> {
+    let reply: ServerResponse = serde_json::from_slice(body)
         .map_err(|error| CallError::Wrong(format!("{kind}: the {found} cannot be read: {error}")))?;
     if reply.result_code != 200 {
         let message = reply.message.as_deref().unwrap_or("no message");
@@ -213,7 +222,7 @@ fn check(kind: &str, reply_kind: &str, found: &str, body: &[u8]) -> Result<Reply
     Ok(reply)
 }
 
-fn view(reply: Reply, service: &str) -> Result<View, CallError> {
+fn view(reply: ServerResponse, service: &str) -> Result<ListedService, CallError> {
     match reply.service_info {
         Some(view) if view.name == service => Ok(view),
         Some(view) => Err(CallError::Wrong(format!("asked for {service}, got {}", view.name))),

@@ -18,8 +18,8 @@ use tonic::transport::Channel;
 
 use super::{
     envelope::{MESSAGE_LIMIT, open, payload},
-    message::{PushBody, PushHead, View},
-    tally::Tally,
+    message::{ListedService, PushBody, PushHead},
+    tally::CallCounters,
 };
 use crate::proto::{Payload, bi_request_stream_client::BiRequestStreamClient};
 
@@ -30,30 +30,30 @@ const ACK_DEADLINE: Duration = Duration::from_secs(5);
 const PUSHES: [&str; 2] = ["NotifySubscriberRequest", "ConfigChangeNotifyRequest"];
 
 /// Called for each push, on the task of the stream. Must not block.
-pub type OnPush = Arc<dyn Fn(Push) + Send + Sync>;
+pub type PushCallback = Arc<dyn Fn(ReceivedPush) + Send + Sync>;
 
 /// A push that is not parsed yet. The workload decides when to parse it.
 #[derive(Debug)]
-pub struct Push {
+pub struct ReceivedPush {
     pub arrived: Instant,
     /// The type of the request.
     pub kind: &'static str,
     pub(crate) body: Bytes,
 }
 
-impl Push {
-    pub fn view(&self) -> serde_json::Result<View> {
+impl ReceivedPush {
+    pub fn view(&self) -> serde_json::Result<ListedService> {
         serde_json::from_slice::<PushBody>(&self.body).map(|body| body.service_info)
     }
 }
 
 /// For clients without subscriptions.
-pub fn ignore_pushes() -> OnPush {
+pub fn ignore_pushes() -> PushCallback {
     Arc::new(|_| {})
 }
 
 /// Reads the stream until it ends or the client aborts this task.
-pub async fn listen(channel: Channel, tally: Arc<Tally>, on_push: OnPush) {
+pub async fn listen(channel: Channel, tally: Arc<CallCounters>, on_push: PushCallback) {
     let (acks, outgoing) = mpsc::channel(ACKS_WAITING);
     let version = env!("CARGO_PKG_VERSION");
     // Without an ability table the server sends no optional requests.
@@ -66,7 +66,7 @@ pub async fn listen(channel: Channel, tally: Arc<Tally>, on_push: OnPush) {
     let mut grpc = BiRequestStreamClient::new(channel).max_decoding_message_size(MESSAGE_LIMIT);
     // The Java server sends the response headers only with its first push, so this may wait for the whole life of the stream.
     // The health checks notice if the server is gone.
-    let mut incoming = match grpc.request_bi_stream(Outgoing(outgoing)).await {
+    let mut incoming = match grpc.request_bi_stream(AckStream(outgoing)).await {
         Ok(response) => response.into_inner(),
         Err(status) => {
             return tally.error(&format!("the server refused the stream: {:?}: {}", status.code(), status.message()));
@@ -88,8 +88,8 @@ pub async fn listen(channel: Channel, tally: Arc<Tally>, on_push: OnPush) {
 async fn receive(
     message: Payload,
     acks: &mpsc::Sender<Payload>,
-    tally: &Tally,
-    on_push: &OnPush,
+    tally: &CallCounters,
+    on_push: &PushCallback,
 ) -> Result<(), String> {
     let arrived = Instant::now();
     let size = message.encoded_len();
@@ -111,14 +111,14 @@ async fn receive(
     }
     if let Some(kind) = PUSHES.into_iter().find(|push| *push == kind) {
         tally.push(size);
-        on_push(Push { arrived, kind, body });
+        on_push(ReceivedPush { arrived, kind, body });
     }
     Ok(())
 }
 
-struct Outgoing(mpsc::Receiver<Payload>);
+struct AckStream(mpsc::Receiver<Payload>);
 
-impl futures_core::Stream for Outgoing {
+impl futures_core::Stream for AckStream {
     type Item = Payload;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Payload>> {

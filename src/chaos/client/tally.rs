@@ -25,7 +25,7 @@ pub enum CallError {
 }
 
 #[derive(Debug, Default)]
-pub struct Tally {
+pub struct CallCounters {
     errors: AtomicU64,
     wrong: AtomicU64,
     lost: AtomicU64,
@@ -40,14 +40,14 @@ pub struct Tally {
 
 /// The counters at one moment.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Counts {
+pub struct TrafficCounts {
     pub replies: u64,
     pub reply_bytes: u64,
     pub pushes: u64,
     pub push_bytes: u64,
 }
 
-impl Counts {
+impl TrafficCounts {
     pub fn since(self, earlier: Self) -> Self {
         Self {
             replies: self.replies - earlier.replies,
@@ -58,7 +58,7 @@ impl Counts {
     }
 }
 
-impl Tally {
+impl CallCounters {
     pub fn failure(&self, error: &CallError) {
         match error {
             CallError::Failed(text) => self.error(text),
@@ -95,8 +95,8 @@ impl Tally {
         self.push_bytes.fetch_add(bytes as u64, Relaxed);
     }
 
-    pub fn counts(&self) -> Counts {
-        Counts {
+    pub fn counts(&self) -> TrafficCounts {
+        TrafficCounts {
             replies: self.replies.load(Relaxed),
             reply_bytes: self.reply_bytes.load(Relaxed),
             pushes: self.pushes.load(Relaxed),

@@ -14,7 +14,7 @@ use tonic::transport::Endpoint;
 
 use super::{Injection, Injector, name};
 use crate::{
-    chaos::client::{Address, Client, envelope::payload, message::Instance, stream::ignore_pushes},
+    chaos::client::{NacosClient, ServerEndpoint, envelope::payload, message::ClientInstance, stream::ignore_pushes},
     proto::request_client::RequestClient,
     server::settings::{GRPC_OFFSET, PEER_OFFSET},
 };
@@ -48,12 +48,12 @@ impl Injector {
         for number in 0..STORM {
             let address = self.servers[node].clone();
             coming.spawn(async move {
-                let client = Client::connect(&address, Arc::default(), ignore_pushes()).await.ok()?;
-                let instance = Instance::new(50_000 + number, 80, 1);
+                let client = NacosClient::connect(&address, Arc::default(), ignore_pushes()).await.ok()?;
+                let instance = ClientInstance::new(50_000 + number, 80, 1);
                 client.register("chaos-storm", &instance).await.ok().map(|()| client)
             });
         }
-        let clients: Vec<Client> = coming.join_all().await.into_iter().flatten().collect();
+        let clients: Vec<NacosClient> = coming.join_all().await.into_iter().flatten().collect();
         let came = clients.len();
         sleep(STAY).await;
         let evidence = (came > 0).then(|| format!("{came} of {STORM} clients registered and disconnected at once"));
@@ -66,7 +66,7 @@ impl Injector {
         let Ok(relay) = relay(&self.servers[node], frozen.clone()).await else {
             return Ok(Injection { target: name(node), evidence: None });
         };
-        let Ok(client) = Client::connect(&relay, Arc::default(), ignore_pushes()).await else {
+        let Ok(client) = NacosClient::connect(&relay, Arc::default(), ignore_pushes()).await else {
             return Ok(Injection { target: name(node), evidence: None });
         };
         let mut watched = 0;
@@ -125,7 +125,7 @@ async fn say(address: &str, bytes: &[u8]) -> io::Result<()> {
 }
 
 /// Relays one connection to a node until the client closes it. Once `frozen` is cancelled, nothing is read from the node.
-async fn relay(node: &Address, frozen: CancellationToken) -> io::Result<Address> {
+async fn relay(node: &ServerEndpoint, frozen: CancellationToken) -> io::Result<ServerEndpoint> {
     let (mut from_node, mut to_node) = TcpStream::connect(node.uri.trim_start_matches("http://")).await?.into_split();
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let uri = format!("http://{}", listener.local_addr()?);
@@ -142,5 +142,5 @@ async fn relay(node: &Address, frozen: CancellationToken) -> io::Result<Address>
             () = responses => {}
         }
     });
-    Ok(Address { uri, timeout: PATIENCE, token: None })
+    Ok(ServerEndpoint { uri, timeout: PATIENCE, token: None })
 }

@@ -12,19 +12,19 @@ use std::{sync::Arc, time::Duration};
 use anyhow::Result;
 
 use super::{
-    fault::{Fault, FaultKind, LARGEST_JUMP},
-    journal::{Injected, Journal},
-    nodes::Nodes,
+    fault::{FaultKind, LARGEST_JUMP, TargetedFault},
+    journal::{InjectedFault, RunJournal},
+    nodes::ChaosCluster,
     shim::ShimFault,
 };
-use crate::chaos::{client::Address, random::Chance};
+use crate::chaos::{client::ServerEndpoint, random::SeededRng};
 
 /// Injects one fault after the other.
 pub struct Injector {
-    pub nodes: Arc<Nodes>,
-    pub journal: Arc<Journal>,
-    pub servers: Arc<Vec<Address>>,
-    pub chance: Chance,
+    pub nodes: Arc<ChaosCluster>,
+    pub journal: Arc<RunJournal>,
+    pub servers: Arc<Vec<ServerEndpoint>>,
+    pub chance: SeededRng,
 }
 
 /// The target of a fault, and evidence that it happened. Without evidence it did not happen.
@@ -35,7 +35,7 @@ struct Injection {
 
 impl Injector {
     /// Chooses where a fault happens. Any change to the numbers that are drawn here changes the faults of all seeds.
-    pub async fn draw(&mut self, kind: FaultKind) -> Result<Fault> {
+    pub async fn draw(&mut self, kind: FaultKind) -> Result<TargetedFault> {
         let node = match kind {
             FaultKind::KillFollower | FaultKind::SlowRestart => self.led(false).await?,
             FaultKind::KillLeader | FaultKind::CutOffLeader => self.led(true).await?,
@@ -51,18 +51,18 @@ impl Injector {
             FaultKind::Delay | FaultKind::Loss => 0,
             FaultKind::ConnectionStorm | FaultKind::SlowSubscriber | FaultKind::HostileClient => self.any_ready().await,
         };
-        Ok(Fault { kind, node, jump: 0 })
+        Ok(TargetedFault { kind, node, jump: 0 })
     }
 
-    async fn draw_jump(&mut self) -> Result<Fault> {
+    async fn draw_jump(&mut self) -> Result<TargetedFault> {
         // The leader is as likely as any other node.
         let node = if self.chance.below(2) == 0 { self.led(true).await? } else { self.any() };
         let seconds = 1 + self.chance.below(LARGEST_JUMP) as i64;
         let jump = if self.chance.below(2) == 0 { seconds } else { -seconds };
-        Ok(Fault { kind: FaultKind::ClockJump, node, jump })
+        Ok(TargetedFault { kind: FaultKind::ClockJump, node, jump })
     }
 
-    pub async fn inject(&mut self, fault: Fault) -> Result<()> {
+    pub async fn inject(&mut self, fault: TargetedFault) -> Result<()> {
         let from = self.journal.seconds();
         let done = self.do_it(fault).await;
         let until = self.journal.seconds();
@@ -70,11 +70,11 @@ impl Injector {
             Ok(met) => (met, Ok(())),
             Err(error) => (Injection { target: "?".into(), evidence: None }, Err(error)),
         };
-        self.journal.injected(Injected { fault, from, until, target: met.target, evidence: met.evidence });
+        self.journal.injected(InjectedFault { fault, from, until, target: met.target, evidence: met.evidence });
         result
     }
 
-    async fn do_it(&mut self, Fault { kind, node, jump }: Fault) -> Result<Injection> {
+    async fn do_it(&mut self, TargetedFault { kind, node, jump }: TargetedFault) -> Result<Injection> {
         match kind {
             FaultKind::KillFollower | FaultKind::KillLeader => self.kill(&[node], Duration::from_secs(1)).await,
             FaultKind::SlowRestart => self.kill(&[node], Duration::from_secs(12)).await,

@@ -20,14 +20,14 @@ const ENOSPC: c_int = 28;
 const WALL: c_int = 0;
 
 #[repr(C)]
-struct Page {
+struct FaultPage {
     what: AtomicI64,
     how: AtomicI64,
     times: AtomicU64,
 }
 
 #[repr(C)]
-pub struct Time {
+pub struct Timespec {
     seconds: i64,
     nanos: c_long,
 }
@@ -37,17 +37,17 @@ unsafe extern "C" {
     fn __errno_location() -> *mut c_int;
 }
 
-fn page() -> Option<&'static Page> {
+fn page() -> Option<&'static FaultPage> {
     use std::os::fd::AsRawFd;
     static PAGE: OnceLock<usize> = OnceLock::new();
     let at = *PAGE.get_or_init(|| {
         let path = std::env::var_os("CHAOS_PAGE").unwrap_or_default();
         let Ok(file) = std::fs::File::options().read(true).write(true).open(path) else { return 0 };
         // The page is mapped for reading and writing, and shared.
-        let at = unsafe { mmap(std::ptr::null_mut(), size_of::<Page>(), 3, 1, file.as_raw_fd(), 0) } as usize;
+        let at = unsafe { mmap(std::ptr::null_mut(), size_of::<FaultPage>(), 3, 1, file.as_raw_fd(), 0) } as usize;
         if at == usize::MAX { 0 } else { at }
     });
-    unsafe { (at as *const Page).as_ref() }
+    unsafe { (at as *const FaultPage).as_ref() }
 }
 
 /// Whether a call must fail for this file. Sets `errno` if so.
@@ -62,8 +62,8 @@ fn fails(what: i64, why: c_int, file: c_int) -> bool {
 }
 
 #[unsafe(no_mangle)]
-pub unsafe extern "C" fn clock_gettime(clock: c_int, time: *mut Time) -> c_int {
-    type Real = unsafe extern "C" fn(c_int, *mut Time) -> c_int;
+pub unsafe extern "C" fn clock_gettime(clock: c_int, time: *mut Timespec) -> c_int {
+    type Real = unsafe extern "C" fn(c_int, *mut Timespec) -> c_int;
     let result = unsafe { real!(c"clock_gettime", Real)(clock, time) };
     if clock == WALL
         && let Some(page) = page().filter(|page| page.what.load(Relaxed) == CLOCK)

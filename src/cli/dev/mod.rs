@@ -25,7 +25,7 @@ use crate::{
     runtime::terminal::{print, say},
     server::settings::{GRPC_OFFSET, PEER_OFFSET},
 };
-use node::{Node, NodeState};
+use node::{DevNode, DevNodeState};
 
 /// Distance between the main ports of two nodes.
 const PORT_STEP: u16 = 10;
@@ -47,8 +47,8 @@ pub(super) struct DevArgs {
 }
 
 /// All nodes, with the events that are awaited.
-struct Cluster {
-    nodes: Vec<Node>,
+struct DevCluster {
+    nodes: Vec<DevNode>,
     /// Completes for each process that ended, with the position of its node.
     ends: JoinSet<(usize, io::Result<ExitStatus>)>,
     /// Completes for each node that became ready or did not in time, with its position.
@@ -58,7 +58,7 @@ struct Cluster {
 pub(super) async fn run(args: DevArgs) -> anyhow::Result<ExitCode> {
     let ports = ports(args.port, args.nodes)?;
     let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
-    let mut cluster = Cluster::start(&args, &ports)?;
+    let mut cluster = DevCluster::start(&args, &ports)?;
     let lived = tokio::select! {
         () = cluster.watch() => false,
         _ = interrupt.recv() => true,
@@ -87,14 +87,14 @@ fn ports(first: u16, nodes: u16) -> anyhow::Result<Vec<u16>> {
     Ok(ports)
 }
 
-impl Cluster {
+impl DevCluster {
     fn start(args: &DevArgs, ports: &[u16]) -> anyhow::Result<Self> {
         let addresses: Vec<String> = ports.iter().map(|port| format!("{}:{port}", Ipv4Addr::LOCALHOST)).collect();
         let peers = addresses.join(",");
         let mut cluster = Self { nodes: Vec::new(), ends: JoinSet::new(), starts: JoinSet::new() };
         for (position, (address, port)) in addresses.into_iter().zip(ports).enumerate() {
             let data = args.data.join(format!("node{}", position + 1));
-            let (node, end) = Node::start(position + 1, &address, *port, &peers, data)?;
+            let (node, end) = DevNode::start(position + 1, &address, *port, &peers, data)?;
             cluster.starts.spawn(async move { (position, node::becomes_ready(&address).await) });
             cluster.ends.spawn(async move { (position, end.await) });
             cluster.nodes.push(node);
@@ -119,8 +119,8 @@ impl Cluster {
 
     fn started(&mut self, position: usize, ready: bool) {
         let node = &mut self.nodes[position];
-        if matches!(node.state, NodeState::Starting) {
-            node.state = if ready { NodeState::Ready } else { NodeState::Late };
+        if matches!(node.state, DevNodeState::Starting) {
+            node.state = if ready { DevNodeState::Ready } else { DevNodeState::Late };
             self.announce();
         }
     }
@@ -129,8 +129,8 @@ impl Cluster {
         let node = &mut self.nodes[position];
         let how = status.map_or_else(|error| error.to_string(), |status| status.to_string());
         say(format_args!("node {} ended: {how}", node.number));
-        let was_starting = matches!(node.state, NodeState::Starting);
-        node.state = NodeState::Ended(how);
+        let was_starting = matches!(node.state, DevNodeState::Starting);
+        node.state = DevNodeState::Ended(how);
         if was_starting {
             self.announce();
         }
@@ -138,7 +138,7 @@ impl Cluster {
 
     /// Prints the addresses, once every node has started or failed.
     fn announce(&self) {
-        if self.nodes.iter().any(|node| matches!(node.state, NodeState::Starting)) {
+        if self.nodes.iter().any(|node| matches!(node.state, DevNodeState::Starting)) {
             return;
         }
         let mut table = table(&["NODE", "ADDRESS", "STATE", "PID", "DATA"]);

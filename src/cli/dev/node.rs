@@ -27,7 +27,7 @@ const READY_POLL: Duration = Duration::from_millis(100);
 const LAST_WORDS: Duration = Duration::from_secs(1);
 
 /// The state of a node.
-pub(super) enum NodeState {
+pub(super) enum DevNodeState {
     Starting,
     Ready,
     /// Not ready within [`READY_TIMEOUT`].
@@ -36,29 +36,29 @@ pub(super) enum NodeState {
     Ended(String),
 }
 
-impl fmt::Display for NodeState {
+impl fmt::Display for DevNodeState {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            NodeState::Starting => out.write_str("starting"),
-            NodeState::Ready => out.write_str("ready"),
-            NodeState::Late => write!(out, "not ready in {READY_TIMEOUT:?}"),
-            NodeState::Ended(how) => write!(out, "ended: {how}"),
+            DevNodeState::Starting => out.write_str("starting"),
+            DevNodeState::Ready => out.write_str("ready"),
+            DevNodeState::Late => write!(out, "not ready in {READY_TIMEOUT:?}"),
+            DevNodeState::Ended(how) => write!(out, "ended: {how}"),
         }
     }
 }
 
 /// A node in its own process. It stops when its standard input is closed.
-pub(super) struct Node {
+pub(super) struct DevNode {
     /// Counts from 1.
     pub(super) number: usize,
     pub(super) address: String,
     pub(super) data: PathBuf,
     pub(super) pid: Option<u32>,
-    pub(super) state: NodeState,
+    pub(super) state: DevNodeState,
     input: Option<ChildStdin>,
 }
 
-impl Node {
+impl DevNode {
     /// Starts a node. The returned future completes when the process ends.
     pub(super) fn start(
         number: usize,
@@ -90,7 +90,7 @@ impl Node {
             }
             status
         };
-        let node = Self { number, address: address.to_owned(), data, pid, state: NodeState::Starting, input };
+        let node = Self { number, address: address.to_owned(), data, pid, state: DevNodeState::Starting, input };
         Ok((node, end))
     }
 

@@ -11,7 +11,7 @@ use std::{
 use roster::{
     chaos::{
         free_ports,
-        proxy::Links,
+        proxy::ProxyLinks,
         shim::{Shim, ShimFault},
     },
     server::settings::PEER_OFFSET,
@@ -204,10 +204,11 @@ impl Cluster {
     }
 
     /// Three nodes that reach each other only over links that can be cut.
-    pub async fn start_linked() -> (Self, Arc<Links>) {
-        let (data, links) = (tempfile::tempdir().expect("a directory"), Links::new(3));
+    pub async fn start_linked() -> (Self, Arc<ProxyLinks>) {
+        let (data, links) = (tempfile::tempdir().expect("a directory"), ProxyLinks::new(3));
         let ports = free_ports(3).expect("free ports");
-        let known: Vec<String> = (0..3).map(|number| format!("{}:{}", Links::host(number), ports[number])).collect();
+        let known: Vec<String> =
+            (0..3).map(|number| format!("{}:{}", ProxyLinks::host(number), ports[number])).collect();
         let mut nodes = Vec::new();
         for (number, port) in ports.into_iter().enumerate() {
             let peer_port = port + PEER_OFFSET;

@@ -17,7 +17,7 @@ use super::{
     requests::{Answer, Call, OVERRIDES, Request},
     trace::Trace,
 };
-use crate::chaos::linearizability::{Histories, Operation};
+use crate::chaos::linearizability::{Histories, RegisterOperation};
 
 /// Number of callers. Each makes one request at a time. With more of them the linearizability check takes much longer.
 pub(super) const CALLERS: u64 = 5;
@@ -78,9 +78,9 @@ impl Callers {
             sleep(Duration::from_millis(chance.within(1, PAUSE))).await;
             let key = registers().nth(chance.index(registers().count())).expect("one of them");
             let operation = match chance.below(10) {
-                0..=4 => Operation::Put(self.versions.fetch_add(1, Relaxed)),
-                5..=6 if key < OVERRIDES => Operation::Delete,
-                _ => Operation::Read(None),
+                0..=4 => RegisterOperation::Put(self.versions.fetch_add(1, Relaxed)),
+                5..=6 if key < OVERRIDES => RegisterOperation::Delete,
+                _ => RegisterOperation::Read(None),
             };
             let node = {
                 let machines = self.machines.lock();
@@ -92,9 +92,9 @@ impl Callers {
             self.histories.called(key, caller, operation);
             let asked = self.trace.now();
             let request = match operation {
-                Operation::Put(version) => Request::Put(key, version),
-                Operation::Delete => Request::Delete(key),
-                Operation::Read(_) => Request::Read(key),
+                RegisterOperation::Put(version) => Request::Put(key, version),
+                RegisterOperation::Delete => Request::Delete(key),
+                RegisterOperation::Read(_) => Request::Read(key),
             };
             let answer = match requests.try_send(Call { request, answer }) {
                 Ok(()) => answered.await.unwrap_or_else(|_| Answer::Unknown("the node ended".into())),
@@ -109,15 +109,17 @@ impl Callers {
     }
 
     /// Records an answer. Returns false if the outcome of the request is unknown.
-    fn record(&self, caller: usize, key: u16, operation: Operation, answer: &Answer, asked: Duration) -> bool {
+    fn record(&self, caller: usize, key: u16, operation: RegisterOperation, answer: &Answer, asked: Duration) -> bool {
         match (answer, operation) {
-            (Answer::Seen(seen), _) => self.histories.answered(key, caller, Operation::Read(*seen)),
+            (Answer::Seen(seen), _) => self.histories.answered(key, caller, RegisterOperation::Read(*seen)),
             (Answer::Done, _) => {
                 self.histories.answered(key, caller, operation);
                 self.done.lock().push((asked, self.trace.now()));
             }
             // "Nothing changed" is a promise, so such a write counts as never made. A failed read has no effect either.
-            (Answer::NotDone(_), _) | (Answer::Unknown(_), Operation::Read(_)) => self.histories.take_back(key, caller),
+            (Answer::NotDone(_), _) | (Answer::Unknown(_), RegisterOperation::Read(_)) => {
+                self.histories.take_back(key, caller)
+            }
             (Answer::Unknown(_), _) => {
                 self.unknown.fetch_add(1, Relaxed);
                 return false;
@@ -129,7 +131,7 @@ impl Callers {
     /// Records what a register contains at the end.
     pub(super) fn record_final(&self, key: u16, seen: Option<u64>) {
         let caller = self.histories.caller();
-        self.histories.called(key, caller, Operation::Read(None));
-        self.histories.answered(key, caller, Operation::Read(seen));
+        self.histories.called(key, caller, RegisterOperation::Read(None));
+        self.histories.answered(key, caller, RegisterOperation::Read(seen));
     }
 }
