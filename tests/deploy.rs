@@ -270,14 +270,12 @@ fn all_files_use_the_same_ports() {
         assert!(!proxy.contains(&cluster.to_string()), "{file} does not forward the cluster port");
         assert!(proxy.contains("/roster/v1/cluster") && proxy.contains("/ops/+raft"), "{file} protects the members");
     }
-    for file in ["deploy/kubernetes/services.yaml", "deploy/helm/roster/templates/services.yaml"] {
-        let services = text(file);
-        for (name, port) in [("http", main), ("grpc", grpc), ("cluster", cluster)] {
-            assert!(services.contains(&format!("name: {name}, port: {port}, targetPort: {name}")), "{file}: {name}");
-        }
-        let clients = services.split("---").nth(1).expect("the service of clients");
-        assert!(!clients.contains(&format!("port: {cluster}")), "{file}: the cluster port is not for clients");
+    let services = text("deploy/helm/roster/templates/services.yaml");
+    for (name, port) in [("http", main), ("grpc", grpc), ("cluster", cluster)] {
+        assert!(services.contains(&format!("name: {name}, port: {port}, targetPort: {name}")), "{name}");
     }
+    let clients = services.split("---").nth(1).expect("the service of clients");
+    assert!(!clients.contains(&format!("port: {cluster}")), "the cluster port is not for clients");
     let compose = text("deploy/compose/compose.yaml");
     let published = compose.lines().filter_map(|line| line.trim().strip_prefix("ports: "));
     for ports in published {
@@ -309,11 +307,11 @@ fn a_node_serves_every_path_that_the_files_use() {
 /// For a service with the name `roster`, Kubernetes would set ROSTER_PORT and other variables, which a node refuses.
 #[test]
 fn pods_get_no_service_variables_and_images_have_the_version_of_the_program() {
-    for file in ["deploy/kubernetes/statefulset.yaml", "deploy/helm/roster/templates/statefulset.yaml"] {
+    for file in ["deploy/kubernetes.yaml", "deploy/helm/roster/templates/statefulset.yaml"] {
         assert!(text(file).contains("enableServiceLinks: false"), "{file}");
     }
     let image = format!("roster:{}", env!("CARGO_PKG_VERSION"));
-    for file in ["deploy/kubernetes/statefulset.yaml", "deploy/compose/compose.yaml", "deploy/Dockerfile"] {
+    for file in ["deploy/kubernetes.yaml", "deploy/compose/compose.yaml", "deploy/Dockerfile"] {
         assert!(text(file).contains(&image), "{file} names {image}");
     }
     assert!(text("deploy/helm/roster/Chart.yaml").contains(concat!("appVersion: \"", env!("CARGO_PKG_VERSION"), "\"")));

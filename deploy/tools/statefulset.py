@@ -1,4 +1,4 @@
-"""Tests the StatefulSet of deploy/kubernetes on simulated machines, and does what Kubernetes would do with its pods.
+"""Tests the StatefulSet of deploy/kubernetes.yaml on simulated machines, and does what Kubernetes would do with its pods.
 
 A pod is a machine with a read-only root and a claim as its only disk. It has the command, user and environment of the manifest. Names
 are resolved with a shared hosts file. A pod is added to it when it starts, each time with a new address.
@@ -104,11 +104,12 @@ class StatefulSet:
 
     def __init__(self, network):
         self.network = network
-        manifest = yaml.safe_load((DEPLOY / "kubernetes/statefulset.yaml").read_text())
+        objects = {one["kind"]: one for one in yaml.safe_load_all((DEPLOY / "kubernetes.yaml").read_text())}
+        manifest = objects["StatefulSet"]
         self.replicas, self.spec = manifest["spec"]["replicas"], manifest["spec"]["template"]["spec"]
         self.container = self.spec["containers"][0]
         self.service = manifest["spec"]["serviceName"]
-        self.settings = yaml.safe_load((DEPLOY / "kubernetes/settings.yaml").read_text())["data"]["roster.toml"]
+        self.settings = objects["ConfigMap"]["data"]["roster.toml"]
         self.addresses, self.names = itertools.count(11), {}
         self.hosts = network.dir / "hosts"
         self.hosts.write_text("127.0.0.1 localhost\n")

@@ -1,14 +1,14 @@
-# With these defaults the chart creates the same objects as ../../kubernetes. A test compares the two.
+# ../../kubernetes.yaml is generated from these defaults. After a change, run `deploy/check --write`.
 
 # Number of nodes. Use an odd number. Additional nodes join by themselves. Before you reduce the number, let the last nodes
 # leave (docs/deploying.md).
 replicas: 3
-# Number of nodes that create the cluster together at the first start. Do not change it later.
-founders: 3
+# Number of nodes that bootstrap the cluster together at the first start. Do not change it later.
+initialMembers: 3
 
 image:
   repository: roster
-  # If empty, the version of the chart's program.
+  # If empty, the version of the chart's binary.
   tag: ""
   pullPolicy: IfNotPresent
 imagePullSecrets: []

@@ -1,4 +1,4 @@
-{{/* The name of all objects. With the release name roster it is the same as in the plain manifests. */}}
+{{/* The name of all objects. */}}
 {{- define "roster.name" -}}
 {{- .Release.Name | trunc 40 | trimSuffix "-" -}}
 {{- end -}}
@@ -15,10 +15,10 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- end -}}
 
-{{- define "roster.founders" -}}
+{{- define "roster.peers" -}}
 {{- $name := include "roster.name" . -}}
 {{- $all := list -}}
-{{- range $number := until (int .Values.founders) -}}
+{{- range $number := until (int .Values.initialMembers) -}}
 {{- $all = append $all (printf "%s-%d.%s-headless:8848" $name $number $name) -}}
 {{- end -}}
 {{- join "," $all -}}

@@ -1,4 +1,5 @@
 {{- if .Values.networkPolicy.enabled }}
+# Only nodes can reach the cluster port, if the network of the Kubernetes cluster supports policies.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

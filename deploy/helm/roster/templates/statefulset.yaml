@@ -94,8 +94,8 @@ spec:
               fieldPath: metadata.name
         - name: HEADLESS
           value: {{ include "roster.name" . }}-headless
-        - name: FOUNDERS
-          value: {{ include "roster.founders" . }}
+        - name: PEERS
+          value: {{ include "roster.peers" . }}
         - name: ROSTER_PEER_SECRET
           valueFrom:
             secretKeyRef:
@@ -107,13 +107,13 @@ spec:
             secretKeyRef:
               name: {{ .Values.secret | default (include "roster.name" .) }}
               key: admin-password
-        # The first pods create the cluster together, and later ones join it. The address of a node is the name of its pod,
+        # The first pods bootstrap the cluster together, and later ones join it. The address of a node is the name of its pod,
         # which never changes, although the IP address does.
         command: [/bin/sh, -ec]
         args:
         - |
           own=$POD_NAME.$HEADLESS:8848
-          case ",$FOUNDERS," in
+          case ",$PEERS," in
             *",$own,"*) with=--peers ;;
             *) with=--join ;;
           esac
@@ -121,7 +121,7 @@ spec:
             set -- --certificates /etc/roster-certificates
           fi
           exec roster server --config /etc/roster/roster.toml --host 0.0.0.0 --data /var/lib/roster/data \
-            --advertise "$own" "$with" "$FOUNDERS" "$@"
+            --advertise "$own" "$with" "$PEERS" "$@"
         ports:
         - {name: http, containerPort: 8848}
         - {name: grpc, containerPort: 9848}

@@ -1,3 +1,89 @@
+# Generated from helm/roster by `deploy/check --write`. Do not edit. The chart has the explanations.
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: roster
+  labels:
+    app.kubernetes.io/name: roster
+    app.kubernetes.io/instance: roster
+spec:
+  podSelector:
+    matchLabels:
+      app.kubernetes.io/name: roster
+      app.kubernetes.io/instance: roster
+  policyTypes: [Ingress]
+  ingress:
+  - ports:
+    - {protocol: TCP, port: http}
+    - {protocol: TCP, port: grpc}
+  - from:
+    - podSelector:
+        matchLabels:
+          app.kubernetes.io/name: roster
+          app.kubernetes.io/instance: roster
+    ports:
+    - {protocol: TCP, port: cluster}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: roster
+  labels:
+    app.kubernetes.io/name: roster
+    app.kubernetes.io/instance: roster
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: roster
+      app.kubernetes.io/instance: roster
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: roster
+  labels:
+    app.kubernetes.io/name: roster
+    app.kubernetes.io/instance: roster
+data:
+  roster.toml: |
+    log_format = "json"
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: roster-headless
+  labels:
+    app.kubernetes.io/name: roster
+    app.kubernetes.io/instance: roster
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector:
+    app.kubernetes.io/name: roster
+    app.kubernetes.io/instance: roster
+  ports:
+  - {name: http, port: 8848, targetPort: http}
+  - {name: grpc, port: 9848, targetPort: grpc}
+  - {name: cluster, port: 9849, targetPort: cluster}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: roster
+  labels:
+    app.kubernetes.io/name: roster
+    app.kubernetes.io/instance: roster
+spec:
+  type: ClusterIP
+  selector:
+    app.kubernetes.io/name: roster
+    app.kubernetes.io/instance: roster
+  ports:
+  - {name: http, port: 8848, targetPort: http}
+  - {name: grpc, port: 9848, targetPort: grpc}
+---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -8,12 +94,8 @@ metadata:
 spec:
   serviceName: roster-headless
   replicas: 3
-  # A new cluster needs all its nodes, so all pods start at once. Updates still go one pod at a time, beginning with the last.
   podManagementPolicy: Parallel
-  # A ready node may refuse lists of persistent instances for up to 5 s after its start. An update waits for that before the
-  # next pod.
   minReadySeconds: 10
-  # Claims are kept when pods or the StatefulSet are deleted. To delete a claim empties a node: see "Replace a dead node".
   persistentVolumeClaimRetentionPolicy:
     whenDeleted: Retain
     whenScaled: Retain
@@ -27,14 +109,12 @@ spec:
         app.kubernetes.io/name: roster
         app.kubernetes.io/instance: roster
       annotations:
-        prometheus.io/scrape: "true"
-        prometheus.io/port: "8848"
         prometheus.io/path: /metrics
+        prometheus.io/port: "8848"
+        prometheus.io/scrape: "true"
     spec:
-      # Otherwise Kubernetes sets ROSTER_PORT and others for a service called roster, and nodes refuse unknown settings.
       enableServiceLinks: false
       automountServiceAccountToken: false
-      # 5 s before the signal, and up to 10 s after it.
       terminationGracePeriodSeconds: 30
       securityContext:
         runAsNonRoot: true
@@ -46,7 +126,6 @@ spec:
           type: RuntimeDefault
       affinity:
         podAntiAffinity:
-          # If two of three nodes ran on one machine, its failure would end the majority.
           requiredDuringSchedulingIgnoredDuringExecution:
           - topologyKey: kubernetes.io/hostname
             labelSelector:
@@ -72,27 +151,23 @@ spec:
               fieldPath: metadata.name
         - name: HEADLESS
           value: roster-headless
-        - name: FOUNDERS
+        - name: PEERS
           value: roster-0.roster-headless:8848,roster-1.roster-headless:8848,roster-2.roster-headless:8848
-        # The pods wait until this secret exists; see docs/deploying.md.
         - name: ROSTER_PEER_SECRET
           valueFrom:
             secretKeyRef:
               name: roster
               key: peer-secret
-        # The password of the first admin, `nacos`. Commands in this container log in with it.
         - name: ROSTER_ADMIN_PASSWORD
           valueFrom:
             secretKeyRef:
               name: roster
               key: admin-password
-        # The first pods create the cluster together, and later ones join it. The address of a node is the name of its pod,
-        # which never changes, although the IP address does.
         command: [/bin/sh, -ec]
         args:
         - |
           own=$POD_NAME.$HEADLESS:8848
-          case ",$FOUNDERS," in
+          case ",$PEERS," in
             *",$own,"*) with=--peers ;;
             *) with=--join ;;
           esac
@@ -100,12 +175,11 @@ spec:
             set -- --certificates /etc/roster-certificates
           fi
           exec roster server --config /etc/roster/roster.toml --host 0.0.0.0 --data /var/lib/roster/data \
-            --advertise "$own" "$with" "$FOUNDERS" "$@"
+            --advertise "$own" "$with" "$PEERS" "$@"
         ports:
         - {name: http, containerPort: 8848}
         - {name: grpc, containerPort: 9848}
         - {name: cluster, containerPort: 9849}
-        # The ports open when the node has read its data. With a slow disk this may take a minute.
         startupProbe:
           httpGet:
             path: /v3/console/health/liveness
@@ -113,7 +187,6 @@ spec:
           periodSeconds: 2
           timeoutSeconds: 3
           failureThreshold: 60
-        # Does not depend on other nodes, so the failure of one node does not restart the others.
         livenessProbe:
           httpGet:
             path: /v3/console/health/liveness
@@ -121,7 +194,6 @@ spec:
           periodSeconds: 10
           timeoutSeconds: 5
           failureThreshold: 6
-        # Fails while the node loads what the others know, and while it stops. Needs no majority.
         readinessProbe:
           httpGet:
             path: /v3/console/health/readiness
@@ -132,17 +204,13 @@ spec:
         lifecycle:
           preStop:
             exec:
-              # Wait until no service sends new clients here. After the signal, the node hands over the leadership, tells the
-              # other nodes, and disconnects its clients.
               command: [sleep, "5"]
-        # An idle node needs 45 MiB, an instance 400 to 830 bytes, a connection 39 kB, and encoded lists up to 64 MiB. There is
-        # no CPU limit, because a throttled leader loses the leadership.
         resources:
+          limits:
+            memory: 1Gi
           requests:
             cpu: 250m
             memory: 256Mi
-          limits:
-            memory: 1Gi
         securityContext:
           allowPrivilegeEscalation: false
           readOnlyRootFilesystem: true
@@ -153,7 +221,6 @@ spec:
         - {name: settings, mountPath: /etc/roster, readOnly: true}
         - {name: certificates, mountPath: /etc/roster-certificates, readOnly: true}
       volumes:
-      # Nodes use TLS if this secret exists when they start; see docs/deploying.md.
       - name: certificates
         secret:
           secretName: roster-certificates
