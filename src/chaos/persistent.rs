@@ -207,7 +207,7 @@ fn target((kind, group, number): RegisterKey, operation: RegisterOperation) -> S
             query.append_pair("metadata", &format!(r#"{{"version":"{version}"}}"#));
         }
         (RegisterKind::Document, RegisterOperation::Put(version)) => {
-            drop(query.append_pair("content", &version.to_string()))
+            query.append_pair("content", &version.to_string());
         }
         (_, RegisterOperation::Read(_)) => drop(query.append_pair("consistency", "strong")),
         (_, RegisterOperation::Delete) => {}
