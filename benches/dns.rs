@@ -205,8 +205,8 @@ fn roster(program: &Path) -> Result<Server> {
     let (files, port) = (tempfile::tempdir()?, free_port()?);
     let mut command = Command::new(program);
     command.args(["server", "--port", &port.to_string(), "--dns", &(port + 1).to_string()]);
-    command.args(["--check-targets", "loopback"]);
-    command.args(["--dns-questions-per-ip", "0", "--data"]).arg(files.path().join("data"));
+    command.args(["--probe-targets", "loopback"]);
+    command.args(["--dns-queries-per-ip", "0", "--data"]).arg(files.path().join("data"));
     let server = Server::start(ROSTER, command, port + 1, files)?.context("there is no roster binary")?;
     let end = Instant::now() + DEADLINE;
     for n in 1..=INSTANCES {

@@ -1,7 +1,7 @@
 //! Measures the Raft group without HTTP and without processes.
 //!
 //! Three nodes run in this process, each with its own store and cluster port. The benchmark gives them proposals directly
-//! (`Agreement::propose`). It then writes the same commands to bare openraft with the same log (`raft/bare.rs`). Before each size
+//! (`Consensus::propose`). It then writes the same commands to bare openraft with the same log (`raft/bare.rs`). Before each size
 //! it measures `fdatasync` on the same disk. The benchmark never fails because of a number. `roster bench persist` measures the
 //! same with real nodes.
 //!
@@ -26,7 +26,7 @@ use comfy_table::{CellAlignment, Table, presets};
 use hdrhistogram::Histogram;
 use roster::{
     bench::{DiskSpeed, PersistLoad},
-    cluster::raft::{Agreement, Group, RaftSettings},
+    cluster::raft::{Consensus, Group, RaftSettings},
     model::{Instance, PersistentOperation, Proposal, ServiceKey},
 };
 use tokio::task::JoinSet;

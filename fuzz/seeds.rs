@@ -21,11 +21,11 @@ fn main() -> io::Result<()> {
             fs::write(corpus.join("body").join(format!("sample-{kind}-{place}")), bytes)?;
         }
     }
-    for (place, ack) in check::DATAGRAM_ACKS.iter().enumerate() {
+    for (place, ack) in check::UDP_ACKS.iter().enumerate() {
         fs::write(corpus.join("ack").join(format!("sample-{place}")), ack)?;
     }
-    for (place, question) in dns::samples().iter().enumerate() {
-        fs::write(corpus.join("dns").join(format!("sample-{place}")), question)?;
+    for (place, query) in dns::samples().iter().enumerate() {
+        fs::write(corpus.join("dns").join(format!("sample-{place}")), query)?;
     }
     for (place, request) in xds::samples().iter().enumerate() {
         fs::write(corpus.join("xds").join(format!("sample-{place}")), request)?;

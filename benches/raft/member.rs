@@ -79,7 +79,7 @@ impl Members {
             ..peer::PeerSettings::default()
         };
         let peers = Peers::new(runtime.clone(), &settings)?;
-        let bootstrap = Bootstrap { dir: data.raft(), seeds: all, founds: true };
+        let bootstrap = Bootstrap { dir: data.raft(), seeds: all, is_initial_member: true };
         let group = Group::new(
             runtime.clone(),
             peers.clone(),

@@ -59,7 +59,7 @@ groups:
       summary: "the certificate of {{ $labels.instance }} for {{ $labels.users }} expires in {{ $value | humanizeDuration }}"
       description: After that clients with TLS or other nodes cannot connect. Renew its files; the node needs no restart.
 
-- name: roster-agreement
+- name: roster-consensus
   rules:
   - alert: RosterNoLeader
     expr: sum by (job) (roster_raft_leader) == 0
@@ -172,7 +172,7 @@ groups:
     expr: increase(roster_removals_held_back_total[5m]) > 0
     labels: {severity: warning}
     annotations:
-      summary: "{{ $labels.instance }} delays expiries because of removal_brake"
+      summary: "{{ $labels.instance }} delays expiries because of self_preservation"
       description: Many instances of a service are silent. They are removed within 3 min unless they send heartbeats again.
   - alert: RosterSyncBehind
     expr: >-

@@ -1,4 +1,4 @@
-//! Any bytes as a DNS question.
+//! Any bytes as a DNS query.
 #![no_main]
 
 use std::cell::RefCell;

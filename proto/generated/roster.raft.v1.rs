@@ -9,9 +9,9 @@ pub struct StatusAnswer {
     /// Whether the node has ever voted or written a log entry. If so, there is a group.
     #[prost(bool, tag = "2")]
     pub has_data: bool,
-    /// Main addresses of the nodes that found a group together, the called one included, sorted. Empty if it joins a group.
+    /// Main addresses of the nodes that bootstrap a group together, the called one included, sorted. Empty if it joins a group.
     #[prost(string, repeated, tag = "3")]
-    pub founders: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    pub initial_members: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Main address of the leader. Empty if the node knows none.
     #[prost(string, tag = "4")]
     pub leader: ::prost::alloc::string::String,
@@ -27,7 +27,7 @@ pub struct StatusAnswer {
 /// Which member of which group a node is.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Identity {
-    /// Id of the group: 128 random bits, drawn when the group was founded.
+    /// Id of the group: 128 random bits, drawn when the group was bootstrapped.
     #[prost(message, optional, tag = "1")]
     pub group: ::core::option::Option<super::super::peer::v1::Node>,
     /// Id of the member. No other node ever gets it.
@@ -279,7 +279,7 @@ pub struct ProposeResult {
 /// Nested message and enum types in `ProposeResult`.
 pub mod propose_result {
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-    pub struct Agreed {
+    pub struct Committed {
         /// As `wire/raft.rs` encodes it.
         #[prost(bytes = "bytes", tag = "1")]
         pub outcome: ::prost::bytes::Bytes,
@@ -290,7 +290,7 @@ pub mod propose_result {
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Result {
         #[prost(message, tag = "1")]
-        Agreed(Agreed),
+        Committed(Committed),
         /// The called node does not lead. Nothing was proposed.
         #[prost(message, tag = "2")]
         NotLeader(super::NotLeader),

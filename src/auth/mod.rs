@@ -37,7 +37,7 @@ use crate::{
         permission_check::Identity,
         revocation::UdpSubscriptions,
     },
-    cluster::raft::{Agreement, GroupError, PROPOSALS},
+    cluster::raft::{Consensus, GroupError, PROPOSALS},
     engine::{
         acl::{AccessRules, OperationId, Session, Target},
         node::NodeError,
@@ -129,7 +129,7 @@ const NO_TOKEN: &str = "AUTH_DISABLED";
 pub struct Authorizer {
     mode: AuthMode,
     runtime: Arc<Runtime>,
-    group: Arc<dyn Agreement>,
+    group: Arc<dyn Consensus>,
     passwords: Passwords,
     tokens: VerifiedTokens,
     refusals: Refusals,
@@ -167,7 +167,7 @@ impl Authorizer {
     pub fn new(
         mode: AuthMode,
         runtime: Arc<Runtime>,
-        group: Arc<dyn Agreement>,
+        group: Arc<dyn Consensus>,
         data: &Path,
     ) -> Result<Self, getrandom::Error> {
         let passwords = Passwords::new(&Self::draw_key()?);
@@ -244,7 +244,7 @@ impl Authorizer {
     /// Records that a request lacks a permission. Returns the error if permissions are needed.
     fn refuse(&self, error: AuthError, operation: OperationId, target: &Target, from: IpAddr) -> Result<(), AuthError> {
         if self.mode == AuthMode::On {
-            self.runtime.reader().agreed_access()?;
+            self.runtime.reader().committed_access()?;
         }
         self.refusals.note(self.runtime.clock().now(), &error, operation, target, from);
         if self.mode == AuthMode::On { Err(error) } else { Ok(()) }

@@ -192,7 +192,7 @@ impl Principal {
         Requester { address: self.address, user: self.user() }
     }
 
-    /// The sender as the author of a document that changes now.
+    /// The sender as the author of a config that changes now.
     pub fn author(&self) -> ChangedBy {
         ChangedBy::new(self.authorizer.runtime.clock().now().wall, self.user(), self.address)
     }

@@ -100,7 +100,7 @@ impl Authorizer {
 
     /// Whether the client has something that it may not have any more, or lacks something that it may have now.
     fn is_outdated(&self, rules: &AccessRules, connection: &Connection, login: &ConnectionLogin, user: &str) -> bool {
-        // SDKs have a separate connection for documents. They say what they listen to only every few minutes, or after a reconnect.
+        // SDKs have a separate connection for configs. They say what they listen to only every few minutes, or after a reconnect.
         if login.listens {
             return true;
         }

@@ -1,7 +1,7 @@
-//! `roster bench document`: changes a document and an instance in turn, and measures when each client is told.
+//! `roster bench config`: changes a config and an instance in turn, and measures when each client is told.
 //!
-//! Each client subscribes to the service and listens to the document. The list of the service has about as many bytes as the
-//! document. The time begins when the publisher gets its response. The report also has the memory of the documents and their
+//! Each client subscribes to the service and listens to the config. The list of the service has about as many bytes as the
+//! config. The time begins when the publisher gets its response. The report also has the memory of the configs and their
 //! listeners, if the process id of the server is given.
 
 use std::{
@@ -28,16 +28,16 @@ const HOST_BYTES: usize = 320;
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct ConfigWorkload {
-    /// Number of connections that subscribe to the service and listen to the document
+    /// Number of connections that subscribe to the service and listen to the config
     #[arg(long, default_value_t = 1_000)]
     listeners: usize,
-    /// Number of documents that each connection listens to
+    /// Number of configs that each connection listens to
     #[arg(long, default_value_t = 5)]
     listened: usize,
-    /// Number of documents
+    /// Number of configs
     #[arg(long, default_value_t = 10_000)]
-    documents: usize,
-    /// Bytes of one document
+    configs: usize,
+    /// Bytes of one config
     #[arg(long, default_value_t = 2_048)]
     bytes: usize,
     /// Number of changes of each kind, one after the other
@@ -59,19 +59,16 @@ impl ConfigWorkload {
     }
 }
 
-/// Returns one run for the changes of the service, and one for those of the document.
+/// Returns one run for the changes of the service, and one for those of the config.
 pub async fn run(session: &BenchSession, args: &ConfigWorkload) -> Result<Vec<RunResult>> {
-    ensure!(
-        args.listeners > 0 && args.documents >= args.listened && args.listened > 0,
-        "there is nothing to listen to"
-    );
+    ensure!(args.listeners > 0 && args.configs >= args.listened && args.listened > 0, "there is nothing to listen to");
     let publisher = session.connect(ignore_pushes()).await?;
     let inbox = Arc::new(Inbox::default());
     let clients = session.connect_all(args.listeners, |number| inbox.push_handler(number)).await?;
     let memory = session.meter()?;
-    session.phase("documents", args.documents as u64);
-    for number in 0..args.documents {
-        publisher.publish_document(&session.service(number), &args.text(0)).await?;
+    session.phase("configs", args.configs as u64);
+    for number in 0..args.configs {
+        publisher.publish_config(&session.service(number), &args.text(0)).await?;
         session.progress.inc(1);
     }
     let service = session.service(0);
@@ -93,25 +90,25 @@ pub async fn run(session: &BenchSession, args: &ConfigWorkload) -> Result<Vec<Ru
             if kind == 0 {
                 publisher.register(&service, &ClientInstance::new(0, 8080, round)).await?;
             } else {
-                publisher.publish_document(&service, &args.text(round)).await?;
+                publisher.publish_config(&service, &args.text(round)).await?;
             }
             told(session, args, &inbox, kind == 1, times).await;
         }
         session.progress.inc(1);
     }
     let usage = meter.read();
-    for (name, times) in ["service", "document"].into_iter().zip(&times) {
+    for (name, times) in ["service", "config"].into_iter().zip(&times) {
         let run = RunResult::new(&session.target.name, args.rounds, &usage, &session.tally);
         runs.push(run.with_latencies(times).headed(name.to_owned()));
     }
     if let (Some(before), Some(after)) = (memory.resident_before, memory.resident_after) {
-        runs[1].count("documents_and_listeners_rss_bytes", after.saturating_sub(before));
+        runs[1].count("configs_and_listeners_rss_bytes", after.saturating_sub(before));
     }
     session.progress.finish_and_clear();
     Ok(runs)
 }
 
-/// Subscribes each client to the service, and has it listen to some documents.
+/// Subscribes each client to the service, and has it listen to some configs.
 async fn listen(
     session: &BenchSession,
     args: &ConfigWorkload,
@@ -120,12 +117,12 @@ async fn listen(
 ) -> Result<Vec<NacosClient>> {
     let mut tasks = JoinSet::new();
     for (number, client) in clients.into_iter().enumerate() {
-        let others = (1..args.listened).map(|other| 1 + (number * args.listened + other) % (args.documents - 1).max(1));
-        let documents: Vec<String> = [0].into_iter().chain(others).map(|number| session.service(number)).collect();
+        let others = (1..args.listened).map(|other| 1 + (number * args.listened + other) % (args.configs - 1).max(1));
+        let configs: Vec<String> = [0].into_iter().chain(others).map(|number| session.service(number)).collect();
         let service = service.to_owned();
         tasks.spawn(async move {
             client.subscribe(&service).await?;
-            client.listen(&documents).await?;
+            client.listen(&configs).await?;
             Ok::<_, anyhow::Error>(client)
         });
     }
@@ -133,7 +130,7 @@ async fn listen(
 }
 
 /// Waits until all clients are told of the last change, and records how long it took.
-async fn told(session: &BenchSession, args: &ConfigWorkload, inbox: &Inbox, of_document: bool, times: &mut Latencies) {
+async fn told(session: &BenchSession, args: &ConfigWorkload, inbox: &Inbox, of_config: bool, times: &mut Latencies) {
     let replied = Instant::now();
     let until = time::Instant::from_std(replied + args.wait);
     let mut heard = vec![false; args.listeners];
@@ -144,7 +141,7 @@ async fn told(session: &BenchSession, args: &ConfigWorkload, inbox: &Inbox, of_d
             break;
         }
         for (client, ReceivedPush { arrived, kind, .. }) in pushes {
-            if (kind == "ConfigChangeNotifyRequest") == of_document && !std::mem::replace(&mut heard[client], true) {
+            if (kind == "ConfigChangeNotifyRequest") == of_config && !std::mem::replace(&mut heard[client], true) {
                 record(times, arrived.saturating_duration_since(replied));
                 missing -= 1;
             }

@@ -89,12 +89,12 @@ enum Workload {
     Push(push::PushWorkload),
     /// Change an instance on the first node of --servers and measure when subscribers on the other nodes get the push
     Convergence(convergence::ConvergenceWorkload),
-    /// Change a document and an instance, and compare when clients are told of each
-    Document(config::ConfigWorkload),
+    /// Change a config and an instance, and compare when clients are told of each
+    Config(config::ConfigWorkload),
     /// Compare xDS streams with Nacos subscribers on temporary nodes: when they are told of a new instance, and their memory
     Xds(xds::XdsWorkload),
     /// Compare the CPU time of a health check by a temporary node with that of a bare loop that only connects
-    Check(probe::ProbeWorkload),
+    Probe(probe::ProbeWorkload),
     /// Compare the CPU time of registrations on temporary nodes with and without the flight recorder
     Recorder(recorder::RecorderWorkload),
     /// Write persistent instances through all nodes of --servers, or of a temporary cluster, and compare with the speed of
@@ -120,9 +120,9 @@ impl Workload {
             Self::Beat(_) => "beat",
             Self::Push(_) => "push",
             Self::Convergence(_) => "convergence",
-            Self::Document(_) => "document",
+            Self::Config(_) => "config",
             Self::Xds(_) => "xds",
-            Self::Check(_) => "check",
+            Self::Probe(_) => "probe",
             Self::Recorder(_) => "recorder",
             Self::Persist(_) => "persist",
             Self::Churn(_) => "churn",
@@ -135,9 +135,9 @@ impl Workload {
     /// Runs the workload. Some workloads have several runs, each of another size.
     async fn run(&self, session: &BenchSession) -> Result<Vec<RunResult>> {
         let run = match self {
-            Self::Document(args) => return config::run(session, args).await,
+            Self::Config(args) => return config::run(session, args).await,
             Self::Xds(args) => return xds::run(session, args).await,
-            Self::Check(args) => return probe::run(session, args).await,
+            Self::Probe(args) => return probe::run(session, args).await,
             Self::Recorder(args) => return recorder::run(session, args).await,
             Self::Persist(args) => return persist::run(session, args).await,
             Self::Scale(args) => return scale::run(session, args).await,
@@ -172,9 +172,9 @@ pub async fn run(mut args: BenchArgs) -> Result<ExitCode> {
         args.workload,
         Workload::Storm(_)
             | Workload::Scale(_)
-            | Workload::Document(_)
+            | Workload::Config(_)
             | Workload::Xds(_)
-            | Workload::Check(_)
+            | Workload::Probe(_)
             | Workload::Recorder(_)
     );
     ensure!(

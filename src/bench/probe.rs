@@ -1,4 +1,4 @@
-//! `roster bench check`: compares the CPU time of a health check with that of a bare loop that only connects.
+//! `roster bench probe`: compares the CPU time of a health check with that of a bare loop that only connects.
 //!
 //! A temporary node checks instances by TCP. Their addresses are in 127.0.0.0/8, which all lead to one listener. The listener is a
 //! process of its own, so that accepting costs neither side anything. Then this process connects to the same addresses, one after
@@ -69,7 +69,7 @@ struct ListenerProcess(Child);
 impl ListenerProcess {
     async fn start(port: u16) -> Result<Self> {
         let mut command = Command::new(std::env::current_exe().context("cannot find the file of this program")?);
-        command.args(["bench", "check", "--accept-on", &port.to_string()]);
+        command.args(["bench", "probe", "--accept-on", &port.to_string()]);
         let started = Self(command.stdin(Stdio::piped()).stdout(Stdio::null()).spawn()?);
         let listens = async {
             while TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await.is_err() {
@@ -128,7 +128,7 @@ async fn check(session: &BenchSession, args: &ProbeWorkload, port: u16) -> Resul
     let (usage, after) = (meter.read(), ProbeCounts::read(&mut caller).await?);
     let checks = after.passed - before.passed;
     let mut run = RunResult::new(&own.target.name, checks, &usage, &own.tally).headed("Roster".to_owned());
-    run.figure("cpu_us_per_check", per(usage.cpu.unwrap_or_default().as_secs_f64() * 1e6, checks as f64));
+    run.figure("cpu_us_per_probe", per(usage.cpu.unwrap_or_default().as_secs_f64() * 1e6, checks as f64));
     run.count("other_results", after.other - before.other);
     Ok((checks, own.finish(run)))
 }
@@ -142,7 +142,7 @@ async fn connect(session: &BenchSession, args: &ProbeWorkload, port: u16, checks
     }
     let usage = meter.read();
     let mut run = RunResult::new("bare loop", checks, &usage, &session.tally).headed("bare loop".to_owned());
-    run.figure("cpu_us_per_check", per(usage.own_cpu.unwrap_or_default().as_secs_f64() * 1e6, checks as f64));
+    run.figure("cpu_us_per_probe", per(usage.own_cpu.unwrap_or_default().as_secs_f64() * 1e6, checks as f64));
     Ok(session.finish(run))
 }
 
@@ -163,7 +163,7 @@ impl ProbeCounts {
         let page = caller.call(message::metrics()).await?;
         let page = std::str::from_utf8(&page)?;
         let mut checks = Self { passed: 0, other: 0 };
-        for line in page.lines().filter(|line| line.starts_with("roster_checks_total{")) {
+        for line in page.lines().filter(|line| line.starts_with("roster_probes_total{")) {
             let count: u64 = line.rsplit(' ').next().context("a value")?.parse()?;
             let of = if line.contains("\"passed\"") { &mut checks.passed } else { &mut checks.other };
             *of += count;

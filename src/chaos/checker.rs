@@ -112,7 +112,7 @@ async fn one_state(nodes: &ChaosCluster) -> Option<String> {
     (seen.len() > 1).then(|| format!("nodes hold different states: {seen:?}"))
 }
 
-/// Checks the histories of persistent instances and documents. Returns the number of operations.
+/// Checks the histories of persistent instances and configs. Returns the number of operations.
 pub async fn histories(callers: Arc<PersistentWorkload>, nodes: &ChaosCluster, journal: &RunJournal) -> Result<usize> {
     for node in &nodes.all {
         callers.read_all(&node.main).await?;

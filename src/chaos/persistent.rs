@@ -1,4 +1,4 @@
-//! Callers that write and read persistent instances and documents over HTTP at random nodes, and record all calls and answers.
+//! Callers that write and read persistent instances and configs over HTTP at random nodes, and record all calls and answers.
 
 use std::{
     sync::{
@@ -36,14 +36,14 @@ const AGAIN: Duration = Duration::from_millis(250);
 /// Nodes check the health of persistent instances, so they connect to this address. It must be on this machine.
 const IP: &str = "127.0.2.1";
 
-/// What is written: an instance, with its port, or a document.
+/// What is written: an instance, with its port, or a config.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RegisterKind {
     Instance,
-    Document,
+    Config,
 }
 
-/// An instance or a document: its kind, the number of its service or group, and its own number.
+/// An instance or a config: its kind, the number of its service or group, and its own number.
 type RegisterKey = (RegisterKind, usize, u16);
 
 /// The outcome of a call.
@@ -71,7 +71,7 @@ impl PersistentWorkload {
         let mut caller = self.histories.caller();
         while !quiet.is_cancelled() {
             let era = (self.journal.elapsed().as_secs() / ERA.as_secs()) as usize;
-            let kind = if chance.below(3) == 0 { RegisterKind::Document } else { RegisterKind::Instance };
+            let kind = if chance.below(3) == 0 { RegisterKind::Config } else { RegisterKind::Instance };
             let key = (kind, era, 1 + chance.below(INSTANCES) as u16);
             let node = &self.nodes[chance.below(self.nodes.len())];
             let outcome = match chance.below(10) {
@@ -114,7 +114,7 @@ impl PersistentWorkload {
         self.histories.called(key, caller, RegisterOperation::Read(None));
         let seen = match key {
             (RegisterKind::Instance, service, port) => self.list(node, service).await.map(|view| version(&view, port)),
-            (RegisterKind::Document, ..) => self.document(node, key).await,
+            (RegisterKind::Config, ..) => self.config(node, key).await,
         };
         match seen {
             Ok(version) => {
@@ -126,8 +126,8 @@ impl PersistentWorkload {
         }
     }
 
-    /// Reads the version of a document with a strong read.
-    async fn document(&self, node: &str, key: RegisterKey) -> Result<Option<u64>> {
+    /// Reads the version of a config with a strong read.
+    async fn config(&self, node: &str, key: RegisterKey) -> Result<Option<u64>> {
         let target = target(key, RegisterOperation::Read(None));
         match self.http.call(Method::GET, node, &target, Bytes::new()).await? {
             (404, _) => Ok(None),
@@ -153,8 +153,8 @@ impl PersistentWorkload {
         let mut last: Option<(usize, ListedService)> = None;
         for key @ (kind, number, port) in self.histories.keys() {
             self.histories.called(key, caller, RegisterOperation::Read(None));
-            let seen = if kind == RegisterKind::Document {
-                patiently(async || self.document(node, key).await).await
+            let seen = if kind == RegisterKind::Config {
+                patiently(async || self.config(node, key).await).await
             } else {
                 let view = match last.take() {
                     Some((known, view)) if known == number => Ok(view),
@@ -197,7 +197,7 @@ fn target((kind, group, number): RegisterKey, operation: RegisterOperation) -> S
             query.append_pair("port", &number.to_string()).append_pair("ephemeral", "false");
             "/nacos/v2/ns/instance"
         }
-        RegisterKind::Document => {
+        RegisterKind::Config => {
             query.append_pair("group", &service(group)).append_pair("dataId", &number.to_string());
             "/nacos/v2/cs/config"
         }
@@ -206,7 +206,7 @@ fn target((kind, group, number): RegisterKey, operation: RegisterOperation) -> S
         (RegisterKind::Instance, RegisterOperation::Put(version)) => {
             query.append_pair("metadata", &format!(r#"{{"version":"{version}"}}"#));
         }
-        (RegisterKind::Document, RegisterOperation::Put(version)) => {
+        (RegisterKind::Config, RegisterOperation::Put(version)) => {
             query.append_pair("content", &version.to_string());
         }
         (_, RegisterOperation::Read(_)) => drop(query.append_pair("consistency", "strong")),

@@ -17,9 +17,9 @@ pub(super) struct AuditArgs {
     /// Only changes of services whose name begins with this text.
     #[arg(long, default_value = "")]
     service: String,
-    /// Only changes of documents whose name begins with this text.
+    /// Only changes of configs whose name begins with this text.
     #[arg(long, default_value = "", conflicts_with = "service")]
-    document: String,
+    data_id: String,
     /// Only changes by this user.
     #[arg(long, default_value = "")]
     user: String,
@@ -38,9 +38,9 @@ pub(super) struct AuditArgs {
 
 pub(super) async fn run(args: AuditArgs) -> anyhow::Result<ExitCode> {
     let within = args.since.as_millis().to_string();
-    let of = match (args.service.as_str(), args.document.as_str()) {
+    let of = match (args.service.as_str(), args.data_id.as_str()) {
         ("", "") => String::new(),
-        ("", document) => format!("config/{document}"),
+        ("", data_id) => format!("config/{data_id}"),
         (service, _) => format!("naming/{service}"),
     };
     let limit = args.limit.to_string();

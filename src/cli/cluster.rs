@@ -218,7 +218,7 @@ fn shown(cluster: &Value) -> String {
             ago(&member["heard"]),
             member["owns"].to_string(),
             member["behind"].to_string(),
-            ago(&member["agreed"]),
+            ago(&member["verified"]),
             ago(&member["hasAll"]),
             flag("skewed", "differs", "ok"),
         ]);
@@ -255,7 +255,7 @@ mod tests {
         let cluster = json!({
             "node": {"id": "a", "since": 7, "address": "n1:1", "phase": "serving"},
             "members": [{"address": "n2:1", "id": null, "state": "down", "phase": "loading", "skewed": true, "linked": false,
-                "heard": 2_140, "owns": 3, "behind": 2, "agreed": 120_500, "hasAll": null}],
+                "heard": 2_140, "owns": 3, "behind": 2, "verified": 120_500, "hasAll": null}],
         });
         let shown = shown(&cluster);
         let rows: Vec<String> =

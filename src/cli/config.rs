@@ -1,4 +1,4 @@
-//! The command `roster document`.
+//! The command `roster config`.
 
 use std::{
     io::{Read, Write},
@@ -17,65 +17,65 @@ use crate::{
 };
 
 #[derive(Subcommand)]
-pub(super) enum DocumentCommand {
-    /// Print the text of a document.
+pub(super) enum ConfigCommand {
+    /// Print the content of a config.
     Get {
         #[command(flatten)]
-        name: DocumentName,
-        /// Print the version with this revision. `roster document history` lists them.
+        name: ConfigName,
+        /// Print the version with this revision. `roster config history` lists them.
         #[arg(long)]
         revision: Option<u64>,
         #[command(flatten)]
         target: ApiArgs,
     },
-    /// Create a document, or replace its text.
+    /// Create a config, or replace its content.
     Set {
         #[command(flatten)]
-        name: DocumentName,
+        name: ConfigName,
         /// File with the text; - for the standard input.
         file: PathBuf,
-        /// Format of the text, such as yaml [default: the ending of the document's name]
+        /// Format of the text, such as yaml [default: the ending of the config's name]
         #[arg(long)]
         format: Option<String>,
-        /// Change the document only if it has this MD5, or does not exist.
+        /// Change the config only if it has this MD5, or does not exist.
         #[arg(long, value_name = "MD5")]
         expected: Option<String>,
         #[command(flatten)]
         target: ApiArgs,
     },
-    /// Remove a document. Its versions stay, and `roster document restore` brings it back.
+    /// Remove a config. Its versions stay, and `roster config restore` brings it back.
     Remove {
         #[command(flatten)]
-        name: DocumentName,
+        name: ConfigName,
         #[command(flatten)]
         target: ApiArgs,
     },
-    /// List the documents of a namespace.
+    /// List the configs of a namespace.
     List {
-        /// List only documents with this name; * stands for any text.
+        /// List only configs with this name; * stands for any text.
         #[arg(default_value = "")]
-        document: String,
-        /// List only documents of this group; * stands for any text.
+        data_id: String,
+        /// List only configs of this group; * stands for any text.
         #[arg(long, default_value = "")]
         group: String,
-        /// Namespace of the documents.
+        /// Namespace of the configs.
         #[arg(long, default_value = crate::model::DEFAULT_NAMESPACE)]
         namespace: String,
         #[command(flatten)]
         target: ApiArgs,
     },
-    /// List the versions of a document, the newest first.
+    /// List the versions of a config, the newest first.
     History {
         #[command(flatten)]
-        name: DocumentName,
+        name: ConfigName,
         #[command(flatten)]
         target: ApiArgs,
     },
-    /// Give a document the text of an earlier version.
+    /// Give a config the text of an earlier version.
     Restore {
         #[command(flatten)]
-        name: DocumentName,
-        /// Revision of the version. `roster document history` lists them.
+        name: ConfigName,
+        /// Revision of the version. `roster config history` lists them.
         #[arg(long)]
         revision: u64,
         #[command(flatten)]
@@ -83,81 +83,81 @@ pub(super) enum DocumentCommand {
     },
 }
 
-/// Names one document.
+/// Names one config.
 #[derive(Args)]
-pub(super) struct DocumentName {
-    /// Name of the document (Nacos dataId).
-    document: String,
-    /// Namespace of the document.
+pub(super) struct ConfigName {
+    /// Name of the config (Nacos dataId).
+    data_id: String,
+    /// Namespace of the config.
     #[arg(long, default_value = crate::model::DEFAULT_NAMESPACE)]
     namespace: String,
-    /// Group of the document.
+    /// Group of the config.
     #[arg(long, default_value = crate::model::DEFAULT_GROUP)]
     group: String,
 }
 
-impl DocumentName {
+impl ConfigName {
     fn query(&self) -> [(&str, &str); 3] {
-        [("namespace", &self.namespace), ("group", &self.group), ("document", &self.document)]
+        [("namespace", &self.namespace), ("group", &self.group), ("dataId", &self.data_id)]
     }
 
     fn body(&self) -> Value {
-        json!({"namespace": self.namespace, "group": self.group, "document": self.document})
+        json!({"namespace": self.namespace, "group": self.group, "dataId": self.data_id})
     }
 }
 
-pub(super) async fn run(command: DocumentCommand) -> anyhow::Result<ExitCode> {
+pub(super) async fn run(command: ConfigCommand) -> anyhow::Result<ExitCode> {
     match command {
-        DocumentCommand::Get { name, revision, target } => get(&name, revision, &target).await,
-        DocumentCommand::Set { name, file, format, expected, target } => {
+        ConfigCommand::Get { name, revision, target } => get(&name, revision, &target).await,
+        ConfigCommand::Set { name, file, format, expected, target } => {
             let mut body = name.body();
             let ending =
-                || Path::new(&name.document).extension().map(|ending| ending.to_string_lossy().replace("yml", "yaml"));
+                || Path::new(&name.data_id).extension().map(|ending| ending.to_string_lossy().replace("yml", "yaml"));
             body["format"] = format.or_else(ending).unwrap_or_default().into();
             body["expectedMd5"] = expected.into();
-            body["text"] = read(&file)?.into();
-            let answer = call(&target.server, Method::POST, "/documents/text", &[], Some(&body)).await?;
-            report(&target, &answer, format_args!("set {}", name.document))
+            body["content"] = read(&file)?.into();
+            let answer = call(&target.server, Method::POST, "/configs/content", &[], Some(&body)).await?;
+            report(&target, &answer, format_args!("set {}", name.data_id))
         }
-        DocumentCommand::Remove { name, target } => {
-            let answer = call(&target.server, Method::DELETE, "/documents/text", &name.query(), None).await?;
-            let document = &name.document;
+        ConfigCommand::Remove { name, target } => {
+            let answer = call(&target.server, Method::DELETE, "/configs/content", &name.query(), None).await?;
+            let config = &name.data_id;
             match answer["removed"].as_bool() {
-                Some(true) => report(&target, &answer, format_args!("removed {document}")),
-                _ => report(&target, &answer, format_args!("nothing to do: there is no document {document}")),
+                Some(true) => report(&target, &answer, format_args!("removed {config}")),
+                _ => report(&target, &answer, format_args!("nothing to do: there is no config {config}")),
             }
         }
-        DocumentCommand::List { document, group, namespace, target } => {
-            let query = [("namespace", &*namespace), ("group", &group), ("document", &document)];
-            let all = call(&target.server, Method::GET, "/documents", &query, None).await?;
-            show(&target, &all, &["GROUP", "DOCUMENT"], |one| vec![text(one, "group"), text(one, "document")])
+        ConfigCommand::List { data_id, group, namespace, target } => {
+            let query = [("namespace", &*namespace), ("group", &group), ("dataId", &data_id)];
+            let all = call(&target.server, Method::GET, "/configs", &query, None).await?;
+            show(&target, &all, &["GROUP", "DATA ID"], |one| vec![text(one, "group"), text(one, "dataId")])
         }
-        DocumentCommand::History { name, target } => {
-            let all = call(&target.server, Method::GET, "/documents/versions", &name.query(), None).await?;
+        ConfigCommand::History { name, target } => {
+            let all = call(&target.server, Method::GET, "/configs/versions", &name.query(), None).await?;
             show(&target, &all, &["REMOVED"], |one| {
                 let removed = one["removed"]["at"].as_u64();
                 vec![removed.map_or_else(String::new, |at| format!("{} by {}", moment(at), who(&one["removed"])))]
             })
         }
-        DocumentCommand::Restore { name, revision, target } => {
+        ConfigCommand::Restore { name, revision, target } => {
             let mut body = name.body();
             body["revision"] = revision.into();
-            let answer = call(&target.server, Method::POST, "/documents/restore", &[], Some(&body)).await?;
-            report(&target, &answer, format_args!("{} has the text of revision {revision}", name.document))
+            let answer = call(&target.server, Method::POST, "/configs/restore", &[], Some(&body)).await?;
+            report(&target, &answer, format_args!("{} has the text of revision {revision}", name.data_id))
         }
     }
 }
 
-async fn get(name: &DocumentName, revision: Option<u64>, target: &ApiArgs) -> anyhow::Result<ExitCode> {
+async fn get(name: &ConfigName, revision: Option<u64>, target: &ApiArgs) -> anyhow::Result<ExitCode> {
     let revision = revision.map(|revision| revision.to_string());
     let mut query = name.query().to_vec();
     query.extend(revision.as_deref().map(|revision| ("revision", revision)));
-    let document = call(&target.server, Method::GET, "/documents/text", &query, None).await?;
+    let config = call(&target.server, Method::GET, "/configs/content", &query, None).await?;
     if target.json {
-        print(format_args!("{document}"))?;
+        print(format_args!("{config}"))?;
     } else {
-        // Exactly the text, so that a file written from it is the same.
-        std::io::stdout().write_all(document["text"].as_str().unwrap_or_default().as_bytes())?;
+        // Exactly the content, so that a file written from it is the same.
+        std::io::stdout().write_all(config["content"].as_str().unwrap_or_default().as_bytes())?;
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -190,7 +190,7 @@ fn who(changed: &Value) -> String {
     if user.is_empty() { text(changed, "address") } else { user }
 }
 
-/// Prints versions of documents. `first` returns the first columns.
+/// Prints versions of configs. `first` returns the first columns.
 fn show(
     target: &ApiArgs,
     all: &Value,

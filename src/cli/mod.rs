@@ -74,9 +74,9 @@ enum Subcommands {
     #[command(subcommand)]
     Instance(instance::InstanceCommand),
     Explain(explain::ExplainArgs),
-    /// Read, change, list and restore documents, such as the configuration of applications.
+    /// Read, change, list and restore configs, such as the configuration of applications.
     #[command(subcommand)]
-    Document(config::DocumentCommand),
+    Config(config::ConfigCommand),
     /// Help gRPC clients without a Nacos client to find services.
     #[command(subcommand)]
     Xds(xds::XdsCommand),
@@ -132,7 +132,7 @@ async fn execute(cli: Cli) -> anyhow::Result<ExitCode> {
         Subcommands::Service(command) => service::run(command).await,
         Subcommands::Instance(command) => instance::run(command).await,
         Subcommands::Explain(args) => explain::run(args).await,
-        Subcommands::Document(command) => config::run(command).await,
+        Subcommands::Config(command) => config::run(command).await,
         Subcommands::Xds(command) => xds::run(&command),
         Subcommands::User(command) => users::run_user(command).await,
         Subcommands::Role(command) => users::run_role(command).await,

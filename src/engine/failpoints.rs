@@ -1,6 +1,6 @@
 //! Bugs that can be switched on, to prove that `roster chaos` and the tests find them.
 //!
-//! They exist only in debug builds with the feature `sabotage`. The environment variable `SABOTAGE` names the bug of a process.
+//! They exist only in debug builds with the feature `failpoints`. The environment variable `FAILPOINT` names the bug of a process.
 
 use std::{
     collections::BTreeMap,
@@ -21,7 +21,7 @@ compile_error!("planted bugs are for debug builds only");
 /// Some bugs appear only once in so many times. Rare bugs are harder to find.
 const RARELY: u64 = 20;
 
-static PLANTED: LazyLock<String> = LazyLock::new(|| std::env::var("SABOTAGE").unwrap_or_default());
+static PLANTED: LazyLock<String> = LazyLock::new(|| std::env::var("FAILPOINT").unwrap_or_default());
 static TIMES: AtomicU64 = AtomicU64::new(0);
 
 /// A bug that can be switched on.

@@ -10,7 +10,7 @@
 pub mod acl;
 pub mod configs;
 pub mod distro;
-#[cfg(feature = "sabotage")]
+#[cfg(feature = "failpoints")]
 pub mod failpoints;
 pub mod health;
 pub mod membership;

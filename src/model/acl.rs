@@ -110,14 +110,14 @@ impl Action {
     }
 }
 
-/// What a permission is for: `namespace:group:naming/service` or `namespace:group:config/document`. In each part, `*` stands for any text.
+/// What a permission is for: `namespace:group:naming/service` or `namespace:group:config/config`. In each part, `*` stands for any text.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Resource(CompactString);
 
 /// The text is not a resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error(
-    "the resource must be namespace:group:naming/service or namespace:group:config/document, where * stands for any text, \
+    "the resource must be namespace:group:naming/service or namespace:group:config/config, where * stands for any text, \
      such as dev:*:*"
 )]
 pub struct ResourceError;
@@ -137,8 +137,8 @@ impl std::str::FromStr for Resource {
 pub enum ResourceKind {
     /// Services: `naming/`.
     Services,
-    /// Documents: `server/settings/`.
-    Documents,
+    /// Configs: `server/settings/`.
+    Configs,
 }
 
 impl ResourceKind {
@@ -146,7 +146,7 @@ impl ResourceKind {
     pub fn prefix(self) -> &'static str {
         match self {
             Self::Services => "naming/",
-            Self::Documents => "config/",
+            Self::Configs => "config/",
         }
     }
 }
@@ -171,7 +171,7 @@ impl Resource {
         }
     }
 
-    /// Whether this resource contains a service or a document. `*` as group or as name means all of them.
+    /// Whether this resource contains a service or a config. `*` as group or as name means all of them.
     pub fn contains(&self, kind: ResourceKind, namespace: &str, group: &str, name: &str) -> bool {
         let (own_namespace, own_group, own) = self.parts();
         let own_namespace = if own_namespace.is_empty() { DEFAULT_NAMESPACE } else { own_namespace };
@@ -326,18 +326,14 @@ mod tests {
     }
 
     #[test]
-    fn services_and_documents_have_permissions_of_their_own() {
+    fn services_and_configs_have_permissions_of_their_own() {
         let contains =
             |resource: &str, kind| resource.parse::<Resource>().expect("legal").contains(kind, "dev", "g", "a");
-        use ResourceKind::{Documents, Services};
-        for (resource, services, documents) in
+        use ResourceKind::{Configs, Services};
+        for (resource, services, configs) in
             [("dev:*:*", true, true), ("dev:*:config/*", false, true), ("dev:g:naming/a", true, false)]
         {
-            assert_eq!(
-                (contains(resource, Services), contains(resource, Documents)),
-                (services, documents),
-                "{resource}"
-            );
+            assert_eq!((contains(resource, Services), contains(resource, Configs)), (services, configs), "{resource}");
         }
     }
 }

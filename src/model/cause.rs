@@ -77,7 +77,7 @@ pub enum Cause {
     /// The node of the client does not know it any more.
     Unknown,
     /// All nodes agreed on it, because somebody asked for it.
-    Agreed,
+    Committed,
     /// The node of the client said so, and perhaps why.
     Told(NodeId, Option<Box<Cause>>),
     /// The client registered something else in its place.
@@ -95,7 +95,7 @@ impl Cause {
             Cause::LeaseOver(_)
             | Cause::Replaced
             | Cause::Unknown
-            | Cause::Agreed
+            | Cause::Committed
             | Cause::Told(..)
             | Cause::Loaded => true,
         }
@@ -112,7 +112,7 @@ impl Cause {
             Cause::LeaseOver(_) => "node_down",
             Cause::Replaced => "replaced",
             Cause::Unknown => "unknown_to_its_node",
-            Cause::Agreed => "agreed",
+            Cause::Committed => "committed",
             Cause::Told(..) => "told_by_its_node",
             Cause::Instead => "registered_something_else",
             Cause::Loaded => "loaded",

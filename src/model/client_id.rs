@@ -39,13 +39,13 @@ impl ClientId {
         self.0.contains('#')
     }
 
-    /// The client that gets datagrams at `address`.
+    /// The client that gets UDP pushes at `address`.
     pub fn reached_at(address: SocketAddr) -> Self {
         Self::address(&address.ip().to_string(), address.port())
     }
 
-    /// Where the client gets datagrams. None for a connection, and for an instance with a host name.
-    pub fn datagram_address(&self) -> Option<SocketAddr> {
+    /// Where the client gets UDP pushes. None for a connection, and for an instance with a host name.
+    pub fn udp_address(&self) -> Option<SocketAddr> {
         let (host, port) = self.is_address().then(|| self.host_port())?;
         Some(SocketAddr::new(host.parse::<IpAddr>().ok()?, port))
     }
@@ -106,7 +106,7 @@ mod tests {
             let address: SocketAddr = address.parse().expect("an address");
             let client = ClientId::reached_at(address);
             assert!(client.is_address());
-            assert_eq!(client.datagram_address(), Some(address));
+            assert_eq!(client.udp_address(), Some(address));
         }
         assert_eq!(ClientId::reached_at(([10, 0, 0, 1], 80).into()), ClientId::address("10.0.0.1", 80));
     }
@@ -114,7 +114,7 @@ mod tests {
     #[test]
     fn no_datagram_reaches_a_connection_or_a_host_name() {
         let connection = ClientId::connection(7, ([10, 0, 0, 1], 80).into());
-        assert_eq!(connection.datagram_address(), None);
-        assert_eq!(ClientId::address("host.example", 80).datagram_address(), None);
+        assert_eq!(connection.udp_address(), None);
+        assert_eq!(ClientId::address("host.example", 80).udp_address(), None);
     }
 }

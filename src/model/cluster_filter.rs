@@ -28,7 +28,7 @@ impl ClusterFilter {
     }
 
     /// Whether it selects `cluster`.
-    pub fn admits(&self, cluster: &str) -> bool {
+    pub fn matches(&self, cluster: &str) -> bool {
         self.0.is_empty() || self.0.binary_search_by(|name| name.as_str().cmp(cluster)).is_ok()
     }
 }
@@ -44,9 +44,9 @@ mod tests {
     }
 
     #[test]
-    fn admits_named_clusters_only_and_all_when_none_is_named() {
+    fn matches_named_clusters_only_and_all_when_none_is_named() {
         let filter = ClusterFilter::parse("c2,c1");
-        assert!(filter.admits("c1") && filter.admits("c2") && !filter.admits("c") && !filter.admits("DEFAULT"));
-        assert!(ClusterFilter::default().admits("anything"));
+        assert!(filter.matches("c1") && filter.matches("c2") && !filter.matches("c") && !filter.matches("DEFAULT"));
+        assert!(ClusterFilter::default().matches("anything"));
     }
 }

@@ -1,6 +1,6 @@
 //! The things that all nodes agree on.
 //!
-//! A new kind is a variant of [`Agreed`] and of [`AgreedKey`]. `engine/state_machine/apply.rs` says how proposals change it, and
+//! A new kind is a variant of [`CommittedValue`] and of [`CommittedKey`]. `engine/state_machine/apply.rs` says how proposals change it, and
 //! `engine/node/committed.rs` what a change does to the node. The log, the disk and snapshots need no change.
 
 use bytes::Bytes;
@@ -8,14 +8,14 @@ use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 
 use crate::model::{
-    Address, ClusterMetadata, Document, DocumentKey, FormerDocument, HybridTime, Instance, Namespace, Override,
-    Permission, RoleMember, ServiceKey, ServiceMetadata, Switch, TokenKeys, User,
+    Address, ClusterMetadata, Config, ConfigKey, FormerConfig, HybridTime, Instance, Namespace, Override, Permission,
+    RoleMember, ServiceKey, ServiceMetadata, Switch, TokenKeys, User,
 };
 
 /// One thing that all nodes agree on.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the fields are named after their types")]
-pub enum Agreed {
+pub enum CommittedValue {
     /// What operators set on a service.
     Service { service: ServiceKey, ephemeral: bool, metadata: ServiceMetadata },
     /// What operators set on a cluster of a service.
@@ -36,17 +36,17 @@ pub enum Agreed {
     Permission(Permission),
     /// The keys that sign tokens.
     TokenKeys(TokenKeys),
-    /// A document.
-    Document(Box<Document>),
-    /// A document as it was before a change. `until` is the revision of that change.
-    FormerDocument { former: Box<FormerDocument>, until: u64 },
+    /// A config.
+    Config(Box<Config>),
+    /// A config as it was before a change. `until` is the revision of that change.
+    FormerConfig { former: Box<FormerConfig>, until: u64 },
     /// An instance that is about to stop. Lists do not show what was registered before `at`.
     Drained { service: ServiceKey, address: Address, at: HybridTime },
 }
 
-/// Identifies an [`Agreed`]. Those of one kind and service are neighbours in their order.
+/// Identifies an [`CommittedValue`]. Those of one kind and service are neighbours in their order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum AgreedKey {
+pub enum CommittedKey {
     /// What operators set on a service.
     Service(ServiceKey),
     /// What operators set on a cluster.
@@ -67,76 +67,80 @@ pub enum AgreedKey {
     Permission(Permission),
     /// The keys that sign tokens.
     TokenKeys,
-    /// A document.
-    Document(DocumentKey),
-    /// A document as it was before the change with this revision.
-    FormerDocument(DocumentKey, u64),
+    /// A config.
+    Config(ConfigKey),
+    /// A config as it was before the change with this revision.
+    FormerConfig(ConfigKey, u64),
     /// An instance that is about to stop.
     Drained(ServiceKey, Address),
 }
 
 /// A change of what all nodes agree on.
 #[derive(Clone, Debug, PartialEq)]
-pub enum AgreedChange {
+pub enum CommittedChange {
     /// This is new, or replaces the one with the same key.
-    Put(Agreed),
-    /// A document or a former one is new, or replaces the one with the same key. It stays encoded, because its text may be
-    /// long, and the agreed state has the same bytes in memory.
-    PutDocument(AgreedKey, Bytes),
+    Put(CommittedValue),
+    /// A config or a former one is new, or replaces the one with the same key. It stays encoded, because its text may be
+    /// long, and the committed state has the same bytes in memory.
+    PutConfig(CommittedKey, Bytes),
     /// This was removed.
-    Gone(AgreedKey),
+    Gone(CommittedKey),
 }
 
-impl AgreedChange {
+impl CommittedChange {
     /// The service that the change belongs to, if any.
     pub fn service(&self) -> Option<&ServiceKey> {
         match self {
-            AgreedChange::Put(
-                Agreed::Service { service, .. }
-                | Agreed::Cluster { service, .. }
-                | Agreed::Override { service, .. }
-                | Agreed::Drained { service, .. }
-                | Agreed::Instance { service, .. },
+            CommittedChange::Put(
+                CommittedValue::Service { service, .. }
+                | CommittedValue::Cluster { service, .. }
+                | CommittedValue::Override { service, .. }
+                | CommittedValue::Drained { service, .. }
+                | CommittedValue::Instance { service, .. },
             ) => Some(service),
-            AgreedChange::Put(_) | AgreedChange::PutDocument(..) => None,
-            AgreedChange::Gone(key) => key.service(),
+            CommittedChange::Put(_) | CommittedChange::PutConfig(..) => None,
+            CommittedChange::Gone(key) => key.service(),
         }
     }
 }
 
-impl AgreedKey {
+impl CommittedKey {
     /// The service that it belongs to, if any.
     pub fn service(&self) -> Option<&ServiceKey> {
         match self {
-            AgreedKey::Service(service)
-            | AgreedKey::Cluster(service, _)
-            | AgreedKey::Override(service, _)
-            | AgreedKey::Drained(service, _)
-            | AgreedKey::Instance(service, ..) => Some(service),
+            CommittedKey::Service(service)
+            | CommittedKey::Cluster(service, _)
+            | CommittedKey::Override(service, _)
+            | CommittedKey::Drained(service, _)
+            | CommittedKey::Instance(service, ..) => Some(service),
             _ => None,
         }
     }
 }
 
-impl Agreed {
+impl CommittedValue {
     /// Its key.
-    pub fn key(&self) -> AgreedKey {
+    pub fn key(&self) -> CommittedKey {
         match self {
-            Agreed::Service { service, .. } => AgreedKey::Service(service.clone()),
-            Agreed::Cluster { service, cluster, .. } => AgreedKey::Cluster(service.clone(), cluster.clone()),
-            Agreed::Override { service, address, .. } => AgreedKey::Override(service.clone(), address.clone()),
-            Agreed::Drained { service, address, .. } => AgreedKey::Drained(service.clone(), address.clone()),
-            Agreed::Instance { service, instance, .. } => {
-                AgreedKey::Instance(service.clone(), instance.ip.clone(), instance.port)
+            CommittedValue::Service { service, .. } => CommittedKey::Service(service.clone()),
+            CommittedValue::Cluster { service, cluster, .. } => CommittedKey::Cluster(service.clone(), cluster.clone()),
+            CommittedValue::Override { service, address, .. } => {
+                CommittedKey::Override(service.clone(), address.clone())
             }
-            Agreed::Namespace(namespace) => AgreedKey::Namespace(namespace.id.clone()),
-            Agreed::Switch(switch) => AgreedKey::Switch(switch.name.clone()),
-            Agreed::User(user) => AgreedKey::User(user.name.clone()),
-            Agreed::RoleMember(member) => AgreedKey::RoleMember(member.clone()),
-            Agreed::Permission(permission) => AgreedKey::Permission(permission.clone()),
-            Agreed::TokenKeys(_) => AgreedKey::TokenKeys,
-            Agreed::Document(document) => AgreedKey::Document(document.key.clone()),
-            Agreed::FormerDocument { former, until } => AgreedKey::FormerDocument(former.document.key.clone(), *until),
+            CommittedValue::Drained { service, address, .. } => CommittedKey::Drained(service.clone(), address.clone()),
+            CommittedValue::Instance { service, instance, .. } => {
+                CommittedKey::Instance(service.clone(), instance.ip.clone(), instance.port)
+            }
+            CommittedValue::Namespace(namespace) => CommittedKey::Namespace(namespace.id.clone()),
+            CommittedValue::Switch(switch) => CommittedKey::Switch(switch.name.clone()),
+            CommittedValue::User(user) => CommittedKey::User(user.name.clone()),
+            CommittedValue::RoleMember(member) => CommittedKey::RoleMember(member.clone()),
+            CommittedValue::Permission(permission) => CommittedKey::Permission(permission.clone()),
+            CommittedValue::TokenKeys(_) => CommittedKey::TokenKeys,
+            CommittedValue::Config(config) => CommittedKey::Config(config.key.clone()),
+            CommittedValue::FormerConfig { former, until } => {
+                CommittedKey::FormerConfig(former.config.key.clone(), *until)
+            }
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Documents: small texts that applications keep next to the registry, such as their configuration (Nacos `ConfigInfo`).
+//! Configs: small texts that applications keep next to the registry, such as their configuration (Nacos `ConfigInfo`).
 
 use std::net::IpAddr;
 
@@ -9,23 +9,23 @@ use thiserror::Error;
 
 use crate::model::{DEFAULT_GROUP, DEFAULT_NAMESPACE, Millis, Param, ParamError, check_param, name::or_default};
 
-/// Names a document.
+/// Names a config.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct DocumentKey {
+pub struct ConfigKey {
     /// Id of the namespace (Nacos `tenant`).
     pub namespace: CompactString,
     /// Name of the group.
     pub group: CompactString,
-    /// Name of the document in its group (Nacos `dataId`).
+    /// Name of the config in its group (Nacos `dataId`).
     pub id: CompactString,
 }
 
-impl DocumentKey {
+impl ConfigKey {
     /// Checks the parts. Blank ones are replaced by their defaults, and `id` must not be blank.
     pub fn new(namespace: &str, group: &str, id: &str) -> Result<Self, ParamError> {
         let (namespace, group) = (or_default(namespace, DEFAULT_NAMESPACE), or_default(group, DEFAULT_GROUP));
         check_param(Param::Namespace, namespace)?;
-        check_param(Param::Document, id)?;
+        check_param(Param::Config, id)?;
         check_param(Param::Group, group)?;
         if id.trim().is_empty() {
             return Err(ParamError::Blank("dataId"));
@@ -34,13 +34,13 @@ impl DocumentKey {
     }
 }
 
-impl std::fmt::Display for DocumentKey {
+impl std::fmt::Display for ConfigKey {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(out, "{}:{}:{}", self.namespace, self.group, self.id)
     }
 }
 
-/// When a document was changed, and by whom.
+/// When a config was changed, and by whom.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangedBy {
     /// Milliseconds since 1970, by the clock of the node that was asked.
@@ -60,79 +60,77 @@ impl ChangedBy {
 
 /// A text with its name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Document {
+pub struct Config {
     /// Its name.
-    pub key: DocumentKey,
+    pub key: ConfigKey,
     /// The format of the text, such as `yaml` (Nacos `type`).
     pub format: CompactString,
     /// The MD5 of the text in UTF-8, as 32 hexadecimal digits.
     pub md5: CompactString,
-    /// Grows with each change of any document. 0 until all nodes agreed on it.
+    /// Grows with each change of any config. 0 until Raft committed it.
     pub revision: u64,
     /// Its last change.
     pub changed: ChangedBy,
-    /// The text.
-    pub text: String,
+    /// The content.
+    pub content: String,
 }
 
-/// The formats that Nacos 2.5.1 knows, besides `text`.
+/// The formats that Nacos 2.5.1 knows, besides `content`.
 const FORMATS: [&str; 6] = ["json", "xml", "yaml", "html", "properties", "toml"];
 
-impl Document {
-    /// A new text for a document. An unknown format becomes `text`, as in Nacos. So a format always fits into a header.
-    pub fn new(key: DocumentKey, format: &str, text: String, changed: ChangedBy) -> Self {
+impl Config {
+    /// A new text for a config. An unknown format becomes `content`, as in Nacos. So a format always fits into a header.
+    pub fn new(key: ConfigKey, format: &str, content: String, changed: ChangedBy) -> Self {
         let format = FORMATS.into_iter().find(|known| known.eq_ignore_ascii_case(format.trim())).unwrap_or("text");
-        Self { key, format: format.into(), md5: md5_of(&text), revision: 0, changed, text }
+        Self { key, format: format.into(), md5: md5_of(&content), revision: 0, changed, content }
     }
 }
 
 /// The MD5 of a text in UTF-8, as 32 hexadecimal digits.
-fn md5_of(text: &str) -> CompactString {
-    Md5::digest(text).iter().map(|byte| compact_str::format_compact!("{byte:02x}")).collect()
+fn md5_of(content: &str) -> CompactString {
+    Md5::digest(content).iter().map(|byte| compact_str::format_compact!("{byte:02x}")).collect()
 }
 
-/// A document as it was before a change.
+/// A config as it was before a change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FormerDocument {
+pub struct FormerConfig {
     /// What it was.
-    pub document: Document,
+    pub config: Config,
     /// The change that ended it.
     pub ended: ChangedBy,
-    /// Whether that change removed the document.
+    /// Whether that change removed the config.
     pub removed: bool,
 }
 
-/// A change of a document.
+/// A change of a config.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "a field has a comment if its name and type do not explain it")]
-pub enum DocumentOperation {
-    /// Sets the text of a document.
+pub enum ConfigOperation {
+    /// Sets the content of a config.
     Publish {
-        document: Box<Document>,
-        /// Refuse the change if the document exists with another MD5.
+        config: Box<Config>,
+        /// Refuse the change if the config exists with another MD5.
         expected: Option<CompactString>,
     },
-    /// Removes a document, if it exists. Its former versions stay.
-    Remove { key: DocumentKey, by: ChangedBy },
+    /// Removes a config, if it exists. Its former versions stay.
+    Remove { key: ConfigKey, by: ChangedBy },
 }
 
-/// Why a document is not changed.
+/// Why a config is not changed.
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
-pub enum DocumentError {
+pub enum ConfigError {
     /// Somebody else changed it first (Nacos `Cas publish fail`).
     #[error(
         "Cas publish fail, server md5 may have changed. {0} has the MD5 {1}. Read it again, and repeat your change."
     )]
-    Changed(DocumentKey, CompactString),
-    /// Its text is too long.
-    #[error(
-        "the document has {0} bytes, and may have {1}; split it, or raise the setting `document_bytes` of the nodes"
-    )]
+    Changed(ConfigKey, CompactString),
+    /// Its content is too long.
+    #[error("the config has {0} bytes, and may have {1}; split it, or raise the setting `config_bytes` of the nodes")]
     TooLong(usize, usize),
-    /// All documents together would be too long.
+    /// All configs together would be too long.
     #[error(
-        "all documents together may have {0} bytes, and this would be more; remove some, or raise the setting \
-         `document_total_bytes` of the nodes"
+        "all configs together may have {0} bytes, and this would be more; remove some, or raise the setting \
+         `config_total_bytes` of the nodes"
     )]
     Full(usize),
 }
@@ -143,22 +141,22 @@ mod tests {
 
     #[test]
     fn an_empty_namespace_and_group_are_the_defaults() {
-        let key = DocumentKey::new("", " ", "a.yaml").expect("legal");
+        let key = ConfigKey::new("", " ", "a.yaml").expect("legal");
         assert_eq!(key.to_string(), "public:DEFAULT_GROUP:a.yaml");
-        assert_eq!(DocumentKey::new("", "", " "), Err(ParamError::Blank("dataId")));
-        assert!(DocumentKey::new("", "", "shop.Orders:1.0::provider:shop").is_ok());
-        assert!(DocumentKey::new("", "", "a b").is_err());
+        assert_eq!(ConfigKey::new("", "", " "), Err(ParamError::Blank("dataId")));
+        assert!(ConfigKey::new("", "", "shop.Orders:1.0::provider:shop").is_ok());
+        assert!(ConfigKey::new("", "", "a b").is_err());
     }
 
     #[test]
     fn an_unknown_format_becomes_text() {
-        let format = |given| Document::new(DocumentKey::default(), given, String::new(), ChangedBy::default()).format;
+        let format = |given| Config::new(ConfigKey::default(), given, String::new(), ChangedBy::default()).format;
         assert_eq!(["YAML", "", "yml", "ya\nml"].map(format), ["yaml", "text", "text", "text"]);
     }
 
     #[test]
     fn the_md5_is_that_of_the_text_in_utf_8() {
-        let md5 = |text: &str| Document::new(DocumentKey::default(), "", text.into(), ChangedBy::default()).md5;
+        let md5 = |content: &str| Config::new(ConfigKey::default(), "", content.into(), ChangedBy::default()).md5;
         assert_eq!(md5(""), "d41d8cd98f00b204e9800998ecf8427e");
         assert_eq!(md5("größe: 名"), "24d88bd849e841f014409cd7c5355b37");
     }

@@ -4,7 +4,7 @@ use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::model::{AccessError, ClientId, DocumentError, ServiceKey, limits};
+use crate::model::{AccessError, ClientId, ConfigError, ServiceKey, limits};
 
 /// Why a change was refused. It changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
@@ -34,7 +34,7 @@ pub enum RegistryError {
     NotEmpty(ServiceKey),
     /// The node already keeps as many bytes for this connection as it may.
     #[error(
-        "one connection may have {0} bytes of instances, subscriptions and documents on this node, and this would be more; deregister or \
+        "one connection may have {0} bytes of instances, subscriptions and configs on this node, and this would be more; deregister or \
          unsubscribe something first, or use another connection"
     )]
     NoRoom(usize),
@@ -58,9 +58,9 @@ pub enum RegistryError {
     /// A change of users, roles or permissions is refused.
     #[error(transparent)]
     Access(#[from] AccessError),
-    /// A change of a document is refused.
+    /// A change of a config is refused.
     #[error(transparent)]
-    Document(#[from] DocumentError),
+    Config(#[from] ConfigError),
     /// The client, or all clients of the node, watch as many patterns for names as they may. Like the first one, this is never
     /// part of an outcome.
     #[serde(skip)]

@@ -44,9 +44,9 @@ pub enum InstanceId {
     /// `<ip>#<port>#<cluster>#<group>@@<service>`, rendered when asked (Nacos generator `simple`).
     #[default]
     Derived,
-    /// To be minted when published (Nacos generator `snowflake`).
+    /// To be generated when published (Nacos generator `snowflake`).
     Snowflake,
-    /// Given by the client, or minted. Boxed because few instances have one.
+    /// Given by the client, or generated. Boxed because few instances have one.
     Given(Box<CompactString>),
 }
 

@@ -24,14 +24,14 @@ pub const SWITCH_VALUE: usize = 4_096;
 pub const SERVICE_NAME: usize = 512;
 /// Longest group name (Nacos `ParamCheckRule`).
 pub const GROUP: usize = 128;
-/// Longest name of a document (Nacos `ParamCheckRule`).
-pub const DOCUMENT: usize = 256;
-/// Former versions that are kept of each document.
-pub const FORMER_DOCUMENTS: usize = 30;
-/// Bytes of all former versions of documents. The oldest are removed first.
-pub const FORMER_DOCUMENT_BYTES: usize = 64 * 1024 * 1024;
-/// Longest text that a document can be allowed to have. It is one entry of the log, and the next entry waits for it.
-pub const DOCUMENT_BYTES: usize = 1024 * 1024;
+/// Longest name of a config (Nacos `ParamCheckRule`).
+pub const CONFIG: usize = 256;
+/// Former versions that are kept of each config.
+pub const FORMER_CONFIGS: usize = 30;
+/// Bytes of all former versions of configs. The oldest are removed first.
+pub const FORMER_CONFIG_BYTES: usize = 64 * 1024 * 1024;
+/// Longest text that a config can be allowed to have. It is one entry of the log, and the next entry waits for it.
+pub const CONFIG_BYTES: usize = 1024 * 1024;
 /// Longest cluster name (Nacos `ParamCheckRule`).
 pub const CLUSTER: usize = 64;
 /// Longest list of clusters in a subscription, in bytes: a hundred of the longest names.
@@ -64,10 +64,10 @@ pub const TRACE: usize = 65_536;
 pub const WATCHED_AT_ONCE: usize = 1_000;
 /// Longest datagram over IPv4.
 pub const DATAGRAM_BYTES: usize = 65_507;
-/// Longest list that is compressed for a datagram. A longer one would hardly fit, and each try takes tens of milliseconds.
-pub const DATAGRAM_LIST_BYTES: usize = 1024 * 1024;
-/// Timeout for the ack of a datagram (Nacos `Constants.ACK_TIMEOUT_NANOS`).
-pub const DATAGRAM_ACK_MILLIS: u64 = 10_000;
+/// Longest list that is compressed for a UDP push. A longer one would hardly fit, and each try takes tens of milliseconds.
+pub const UDP_LIST_BYTES: usize = 1024 * 1024;
+/// Timeout for the ack of a UDP push (Nacos `Constants.ACK_TIMEOUT_NANOS`).
+pub const UDP_ACK_MILLIS: u64 = 10_000;
 /// How long a subscription by polling lasts after a poll. Clients poll every 10 s.
 pub const POLLED_MILLIS: u64 = 30_000;
 /// Parallel calls on one gRPC connection. SDKs share one among all threads.
@@ -99,7 +99,7 @@ pub const FOUND: usize = 1_000;
 pub const SEARCHED: usize = 10_000;
 /// Services whose encoded endpoints are kept for xDS.
 pub const XDS_ENCODED: usize = 10_000;
-/// Documents that a client begins to listen to under the node's lock at once.
+/// Configs that a client begins to listen to under the node's lock at once.
 pub const LISTENED_AT_ONCE: usize = 256;
 /// Patterns for names of services that one client may watch. Nacos allows 20 for all clients together.
 pub const PATTERNS_PER_CLIENT: usize = 100;
@@ -111,8 +111,8 @@ pub const PATTERN: usize = 1_024;
 pub const NAME_CHANGES: usize = 16_384;
 /// Services that a client hears of for one pattern. Nacos allows 500.
 pub const MATCHES: usize = 10_000;
-/// Agreed changes of different services that are applied under the node's lock at once.
-pub const AGREED_AT_ONCE: usize = 512;
+/// Committed changes of different services that are applied under the node's lock at once.
+pub const COMMITTED_AT_ONCE: usize = 512;
 /// Weights of instances over HTTP. gRPC clients may send any finite weight, as in Nacos.
 pub const WEIGHTS: std::ops::RangeInclusive<f64> = 0.0..=10_000.0;
 /// Shortest timeout after which an instance is removed. People write seconds instead of milliseconds, and Nacos checks only
@@ -160,38 +160,38 @@ pub const SUCCESSORS: usize = 64;
 pub const TAKE_OVER_MILLIS: u64 = 10_000;
 /// Publications of other nodes that are checked under the node's lock at once after members changed.
 pub const REVIEWS_PER_POLL: u32 = 1_024;
-/// Window in which the brake on mass removal counts the removed instances of a service.
-pub const BRAKE_WINDOW_MILLIS: u64 = 10_000;
-/// Longest time for which the brake delays a removal: as long as Nacos keeps the clients of a dead node.
-pub const BRAKE_MILLIS: u64 = 180_000;
+/// Window in which self-preservation counts the removed instances of a service.
+pub const SELF_PRESERVATION_WINDOW_MILLIS: u64 = 10_000;
+/// Longest time for which self-preservation delays a removal: as long as Nacos keeps the clients of a dead node.
+pub const SELF_PRESERVATION_MILLIS: u64 = 180_000;
 /// Pause before a delayed removal is tried again.
-pub const BRAKE_RETRY_MILLIS: u64 = 5_000;
+pub const SELF_PRESERVATION_RETRY_MILLIS: u64 = 5_000;
 /// Changes that a node sent less than this before another one lost it may not have arrived.
 pub const RECENT_MILLIS: u64 = 10_000;
 /// Time between two health checks of an instance, if nothing else is set. Nacos has the same maximum.
-pub const CHECK_MILLIS: u64 = 5_000;
+pub const PROBE_MILLIS: u64 = 5_000;
 /// How long a new instance is not checked, as in Nacos. Some programs register before they accept connections.
-pub const CHECK_FIRST_MILLIS: u64 = 2_000;
+pub const PROBE_FIRST_MILLIS: u64 = 2_000;
 /// Times between two health checks that can be set.
-pub const CHECK_INTERVALS: std::ops::RangeInclusive<u64> = 1_000..=3_600_000;
+pub const PROBE_INTERVALS: std::ops::RangeInclusive<u64> = 1_000..=3_600_000;
 /// How long a health check may take, if nothing else is set. The 500 ms of Nacos are too short for a machine under load.
-pub const CHECK_TIMEOUT_MILLIS: u64 = 1_000;
+pub const PROBE_TIMEOUT_MILLIS: u64 = 1_000;
 /// The shortest timeout of a health check that can be set.
-pub const LEAST_CHECK_TIMEOUT_MILLIS: u64 = 10;
+pub const LEAST_PROBE_TIMEOUT_MILLIS: u64 = 10;
 /// Numbers of equal results in a row that can be set.
-pub const CHECK_RESULTS: std::ops::RangeInclusive<u32> = 1..=100;
+pub const PROBE_RESULTS: std::ops::RangeInclusive<u32> = 1..=100;
 /// Instances whose next health check is looked at under the node's lock at once.
-pub const CHECKS_PER_POLL: usize = 256;
+pub const PROBES_PER_POLL: usize = 256;
 /// After this time at the latest, a node looks again at how an instance is to be checked.
-pub const CHECK_REVIEW_MILLIS: u64 = 10_000;
-/// Verdicts of health checks in one message between nodes.
-pub const VERDICTS: usize = 512;
+pub const PROBE_REVIEW_MILLIS: u64 = 10_000;
+/// Health statuses of health checks in one message between nodes.
+pub const HEALTH_STATUSES: usize = 512;
 /// How far ahead the clock of another node may be to be followed. Clocks may be wrong by a day, but one that is wrong by years
 /// must not spoil all others.
 pub const FOLLOWED_MILLIS: u64 = 50 * 3_600_000;
 /// By how much the time since the last write to disk may be overestimated: the clock starts up to 10 s ahead, and the disk is
 /// written every 5 s.
-pub const KEPT_SLACK_MILLIS: u64 = 15_000;
+pub const JOURNAL_SLACK_MILLIS: u64 = 15_000;
 /// How long a node that starts with publications on its disk waits for members that it cannot reach: they may be starting too.
 pub const TOGETHER_MILLIS: u64 = 1_000;
 /// Members that one message may name: far more than any cluster has.
@@ -199,8 +199,8 @@ pub const MEMBERS: usize = 1_024;
 /// Publications that one message may ask for.
 pub const WANTED: usize = 4_096;
 /// How long all nodes keep a new publication on disk, until its owner surely did.
-pub const KEPT_BY_ALL_MILLIS: u64 = 10_000;
+pub const JOURNAL_OF_ALL_MILLIS: u64 = 10_000;
 /// Publications that are read for the disk under the node's lock at once.
-pub const KEPT_PER_READ: usize = 256;
+pub const JOURNAL_BATCH: usize = 256;
 
 const _: () = assert!(CLUSTER < GROUP && GROUP < SERVICE_NAME);

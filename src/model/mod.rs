@@ -38,8 +38,8 @@ pub use attributes::Attributes;
 pub use cause::{Cause, CloseReason, Requester};
 pub use client_id::ClientId;
 pub use cluster_filter::ClusterFilter;
-pub use committed::{Agreed, AgreedChange, AgreedKey};
-pub use config::{ChangedBy, Document, DocumentError, DocumentKey, DocumentOperation, FormerDocument};
+pub use committed::{CommittedChange, CommittedKey, CommittedValue};
+pub use config::{ChangedBy, Config, ConfigError, ConfigKey, ConfigOperation, FormerConfig};
 pub use consistency::{CONSISTENCY, Consistency, ConsistencyError};
 pub use error::RegistryError;
 pub use event::{Changes, Event, EventKind, MemberChange};
@@ -55,7 +55,7 @@ pub use name::{
 pub use name_pattern::NamePattern;
 pub use namespace::{Namespace, NamespaceOperation};
 pub use node_id::{Incarnation, NodeId, NodeIdError};
-pub use probe::{CheckPace, CheckPaceError, CheckResult, HttpCheckError, InstanceVerdict, Probe, Verdict};
+pub use probe::{HealthStatus, HttpProbeError, InstanceHealth, Probe, ProbePace, ProbePaceError, ProbeResult};
 pub use proposal::{Forgotten, MetadataOperation, Outcome, PersistentOperation, Proposal, ProposalId};
 pub use publication::{Publication, PublicationId, PublicationState, Version};
 pub use service_metadata::{

@@ -74,8 +74,8 @@ pub enum Param {
     Service,
     /// Group name.
     Group,
-    /// Name of a document.
-    Document,
+    /// Name of a config.
+    Config,
     /// Cluster name.
     Cluster,
     /// Address of an instance: an IP or a host name.
@@ -106,7 +106,7 @@ impl Param {
             Param::NamespaceName => ("namespaceShowName", limits::NAMESPACE_NAME, is_show_name),
             Param::Service => ("serviceName", limits::SERVICE_NAME, is_service_name),
             Param::Group => ("group", limits::GROUP, |value| value.chars().all(is_group_char)),
-            Param::Document => ("dataId", limits::DOCUMENT, |value| value.chars().all(is_group_char)),
+            Param::Config => ("dataId", limits::CONFIG, |value| value.chars().all(is_group_char)),
             Param::Cluster => ("cluster", limits::CLUSTER, |value| value.chars().all(is_word)),
             Param::Ip => ("ip", limits::IP, |value| !value.chars().any(is_space_or_ideograph)),
         }

@@ -1,4 +1,4 @@
-//! Active health checks: how an instance is checked, what a check found, and what follows for its health.
+//! Health probes: how an instance is probed, what a probe found, and what follows for its health.
 
 use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
@@ -8,39 +8,39 @@ use crate::model::{
     Address, ClusterMetadata, HealthChecker, HybridTime, Instance, Millis, NodeId, PublicationId, limits,
 };
 
-/// Metadata key with which an ephemeral instance asks for a check, in addition to its heartbeats: `tcp`, or the path of a GET.
-const OWN_CHECK: &str = "roster.check";
+/// Metadata key with which an ephemeral instance asks for a probe, in addition to its heartbeats: `tcp`, or the path of a GET.
+const OWN_PROBE: &str = "roster.check";
 
-/// How often a cluster is checked, and how many results change the health. A value that is not set has its default.
+/// How often a cluster is probed, and how many results change the health. A value that is not set has its default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CheckPace {
-    /// Time between two checks of an instance.
+pub struct ProbePace {
+    /// Time between two probes of an instance.
     pub interval: Option<Millis>,
-    /// After this time without a result, a check has failed.
+    /// After this time without a result, a probe has failed.
     pub timeout: Option<Millis>,
-    /// How many checks in a row must fail until the instance is unhealthy.
+    /// How many probes in a row must fail until the instance is unhealthy.
     pub failures: Option<u32>,
-    /// How many checks in a row must succeed until the instance is healthy again.
+    /// How many probes in a row must succeed until the instance is healthy again.
     pub recoveries: Option<u32>,
 }
 
-/// Why a [`CheckPace`] is refused.
+/// Why a [`ProbePace`] is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-pub enum CheckPaceError {
+pub enum ProbePaceError {
     /// The interval is too short or too long.
     #[error("the interval of health checks must be between 1 second and 1 hour")]
     Interval,
-    /// The timeout is too short, or does not end before the next check.
+    /// The timeout is too short, or does not end before the next probe.
     #[error("the timeout of health checks must be at least 10 ms and below their interval")]
     Timeout,
-    /// A number of checks is too small or too large.
+    /// A number of probes is too small or too large.
     #[error("the health can change after 1 to 100 equal results in a row")]
     Count,
 }
 
-/// Why the settings of an HTTP check are refused.
+/// Why the settings of an HTTP probe are refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-pub enum HttpCheckError {
+pub enum HttpProbeError {
     /// With a host in the path, callers could reach any address in the network of the server.
     #[error("healthChecker: the path of an HTTP check must begin with '/' and name no host")]
     Path,
@@ -49,32 +49,32 @@ pub enum HttpCheckError {
     Headers,
 }
 
-impl CheckPace {
-    /// Time between two checks of an instance.
+impl ProbePace {
+    /// Time between two probes of an instance.
     pub fn interval(&self) -> Millis {
-        self.interval.unwrap_or(limits::CHECK_MILLIS)
+        self.interval.unwrap_or(limits::PROBE_MILLIS)
     }
 
-    /// How long a check may take. It always ends before the next one begins.
+    /// How long a probe may take. It always ends before the next one begins.
     pub fn timeout(&self) -> Millis {
         let interval = self.interval();
-        self.timeout.unwrap_or_else(|| limits::CHECK_TIMEOUT_MILLIS.min(interval / 2)).min(interval - 1)
+        self.timeout.unwrap_or_else(|| limits::PROBE_TIMEOUT_MILLIS.min(interval / 2)).min(interval - 1)
     }
 
     /// Refuses values that make no sense.
-    pub fn check_legal(&self) -> Result<(), CheckPaceError> {
-        if !limits::CHECK_INTERVALS.contains(&self.interval()) {
-            return Err(CheckPaceError::Interval);
+    pub fn check_legal(&self) -> Result<(), ProbePaceError> {
+        if !limits::PROBE_INTERVALS.contains(&self.interval()) {
+            return Err(ProbePaceError::Interval);
         }
         if self
             .timeout
-            .is_some_and(|timeout| timeout < limits::LEAST_CHECK_TIMEOUT_MILLIS || timeout >= self.interval())
+            .is_some_and(|timeout| timeout < limits::LEAST_PROBE_TIMEOUT_MILLIS || timeout >= self.interval())
         {
-            return Err(CheckPaceError::Timeout);
+            return Err(ProbePaceError::Timeout);
         }
         let counts = [self.failures, self.recoveries];
-        if counts.into_iter().flatten().any(|count| !limits::CHECK_RESULTS.contains(&count)) {
-            return Err(CheckPaceError::Count);
+        if counts.into_iter().flatten().any(|count| !limits::PROBE_RESULTS.contains(&count)) {
+            return Err(ProbePaceError::Count);
         }
         Ok(())
     }
@@ -96,7 +96,7 @@ impl CheckPace {
     }
 }
 
-/// One check of one instance.
+/// One probe of one instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Probe {
     /// An IP or a host name.
@@ -109,9 +109,9 @@ pub struct Probe {
     pub timeout: Millis,
 }
 
-/// What a check found.
+/// What a probe found.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum CheckResult {
+pub enum ProbeResult {
     /// The instance works.
     Passed,
     /// The instance does not work.
@@ -121,35 +121,35 @@ pub enum CheckResult {
         /// What happened, for people.
         reason: CompactString,
     },
-    /// This node could not make the check. That says nothing about the instance.
+    /// This node could not make the probe. That says nothing about the instance.
     Unknown,
 }
 
-/// What checks found out about an instance. It wins over the health that was registered.
+/// What probes found out about an instance. It wins over the health that was registered.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Verdict {
+pub struct HealthStatus {
     /// Whether the instance works.
     pub healthy: bool,
     /// Why, for people.
     pub reason: CompactString,
-    /// When this was found. The newer of two verdicts counts.
+    /// When this was found. The newer of two health statuses counts.
     pub since: HybridTime,
     /// The node that found it.
     pub by: NodeId,
 }
 
-/// A verdict, and the instance that it is about.
+/// A health status, and the instance that it is about.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct InstanceVerdict {
+pub struct InstanceHealth {
     /// What the instance is part of.
     pub publication: PublicationId,
     /// The instance.
     pub address: Address,
     /// What was found out about it.
-    pub verdict: Verdict,
+    pub status: HealthStatus,
 }
 
-impl Verdict {
+impl HealthStatus {
     /// The greater one counts, the same on all nodes.
     pub fn rank(&self) -> (HybridTime, NodeId) {
         (self.since, self.by)
@@ -157,42 +157,42 @@ impl Verdict {
 }
 
 impl HealthChecker {
-    /// An HTTP check. `headers` are `name:value`, joined by `|`.
-    pub fn http(path: CompactString, headers: CompactString, expected: u16) -> Result<Self, HttpCheckError> {
+    /// An HTTP probe. `headers` are `name:value`, joined by `|`.
+    pub fn http(path: CompactString, headers: CompactString, expected: u16) -> Result<Self, HttpProbeError> {
         if !path.is_empty() && (!path.starts_with('/') || path.starts_with("//")) {
-            return Err(HttpCheckError::Path);
+            return Err(HttpProbeError::Path);
         }
         if headers.contains(['\r', '\n']) || path.contains(['\r', '\n']) {
-            return Err(HttpCheckError::Headers);
+            return Err(HttpProbeError::Headers);
         }
         Ok(Self::Http { path, headers, expected_response_code: expected })
     }
 }
 
 impl Instance {
-    /// The check that the instance asks for in its metadata.
-    fn own_check(&self) -> Option<HealthChecker> {
-        match self.metadata.get(OWN_CHECK)? {
+    /// The probe that the instance asks for in its metadata.
+    fn own_probe(&self) -> Option<HealthChecker> {
+        match self.metadata.get(OWN_PROBE)? {
             "tcp" => Some(HealthChecker::Tcp),
             path if path.starts_with('/') => HealthChecker::http(path.into(), CompactString::default(), 200).ok(),
             _ => None,
         }
     }
 
-    /// Whether this node would check the instance if its cluster allows it. Persistent instances are always checked, because
+    /// Whether this node would probe the instance if its cluster allows it. Persistent instances are always probed, because
     /// they send no heartbeats.
-    pub fn is_checkable(&self, is_persistent: bool) -> bool {
-        is_persistent || self.own_check().is_some()
+    pub fn can_be_probed(&self, is_persistent: bool) -> bool {
+        is_persistent || self.own_probe().is_some()
     }
 }
 
 impl ClusterMetadata {
-    /// The check of an instance of this cluster, if it has one.
+    /// The probe of an instance of this cluster, if it has one.
     pub fn probe(&self, instance: &Instance, is_persistent: bool) -> Option<Probe> {
         let checker = match &self.checker {
             HealthChecker::None => None,
             checker if is_persistent => Some(checker.clone()),
-            _ => instance.own_check(),
+            _ => instance.own_probe(),
         };
         let port = if self.use_instance_port { instance.port } else { self.check_port };
         let checker = checker.filter(|_| port != 0 && !instance.ip.is_empty())?;
@@ -205,22 +205,22 @@ mod tests {
     use super::*;
 
     fn asking(check: &str) -> Instance {
-        let metadata = [(OWN_CHECK.into(), check.into())].into_iter().collect();
+        let metadata = [(OWN_PROBE.into(), check.into())].into_iter().collect();
         Instance { ip: "10.0.0.1".into(), port: 80, metadata, ..Instance::default() }
     }
 
     #[test]
     fn a_check_ends_before_the_next_one() {
-        let pace = |interval, timeout| CheckPace { interval, timeout, ..CheckPace::default() };
+        let pace = |interval, timeout| ProbePace { interval, timeout, ..ProbePace::default() };
         assert_eq!((pace(None, None).interval(), pace(None, None).timeout()), (5_000, 1_000));
         assert_eq!(pace(Some(1_000), None).timeout(), 500);
         // Two changes that each were legal.
         assert_eq!(pace(Some(1_000), Some(3_000)).timeout(), 999);
-        assert_eq!(pace(Some(1_000), Some(1_000)).check_legal(), Err(CheckPaceError::Timeout));
+        assert_eq!(pace(Some(1_000), Some(1_000)).check_legal(), Err(ProbePaceError::Timeout));
         assert_eq!(pace(None, Some(4_999)).check_legal(), Ok(()));
-        assert_eq!(pace(Some(999), None).check_legal(), Err(CheckPaceError::Interval));
-        let never = CheckPace { failures: Some(0), ..CheckPace::default() };
-        assert_eq!(never.check_legal(), Err(CheckPaceError::Count));
+        assert_eq!(pace(Some(999), None).check_legal(), Err(ProbePaceError::Interval));
+        let never = ProbePace { failures: Some(0), ..ProbePace::default() };
+        assert_eq!(never.check_legal(), Err(ProbePaceError::Count));
     }
 
     #[test]
@@ -232,7 +232,7 @@ mod tests {
         let get = HealthChecker::Http { path: "/up".into(), headers: "".into(), expected_response_code: 200 };
         assert_eq!(checker(&asking("/up")), Some(get));
         for illegal in ["http://10.0.0.2/", "//10.0.0.2/", "/a\r\nb", "TCP", ""] {
-            assert!(!asking(illegal).is_checkable(false), "{illegal:?}");
+            assert!(!asking(illegal).can_be_probed(false), "{illegal:?}");
         }
     }
 

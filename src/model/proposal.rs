@@ -7,7 +7,7 @@ use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 
 use crate::model::{
-    AccessOperation, Address, AgreedKey, Amendment, ClusterMetadata, DocumentOperation, HybridTime, Instance,
+    AccessOperation, Address, Amendment, ClusterMetadata, CommittedKey, ConfigOperation, HybridTime, Instance,
     NamespaceOperation, RegistryError, ServiceKey, ServiceMetadata, Switch,
 };
 
@@ -26,8 +26,8 @@ pub enum Proposal {
     Forget(Vec<Forgotten>),
     /// Changes users, roles, permissions or token keys.
     Access(AccessOperation),
-    /// Changes a document.
-    Document(DocumentOperation),
+    /// Changes a config.
+    Config(ConfigOperation),
 }
 
 /// Changes a persistent instance (Nacos `PersistentClientOperationServiceImpl`).
@@ -58,7 +58,7 @@ pub enum MetadataOperation {
     /// health checks, the old pace stays.
     UpdateCluster { service: ServiceKey, cluster: CompactString, metadata: ClusterMetadata },
     /// Replaces the health check of a cluster, which is all of these settings but the labels.
-    Check { service: ServiceKey, cluster: CompactString, metadata: ClusterMetadata },
+    HealthCheck { service: ServiceKey, cluster: CompactString, metadata: ClusterMetadata },
     /// Changes the settings of instances. They are kept for a while for instances that do not exist yet. Does nothing if the
     /// service does not exist.
     Override { service: ServiceKey, amendments: Vec<(Address, Amendment)> },
@@ -70,7 +70,7 @@ pub enum MetadataOperation {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Forgotten {
     /// Their key.
-    pub key: AgreedKey,
+    pub key: CommittedKey,
     /// Their fingerprint when they were proposed.
     pub was: u64,
 }

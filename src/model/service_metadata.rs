@@ -4,7 +4,7 @@
 use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 
-use crate::model::{CheckPace, HostPort, Metadata, SteadyTime};
+use crate::model::{HostPort, Metadata, ProbePace, SteadyTime};
 
 /// Settings of a service.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -44,8 +44,8 @@ pub struct ClusterMetadata {
     /// Labels of the cluster.
     pub metadata: Metadata,
     /// How often it is checked, and how many results count.
-    #[serde(default, skip_serializing_if = "CheckPace::is_default")]
-    pub pace: CheckPace,
+    #[serde(default, skip_serializing_if = "ProbePace::is_default")]
+    pub pace: ProbePace,
 }
 
 impl Default for ClusterMetadata {
@@ -55,7 +55,7 @@ impl Default for ClusterMetadata {
             check_port: 80,
             use_instance_port: true,
             metadata: Metadata::default(),
-            pace: CheckPace::default(),
+            pace: ProbePace::default(),
         }
     }
 }

@@ -38,7 +38,7 @@ pub enum SwitchKind {
     Share,
     /// A number of checks.
     Count,
-    /// The first version of a client that gets datagrams.
+    /// The first version of a client that gets UDP pushes.
     Version,
     /// Addresses.
     Addresses,
@@ -183,7 +183,7 @@ impl Switches {
         self.0[CHECK_TIMES].as_u64().map_or(1, |times| times.clamp(1, u64::from(u32::MAX)) as u32)
     }
 
-    /// The first version of a client that gets datagrams, by the name of the switch.
+    /// The first version of a client that gets UDP pushes, by the name of the switch.
     pub fn push_version(&self, name: &str) -> &str {
         self.0.get(name).and_then(Value::as_str).unwrap_or_default()
     }

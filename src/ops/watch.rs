@@ -14,13 +14,13 @@ use tokio::{
 
 use crate::{
     auth::{Authorizer, Principal},
-    cluster::raft::Agreement,
+    cluster::raft::Consensus,
     engine::{
         acl::{AccessRules, Visibility},
         registry,
         registry::{News, RevisionError, Scope, Service, ServiceView, StateHash, WatchEvent, Watcher},
     },
-    model::{Address, Instance, ServiceKey, ServiceMetadata, Verdict, limits},
+    model::{Address, HealthStatus, Instance, ServiceKey, ServiceMetadata, limits},
     runtime::{
         Runtime, connection,
         connection::{Connections, Quota, Share},
@@ -110,14 +110,14 @@ pub struct WatchedInstance {
     /// Whether it is ephemeral.
     pub ephemeral: bool,
     /// What health checks found out about it, if that is of interest.
-    pub verdict: Option<Verdict>,
+    pub status: Option<HealthStatus>,
 }
 
 /// Begins watches.
 #[derive(Clone)]
 pub struct Watches {
     connections: Arc<Connections>,
-    group: Arc<dyn Agreement>,
+    group: Arc<dyn Consensus>,
     authorizer: Arc<Authorizer>,
     free: Arc<Quota>,
 }
@@ -172,7 +172,7 @@ fn mask(rules: &AccessRules, principal: &Principal) -> u64 {
 
 impl Watches {
     /// Watches of a node.
-    pub fn new(connections: Arc<Connections>, group: Arc<dyn Agreement>, authorizer: Arc<Authorizer>) -> Self {
+    pub fn new(connections: Arc<Connections>, group: Arc<dyn Consensus>, authorizer: Arc<Authorizer>) -> Self {
         Self { connections, group, authorizer, free: Quota::new(limits::WATCHES) }
     }
 
@@ -262,7 +262,7 @@ impl Watch {
     /// Waits until something changes that may be of interest. Returns false if nothing does.
     async fn wait(&self, until: Instant) -> bool {
         while let Ok(changed) = timeout_at(until, self.changes.changed()).await {
-            if changed.iter().any(|service| self.watcher.scope().admits(service)) {
+            if changed.iter().any(|service| self.watcher.scope().matches(service)) {
                 return true;
             }
         }
@@ -330,8 +330,8 @@ impl Telling {
         for address in some {
             match self.view.instance(&address) {
                 Some((client, instance)) => {
-                    let (ephemeral, verdict) = (!client.is_persistent(), self.view.verdict_at(&address).cloned());
-                    instances.push(WatchedInstance { instance, ephemeral, verdict });
+                    let (ephemeral, status) = (!client.is_persistent(), self.view.status_at(&address).cloned());
+                    instances.push(WatchedInstance { instance, ephemeral, status });
                 }
                 None => removed.push(address),
             }

@@ -2,41 +2,41 @@
 
 use crate::{
     engine::node::Input,
-    model::{AgreedChange, AgreedKey, SteadyTime, limits},
+    model::{CommittedChange, CommittedKey, SteadyTime, limits},
     runtime::Runtime,
 };
 
 impl Runtime {
     /// Applies these changes in their order. A snapshot can contain very many, so they are applied in parts, and the lock is
     /// released in between. All changes of one service are in the same part, so no list is shown half changed.
-    pub fn agreed(&self, changes: Vec<AgreedChange>) {
+    pub fn committed(&self, changes: Vec<CommittedChange>) {
         for part in parts(changes) {
-            let told = self.handle(Input::Agreed(part));
-            debug_assert!(told.is_ok(), "the node never refuses `Input::Agreed`");
+            let told = self.handle(Input::Committed(part));
+            debug_assert!(told.is_ok(), "the node never refuses `Input::Committed`");
         }
     }
 
     /// Waits for overrides that have ended here but are still in the Raft group. Returns `most` of them, with their times.
-    pub async fn ended_overrides(&self, most: usize) -> Vec<(AgreedKey, SteadyTime)> {
+    pub async fn ended_overrides(&self, most: usize) -> Vec<(CommittedKey, SteadyTime)> {
         self.override_ended.notified().await;
         let locked = self.locked.hold(&self.clock);
         locked.node.ended_overrides().iter().take(most).map(|(key, at)| (key.clone(), *at)).collect()
     }
 }
 
-fn parts(mut changes: Vec<AgreedChange>) -> Vec<Vec<AgreedChange>> {
-    if changes.len() <= limits::AGREED_AT_ONCE {
+fn parts(mut changes: Vec<CommittedChange>) -> Vec<Vec<CommittedChange>> {
+    if changes.len() <= limits::COMMITTED_AT_ONCE {
         return vec![changes];
     }
     // The sort is stable, so the changes of one service keep their order.
     changes.sort_by(|a, b| a.service().cmp(&b.service()));
-    let mut parts: Vec<Vec<AgreedChange>> = Vec::new();
+    let mut parts: Vec<Vec<CommittedChange>> = Vec::new();
     for change in changes {
         match parts.last_mut() {
             Some(part)
-                if part.len() < limits::AGREED_AT_ONCE
+                if part.len() < limits::COMMITTED_AT_ONCE
                     || (change.service().is_some()
-                        && part.last().and_then(AgreedChange::service) == change.service()) =>
+                        && part.last().and_then(CommittedChange::service) == change.service()) =>
             {
                 part.push(change);
             }
@@ -49,28 +49,28 @@ fn parts(mut changes: Vec<AgreedChange>) -> Vec<Vec<AgreedChange>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::{DocumentKey, ServiceKey};
+    use crate::model::{ConfigKey, ServiceKey};
 
     #[test]
     fn a_snapshot_is_applied_in_parts_that_contain_whole_services() {
         let gone = |service: usize, port: u16| {
             let service = ServiceKey::new("", "", &format!("s{service:04}")).expect("legal");
-            AgreedChange::Gone(AgreedKey::Instance(service, "10.0.0.1".into(), port))
+            CommittedChange::Gone(CommittedKey::Instance(service, "10.0.0.1".into(), port))
         };
         // In the order of a snapshot: first all removals, then all additions.
         let changes: Vec<_> = (0..3).flat_map(|port| (0..2_000).map(move |service| gone(service, port))).collect();
         let parts = parts(changes.clone());
-        assert!(parts.iter().all(|part| part.len() < limits::AGREED_AT_ONCE + 3), "bounded");
+        assert!(parts.iter().all(|part| part.len() < limits::COMMITTED_AT_ONCE + 3), "bounded");
         assert_eq!(parts.iter().map(Vec::len).sum::<usize>(), changes.len());
         for pair in parts.windows(2) {
             let (last, first) = (pair[0].last().expect("one"), pair[1].first().expect("one"));
             assert_ne!(last.service(), first.service(), "a service is not cut");
         }
-        // Documents belong to no service, so they are cut anywhere.
-        let documents = (0..2_000).map(|id| {
-            AgreedChange::Gone(AgreedKey::Document(DocumentKey::new("", "", &format!("d{id}")).expect("legal")))
+        // Configs belong to no service, so they are cut anywhere.
+        let configs = (0..2_000).map(|id| {
+            CommittedChange::Gone(CommittedKey::Config(ConfigKey::new("", "", &format!("d{id}")).expect("legal")))
         });
-        assert!(super::parts(documents.collect()).iter().all(|part| part.len() <= limits::AGREED_AT_ONCE));
+        assert!(super::parts(configs.collect()).iter().all(|part| part.len() <= limits::COMMITTED_AT_ONCE));
         let of_first: Vec<_> = parts[0].iter().filter(|change| change.service() == changes[0].service()).collect();
         assert!(of_first.into_iter().eq([&gone(0, 0), &gone(0, 1), &gone(0, 2)]), "in their order");
         let few = changes[..100].to_vec();

@@ -23,7 +23,7 @@ use tokio::time::Instant;
 
 use crate::{
     engine::{
-        distro::ToKeep,
+        distro::JournalBatch,
         node::{Input, Reply},
     },
     model::{Millis, PublicationState},
@@ -134,7 +134,7 @@ impl PublicationsFile {
 
     /// Appends the changes that `read` returns. They are on disk when this returns. `read` gets `true` if it must return all
     /// publications.
-    fn store(&self, read: impl FnMut(bool) -> ToKeep) -> Result<(), PublicationsFileError> {
+    fn store(&self, read: impl FnMut(bool) -> JournalBatch) -> Result<(), PublicationsFileError> {
         // After a failure the journal stays `None`.
         let mut open = self.journal.lock();
         let current = open.take().filter(|journal| journal.bytes <= 2 * journal.live + SMALL);
@@ -146,7 +146,7 @@ impl PublicationsFile {
         Ok(())
     }
 
-    fn store_anew(&self, read: impl FnMut(bool) -> ToKeep) -> io::Result<Journal> {
+    fn store_anew(&self, read: impl FnMut(bool) -> JournalBatch) -> io::Result<Journal> {
         let beside = durable::beside(&self.path);
         let mut journal = Journal { file: File::create(&beside)?, bytes: 0, live: 0, lengths: Vec::new() };
         let written = journal.write(true, read).and_then(|()| durable::move_to(&beside, &self.path));
@@ -159,7 +159,7 @@ impl PublicationsFile {
 }
 
 impl Journal {
-    fn write(&mut self, mut all: bool, mut read: impl FnMut(bool) -> ToKeep) -> io::Result<()> {
+    fn write(&mut self, mut all: bool, mut read: impl FnMut(bool) -> JournalBatch) -> io::Result<()> {
         loop {
             let some = read(all);
             self.append(&some)?;
@@ -170,7 +170,7 @@ impl Journal {
         }
     }
 
-    fn append(&mut self, some: &ToKeep) -> io::Result<()> {
+    fn append(&mut self, some: &JournalBatch) -> io::Result<()> {
         let mut record = vec![0; HEAD];
         begin_states(some.at, &mut record);
         for (number, state) in &some.entries {
@@ -227,7 +227,7 @@ impl DataDir {
 impl Runtime {
     /// Stores the publications when the node has loaded, and then writes the changes every few seconds. Call it after the
     /// publications of the last run were restored, because it overwrites them. Never completes.
-    pub async fn keep_publications(self: Arc<Self>, data: Arc<DataDir>) {
+    pub async fn write_journal(self: Arc<Self>, data: Arc<DataDir>) {
         let mut stored = None;
         // While the node loads, the file of the last run must stay. `self` holds the sender, so this cannot fail.
         let _ = self.cluster_changes().wait_for(|cluster| cluster.phase != Phase::Loading).await;
@@ -252,9 +252,9 @@ impl Runtime {
     /// Writes all changes of the publications. They are on disk when this completes.
     pub async fn store_publications_now(self: &Arc<Self>, data: &Arc<DataDir>) -> Result<(), PublicationsFileError> {
         let (runtime, data) = (self.clone(), data.clone());
-        let read = move |all| match runtime.handle(Input::Keep { all }) {
-            Ok(Reply::ToKeep(some)) => some,
-            _ => ToKeep::default(),
+        let read = move |all| match runtime.handle(Input::ReadJournal { all }) {
+            Ok(Reply::JournalBatch(some)) => some,
+            _ => JournalBatch::default(),
         };
         tokio::task::spawn_blocking(move || data.entries.store(read)).await?
     }
@@ -288,9 +288,9 @@ mod tests {
     }
 
     /// A function that returns publications with these numbers. Without a port the publication is removed.
-    fn changes(at: Millis, entries: &[(u32, Option<u16>)]) -> impl FnMut(bool) -> ToKeep {
+    fn changes(at: Millis, entries: &[(u32, Option<u16>)]) -> impl FnMut(bool) -> JournalBatch {
         let entries: Vec<_> = entries.iter().map(|(number, port)| (*number, port.map(state))).collect();
-        move |_| ToKeep { at, entries: entries.clone(), more: false }
+        move |_| JournalBatch { at, entries: entries.clone(), more: false }
     }
 
     fn bytes(file: &PublicationsFile) -> Vec<u8> {
@@ -354,7 +354,7 @@ mod tests {
         let read = |all| {
             anew.set(anew.get() + u32::from(all));
             at.set(at.get() + 1);
-            ToKeep { at: at.get(), entries: vec![(0, Some(long.clone()))], more: false }
+            JournalBatch { at: at.get(), entries: vec![(0, Some(long.clone()))], more: false }
         };
         let loads = |at| assert_eq!(file.load().expect("loads"), (at, vec![long.clone()]));
         let mut longest = 0;
@@ -405,7 +405,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_node_stores_what_it_owns_when_something_changed() {
         let kept = Kept::start();
-        let keeping = tokio::spawn(kept.runtime.clone().keep_publications(kept.data.clone()));
+        let keeping = tokio::spawn(kept.runtime.clone().write_journal(kept.data.clone()));
         let file = &kept.data.entries;
         let length = async || {
             tokio::time::sleep(PERIOD * 2).await;

@@ -52,7 +52,7 @@ use crate::{
 /// The node of this process, for use from all threads.
 pub struct Runtime {
     clock: Clock,
-    /// The highest ceiling so far, see [`Runtime::keep_ceiling`].
+    /// The highest ceiling so far, see [`Runtime::persist_clock_ceiling`].
     ceiling: AtomicU64,
     /// The time of a faster clock in the cluster that this node shall follow.
     asked: AtomicU64,
@@ -236,7 +236,7 @@ impl Runtime {
     /// No timestamp is above the stored ceiling, so timestamps can start above it after a restart. If the disk fails,
     /// timestamps go on without a stored ceiling. They could only be repeated after a restart with a clock that was set back.
     /// Timestamps that stand still would be worse, because clients ignore lists with old timestamps.
-    pub async fn keep_ceiling(self: Arc<Self>, data: Arc<DataDir>) {
+    pub async fn persist_clock_ceiling(self: Arc<Self>, data: Arc<DataDir>) {
         loop {
             tokio::select! {
                 () = tokio::time::sleep(CEILING_PERIOD) => {}
@@ -260,7 +260,7 @@ impl Runtime {
         let ahead = self.time().max(self.asked.load(Ordering::Relaxed)) + CEILING_AHEAD.as_millis() as u64;
         let ceiling = ahead.max(self.ceiling.fetch_max(ahead, Ordering::Relaxed));
         let stored = data.ceiling().store(ceiling);
-        // Used even if it could not be stored, see `keep_ceiling`.
+        // Used even if it could not be stored, see `persist_clock_ceiling`.
         let raised = self.handle(Input::CeilingStored(ceiling));
         debug_assert!(raised.is_ok(), "the node never refuses `Input::CeilingStored`");
         stored

@@ -82,11 +82,11 @@ impl FairLimit {
     /// Does work for a source. None if it had to make room for other work.
     pub async fn run<T>(&self, source: Source, work: impl Future<Output = T>) -> Option<T> {
         let evicted = CancellationToken::new();
-        let _permit = self.admit(source, evicted.clone().drop_guard());
+        let _permit = self.acquire(source, evicted.clone().drop_guard());
         evicted.run_until_cancelled(work).await
     }
 
-    fn admit(&self, source: Source, guard: DropGuard) -> Permit<'_> {
+    fn acquire(&self, source: Source, guard: DropGuard) -> Permit<'_> {
         let mut running = self.running.lock();
         running.last_number += 1;
         let number = running.last_number;
@@ -119,7 +119,7 @@ struct Logged {
 
 impl LogLimit {
     /// Whether to log a problem now.
-    pub fn admits(&self, source: Source, problem: impl Hash) -> bool {
+    pub fn allows(&self, source: Source, problem: impl Hash) -> bool {
         let Logged { since, problems } = &mut *self.0.lock();
         if since.is_none_or(|since| since.elapsed() >= REPEAT) {
             problems.clear();
@@ -161,10 +161,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn each_problem_is_logged_once_an_hour_and_one_source_hides_no_other() {
         let limit = LogLimit::default();
-        assert_eq!((0..5_000).filter(|problem| limit.admits(source(0), problem)).count(), LOGGED_PROBLEMS);
-        assert_eq!((1..5_000).filter(|from| limit.admits(source(*from), 0)).count(), LOGGED_SOURCES - 1);
-        assert!(!limit.admits(source(1), 0));
+        assert_eq!((0..5_000).filter(|problem| limit.allows(source(0), problem)).count(), LOGGED_PROBLEMS);
+        assert_eq!((1..5_000).filter(|from| limit.allows(source(*from), 0)).count(), LOGGED_SOURCES - 1);
+        assert!(!limit.allows(source(1), 0));
         tokio::time::advance(REPEAT).await;
-        assert!(limit.admits(source(1), 0));
+        assert!(limit.allows(source(1), 0));
     }
 }

@@ -8,17 +8,17 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
 use crate::{
-    api::nacos::udp::Datagrams,
+    api::nacos::udp::UdpPusher,
     cluster::{peer, peer::Peers, raft::Bootstrap},
     engine::{
         node::{Input, Output},
         push::StreamPush,
     },
-    model::{Address, HostPort, InstanceVerdict, limits},
+    model::{Address, HostPort, InstanceHealth, limits},
     runtime::{
         DataDir, Runtime,
         connection::Connections,
-        probe::{CheckTargets, Checker},
+        probe::{ProbeTargets, Prober},
     },
     server::{
         StartError,
@@ -62,7 +62,7 @@ pub(super) fn restore(runtime: &Runtime, data: &DataDir) {
             tracing::info!(publications = states.len(), "restored the publications of the last run");
             let mut states = states.into_iter();
             while states.len() > 0 {
-                let some = states.by_ref().take(limits::KEPT_PER_READ).collect();
+                let some = states.by_ref().take(limits::JOURNAL_BATCH).collect();
                 let restored = runtime.handle(Input::Restore { at, states: some });
                 debug_assert!(restored.is_ok(), "the node never refuses `Input::Restore`");
             }
@@ -74,11 +74,11 @@ pub(super) fn restore(runtime: &Runtime, data: &DataDir) {
 /// How this node finds its Raft group.
 pub(super) fn raft_bootstrap(cluster: &ClusterSettings, data: &DataDir, place: &OwnEntry) -> Bootstrap {
     let joins = cluster.join.iter().map(HostPort::to_compact_string);
-    let founds = cluster.join.is_empty();
+    let is_initial_member = cluster.join.is_empty();
     let mut seeds: Vec<CompactString> =
-        if founds { place.peers.iter().chain([&place.address]).cloned().collect() } else { joins.collect() };
+        if is_initial_member { place.peers.iter().chain([&place.address]).cloned().collect() } else { joins.collect() };
     seeds.sort_unstable();
-    Bootstrap { dir: data.raft(), seeds, founds }
+    Bootstrap { dir: data.raft(), seeds, is_initial_member }
 }
 
 /// Serves the cluster port until `stop`.
@@ -92,9 +92,9 @@ pub(super) async fn serve(peers: Arc<Peers>, listener: TcpListener, others: Rout
 pub(super) struct OutputDelivery {
     runtime: Arc<Runtime>,
     connections: Arc<Connections>,
-    datagrams: Arc<Datagrams>,
+    udp: Arc<UdpPusher>,
     peers: Arc<Peers>,
-    checker: Checker,
+    prober: Prober,
     /// Cancelled when the node has loaded.
     pub(super) loaded: CancellationToken,
     /// Cancelled when all reachable nodes know that this node leaves.
@@ -106,16 +106,16 @@ impl OutputDelivery {
     pub(super) fn new(
         runtime: Arc<Runtime>,
         connections: Arc<Connections>,
-        datagrams: Arc<Datagrams>,
+        udp: Arc<UdpPusher>,
         peers: Arc<Peers>,
-        targets: CheckTargets,
+        targets: ProbeTargets,
     ) -> Self {
         let loaded = CancellationToken::new();
         if runtime.cluster().phase == Phase::Serving {
             loaded.cancel();
         }
-        let checker = Checker::new(runtime.clone(), targets);
-        Self { runtime, connections, datagrams, peers, checker, loaded, left: CancellationToken::new() }
+        let prober = Prober::new(runtime.clone(), targets);
+        Self { runtime, connections, udp, peers, prober, loaded, left: CancellationToken::new() }
     }
 
     /// Passes on outputs until `stop`.
@@ -125,22 +125,22 @@ impl OutputDelivery {
 
     fn deliver(&self, output: Output) {
         match output {
-            Output::Push(push) if push.client.is_address() => self.datagrams.deliver(push),
+            Output::Push(push) if push.client.is_address() => self.udp.deliver(push),
             Output::Push(push) => self.connections.deliver(StreamPush::List(push)),
-            Output::DocumentPush(push) => self.connections.deliver(StreamPush::Document(push)),
+            Output::ConfigPush(push) => self.connections.deliver(StreamPush::Config(push)),
             Output::NamePush(push) => self.connections.deliver(StreamPush::Names(push)),
             Output::ServiceChanged(key) => self.connections.service_watches().changed(&key),
-            Output::DocumentChanged(key) => self.connections.document_watches().changed(&key),
+            Output::ConfigChanged(key) => self.connections.config_watches().changed(&key),
             Output::LargeList(list) => {
                 let (service, bytes, subscribers) = (&list.service, list.bytes, list.outgrown().0);
                 tracing::warn!(%service, bytes, subscribers, outgrows = %list,
                                         "the instance list of a service is too large for some subscribers, which get no more pushes; split the service");
             }
-            Output::Check(check) => self.checker.begin(*check),
+            Output::Probe(probe) => self.prober.begin(*probe),
             Output::HealthChanged(told) => {
-                let InstanceVerdict { publication, address: Address { ip, port, .. }, verdict } = *told;
-                let (service, reason) = (publication.service, verdict.reason);
-                match verdict.healthy {
+                let InstanceHealth { publication, address: Address { ip, port, .. }, status } = *told;
+                let (service, reason) = (publication.service, status.reason);
+                match status.healthy {
                     true => tracing::info!(%service, %ip, port, %reason, "an instance is healthy again"),
                     false => tracing::warn!(%service, %ip, port, %reason, "an instance is unhealthy"),
                 }

@@ -1,4 +1,4 @@
-//! Logs and records changes of the cluster: members that come and go, wrong clocks, and expiries that are delayed by `removal_brake`.
+//! Logs and records changes of the cluster: members that come and go, wrong clocks, and expiries that are delayed by `self_preservation`.
 //!
 //! This is done from outside, because the core is pure and does not log.
 
@@ -17,7 +17,7 @@ use crate::{
 
 /// Interval for checking whether expiries are delayed. The node retries them more often, so each check sees all that are still
 /// delayed.
-const LOOK: Duration = Duration::from_millis(2 * limits::BRAKE_RETRY_MILLIS);
+const LOOK: Duration = Duration::from_millis(2 * limits::SELF_PRESERVATION_RETRY_MILLIS);
 
 /// A change of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]

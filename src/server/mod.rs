@@ -31,7 +31,7 @@ use crate::{
         dns::Dns,
         http,
         http::{Api, Process},
-        nacos::{grpc::Grpc, udp::Datagrams},
+        nacos::{grpc::Grpc, udp::UdpPusher},
     },
     auth::{Authorizer, FirstAdmin},
     cluster::{
@@ -72,7 +72,7 @@ pub enum StartError {
     },
     /// The UDP socket for pushes cannot be opened.
     #[error("cannot open a UDP socket on {host}: {cause}")]
-    Datagrams {
+    Udp {
         /// The address.
         host: IpAddr,
         /// The error of the system.
@@ -144,7 +144,7 @@ struct Signals {
 }
 
 /// When the node stops, it closes its connections in this many groups.
-const DRAIN_SLICES: usize = 10;
+const FAN_OUT_SLICES: usize = 10;
 /// How long to wait until the other nodes know that this node leaves.
 const LEAVING: Duration = Duration::from_secs(2);
 /// Interval for the upkeep of the metrics recorder.
@@ -178,7 +178,7 @@ impl Server {
         let connections = Connections::new(runtime.clone(), settings.connection);
         let (tls, certificate) = ClientTls::load(settings, &runtime, &place.address)?.unzip();
         let (stop, stopped) = watch::channel(false);
-        let datagrams = open_datagrams(settings.host, &runtime, &metrics)?;
+        let udp = open_udp(settings.host, &runtime, &metrics)?;
         let recorder = open_recorder(settings, &runtime, &data)?;
         let process = Process { stopping: stopped.clone(), log, recorder: recorder.clone() };
         let (of, http) = (metrics.clone(), settings.http.clone());
@@ -191,21 +191,20 @@ impl Server {
 
         // These tasks go on while the node closes its ports, because it still has to inform the other nodes.
         let ended = CancellationToken::new();
-        let targets = settings.check_targets;
-        let deliver =
-            OutputDelivery::new(runtime.clone(), connections.clone(), datagrams.clone(), peers.clone(), targets);
+        let targets = settings.probe_targets;
+        let deliver = OutputDelivery::new(runtime.clone(), connections.clone(), udp.clone(), peers.clone(), targets);
         let (loaded, left) = (deliver.loaded.clone(), deliver.left.clone());
         let mut tasks = JoinSet::new();
         let dns = start_dns(&mut tasks, &stopped, settings, &runtime)?;
         tasks.spawn(deliver.run(ended.clone()));
-        tasks.spawn(until(stopped.clone(), datagrams.clone().send()));
-        tasks.spawn(until(stopped.clone(), datagrams.read()));
+        tasks.spawn(until(stopped.clone(), udp.clone().send()));
+        tasks.spawn(until(stopped.clone(), udp.read()));
         tasks.spawn(until(stopped.clone(), connections.clone().detect()));
         tasks.spawn(until(stopped.clone(), upkeep(metrics)));
-        tasks.spawn(until_ended(ended.clone(), runtime.clone().keep_ceiling(data.clone())));
+        tasks.spawn(until_ended(ended.clone(), runtime.clone().persist_clock_ceiling(data.clone())));
         tasks.spawn(until(stopped.clone(), cluster_log::log_changes(runtime.clone(), recorder.clone())));
         tasks.spawn(until_ended(ended.clone(), record(recorder.clone(), loaded.clone())));
-        tasks.spawn(until(stopped.clone(), runtime.keep_publications(data.clone())));
+        tasks.spawn(until(stopped.clone(), runtime.write_journal(data.clone())));
         tasks.spawn(cluster::serve(peers.clone(), cluster_port, member_services, ended.clone()));
         tasks.spawn(until_ended(ended.clone(), peers.dial()));
         tasks.spawn(until(stopped.clone(), keep_access(settings, auth.clone(), connections.clone())));
@@ -270,7 +269,7 @@ impl Server {
         if timeout(LEAVING, self.signals.left.cancelled()).await.is_err() {
             tracing::warn!("not all members know that this node leaves; they will find out");
         }
-        self.connections.drain(DRAIN_SLICES, self.grace / DRAIN_SLICES as u32).await;
+        self.connections.drain(FAN_OUT_SLICES, self.grace / FAN_OUT_SLICES as u32).await;
         self.record(Vec::new()).await;
         if let Err(error) = runtime.store_publications_now(&self.data).await {
             tracing::warn!(%error, "what clients published is not kept");
@@ -285,8 +284,8 @@ impl Server {
     }
 }
 
-fn open_datagrams(host: IpAddr, runtime: &Arc<Runtime>, metrics: &Arc<Metrics>) -> Result<Arc<Datagrams>, StartError> {
-    Datagrams::open(host, runtime.clone(), metrics.clone()).map_err(|cause| StartError::Datagrams { host, cause })
+fn open_udp(host: IpAddr, runtime: &Arc<Runtime>, metrics: &Arc<Metrics>) -> Result<Arc<UdpPusher>, StartError> {
+    UdpPusher::open(host, runtime.clone(), metrics.clone()).map_err(|cause| StartError::Udp { host, cause })
 }
 
 /// Opens the flight recorder, if it is on.

@@ -1,10 +1,10 @@
-//! Requests and responses about documents, and the push that tells of a change (Nacos config module).
+//! Requests and responses about configs, and the push that tells of a change (Nacos config module).
 
 use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    model::{Document, DocumentKey},
+    model::{Config, ConfigKey},
     wire::{
         Body, RequestError, RequestType,
         json::{self, Object},
@@ -13,33 +13,33 @@ use crate::{
     },
 };
 
-/// A request about documents.
+/// A request about configs.
 #[derive(Debug)]
 #[expect(missing_docs, reason = "a field has a comment if its name and type do not explain it")]
-pub enum DocumentRequest {
-    /// Read a document.
-    Query(DocumentKey),
-    /// Set the text of a document.
+pub enum ConfigRequest {
+    /// Read a config.
+    Query(ConfigKey),
+    /// Set the content of a config.
     Publish {
-        key: DocumentKey,
-        text: String,
+        key: ConfigKey,
+        content: String,
         format: CompactString,
-        /// Only if the document has this MD5, or does not exist.
+        /// Only if the config has this MD5, or does not exist.
         expected: Option<CompactString>,
     },
-    /// Remove a document.
-    Remove(DocumentKey),
-    /// Listen to documents from now on, and ask which of them differ from what the client has.
+    /// Remove a config.
+    Remove(ConfigKey),
+    /// Listen to configs from now on, and ask which of them differ from what the client has.
     Listen(Vec<Listening>),
-    /// Do not listen to documents any more.
+    /// Do not listen to configs any more.
     Ignore(Vec<Listening>),
 }
 
-/// A document that a client listens to.
+/// A config that a client listens to.
 #[derive(Debug)]
 pub struct Listening {
-    /// The document.
-    pub key: DocumentKey,
+    /// The config.
+    pub key: ConfigKey,
     /// Its namespace, as the client wrote it. Answers and pushes repeat it, because clients compare it.
     pub namespace: CompactString,
     /// The MD5 of the text that the client has. Empty if it has none.
@@ -70,7 +70,7 @@ struct Form {
     config_listen_contexts: Option<Vec<Object<ListeningForm>>>,
 }
 
-/// What a publication has apart from its text.
+/// What a publication has apart from its content.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct AdditionForm {
@@ -99,34 +99,35 @@ struct ListeningForm {
     md5: CompactString,
 }
 
-/// Reads the JSON `body` of a request about documents.
-pub(super) fn decode(request: RequestType, body: &[u8]) -> Result<DocumentRequest, RequestError> {
+/// Reads the JSON `body` of a request about configs.
+pub(super) fn decode(request: RequestType, body: &[u8]) -> Result<ConfigRequest, RequestError> {
     let form: Form =
         json::read(body).map_err(|_| RequestError::malformed())?.ok_or(RequestError::state(502, "Invalid request"))?;
-    let key = || DocumentKey::new(&form.tenant, &form.group, &form.data_id).map_err(RequestError::param);
+    let key = || ConfigKey::new(&form.tenant, &form.group, &form.data_id).map_err(RequestError::param);
     Ok(match request {
         RequestType::ConfigPublish => {
             let (key, addition) = (key()?, form.addition_map.0.unwrap_or_default());
             addition.check()?;
-            let text = form.content.filter(|text| !text.is_empty());
-            let text = text.ok_or_else(|| RequestError::param("Param 'content' is illegal, it must not be empty."))?;
+            let content = form.content.filter(|content| !content.is_empty());
+            let content =
+                content.ok_or_else(|| RequestError::param("Param 'content' is illegal, it must not be empty."))?;
             let expected = Some(form.cas_md5).filter(|md5| !md5.is_empty());
-            DocumentRequest::Publish { key, text: text.into(), format: addition.format, expected }
+            ConfigRequest::Publish { key, content: content.into(), format: addition.format, expected }
         }
         RequestType::ConfigRemove => {
             AdditionForm { tag: form.tag.clone(), ..AdditionForm::default() }.check()?;
-            DocumentRequest::Remove(key()?)
+            ConfigRequest::Remove(key()?)
         }
         RequestType::ConfigBatchListen => {
             let contexts = form.config_listen_contexts.into_iter().flatten().filter_map(|context| context.0);
             let contexts = contexts.filter_map(ListeningForm::into_listening).collect();
             let listens = form.listen != Some(false);
-            if listens { DocumentRequest::Listen(contexts) } else { DocumentRequest::Ignore(contexts) }
+            if listens { ConfigRequest::Listen(contexts) } else { ConfigRequest::Ignore(contexts) }
         }
-        // No document has a variant with a tag.
+        // No config has a variant with a tag.
         _ if !form.tag.is_empty() => return Err(absent()),
-        // The Python SDK crashes after an error with code 400. A document with an illegal name does not exist.
-        _ => DocumentRequest::Query(key().map_err(|_| absent())?),
+        // The Python SDK crashes after an error with code 400. A config with an illegal name does not exist.
+        _ => ConfigRequest::Query(key().map_err(|_| absent())?),
     })
 }
 
@@ -134,10 +135,10 @@ impl AdditionForm {
     /// Refuses what this server would otherwise drop in silence.
     fn check(&self) -> Result<(), RequestError> {
         let unknown = [
-            (&self.tag, "documents for some clients only (`tag`)"),
-            (&self.beta_ips, "documents for some clients only (`betaIps`)"),
-            (&self.gray_name, "documents for some clients only (`grayName`)"),
-            (&self.encrypted_data_key, "documents that a plug-in of the client encrypts"),
+            (&self.tag, "configs for some clients only (`tag`)"),
+            (&self.beta_ips, "configs for some clients only (`betaIps`)"),
+            (&self.gray_name, "configs for some clients only (`grayName`)"),
+            (&self.encrypted_data_key, "configs that a plug-in of the client encrypts"),
         ];
         match unknown.iter().find(|(value, _)| !value.is_empty()) {
             None => Ok(()),
@@ -147,20 +148,20 @@ impl AdditionForm {
 }
 
 impl ListeningForm {
-    /// None if the name is illegal. Such a document never exists, and the client must still hear of the others.
+    /// None if the name is illegal. Such a config never exists, and the client must still hear of the others.
     fn into_listening(self) -> Option<Listening> {
-        let key = DocumentKey::new(&self.tenant, &self.group, &self.data_id).ok()?;
+        let key = ConfigKey::new(&self.tenant, &self.group, &self.data_id).ok()?;
         Some(Listening { key, namespace: self.tenant, md5: self.md5 })
     }
 }
 
-/// The document does not exist. SDKs take every other code for a failure.
+/// The config does not exist. SDKs take every other code for a failure.
 fn absent() -> RequestError {
     RequestError::typed(300, "config data not exist")
 }
 
-/// The answer to a query. None if the document does not exist.
-pub fn document(document: Option<&Document>) -> Result<Body, RequestError> {
+/// The answer to a query. None if the config does not exist.
+pub fn config(config: Option<&Config>) -> Result<Body, RequestError> {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
     struct Found<'a> {
@@ -173,15 +174,15 @@ pub fn document(document: Option<&Document>) -> Result<Body, RequestError> {
         last_modified: u64,
         beta: bool,
     }
-    let document = document.ok_or_else(absent)?;
+    let config = config.ok_or_else(absent)?;
     Ok(response::json(&Found {
         result_code: 200,
         error_code: 0,
         success: true,
-        content: &document.text,
-        md5: &document.md5,
-        content_type: &document.format,
-        last_modified: document.changed.at,
+        content: &config.content,
+        md5: &config.md5,
+        content_type: &config.format,
+        last_modified: config.changed.at,
         beta: false,
     }))
 }
@@ -194,8 +195,8 @@ struct Named<'a> {
     tenant: &'a str,
 }
 
-/// The answer to a request to listen: the documents that differ from what the client has.
-pub fn changed_documents<'a>(changed: impl Iterator<Item = &'a Listening>) -> Body {
+/// The answer to a request to listen: the configs that differ from what the client has.
+pub fn changed_configs<'a>(changed: impl Iterator<Item = &'a Listening>) -> Body {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
     struct Changed<'a> {
@@ -209,8 +210,8 @@ pub fn changed_documents<'a>(changed: impl Iterator<Item = &'a Listening>) -> Bo
     response::json(&Changed { result_code: 200, error_code: 0, success: true, changed_configs })
 }
 
-/// Tells a listener that a document changed: `ConfigChangeNotifyRequest`. `namespace` is as the listener wrote it.
-pub fn notify_listener(request_id: u64, key: &DocumentKey, namespace: &str) -> Body {
+/// Tells a listener that a config changed: `ConfigChangeNotifyRequest`. `namespace` is as the listener wrote it.
+pub fn notify_listener(request_id: u64, key: &ConfigKey, namespace: &str) -> Body {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
     struct Notify<'a> {
@@ -218,29 +219,29 @@ pub fn notify_listener(request_id: u64, key: &DocumentKey, namespace: &str) -> B
         request_id: String,
         module: &'a str,
         #[serde(flatten)]
-        document: Named<'a>,
+        config: Named<'a>,
     }
-    let document = Named { data_id: &key.id, group: &key.group, tenant: namespace };
-    response::json(&Notify { headers: Headers {}, request_id: request_id.to_string(), module: "config", document })
+    let config = Named { data_id: &key.id, group: &key.group, tenant: namespace };
+    response::json(&Notify { headers: Headers {}, request_id: request_id.to_string(), module: "config", config })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn read(request: RequestType, body: &str) -> Result<DocumentRequest, RequestError> {
+    fn read(request: RequestType, body: &str) -> Result<ConfigRequest, RequestError> {
         decode(request, body.as_bytes())
     }
 
     #[test]
     fn an_empty_tenant_is_public_and_is_repeated_as_it_was_written() {
         let body = r#"{"listen":true,"configListenContexts":[{"group":"g","dataId":"a","tenant":"","md5":null}]}"#;
-        let Ok(DocumentRequest::Listen(listening)) = read(RequestType::ConfigBatchListen, body) else {
+        let Ok(ConfigRequest::Listen(listening)) = read(RequestType::ConfigBatchListen, body) else {
             panic!("listens")
         };
-        assert_eq!(listening[0].key, DocumentKey::new("public", "g", "a").expect("legal"));
+        assert_eq!(listening[0].key, ConfigKey::new("public", "g", "a").expect("legal"));
         assert_eq!(
-            changed_documents(listening.iter()),
+            changed_configs(listening.iter()),
             r#"{"resultCode":200,"errorCode":0,"success":true,"changedConfigs":[{"dataId":"a","group":"g","tenant":""}]}"#
         );
         assert_eq!(

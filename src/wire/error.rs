@@ -70,17 +70,17 @@ impl RequestError {
         super::response::json(&self.error_body())
     }
 
-    /// The JSON body in the class of a document. The Rust SDK cannot read one without these two keys.
-    pub fn document_body(&self) -> Body {
+    /// The JSON body in the class of a config. The Rust SDK cannot read one without these two keys.
+    pub fn config_body(&self) -> Body {
         #[derive(Serialize)]
-        struct DocumentBody<'a> {
+        struct ConfigBody<'a> {
             #[serde(flatten)]
             refusal: ErrorBody<'a>,
             #[serde(rename = "lastModified")]
             last_modified: u64,
             beta: bool,
         }
-        super::response::json(&DocumentBody { refusal: self.error_body(), last_modified: 0, beta: false })
+        super::response::json(&ConfigBody { refusal: self.error_body(), last_modified: 0, beta: false })
     }
 
     /// The JSON body in the class of a service list: the Python and Rust SDKs cannot read one without its two keys.

@@ -22,7 +22,7 @@ mod setup;
 mod udp;
 
 pub use beat::{FullBeat, decode_beat};
-pub use config::{DocumentRequest, Listening, changed_documents, document, notify_listener};
+pub use config::{ConfigRequest, Listening, changed_configs, config, notify_listener};
 pub use error::{RequestError, Shape};
 pub use fuzzy_watch::{NamesRequest, NamesWatch, notify_name_changed, notify_names};
 pub use push::{ack, client_detection, connect_reset, notify_subscriber, setup_ack};
@@ -35,4 +35,4 @@ pub use service_metadata::{
     decode_checker, decode_selector,
 };
 pub use setup::{Setup, decode_setup};
-pub use udp::{DatagramTooLargeError, decode_datagram_ack, push_datagram};
+pub use udp::{DatagramTooLargeError, decode_udp_ack, udp_push};

@@ -5,11 +5,11 @@ use serde_json::{Value, json};
 
 use crate::{
     model::{
-        AccessOperation, Action, Address, Agreed, AgreedKey, Amended, AmendedMetadata, Amendment, ChangedBy, CheckPace,
-        ClusterMetadata, Document, DocumentKey, DocumentOperation, Forgotten, FormerDocument, HealthChecker, Instance,
-        InstanceId, Metadata, MetadataOperation, Namespace, NamespaceOperation, Override, Permission,
-        PersistentOperation, Proposal, ProposalId, RoleMember, Selector, ServiceKey, ServiceMetadata, Switch,
-        TokenKeys, User,
+        AccessOperation, Action, Address, Amended, AmendedMetadata, Amendment, ChangedBy, ClusterMetadata,
+        CommittedKey, CommittedValue, Config, ConfigKey, ConfigOperation, Forgotten, FormerConfig, HealthChecker,
+        Instance, InstanceId, Metadata, MetadataOperation, Namespace, NamespaceOperation, Override, Permission,
+        PersistentOperation, ProbePace, Proposal, ProposalId, RoleMember, Selector, ServiceKey, ServiceMetadata,
+        Switch, TokenKeys, User,
     },
     wire::raft::{decode, decode_command, encode, encode_command},
 };
@@ -52,7 +52,7 @@ fn cluster(checker: HealthChecker) -> ClusterMetadata {
         check_port: 81,
         use_instance_port: false,
         metadata: labels(),
-        pace: CheckPace::default(),
+        pace: ProbePace::default(),
     }
 }
 
@@ -89,16 +89,16 @@ fn permission() -> Permission {
     Permission { role: "shop".into(), resource: "dev:*:*".parse().expect("legal"), action: Action::ReadWrite }
 }
 
-fn document() -> Document {
-    let key = DocumentKey::new("dev", "g", "orders.yaml").expect("legal");
+fn config() -> Config {
+    let key = ConfigKey::new("dev", "g", "orders.yaml").expect("legal");
     let changed = ChangedBy { at: 7, user: "ann".into(), address: "10.0.0.1".into() };
-    Document { revision: 9, ..Document::new(key, "yaml", "port: 80".into(), changed) }
+    Config { revision: 9, ..Config::new(key, "yaml", "port: 80".into(), changed) }
 }
 
-fn document_operations() -> [DocumentOperation; 2] {
-    let Document { key, changed: by, .. } = document();
-    let (document, expected) = (Box::new(document()), Some("0".into()));
-    [DocumentOperation::Publish { document, expected }, DocumentOperation::Remove { key, by }]
+fn config_operations() -> [ConfigOperation; 2] {
+    let Config { key, changed: by, .. } = config();
+    let (config, expected) = (Box::new(config()), Some("0".into()));
+    [ConfigOperation::Publish { config, expected }, ConfigOperation::Remove { key, by }]
 }
 
 fn access_operations() -> [AccessOperation; 10] {
@@ -131,7 +131,7 @@ fn proposals() -> Vec<Proposal> {
         AmendedMetadata::Remove(labels()),
     ];
     let amendments = all.map(|metadata| (address(), amended(metadata))).into();
-    let forgotten = Forgotten { key: AgreedKey::Override(service(), address()), was: 7 };
+    let forgotten = Forgotten { key: CommittedKey::Override(service(), address()), was: 7 };
     let mut proposals = vec![
         Proposal::Instance(PersistentOperation::Register { service: service(), instance: Box::new(instance()) }),
         Proposal::Instance(PersistentOperation::Deregister { service: service(), ip: ip(), port: 80 }),
@@ -153,32 +153,32 @@ fn proposals() -> Vec<Proposal> {
     }));
     proposals.extend(switches().into_iter().map(Proposal::Switch));
     proposals.extend(access_operations().map(Proposal::Access));
-    proposals.extend(document_operations().map(Proposal::Document));
+    proposals.extend(config_operations().map(Proposal::Config));
     proposals
 }
 
-fn things() -> Vec<Agreed> {
+fn things() -> Vec<CommittedValue> {
     let value = Override { weight: Some(2.0), enabled: Some(false), metadata: labels(), ..Override::default() };
     let mut things = vec![
-        Agreed::Service { service: service(), ephemeral: false, metadata: set() },
-        Agreed::Override { service: service(), address: address(), value },
-        Agreed::Instance { service: service(), instance: Box::new(instance()) },
-        Agreed::Namespace(namespace()),
-        Agreed::User(user()),
-        Agreed::RoleMember(member()),
-        Agreed::Permission(permission()),
-        Agreed::TokenKeys(TokenKeys {
+        CommittedValue::Service { service: service(), ephemeral: false, metadata: set() },
+        CommittedValue::Override { service: service(), address: address(), value },
+        CommittedValue::Instance { service: service(), instance: Box::new(instance()) },
+        CommittedValue::Namespace(namespace()),
+        CommittedValue::User(user()),
+        CommittedValue::RoleMember(member()),
+        CommittedValue::Permission(permission()),
+        CommittedValue::TokenKeys(TokenKeys {
             current: [8; 32].into(),
             previous: vec![([7; 32].into(), 9)],
             ..TokenKeys::default()
         }),
     ];
-    let former = FormerDocument { document: document(), ended: document().changed, removed: true };
-    things.push(Agreed::FormerDocument { former: Box::new(former), until: 10 });
-    things.push(Agreed::Document(Box::new(document())));
-    let of = |checker| Agreed::Cluster { service: service(), cluster: "c".into(), metadata: cluster(checker) };
+    let former = FormerConfig { config: config(), ended: config().changed, removed: true };
+    things.push(CommittedValue::FormerConfig { former: Box::new(former), until: 10 });
+    things.push(CommittedValue::Config(Box::new(config())));
+    let of = |checker| CommittedValue::Cluster { service: service(), cluster: "c".into(), metadata: cluster(checker) };
     things.extend(checkers().map(of));
-    things.extend(switches().into_iter().map(Agreed::Switch));
+    things.extend(switches().into_iter().map(CommittedValue::Switch));
     things
 }
 
@@ -205,9 +205,9 @@ fn what_is_cut_off_or_goes_on_is_refused() {
     for thing in things() {
         let bytes = encode(&thing);
         for end in 0..bytes.len() {
-            assert!(decode::<Agreed>(&bytes[..end]).is_err(), "{thing:?} up to {end}");
+            assert!(decode::<CommittedValue>(&bytes[..end]).is_err(), "{thing:?} up to {end}");
         }
-        assert!(decode::<Agreed>(&[&bytes[..], &[0]].concat()).is_err(), "{thing:?} with a byte too many");
+        assert!(decode::<CommittedValue>(&[&bytes[..], &[0]].concat()).is_err(), "{thing:?} with a byte too many");
     }
 }
 
@@ -225,8 +225,8 @@ proptest! {
         let mut bytes = encode(&all[which % all.len()]).to_vec();
         let at = at % bytes.len();
         bytes[at] = to;
-        if let Ok(thing) = decode::<Agreed>(&bytes) {
-            prop_assert!(decode::<Agreed>(&encode(&thing)).is_ok());
+        if let Ok(thing) = decode::<CommittedValue>(&bytes) {
+            prop_assert!(decode::<CommittedValue>(&encode(&thing)).is_ok());
         }
     }
 }

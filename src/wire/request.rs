@@ -6,7 +6,7 @@ use serde::Deserialize;
 use crate::{
     model::{ClusterFilter, Instance, Param, Published, ServiceKey, check_param},
     wire::{
-        DocumentRequest, NamesRequest, RequestError, RequestType, config, fuzzy_watch, instance::InstanceForm, json,
+        ConfigRequest, NamesRequest, RequestError, RequestType, config, fuzzy_watch, instance::InstanceForm, json,
         json::Object,
     },
 };
@@ -49,8 +49,8 @@ pub enum Request {
         /// Names a page.
         size: usize,
     },
-    /// Read, change or listen to documents.
-    Document(DocumentRequest),
+    /// Read, change or listen to configs.
+    Config(ConfigRequest),
     /// Watch which services exist.
     Names(NamesRequest),
     /// Legal, but of a feature that is not there.
@@ -139,8 +139,8 @@ struct Form {
 /// Reads the JSON `body` of a request of type `request`, in the order of checks of a Nacos server (grpc.md 3.1, 8). Only what
 /// the operation uses is checked: a client whose instance became illegal can still take it back.
 pub fn decode(request: RequestType, body: &[u8]) -> Result<Request, RequestError> {
-    if request.is_about_documents() {
-        return config::decode(request, body).map(Request::Document);
+    if request.is_about_configs() {
+        return config::decode(request, body).map(Request::Config);
     }
     if request == RequestType::NamingFuzzyWatch {
         return fuzzy_watch::decode(body).map(Request::Names);

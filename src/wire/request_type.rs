@@ -21,13 +21,13 @@ pub enum RequestType {
     SubscribeService,
     /// Watch which services exist.
     NamingFuzzyWatch,
-    /// Read a document.
+    /// Read a config.
     ConfigQuery,
-    /// Set the text of a document.
+    /// Set the text of a config.
     ConfigPublish,
-    /// Remove a document.
+    /// Remove a config.
     ConfigRemove,
-    /// Listen to documents, or do not listen any more.
+    /// Listen to configs, or do not listen any more.
     ConfigBatchListen,
     /// A type of another module or of a feature that is not there: its name and its response class.
     NotImplemented(&'static str, &'static str),
@@ -83,7 +83,7 @@ impl RequestType {
     }
 
     /// Whether it is a request of the config module.
-    pub fn is_about_documents(self) -> bool {
+    pub fn is_about_configs(self) -> bool {
         matches!(self, Self::ConfigQuery | Self::ConfigPublish | Self::ConfigRemove | Self::ConfigBatchListen)
     }
 

@@ -124,7 +124,7 @@ impl ServiceInfo<'_> {
 
     /// The object alone as datagrams hold it: the grouped name and no group, and members in the order of Nacos, which
     /// clients that search in texts may count on.
-    pub(super) fn to_datagram_json(&self) -> Vec<u8> {
+    pub(super) fn to_udp_json(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(self.size_hint());
         let front = Front {
             name: format_args!("{}", self.service.grouped()),

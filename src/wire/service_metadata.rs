@@ -11,7 +11,7 @@ use serde::{
 use thiserror::Error;
 
 use crate::{
-    model::{CheckPace, CheckPaceError, HealthChecker, HttpCheckError, Metadata, Millis, Selector},
+    model::{HealthChecker, HttpProbeError, Metadata, Millis, ProbePace, ProbePaceError, Selector},
     wire::json,
 };
 
@@ -37,10 +37,10 @@ pub enum HealthCheckerError {
     Unreadable(String),
     /// Its path or its headers are refused.
     #[error(transparent)]
-    Http(#[from] HttpCheckError),
+    Http(#[from] HttpProbeError),
     /// Its times or its numbers of results are refused.
     #[error("healthChecker: {0}")]
-    Pace(#[from] CheckPaceError),
+    Pace(#[from] ProbePaceError),
 }
 
 /// Types of selectors there are.
@@ -106,7 +106,7 @@ impl Serialize for SelectorJson<'_> {
 }
 
 /// Reads a health checker. A type that there is not means none, as in Nacos. The pace is not part of the Nacos protocol.
-pub fn decode_checker(text: &str) -> Result<(HealthChecker, CheckPace), HealthCheckerError> {
+pub fn decode_checker(text: &str) -> Result<(HealthChecker, ProbePace), HealthCheckerError> {
     #[derive(Default, Deserialize)]
     #[serde(default, rename_all = "camelCase")]
     struct Form {
@@ -135,7 +135,7 @@ pub fn decode_checker(text: &str) -> Result<(HealthChecker, CheckPace), HealthCh
         Some("MYSQL") => HealthChecker::Mysql { user: form.user, password: form.pwd, command: form.cmd },
         _ => HealthChecker::None,
     };
-    let pace = CheckPace::from(form.pace);
+    let pace = ProbePace::from(form.pace);
     pace.check_legal()?;
     Ok((checker, pace))
 }
@@ -174,15 +174,15 @@ impl<'de> Deserialize<'de> for DurationText {
     }
 }
 
-impl From<PaceForm> for CheckPace {
+impl From<PaceForm> for ProbePace {
     fn from(PaceForm { interval, timeout, failures, recoveries }: PaceForm) -> Self {
         let millis = |text: DurationText| text.0;
         Self { interval: interval.map(millis), timeout: timeout.map(millis), failures, recoveries }
     }
 }
 
-impl From<CheckPace> for PaceForm {
-    fn from(CheckPace { interval, timeout, failures, recoveries }: CheckPace) -> Self {
+impl From<ProbePace> for PaceForm {
+    fn from(ProbePace { interval, timeout, failures, recoveries }: ProbePace) -> Self {
         Self { interval: interval.map(DurationText), timeout: timeout.map(DurationText), failures, recoveries }
     }
 }
@@ -191,7 +191,7 @@ impl From<CheckPace> for PaceForm {
 /// Its password and its headers are masked.
 pub struct CheckerJson<'a> {
     checker: &'a HealthChecker,
-    pace: CheckPace,
+    pace: ProbePace,
     shows_secrets: bool,
 }
 
@@ -200,7 +200,7 @@ pub const MASK: &str = "******";
 
 impl<'a> CheckerJson<'a> {
     /// Shows a health check without its secrets.
-    pub fn new(checker: &'a HealthChecker, pace: CheckPace) -> Self {
+    pub fn new(checker: &'a HealthChecker, pace: ProbePace) -> Self {
         Self { checker, pace, shows_secrets: false }
     }
 

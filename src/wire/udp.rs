@@ -1,4 +1,4 @@
-//! Pushes to subscribers that are reached by datagrams, and the acks that come back (http.md 9.2; Nacos `AckEntry`).
+//! Pushes to subscribers that are reached over UDP, and the acks that come back (http.md 9.2; Nacos `AckEntry`).
 //!
 //! A datagram is an object around a list that is written as a *text*, compressed as a whole when it is long.
 
@@ -29,7 +29,7 @@ pub struct DatagramTooLargeError {
 /// The datagram that pushes a list; its ack will name `number`.
 ///
 /// `number` must stay below 2^53: some clients read it as a floating-point number.
-pub fn push_datagram(number: u64, info: &ServiceInfo<'_>) -> Result<Bytes, DatagramTooLargeError> {
+pub fn udp_push(number: u64, info: &ServiceInfo<'_>) -> Result<Bytes, DatagramTooLargeError> {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
     struct Packet<'a> {
@@ -37,10 +37,10 @@ pub fn push_datagram(number: u64, info: &ServiceInfo<'_>) -> Result<Bytes, Datag
         data: &'a str,
         last_ref_time: u64,
     }
-    if info.list.hosts.len() > limits::DATAGRAM_LIST_BYTES {
+    if info.list.hosts.len() > limits::UDP_LIST_BYTES {
         return Err(DatagramTooLargeError { bytes: info.list.hosts.len() });
     }
-    let data = info.to_datagram_json();
+    let data = info.to_udp_json();
     let data = std::str::from_utf8(&data).expect("JSON is UTF-8");
     let mut plain = Vec::with_capacity(64 + data.len() + data.len() / 8);
     let packet = Packet { r#type: "dom", data, last_ref_time: number };
@@ -59,7 +59,7 @@ fn compressed(plain: &[u8]) -> Vec<u8> {
 }
 
 /// The number that an ack names. None for whatever else arrives, which is to be ignored.
-pub fn decode_datagram_ack(datagram: &[u8]) -> Option<u64> {
+pub fn decode_udp_ack(datagram: &[u8]) -> Option<u64> {
     #[derive(Default, Deserialize)]
     #[serde(default, rename_all = "camelCase")]
     struct Ack {
@@ -108,7 +108,7 @@ mod tests {
     fn datagram(number: u64, hosts: &Bytes) -> Result<Bytes, DatagramTooLargeError> {
         let service = ServiceKey::new("", "g", "order").expect("legal");
         let list = List { hosts: hosts.clone(), count: 0, stamp: 7, protected: true, cache: 10_000 };
-        push_datagram(number, &ServiceInfo { service: &service, clusters: "c1,\"c2\"", list: &list })
+        udp_push(number, &ServiceInfo { service: &service, clusters: "c1,\"c2\"", list: &list })
     }
 
     fn inflated(datagram: &[u8]) -> Vec<u8> {
@@ -151,7 +151,7 @@ mod tests {
             |port: u16| (0..900).map(|n| format!("{:x}", (n * n * 7 + n * usize::from(port)) % 4_093)).collect();
         let refused = datagram(1, &hosts(1..200, label)).expect_err("too large");
         assert!(refused.bytes > limits::DATAGRAM_BYTES, "{refused}");
-        let endless = Bytes::from(vec![b' '; limits::DATAGRAM_LIST_BYTES + 1]);
+        let endless = Bytes::from(vec![b' '; limits::UDP_LIST_BYTES + 1]);
         assert_eq!(datagram(1, &endless), Err(DatagramTooLargeError { bytes: endless.len() }), "not even compressed");
     }
 
@@ -164,7 +164,7 @@ mod tests {
             "{\"type\":\"push-ack\",\"lastRefTime\":\"12\",\"data\":\"\"}\n\0\0",
         ];
         for ack in acks {
-            assert_eq!(decode_datagram_ack(ack.as_bytes()), Some(12), "{ack}");
+            assert_eq!(decode_udp_ack(ack.as_bytes()), Some(12), "{ack}");
         }
     }
 
@@ -187,9 +187,9 @@ mod tests {
             r#"{"type":"push-ack","lastRefTime":99999999999999999999}"#,
         ];
         for other in others {
-            assert_eq!(decode_datagram_ack(other.as_bytes()), None, "{other}");
+            assert_eq!(decode_udp_ack(other.as_bytes()), None, "{other}");
         }
-        assert_eq!(decode_datagram_ack(b"{\"type\":\"push-ack\",\"lastRefTime\":\"\xff\"}"), None);
+        assert_eq!(decode_udp_ack(b"{\"type\":\"push-ack\",\"lastRefTime\":\"\xff\"}"), None);
     }
 
     proptest! {
@@ -197,7 +197,7 @@ mod tests {
         fn every_number_comes_back(number in any::<u64>(), text in any::<bool>()) {
             let number_of = |number: u64| if text { json!(number.to_string()) } else { json!(number) };
             let ack = json!({"type": "push-ack", "lastRefTime": number_of(number), "data": ""}).to_string();
-            prop_assert_eq!(decode_datagram_ack(ack.as_bytes()), Some(number));
+            prop_assert_eq!(decode_udp_ack(ack.as_bytes()), Some(number));
         }
     }
 }

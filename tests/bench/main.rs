@@ -258,10 +258,10 @@ async fn nacos_and_xds_clients_get_all_changes() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn checks_are_compared_with_a_loop_that_only_connects() {
-    let report = with_own_nodes(&["check", "--instances", "50", "--duration", "6s", "--settle", "10ms"]).await;
+    let report = with_own_nodes(&["probe", "--instances", "50", "--duration", "6s", "--settle", "10ms"]).await;
     let runs = report["runs"].as_array().expect("runs");
     assert_eq!(runs.len(), 2, "{report}");
     for run in runs {
-        assert!(run["ops"].as_u64() > Some(0) && run["cpu_us_per_check"].is_number(), "{report}");
+        assert!(run["ops"].as_u64() > Some(0) && run["cpu_us_per_probe"].is_number(), "{report}");
     }
 }

@@ -19,14 +19,14 @@ class Client:
 
     tools = ()
     beats = None  # over HTTP: seconds between beats, and of silence until unhealthy and until removed
-    datagrams = False  # whether its listener is fed by datagrams too
+    udp_pushes = False  # whether its listener is fed over UDP too
     hears_empty = True  # whether its listener is told that the last instance left
     maintains = ()  # what it can do for operators
     keeps = False  # whether its program registers persistent instances
     moves = False  # whether it can be told a context path
     names = False  # whether it can watch which services exist
     starts_slowly = False  # whether its start keeps a core busy for seconds
-    swaps = True  # whether it can name the MD5 of the document that it replaces
+    swaps = True  # whether it can name the MD5 of the config that it replaces
 
     def __init__(self, name, source, **traits):
         self.name = name
@@ -151,8 +151,8 @@ ALL = [
     Java("3.0.3", names=True),
     Python("python-http", "python-http", beats=(1, 5, 8), maintains=("instances",), swaps=False),
     # It sends its first heartbeat up to 10 s after the start, whatever interval the instance has.
-    Node("node", "node", beats=(1, 12, 14), datagrams=True, hears_empty=False, swaps=False),
-    Java("1.4.8", beats=(1, 5, 8), datagrams=True, swaps=False),
+    Node("node", "node", beats=(1, 12, 14), udp_pushes=True, hears_empty=False, swaps=False),
+    Java("1.4.8", beats=(1, 5, 8), udp_pushes=True, swaps=False),
 ]
 # The client that starts fastest comes first, because it is started for each repeated query.
 OBSERVERS = ["go", "python-http", "node", "python", "java-1.4.8", "java-2.5.1", "java-3.0.3"]

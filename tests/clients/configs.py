@@ -1,4 +1,4 @@
-"""Documents of the config service: what one client writes reaches another one, also after a kill of the node."""
+"""Configs of the config service: what one client writes reaches another one, also after a kill of the node."""
 
 import base64
 import hashlib
@@ -10,7 +10,7 @@ START = 60  # seconds until a client is connected, while all others start too
 LISTENING = 15  # seconds until a listener has its first text; Go and Python over gRPC ask for it every 5 s
 HEARD = 3  # seconds until a listener has a change
 BACK = 45  # seconds until a client is back after a restart of the node
-ABSENT = "-"  # how the clients print that there is no document
+ABSENT = "-"  # how the clients print that there is no config
 UNICODE = 'größe = "5 µm" & name=%41+Ω\r\n\t名前: 🙂 \\n <a href=\'#\'>\n'
 LARGE = "0123456789 aß\r\n" * 3840  # 60 KiB in UTF-8
 
@@ -24,15 +24,15 @@ def digest(text):
 
 
 class Exchange:
-    """One client that writes a document, and another one that listens to it."""
+    """One client that writes a config, and another one that listens to it."""
 
     def __init__(self, stage, node, writer, reader):
         self.node = node
         self.swaps = writer.swaps
         self.name = f"{writer.name} -> {reader.name}"
-        self.id = f"document.{writer.name}"
-        self.writing = stage.launch(writer, "documents", node=node)
-        self.reading = stage.launch(reader, "documents", node=node)
+        self.id = f"config.{writer.name}"
+        self.writing = stage.launch(writer, "configs", node=node)
+        self.reading = stage.launch(reader, "configs", node=node)
 
     def write(self, text):
         self.writing.command(f"write {self.id} {encode(text)}")
@@ -75,7 +75,7 @@ class Exchange:
         self.arrives("kept")
 
     def run(self, report):
-        scenarios = {"a document arrives": self.publish, "changes arrive": self.change}
+        scenarios = {"a config arrives": self.publish, "changes arrive": self.change}
         if self.swaps:
             scenarios["only the right MD5 allows a change"] = self.swap
         scenarios["a removal arrives"] = self.remove
@@ -102,13 +102,13 @@ def restart(node):
 
 def play(stage, report, clients):
     node = stage.store
-    if not report.scenario("documents: node starts", node.start):
+    if not report.scenario("configs: node starts", node.start):
         return
     exchanges = [Exchange(stage, node, *couple) for couple in zip(clients, clients[1:] + clients[:1])]
     with ThreadPoolExecutor(len(exchanges)) as pool:
         done = pool.map(lambda exchange: exchange.run(report), exchanges)
         exchanges = [exchange for exchange, good in zip(exchanges, done) if good]
-        if exchanges and report.scenario("documents: node is killed and starts again", restart, node):
-            back = "documents after the node is killed"
+        if exchanges and report.scenario("configs: node is killed and starts again", restart, node):
+            back = "configs after the node is killed"
             list(pool.map(lambda exchange: report.scenario(f"{exchange.name}: {back}", exchange.comes_back), exchanges))
     node.kill()

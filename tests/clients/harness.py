@@ -188,7 +188,7 @@ class Node:
 
     def start(self, seconds=15):
         argv = [self.binary, "server", "--port", str(self.port), "--data", self.directory / "data", *self.settings]
-        argv += ["--check-targets", "loopback"]  # the addresses of instances are made up
+        argv += ["--probe-targets", "loopback"]  # the addresses of instances are made up
         quiet = {"stdin": subprocess.DEVNULL, "stdout": subprocess.DEVNULL}
         self.process = Process("node", argv, self.directory, self.env, **quiet)
         deadline = self.clock.deadline(seconds)

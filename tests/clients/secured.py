@@ -8,7 +8,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from urllib.parse import urlencode
 
-from documents import encode
+from configs import encode
 from harness import HOST, Failure, Node
 
 ADMIN, PASSWORD = "nacos", "the password of the admin"
@@ -101,9 +101,9 @@ class GuardedNode(Node):
         return [(each["clientId"], f"{each['ip']}:{each['port']}") for each in publishers]
 
 
-class Guest:
+class Participant:
     """Three programs of a client. One publishes an instance, one subscribes to a service with an instance of the operator,
-    and one writes a document."""
+    and one writes a config."""
 
     def __init__(self, stage, node, client, number):
         self.stage = stage
@@ -121,8 +121,8 @@ class Guest:
         beats = [",".join(str(1000 * seconds) for seconds in client.beats)] if client.http else []
         self.publishing = stage.launch(client, "publish", self.own, self.address, *beats, env=self.env, node=node)
         self.watching = stage.launch(client, "watch", self.watched, env=self.env, node=node)
-        self.editing = stage.launch(client, "documents", env=self.env, node=node)
-        self.edit = f"write document.{client.name} {encode('text')}"
+        self.editing = stage.launch(client, "configs", env=self.env, node=node)
+        self.edit = f"write config.{client.name} {encode('text')}"
 
     def addresses(self):
         return [address for _, address in self.node.publishers(self.own)]
@@ -179,14 +179,14 @@ class Guest:
         self.node.until("the end of the instance", RECOVERY, lambda: not self.node.publishers(self.own))
 
 
-def measure(report, guests, event, act, *recoveries):
+def measure(report, participants, event, act, *recoveries):
     """Changes something, and measures how long each client takes for each recovery."""
     if not report.scenario(f"login and TLS: {event}", act):
         return
-    with ThreadPoolExecutor(len(recoveries) * len(guests)) as pool:
+    with ThreadPoolExecutor(len(recoveries) * len(participants)) as pool:
         running = [
-            pool.submit(report.scenario, f"{guest.client.name} with login and TLS, {event}: {name}", recovery, guest)
-            for guest in guests
+            pool.submit(report.scenario, f"{participant.client.name} with login and TLS, {event}: {name}", recovery, participant)
+            for participant in participants
             for name, recovery in recoveries
         ]
         for each in running:
@@ -197,22 +197,22 @@ def play(stage, report, clients):
     node = stage.guarded
     if not report.scenario("login and TLS: node starts", node.set_up):
         return
-    guests = [Guest(stage, node, client, number) for number, client in enumerate(clients, 1)]
-    guests = [guest for guest in guests if report.scenario(f"{guest.client.name} with login and TLS", guest.start)]
-    if not guests:
+    participants = [Participant(stage, node, client, number) for number, client in enumerate(clients, 1)]
+    participants = [participant for participant in participants if report.scenario(f"{participant.client.name} with login and TLS", participant.start)]
+    if not participants:
         return
-    instance, subscription = ("instance", Guest.is_published), ("subscription", Guest.hears)
-    stays, document = ("instance stays", Guest.stays), ("document", Guest.writes)
-    revoked = (("instance is gone", Guest.is_gone), ("document is refused", Guest.may_not_write))
-    measure(report, guests, "other token key", lambda: node.command("user", "token-key"), stays, subscription, document)
-    measure(report, guests, "renewed certificate", node.renew_certificate, stays, subscription)
-    measure(report, guests, "permission revoked", node.deny, *revoked)
-    measure(report, guests, "permission granted", node.allow, instance, subscription, document)
+    instance, subscription = ("instance", Participant.is_published), ("subscription", Participant.hears)
+    stays, config = ("instance stays", Participant.stays), ("config", Participant.writes)
+    revoked = (("instance is gone", Participant.is_gone), ("config is refused", Participant.may_not_write))
+    measure(report, participants, "other token key", lambda: node.command("user", "token-key"), stays, subscription, config)
+    measure(report, participants, "renewed certificate", node.renew_certificate, stays, subscription)
+    measure(report, participants, "permission revoked", node.deny, *revoked)
+    measure(report, participants, "permission granted", node.allow, instance, subscription, config)
     # Last, because instances from before a restart are shown until their lease ends, even if their client has left.
-    returned = ("instance", Guest.returns)
-    measure(report, guests, "restart", node.restart, returned, subscription, document, ("a new client", Guest.is_read))
-    for guest in guests:
-        guest.publishing.kill()
-        guest.watching.kill()
-        guest.editing.kill()
+    returned = ("instance", Participant.returns)
+    measure(report, participants, "restart", node.restart, returned, subscription, config, ("a new client", Participant.is_read))
+    for participant in participants:
+        participant.publishing.kill()
+        participant.watching.kill()
+        participant.editing.kill()
     node.kill()

@@ -69,7 +69,7 @@ async fn agrees(node: &Node) -> bool {
     let Some(cluster) = node.cluster().await else { return false };
     let is_recent = |millis: &Value| millis.as_u64().is_some_and(|millis| millis < 6_000);
     let members = cluster["members"].as_array().expect("members");
-    members.iter().all(|member| member["behind"] == 0 && is_recent(&member["agreed"]) && is_recent(&member["hasAll"]))
+    members.iter().all(|member| member["behind"] == 0 && is_recent(&member["verified"]) && is_recent(&member["hasAll"]))
 }
 
 async fn measure_idle(cluster: &Cluster) {

@@ -1,4 +1,4 @@
-// A node in its own process, with services, subscribers and a document, and requests to its API.
+// A node in its own process, with services, subscribers and a config, and requests to its API.
 
 import { spawn } from "node:child_process";
 import { mkdtempSync, rmSync } from "node:fs";
@@ -15,7 +15,7 @@ export class RosterNode {
   /** Starts a node that needs logins, and waits until it is ready. */
   static async start(program) {
     const data = mkdtempSync(join(tmpdir(), "roster-console-"));
-    const environment = { ...process.env, ROSTER_ADMIN_PASSWORD: PASSWORD, ROSTER_CHECK_TARGETS: "loopback" };
+    const environment = { ...process.env, ROSTER_ADMIN_PASSWORD: PASSWORD, ROSTER_PROBE_TARGETS: "loopback" };
     const child = spawn(program, ["server", "--port", "0", "--data", data, "--auth", "on"], {
       env: environment,
       stdio: ["ignore", "ignore", "pipe"],

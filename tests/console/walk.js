@@ -18,8 +18,8 @@ const PAGES = {
   address: "/console/history?ip=127.0.0.2",
   subscriber: "/console/services?text=mobile",
   change: "/console/service/change?service=orders&action=disable&instance=10.0.0.5:8080/DEFAULT&instance=10.0.0.6:8080/DEFAULT",
-  documents: "/console/documents",
-  document: "/console/document?document=orders.yaml",
+  configs: "/console/configs",
+  config: "/console/config?dataId=orders.yaml",
   cluster: "/console/cluster",
   problems: "/console/problems",
   namespaces: "/console/namespaces",
@@ -125,20 +125,20 @@ async function weigh(page) {
 }
 
 async function restore(page, node) {
-  await page.goto(`${node.url}/console/documents`);
-  await page.getByRole("link", { name: "New document" }).click();
+  await page.goto(`${node.url}/console/configs`);
+  await page.getByRole("link", { name: "New configuration" }).click();
   await page.getByRole("textbox", { name: "Name" }).fill("orders.yaml");
   await page.getByLabel("Format").selectOption("yaml");
-  await page.getByRole("textbox", { name: "Text" }).fill("port: 8080\ntimeout: 5s\nretries: 2\n");
+  await page.getByRole("textbox", { name: "Content" }).fill("port: 8080\ntimeout: 5s\nretries: 2\n");
   await page.getByRole("button", { name: "Save" }).click();
   await page.getByRole("heading", { name: "orders.yaml" }).waitFor();
-  await page.getByRole("textbox", { name: "Text" }).fill("port: 8080\ntimeout: 50s\nretries: 2\n");
+  await page.getByRole("textbox", { name: "Content" }).fill("port: 8080\ntimeout: 50s\nretries: 2\n");
   await page.getByRole("button", { name: "Save" }).click();
   await page.getByRole("link", { name: "Compare" }).click();
   await page.getByText("+ timeout: 50s").waitFor();
   await page.getByRole("button", { name: "Restore" }).click();
   await page.waitForURL((url) => !url.searchParams.has("revision"));
-  must((await page.getByRole("textbox", { name: "Text" }).inputValue()).includes("timeout: 5s"), "the old text is back");
+  must((await page.getByRole("textbox", { name: "Content" }).inputValue()).includes("timeout: 5s"), "the old text is back");
   PAGES.comparison = await page.getByRole("link", { name: "Compare" }).first().getAttribute("href");
 }
 
@@ -211,7 +211,7 @@ async function main() {
     await step("learns why it disappeared", () => explain(page));
     await step("drains an instance", () => drain(page));
     await step("changes a weight", () => weigh(page));
-    await step("restores a document", () => restore(page, node));
+    await step("restores a config", () => restore(page, node));
     await step("the script has no errors", async () => must(errors.length === 0, errors.join("\n")));
     await step("changes the language", async () => {
       await page.getByRole("link", { name: "中文" }).click();

@@ -8,10 +8,10 @@ use prost::Message;
 use ring::hmac;
 use roster::{
     auth::verify,
-    model::{DocumentKey, Instance, ServiceKey, TokenKeys, limits},
+    model::{ConfigKey, Instance, ServiceKey, TokenKeys, limits},
     proto::Payload,
     wire::{
-        self, DocumentRequest, InstanceOperation, PersistentInstanceOperation, Request, RequestError, RequestType,
+        self, ConfigRequest, InstanceOperation, PersistentInstanceOperation, Request, RequestError, RequestType,
         ServiceInfo,
     },
 };
@@ -38,7 +38,7 @@ pub fn payload(bytes: &[u8]) -> Outcome {
 }
 
 /// Acks over UDP as clients write them.
-pub const DATAGRAM_ACKS: [&str; 2] =
+pub const UDP_ACKS: [&str; 2] =
     [r#"{"type": "push-ack", "lastRefTime":"12", "data":""}"#, r#"{"type":"push-ack","lastRefTime":12,"data":""}"#];
 
 /// What a token says: the user, and its end in seconds since 1970.
@@ -59,7 +59,7 @@ pub fn token(bytes: &[u8]) -> Option<String> {
 
 /// Decodes `bytes` as a datagram. Returns the number of the acknowledged push, if it is an ack.
 pub fn datagram(bytes: &[u8]) -> Option<u64> {
-    wire::decode_datagram_ack(bytes)
+    wire::decode_udp_ack(bytes)
 }
 
 /// Decodes `body` as a request of the type `kind`, and as each type of message on the stream.
@@ -85,7 +85,7 @@ pub fn body(kind: &str, body: &[u8]) -> Outcome {
 fn refused(refusal: &RequestError) {
     assert!(refusal.result != 0 && refusal.result != 200, "an error must not look like a success: {refusal:?}");
     assert!(refusal.code != 0 && refusal.code != 200, "an error must have a code: {refusal:?}");
-    for body in [refusal.body(), refusal.list_body(), refusal.document_body()] {
+    for body in [refusal.body(), refusal.list_body(), refusal.config_body()] {
         let told: Value = serde_json::from_slice(&body).expect("an error in JSON");
         assert_eq!(told["errorCode"], refusal.code);
         assert_eq!(told["resultCode"], refusal.result);
@@ -131,7 +131,7 @@ fn accepted(request: &Request) {
             bounded(group);
             assert!(*page >= 1 && i32::try_from(*size).is_ok(), "page {page} of {size}");
         }
-        Request::Document(request) => about_documents(request),
+        Request::Config(request) => about_configs(request),
         Request::Names(request) => {
             assert!(request.pattern.text.len() <= limits::PATTERN, "{request:?}");
             request.watch.iter().flat_map(|watch| &watch.known).for_each(bounded);
@@ -139,21 +139,21 @@ fn accepted(request: &Request) {
     }
 }
 
-fn about_documents(request: &DocumentRequest) {
+fn about_configs(request: &ConfigRequest) {
     match request {
-        DocumentRequest::Query(key) | DocumentRequest::Remove(key) => document(key),
-        DocumentRequest::Publish { key, text, .. } => {
-            document(key);
+        ConfigRequest::Query(key) | ConfigRequest::Remove(key) => config(key),
+        ConfigRequest::Publish { key, text, .. } => {
+            config(key);
             assert!(!text.is_empty());
         }
-        DocumentRequest::Listen(all) | DocumentRequest::Ignore(all) => all.iter().for_each(|one| document(&one.key)),
+        ConfigRequest::Listen(all) | ConfigRequest::Ignore(all) => all.iter().for_each(|one| config(&one.key)),
     }
 }
 
-fn document(key: &DocumentKey) {
+fn config(key: &ConfigKey) {
     assert!(length(&key.namespace) <= limits::NAMESPACE && !key.namespace.trim().is_empty(), "{key}");
     assert!(length(&key.group) <= limits::GROUP && !key.group.trim().is_empty(), "{key}");
-    assert!(length(&key.id) <= limits::DOCUMENT && !key.id.trim().is_empty(), "{key}");
+    assert!(length(&key.id) <= limits::CONFIG && !key.id.trim().is_empty(), "{key}");
 }
 
 fn length(text: &str) -> usize {

@@ -1,4 +1,4 @@
-//! Checks for any bytes as a DNS question. The property tests and the fuzz target share them.
+//! Checks for any bytes as a DNS query. The property tests and the fuzz target share them.
 //!
 //! No question may cause a panic. An answer can be read, has the id and the question of its question, and is not larger than the
 //! client allows.
@@ -75,7 +75,7 @@ impl Server {
             namespaces: vec!["public".into()],
             zone: ZoneName::default(),
             ttl: 1,
-            questions_per_ip: None,
+            queries_per_ip: None,
         };
         Self { runtime, answers: Answers::new(&settings), dice: fastrand::Rng::with_seed(1), _data: data }
     }

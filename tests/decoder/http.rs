@@ -10,7 +10,7 @@ use axum::{
     body::{Body, to_bytes},
     http::{Method, Request, header::CONTENT_TYPE},
 };
-use handlers::{Handlers, InstantAgreement};
+use handlers::{Handlers, InstantConsensus};
 use serde_json::Value;
 use tower::ServiceExt;
 
@@ -38,7 +38,7 @@ pub struct Server {
 impl Server {
     pub fn start() -> Self {
         let executor = tokio::runtime::Builder::new_current_thread().enable_time().build().expect("an executor");
-        let (handlers, _) = Handlers::start(|runtime| InstantAgreement::new(runtime.clone()));
+        let (handlers, _) = Handlers::start(|runtime| InstantConsensus::new(runtime.clone()));
         let mut server = Self { executor, handlers, operations: Vec::new() };
         let (_, description) =
             server.send(Request::get("/roster/v1/openapi.json").body(Body::empty()).expect("a request"));

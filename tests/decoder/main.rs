@@ -126,7 +126,7 @@ fn requests_of_real_clients_are_accepted() {
         let expected = if on_the_stream { Outcome::Unknown } else { Outcome::Accepted };
         assert_eq!(check::payload(&envelope(kind, body.as_bytes())), expected, "{kind} {body}");
     }
-    for ack in check::DATAGRAM_ACKS {
+    for ack in check::UDP_ACKS {
         assert_eq!(check::datagram(ack.as_bytes()), Some(12), "{ack}");
     }
     assert_eq!(check::token(check::CLAIMS.as_bytes()).as_deref(), Some("ann"));
@@ -201,7 +201,7 @@ fn receive(bytes: &[u8]) {
 }
 
 #[test]
-fn dns_questions_of_all_forms_are_answered() {
+fn dns_queries_of_all_forms_are_answered() {
     let mut server = dns::Server::start();
     let answered =
         dns::samples().iter().filter(|question| server.ask(question).is_some_and(|(_, count)| count > 0)).count();
@@ -267,7 +267,7 @@ proptest! {
     }
 
     #[test]
-    fn broken_dns_questions(sample in any::<Index>(), damages in damage()) {
+    fn broken_dns_queries(sample in any::<Index>(), damages in damage()) {
         let samples = dns::samples();
         ask_dns(&broken(samples[sample.index(samples.len())].clone(), &damages));
     }
@@ -290,7 +290,7 @@ proptest! {
 
     #[test]
     fn broken_acks(sample in any::<Index>(), damages in damage()) {
-        let ack = check::DATAGRAM_ACKS[sample.index(check::DATAGRAM_ACKS.len())];
+        let ack = check::UDP_ACKS[sample.index(check::UDP_ACKS.len())];
         check::datagram(&broken(ack.as_bytes().to_vec(), &damages));
         check::token(&broken(check::CLAIMS.into(), &damages));
     }

@@ -10,8 +10,8 @@ use roster::{
         registry::Selection,
     },
     model::{
-        Address, Attributes, ClientId, HybridTime, Incarnation, Instance, InstanceVerdict, NodeId, Now, Publication,
-        PublicationId, PublicationState, Published, ServiceKey, SteadyTime, Tick, Verdict, Version,
+        Address, Attributes, ClientId, HealthStatus, HybridTime, Incarnation, Instance, InstanceHealth, NodeId, Now,
+        Publication, PublicationId, PublicationState, Published, ServiceKey, SteadyTime, Tick, Version,
     },
     proto::{peer as proto, peer::Frame},
     wire::peer::{
@@ -37,11 +37,11 @@ fn id(client: ClientId) -> PublicationId {
 }
 
 /// What a check found out about a persistent instance.
-fn verdict() -> InstanceVerdict {
+fn status() -> InstanceHealth {
     let address = Address { ip: "10.0.0.1".into(), port: 80, cluster: "DEFAULT".into() };
     let (reason, since) = ("connect: refused".into(), HybridTime::at(EPOCH));
-    let verdict = Verdict { healthy: false, reason, since, by: NodeId(2) };
-    InstanceVerdict { publication: id(ClientId::persistent("10.0.0.1", 80)), address, verdict }
+    let status = HealthStatus { healthy: false, reason, since, by: NodeId(2) };
+    InstanceHealth { publication: id(ClientId::persistent("10.0.0.1", 80)), address, status }
 }
 
 /// One message of each type, as nodes write them.
@@ -84,7 +84,7 @@ pub fn samples() -> Vec<Vec<u8>> {
             regard,
             lacks,
             known,
-            verdicts: Some(7),
+            status_digest: Some(7),
         })
     };
     let states = vec![
@@ -105,7 +105,7 @@ pub fn samples() -> Vec<Vec<u8>> {
         },
         Message::Want { wanted: vec![(id(own()), None), (id(theirs()), Some(version))] },
         Message::LeaveTaken,
-        Message::Verdicts(vec![verdict()]),
+        Message::HealthStatuses(vec![status()]),
     ];
     messages.iter().map(|message| encode(message).encode_to_vec()).collect()
 }
@@ -220,7 +220,7 @@ impl RenewedNode {
     fn poll(&mut self) {
         let mut said = Vec::new();
         self.node.poll(self.now, &mut said);
-        self.node.check();
+        self.node.assert_invariants();
         for output in said {
             if let Output::Peer { message, .. } = output {
                 assert_eq!(
@@ -247,7 +247,7 @@ impl RenewedNode {
             self.handle(Input::write(client.into(), service.clone(), WriteOperation::Beat(None)));
         }
         self.node.reader().query(self.now, &service, Selection::default(), usize::MAX).expect("nothing to refuse");
-        self.handle(Input::Keep { all: false });
+        self.handle(Input::ReadJournal { all: false });
         for node in [2, 3] {
             self.handle(Input::Linked { address: address(node).into(), peer: incarnation(node) });
         }
@@ -255,7 +255,7 @@ impl RenewedNode {
 
     fn handle(&mut self, input: Input) {
         self.node.handle(self.now, input).expect("nothing to refuse");
-        self.node.check();
+        self.node.assert_invariants();
     }
 }
 

@@ -18,8 +18,8 @@ LOG = ["-Dorg.slf4j.simpleLogger.showDateTime=true", "-Dorg.slf4j.simpleLogger.d
 MAY_FAIL = {"kill -9 of one": 2}
 
 
-class Document(NamedTuple):
-    """A document that the programs read from the configuration service. It can have gaps like {port}."""
+class Config(NamedTuple):
+    """A config that the programs read from the configuration service. It can have gaps like {port}."""
 
     data_id: str
     kind: str
@@ -37,12 +37,12 @@ class Framework(Client):
 
     tools = ("java", "javac", "mvn")
 
-    def __init__(self, name, folder, *, settings=(), document=None, rule=None, may_fail=None):
+    def __init__(self, name, folder, *, settings=(), config=None, rule=None, may_fail=None):
         super().__init__(name, HERE / folder)
         self.built = CACHE / folder
         self.settings = settings  # system properties
-        self.document = document
-        self.rule = rule  # a document with which consumers only call the provider with this port
+        self.config = config
+        self.rule = rule  # a config with which consumers only call the provider with this port
         self.may_fail = MAY_FAIL | (may_fail or {})
 
     def digest(self):
@@ -75,7 +75,7 @@ conditions:
 
 
 def dubbo(mode, *settings):
-    rule = Document("shop.Orders::.condition-router", "yaml", DUBBO_RULE, "dubbo")
+    rule = Config("shop.Orders::.condition-router", "yaml", DUBBO_RULE, "dubbo")
     return Framework(f"dubbo-{mode}", "dubbo", settings=settings, rule=rule)
 
 
@@ -84,10 +84,10 @@ ALL = [
     Framework(
         "seata",
         "seata",
-        document=Document("seata.properties", "properties", "service.vgroupMapping.shop-transactions=default"),
+        config=Config("seata.properties", "properties", "service.vgroupMapping.shop-transactions=default"),
         may_fail={"kill -9 of one": 25},
     ),
-    Framework("spring", "spring", document=Document("shop.yaml", "yaml", "shop:\n  customer: {customer}\n")),
+    Framework("spring", "spring", config=Config("shop.yaml", "yaml", "shop:\n  customer: {customer}\n")),
     dubbo("all"),
     dubbo("interface", "dubbo.application.register-mode=interface"),
     dubbo("instance", "dubbo.application.register-mode=instance"),

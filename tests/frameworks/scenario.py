@@ -102,7 +102,7 @@ class Scenario:
 
     def __init__(self, framework, directory, clock, node, address):
         self.framework = framework
-        self.names_customer = framework.document is not None and framework.document.names_customer
+        self.names_customer = framework.config is not None and framework.config.names_customer
         self.directory = directory
         self.clock = clock
         self.node = node  # None if the address is of a foreign node
@@ -127,9 +127,9 @@ class Scenario:
         self.providers |= started
         return ports
 
-    def request(self, method, document, **fields):
-        """Sends a request for a document to the configuration service."""
-        fields |= {"dataId": document.data_id, "group": document.group}
+    def request(self, method, config, **fields):
+        """Sends a request for a config to the configuration service."""
+        fields |= {"dataId": config.data_id, "group": config.group}
         url = f"http://{self.address}/nacos/v1/cs/configs?{urllib.parse.urlencode(fields)}"
         try:
             with urllib.request.urlopen(urllib.request.Request(url, method=method), timeout=10) as answer:
@@ -139,12 +139,12 @@ class Scenario:
         if text != "true":
             raise Failure(f"{method} {url}: the answer is `{text}`")
 
-    def publish(self, document, gap, value):
-        """Writes a document, with this value in its gap."""
-        self.request("POST", document, content=document.text.replace(gap, value), type=document.kind)
+    def publish(self, config, gap, value):
+        """Writes a config, with this value in its gap."""
+        self.request("POST", config, content=config.text.replace(gap, value), type=config.kind)
 
     def name_customer(self, name):
-        self.publish(self.framework.document, "{customer}", name)
+        self.publish(self.framework.config, "{customer}", name)
 
     # The steps. Each one continues with the state that the previous one left.
 
@@ -152,7 +152,7 @@ class Scenario:
         """The node, a provider and a consumer start."""
         if self.node:
             self.node.start()
-        if self.framework.document:
+        if self.framework.config:
             self.name_customer("alice")
         ports = self.add_providers(1)
         self.consumer = self.launch(Consumer, "Consumer")
@@ -166,7 +166,7 @@ class Scenario:
             raise Failure(f"the provider wrote {len(later)} warnings while nothing changed. The last one: {last}")
 
     def rename(self, tally):
-        """The document with the name of the customer changes."""
+        """The config with the name of the customer changes."""
         self.name_customer("bob")
         self.consumer.until_answers(tally, 1, ["bob"])
 
@@ -176,7 +176,7 @@ class Scenario:
         self.consumer.until_steady(tally)
 
     def route(self, tally):
-        """A new document allows only one provider. Then the document is deleted."""
+        """A new config allows only one provider. Then the config is deleted."""
         port = next(iter(self.providers))
         self.publish(self.framework.rule, "{port}", port)
         self.consumer.until_only(tally, port)
@@ -201,10 +201,10 @@ class Scenario:
         late = self.launch(Consumer, "Consumer")
         late.until_answers(tally, 0, self.providers)
         if self.names_customer:
-            late.until_answers(tally, 1, ["bob"])  # the document is still there
+            late.until_answers(tally, 1, ["bob"])  # the config is still there
             self.name_customer("carol")
             self.consumer.until_answers(tally, 1, ["carol"])
-        added = self.add_providers(1)  # not earlier, because new providers of Dubbo write documents again
+        added = self.add_providers(1)  # not earlier, because new providers of Dubbo write configs again
         for consumer in (late, self.consumer):
             consumer.until_answers(tally, 0, added)
         for consumer in (late, self.consumer):
@@ -221,9 +221,9 @@ class Scenario:
         """The steps by name. A foreign node only gets the first provider and consumer."""
         change = {}
         if self.names_customer:
-            change = {"new document": self.rename}
+            change = {"new config": self.rename}
         elif self.framework.rule:
-            change = {"new document": self.route}
+            change = {"new config": self.route}
         if not self.node:
             return {"start": self.start, "end": self.leave}
         return {

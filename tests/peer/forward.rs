@@ -6,8 +6,8 @@ use roster::{
     cluster::peer::{FORWARD_DEADLINE, ForwardError},
     engine::node::{Beat, Input, NodeError, Reply, Write, WriteOperation},
     model::{
-        Agreed, AgreedChange, Attributes, ClientId, HybridTime, Instance, NodeId, PublicationId, PublicationState,
-        RegistryError, ServiceKey, ServiceMetadata, SteadyTime, Version,
+        Attributes, ClientId, CommittedChange, CommittedValue, HybridTime, Instance, NodeId, PublicationId,
+        PublicationState, RegistryError, ServiceKey, ServiceMetadata, SteadyTime, Version,
     },
 };
 
@@ -80,8 +80,8 @@ async fn the_answer_contains_the_new_publication() {
 #[tokio::test]
 async fn an_error_is_the_same_as_on_the_responsible_node() {
     let [one, two] = pair().await;
-    let set = Agreed::Service { service: service(), ephemeral: false, metadata: ServiceMetadata::default() };
-    two.runtime.handle(Input::Agreed(vec![AgreedChange::Put(set)])).expect("made");
+    let set = CommittedValue::Service { service: service(), ephemeral: false, metadata: ServiceMetadata::default() };
+    two.runtime.handle(Input::Committed(vec![CommittedChange::Put(set)])).expect("made");
     let forwarded = one.peers.forward(two.life().node, &register(), DEADLINE).await.expect("answered");
     let expected = NodeError::from(RegistryError::IsPersistent(service()));
     assert_eq!(forwarded.result.expect_err("refused"), expected);

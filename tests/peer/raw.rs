@@ -100,7 +100,7 @@ pub fn channel(address: SocketAddr, caller: &Identity) -> Channel {
 /// Asks a node whether the caller may open a stream.
 pub async fn ask(address: SocketAddr, caller: &Identity) -> Result<(), Status> {
     let mut client = PeerClient::new(channel(address, caller));
-    client.admit(request(proto::AdmitRequest {})).await.map(|_| ())
+    client.authorize(request(proto::AuthorizeRequest {})).await.map(|_| ())
 }
 
 /// Opens a stream to a node. Returns its sending half, and how it ends.
@@ -119,8 +119,8 @@ pub struct SilentMember;
 
 #[tonic::async_trait]
 impl Peer for SilentMember {
-    async fn admit(&self, _: Request<proto::AdmitRequest>) -> Result<Response<proto::AdmitAnswer>, Status> {
-        Ok(Response::new(proto::AdmitAnswer {}))
+    async fn authorize(&self, _: Request<proto::AuthorizeRequest>) -> Result<Response<proto::AuthorizeAnswer>, Status> {
+        Ok(Response::new(proto::AuthorizeAnswer {}))
     }
 
     async fn link(&self, unread: Request<Streaming<proto::Frame>>) -> Result<Response<proto::LinkEnd>, Status> {

@@ -2,7 +2,7 @@
 
 use roster::{
     cluster::peer::Calls,
-    proto::peer::{AdmitRequest, peer_client::PeerClient},
+    proto::peer::{AuthorizeRequest, peer_client::PeerClient},
 };
 use tokio::net::TcpListener;
 use tonic::Code;
@@ -98,11 +98,11 @@ async fn members_with_different_secrets_refuse_each_other() {
 async fn a_channel_recovers_when_the_other_node_is_back() {
     let [one, mut two] = pair().await;
     let mut client = PeerClient::new(one.peers.channel(&main_address(2)).expect("legal"));
-    client.admit(raw::request(AdmitRequest {})).await.expect("a member");
+    client.authorize(raw::request(AuthorizeRequest {})).await.expect("a member");
     two.stop_serving().await;
-    let status = client.admit(raw::request(AdmitRequest {})).await.expect_err("gone");
+    let status = client.authorize(raw::request(AuthorizeRequest {})).await.expect_err("gone");
     assert_eq!(status.code(), Code::Unavailable, "{status}");
     let listener = TcpListener::bind(two.address).await.expect("the port is still free");
     two.serve(listener);
-    client.admit(raw::request(AdmitRequest {})).await.expect("a member again");
+    client.authorize(raw::request(AuthorizeRequest {})).await.expect("a member again");
 }

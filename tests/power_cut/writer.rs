@@ -26,7 +26,7 @@ use roster::{
     },
     engine::state_machine::State,
     model::{
-        AgreedChange, Instance, Namespace, NamespaceOperation, PersistentOperation, Proposal, ProposalId, ServiceKey,
+        CommittedChange, Instance, Namespace, NamespaceOperation, PersistentOperation, Proposal, ProposalId, ServiceKey,
     },
     wire::raft::{decode_command, encode_command},
 };
@@ -40,7 +40,7 @@ const TURNS: u64 = 70;
 pub struct Nobody;
 
 impl ChangeListener for Nobody {
-    fn agreed(&self, _: Vec<AgreedChange>) {}
+    fn committed(&self, _: Vec<CommittedChange>) {}
 }
 
 fn proposal(number: u64, chance: &mut Chance) -> (ProposalId, Proposal) {

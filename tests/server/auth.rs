@@ -87,7 +87,7 @@ pub async fn user(node: &Node, admin: &str, name: &str, resource: &str, action: 
     log_in(node, name, "pw").await
 }
 
-/// The hash of all that the nodes agreed on, and the list of services.
+/// The hash of all that Raft committed, and the list of services.
 async fn state(node: &Node, admin: &str) -> (Value, String) {
     let (_, cluster) = ask(node, "GET", "/roster/v1/cluster", admin, None).await;
     let cluster: Value = serde_json::from_str(&cluster).expect("JSON");
@@ -174,9 +174,9 @@ async fn each_grpc_request_needs_its_permission() {
         ("SubscribeServiceRequest", with(json!({"subscribe": true, "clusters": ""})), "read service"),
         ("SubscribeServiceRequest", with(json!({"subscribe": false, "clusters": ""})), "login"),
         ("ServiceListRequest", with(json!({"pageNo": 1, "pageSize": 10})), "read group"),
-        ("ConfigQueryRequest", json!({"dataId": "a"}).to_string(), "read document"),
-        ("ConfigPublishRequest", json!({"dataId": "a", "content": "x"}).to_string(), "write document"),
-        ("ConfigRemoveRequest", json!({"dataId": "a"}).to_string(), "write document"),
+        ("ConfigQueryRequest", json!({"dataId": "a"}).to_string(), "read config"),
+        ("ConfigPublishRequest", json!({"dataId": "a", "content": "x"}).to_string(), "write config"),
+        ("ConfigRemoveRequest", json!({"dataId": "a"}).to_string(), "write config"),
         ("ConfigBatchListenRequest", json!({"listen": true}).to_string(), "login"),
         ("InstanceRequest", "no JSON".into(), "login"),
         ("HealthCheckRequest", "{}".into(), "nothing"),
@@ -197,7 +197,7 @@ async fn each_grpc_request_needs_its_permission() {
 }
 
 #[tokio::test]
-async fn listeners_hear_only_of_documents_that_they_may_read() {
+async fn listeners_hear_only_of_configs_that_they_may_read() {
     let node = Node::start_with(auth_on).await;
     let admin = log_in(&node, "nacos", ADMIN).await;
     let ann = user(&node, &admin, "ann", "public:g:config/mine", "r").await;

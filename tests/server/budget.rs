@@ -111,9 +111,9 @@ async fn callers_without_a_login_take_no_memory_from_users() {
     let _stuck = block(&stranger.client, &stranger.client, &long).await;
     let request = auth::signed("InstanceRequest", &serde_json::from_str(&long).expect("JSON"), &token);
     assert_eq!(user.client.unary(request).await.expect("an answer").body["errorCode"], 0);
-    let document = json!({"document": "a", "text": "x".repeat(100_000)});
-    assert_eq!(auth::ask(&node, "POST", "/roster/v1/documents/text", &token, Some(&document)).await.0, 200);
-    auth::done(&node, "GET", "/roster/v1/documents/text?document=a", &token).await;
+    let config = json!({"dataId": "a", "content": "x".repeat(100_000)});
+    assert_eq!(auth::ask(&node, "POST", "/roster/v1/configs/content", &token, Some(&config)).await.0, 200);
+    auth::done(&node, "GET", "/roster/v1/configs/content?dataId=a", &token).await;
     node.stop().await;
 }
 

@@ -1,4 +1,4 @@
-//! Documents over gRPC and HTTP, as the SDKs use them.
+//! Configs over gRPC and HTTP, as the SDKs use them.
 
 use serde_json::{Value, json};
 
@@ -26,7 +26,7 @@ async fn query(session: &Session, id: &str, tenant: &str) -> (Value, Value) {
     (body["errorCode"].clone(), body["content"].clone())
 }
 
-/// Listens to a document. Returns the documents that changed.
+/// Listens to a config. Returns the configs that changed.
 async fn listen(session: &Session, id: &str, tenant: &str, md5: &str) -> Value {
     let context = json!({"group": "DEFAULT_GROUP", "dataId": id, "tenant": tenant, "md5": md5});
     let request = json!({"listen": true, "configListenContexts": [context]});
@@ -67,8 +67,7 @@ async fn a_listener_is_told_of_each_change_and_reads_it() {
 
 #[tokio::test]
 async fn a_refused_publication_changes_nothing() {
-    let node =
-        Node::start_with(|raw| (raw.document_bytes, raw.document_total_bytes) = (Some(1_000), Some(3_000))).await;
+    let node = Node::start_with(|raw| (raw.config_bytes, raw.config_total_bytes) = (Some(1_000), Some(3_000))).await;
     let session = Session::connect(&node).await;
     assert_eq!(publish(&session, "a", "one", "").await, 0);
     assert_eq!(publish(&session, "a", "two", "0").await, 409, "another MD5");

@@ -16,8 +16,8 @@ const PAGES: [&str; 16] = [
     "/console/history",
     "/console/history?service=orders&ip=10.0.0.1&port=80",
     "/console/history?ip=10.0.0.1",
-    "/console/documents",
-    "/console/document?document=a.yaml",
+    "/console/configs",
+    "/console/config?dataId=a.yaml",
     "/console/cluster",
     "/console/problems",
     "/console/namespaces",
@@ -254,7 +254,7 @@ async fn pages_need_the_permissions_of_the_api() {
     let (ann, admin) = (log_in(&node, "ann", "pw").await, log_in(&node, "nacos", "an admin").await);
     for (target, of_ann) in [
         ("/console/services?namespace=dev", 200),
-        ("/console/documents", 403),
+        ("/console/configs", 403),
         ("/console/cluster", 200),
         ("/console/users", 403),
         ("/console/audit", 403),

@@ -89,8 +89,7 @@ async fn a_long_answer_is_cut_over_udp_and_complete_over_tcp() {
         assert_eq!(summary(&read_over_tcp(&mut stream).await), (Rcode::NOERROR, false, 1_000));
     }
     let metrics = node.http("GET", "/metrics").await.1;
-    for line in [r#"roster_dns_questions_total{result="answered"}"#, r#"roster_dns_cut_answers_total{transport="udp"}"#]
-    {
+    for line in [r#"roster_dns_queries_total{result="answered"}"#, r#"roster_dns_cut_answers_total{transport="udp"}"#] {
         assert!(metrics.contains(line), "{line}");
     }
     node.stop().await;
@@ -176,14 +175,14 @@ async fn no_question_is_lost_while_the_node_stops() {
 
 #[tokio::test]
 async fn a_source_above_its_limit_gets_no_answers() {
-    let node = Node::start_with_dns(|dns| dns.questions_per_ip = Some(1)).await;
+    let node = Node::start_with_dns(|dns| dns.queries_per_ip = Some(1)).await;
     let address = node.server().dns_address().expect("DNS is on");
     let socket = UdpSocket::bind("127.0.0.1:0").await.expect("a socket");
     socket.connect(address).await.expect("an address");
     for id in 0..100 {
         socket.send(&question(id, "nacos", Rtype::SOA)).await.expect("sent");
     }
-    let limited = r#"roster_dns_questions_total{result="limited"}"#;
+    let limited = r#"roster_dns_queries_total{result="limited"}"#;
     let reading = async {
         loop {
             let metrics = node.http("GET", "/metrics").await.1;

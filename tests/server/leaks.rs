@@ -16,18 +16,15 @@ const MARK: &str = "zqmark";
 /// In the password and the headers of all health checks, also those of the caller's own service.
 const SECRET: &str = "zqsecret";
 
-/// Namespace, group, and the name of a service and of a document.
+/// Namespace, group, and the name of a service and of a config.
 type Names = [&'static str; 3];
 
 const OWN: Names = ["team", "shop", "mine"];
 /// Each differs from the caller's own in one name. The first two are where a missing name leads.
 const FOREIGN: [Names; 3] = [["public", "shop", "mine"], ["team", "DEFAULT_GROUP", "mine"], ["team", "shop", "theirs"]];
 /// All spellings of these names in any API.
-const SPELLINGS: [&[&str]; 3] = [
-    &["namespaceId", "namespace", "tenant"],
-    &["groupName", "group"],
-    &["serviceName", "service", "dataId", "document"],
-];
+const SPELLINGS: [&[&str]; 3] =
+    [&["namespaceId", "namespace", "tenant"], &["groupName", "group"], &["serviceName", "service", "dataId"]];
 
 struct Scene {
     node: Node,
@@ -63,7 +60,7 @@ impl Scene {
                 "/v3/console/core/namespace/list",
                 "/nacos/v3/admin/ns/ops/switches",
                 "/roster/v1/services",
-                "/roster/v1/documents",
+                "/roster/v1/configs",
             ]
             .map(String::from),
         );
@@ -72,7 +69,7 @@ impl Scene {
                 "/nacos/v3/admin/ns/service?namespaceId={namespace}&groupName={group}&serviceName={name}"
             ));
             paths.push(format!("/roster/v1/services/instances?namespace={namespace}&group={group}&service={name}"));
-            paths.push(format!("/roster/v1/documents/versions?namespace={namespace}&group={group}&document={name}"));
+            paths.push(format!("/roster/v1/configs/versions?namespace={namespace}&group={group}&dataId={name}"));
         }
         let mut state = Vec::new();
         for path in paths {
@@ -96,7 +93,7 @@ impl Scene {
     }
 }
 
-/// Creates a service with the instance of the examples, health checks and a document.
+/// Creates a service with the instance of the examples, health checks and a config.
 async fn plant(node: &Node, admin: &str, [namespace, group, service]: Names, mark: &str) {
     let post = async |path: &str, mut body: Value| {
         (body["namespace"], body["group"]) = (namespace.into(), group.into());
@@ -115,7 +112,7 @@ async fn plant(node: &Node, admin: &str, [namespace, group, service]: Names, mar
         )
         .await;
     }
-    post("documents/text", json!({"document": service, "text": mark})).await;
+    post("configs/content", json!({"dataId": service, "content": mark})).await;
 }
 
 /// The example of an operation, with `described` in its own parameters, and `others` in all other spellings.
@@ -186,10 +183,10 @@ async fn no_http_operation_shows_or_changes_foreign_data() {
 
 /// A body with the members of all types of requests. `begins` chooses between an operation and its opposite.
 fn grpc_body(kind: RequestType, begins: bool, (described, others): (Names, Option<Names>)) -> Value {
-    let (instance, document) =
+    let (instance, config) =
         (json!({"ip": "10.0.0.1", "port": 8080}), json!({"tenant": "", "group": "", "dataId": ""}));
-    let names = if kind.is_about_documents() {
-        document.clone()
+    let names = if kind.is_about_configs() {
+        config.clone()
     } else {
         json!({"namespace": "", "groupName": "", "serviceName": ""})
     };
@@ -197,7 +194,7 @@ fn grpc_body(kind: RequestType, begins: bool, (described, others): (Names, Optio
     let mut body = json!({
         "type": if begins { register } else { "deregisterInstance" }, "instance": instance, "instances": [instance],
         "subscribe": begins, "pageNo": 1, "pageSize": 99, "content": "changed", "listen": begins,
-        "configListenContexts": [with_names(document, [described[0], described[1], MARK], None)],
+        "configListenContexts": [with_names(config, [described[0], described[1], MARK], None)],
         "watchType": "WATCH", "initializing": true, "groupKeyPattern": format!("{}>>*>>*", described[0]),
     });
     for (name, value) in with_names(names, described, others).as_object().expect("an object") {
@@ -230,7 +227,7 @@ async fn no_grpc_request_shows_or_changes_foreign_data() {
     let shown = leaking(&scene.admin, &Session::connect(&scene.node).await).await.len();
     assert!(shown > 30, "an admin finds marks with only {shown} requests");
     assert_ne!(
-        ask(&scene.node, "GET", "/roster/v1/documents/text?group=shop&document=mine", &scene.admin, None).await.0,
+        ask(&scene.node, "GET", "/roster/v1/configs/content?group=shop&dataId=mine", &scene.admin, None).await.0,
         200
     );
     scene.node.stop().await;

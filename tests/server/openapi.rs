@@ -107,8 +107,8 @@ async fn prepare(node: &Node) {
     let cluster = "/nacos/v3/admin/ns/cluster?serviceName=orders&clusterName=DEFAULT&checkPort=80\
                    &useInstancePort4Check=true&healthChecker=%7B%22type%22%3A%22NONE%22%7D";
     assert_eq!(node.http("PUT", cluster).await.0, 200);
-    let document = "/nacos/v1/cs/configs?dataId=orders.yaml&group=DEFAULT_GROUP&type=yaml&content=port%3A+80";
-    assert_eq!(node.http("POST", document).await.0, 200);
+    let config = "/nacos/v1/cs/configs?dataId=orders.yaml&group=DEFAULT_GROUP&type=yaml&content=port%3A+80";
+    assert_eq!(node.http("POST", config).await.0, 200);
     // A role exists only while a user has it.
     for one in ["user?username=bob&password=b", "role?role=shop&username=bob"] {
         assert_eq!(node.http("POST", &format!("/nacos/v3/auth/{one}")).await.0, 200);

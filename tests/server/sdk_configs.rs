@@ -1,4 +1,4 @@
-//! Documents of the config service through the official Rust client.
+//! Configs of the config service through the official Rust client.
 
 use std::{
     sync::{Arc, Mutex},
@@ -21,7 +21,7 @@ async fn client(node: &Node) -> ConfigService {
     ConfigServiceBuilder::new(props).build().await.expect("connects")
 }
 
-/// The id and the group of the document that all tests use.
+/// The id and the group of the config that all tests use.
 fn rates() -> (String, String) {
     ("rates.yaml".to_owned(), "DEFAULT_GROUP".to_owned())
 }
@@ -45,8 +45,8 @@ struct Listener {
 }
 
 impl ConfigChangeListener for Listener {
-    fn notify(&self, document: ConfigResponse) {
-        self.texts.lock().expect("no panic under it").push(document.content().clone());
+    fn notify(&self, config: ConfigResponse) {
+        self.texts.lock().expect("no panic under it").push(config.content().clone());
         self.changed.notify_waiters();
     }
 }
@@ -69,7 +69,7 @@ impl Listener {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_listener_gets_each_change_of_a_document() {
+async fn a_listener_gets_each_change_of_a_config() {
     let node = Node::start_with(|_| {}).await;
     let (writer, reader) = (client(&node).await, client(&node).await);
     write(&writer, "a: 1").await;
@@ -87,7 +87,7 @@ async fn a_listener_gets_each_change_of_a_document() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_document_is_replaced_only_with_its_md5_and_can_be_removed() {
+async fn a_config_is_replaced_only_with_its_md5_and_can_be_removed() {
     let node = Node::start_with(|_| {}).await;
     let client = client(&node).await;
     let swap = |text: &str, md5: &str| {

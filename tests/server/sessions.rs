@@ -53,7 +53,7 @@ async fn everything_ends(end: impl AsyncFn(&Node, &str, &str)) {
         let mut discovery = xds::Stream::open(&node, Some(&token)).await.expect("open");
         let listener = "/nacos/v1/cs/configs/listener?Listening-Configs=a%02g%02%01";
         let ending = async {
-            node.until(|node| !node.server().connections().document_watches().is_empty()).await;
+            node.until(|node| !node.server().connections().config_watches().is_empty()).await;
             end(&node, &admin, &token).await;
         };
         assert_eq!(tokio::join!(send("POST", listener, ("Long-Pulling-Timeout", "30000")), ending).0, 403);

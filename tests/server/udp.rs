@@ -140,7 +140,7 @@ async fn a_list_that_is_too_large_for_a_datagram_does_not_delay_others() {
     let push = subscriber.receive().await;
     assert_eq!(push.list()["name"], "DEFAULT_GROUP@@s");
     let (_, page) = node.http("GET", "/metrics").await;
-    assert!(page.contains(r#"roster_datagrams_total{result="too_large"}"#), "{page}");
+    assert!(page.contains(r#"roster_udp_pushes_total{result="too_large"}"#), "{page}");
     node.stop().await;
 }
 

@@ -121,7 +121,7 @@ async fn a_watcher_gets_only_services_that_it_may_read() {
     assert_eq!(node.http("GET", "/roster/v1/watch").await.0, 403);
     let refused = over_grpc(&node, "", "").await.expect_err("a login is needed");
     assert_eq!(refused.code(), tonic::Code::Unauthenticated);
-    let mut events = over_grpc(&node, "", &token).await.expect("admitted");
+    let mut events = over_grpc(&node, "", &token).await.expect("authorized");
     let mut services = Vec::new();
     loop {
         match next(&mut events).await {

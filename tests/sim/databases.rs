@@ -1,12 +1,12 @@
-//! Databases: persistent instances, which the nodes check. Each works for a while, and then does not. After the last fault they
+//! Databases: persistent instances, which the nodes probe. Each works for a while, and then does not. After the last fault they
 //! stay as they are.
 
 use roster::{
     engine::{
-        health::Check,
+        health::ScheduledProbe,
         node::{Input, Output},
     },
-    model::{Agreed, AgreedChange, CheckResult, Instance, ServiceKey, limits},
+    model::{CommittedChange, CommittedValue, Instance, ProbeResult, ServiceKey, limits},
 };
 
 use crate::{
@@ -18,15 +18,15 @@ use crate::{
 };
 
 pub const DATABASES: u16 = 8;
-/// The time between two checks of a database.
-pub const INTERVAL: Micros = limits::CHECK_MILLIS * MILLI;
+/// The time between two probes of a database.
+pub const INTERVAL: Micros = limits::PROBE_MILLIS * MILLI;
 /// How long a database stays as it is.
 const PHASE: Micros = 40 * SECOND;
 
 pub struct Databases {
     chance: Chance,
-    /// When each database was last checked, and by which host.
-    pub checked: Vec<Option<(Micros, usize)>>,
+    /// When each database was last probed, and by which host.
+    pub probed: Vec<Option<(Micros, usize)>>,
     /// When the network between hosts was last cut or slow, or a host was no member.
     pub troubled_at: Micros,
     /// Since when each host does not run.
@@ -42,8 +42,8 @@ pub fn service() -> ServiceKey {
 /// What the Raft group tells each node at its start.
 pub fn registered() -> Input {
     let instance = |port| Box::new(Instance { ip: "10.0.2.1".into(), port, ..Instance::default() });
-    let put = |port| AgreedChange::Put(Agreed::Instance { service: service(), instance: instance(port) });
-    Input::Agreed((1..=DATABASES).map(put).collect())
+    let put = |port| CommittedChange::Put(CommittedValue::Instance { service: service(), instance: instance(port) });
+    Input::Committed((1..=DATABASES).map(put).collect())
 }
 
 /// Whether a database works.
@@ -56,7 +56,7 @@ impl Databases {
     pub fn new(plan: &Plan) -> Self {
         Self {
             chance: Chance::new(plan.seed, 6),
-            checked: vec![None; usize::from(DATABASES)],
+            probed: vec![None; usize::from(DATABASES)],
             troubled_at: 0,
             returned_at: 0,
             down_since: vec![None; plan.skews.len()],
@@ -65,27 +65,27 @@ impl Databases {
 }
 
 impl World {
-    /// Carries out what a node asks for because of its checks.
-    pub fn carry_out_check(&mut self, host: usize, output: &Output) {
-        if let Output::Check(check) = output {
-            self.check(host, check);
+    /// Carries out what a node asks for because of its probes.
+    pub fn carry_out_probe(&mut self, host: usize, output: &Output) {
+        if let Output::Probe(probe) = output {
+            self.probe(host, probe);
         }
     }
 
-    /// A node checks a database. Some results are lost.
-    fn check(&mut self, host: usize, check: &Check) {
-        let port = check.probe.port;
-        properties::checked(self, host, port);
+    /// A node probes a database. Some results are lost.
+    fn probe(&mut self, host: usize, probe: &ScheduledProbe) {
+        let port = probe.probe.port;
+        properties::probed(self, host, port);
         let (is_lost, takes) = (self.databases.chance.percent(3), self.databases.chance.within(1, 900));
         if is_lost {
             return;
         }
         let certain = self.databases.chance.percent(50);
         let result = match works(&self.plan, port, self.now) {
-            true => CheckResult::Passed,
-            false => CheckResult::Failed { certain, reason: "does not work".into() },
+            true => ProbeResult::Passed,
+            false => ProbeResult::Failed { certain, reason: "does not work".into() },
         };
         let life = self.hosts[host].life;
-        self.later_at_host(takes * MILLI, host, AtHost::Checked { life, check: check.id, result });
+        self.later_at_host(takes * MILLI, host, AtHost::Probed { life, probe: probe.id, result });
     }
 }

@@ -39,7 +39,7 @@ pub enum DeliberateBug {
     /// Changes of members have no effect.
     KeepsItsMembers,
     /// A node keeps to itself what its health checks find.
-    TellsNoVerdicts,
+    SendsNoHealthStatuses,
     /// A removal is sent without its successor.
     RemovalComesAlone,
     /// Nodes do not share a steady clock.
@@ -61,7 +61,7 @@ impl DeliberateBug {
         DeliberateBug::KeepsNothing,
         DeliberateBug::LearnsNothing,
         DeliberateBug::KeepsItsMembers,
-        DeliberateBug::TellsNoVerdicts,
+        DeliberateBug::SendsNoHealthStatuses,
     ];
     /// Bugs that need a rare coincidence.
     pub const RARE: [DeliberateBug; 7] = [
@@ -78,7 +78,7 @@ impl DeliberateBug {
     pub fn carry(self, message: Message, told: &mut Told) -> Option<Message> {
         use DeliberateBug::{
             LostMark, MissesNobody, NeverRepairs, OvertakenDelete, OwnSteadyTime, OwnTime, RemovalComesAlone,
-            TellsNoVerdicts, TellsOfNobody, VerifyWithoutAbsence,
+            SendsNoHealthStatuses, TellsOfNobody, VerifyWithoutAbsence,
         };
         match (self, message) {
             (OwnTime, Message::Heartbeat(heartbeat)) => Some(Message::Heartbeat(Heartbeat { time: 0, ..heartbeat })),
@@ -96,7 +96,7 @@ impl DeliberateBug {
                 let states = (0..states.len()).filter(|at| !is_carried(at)).map(|at| states[at].clone()).collect();
                 Some(Message::Sync { number, states })
             }
-            (TellsNoVerdicts, Message::Verdicts(_)) => None,
+            (SendsNoHealthStatuses, Message::HealthStatuses(_)) => None,
             (NeverRepairs | LostMark, Message::Contents { .. } | Message::Want { .. }) => None,
             (VerifyWithoutAbsence | OvertakenDelete, Message::Contents { buckets, .. }) => {
                 Some(Message::Contents { at: HybridTime(0), buckets })

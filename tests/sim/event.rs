@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use roster::{
-    engine::{health::CheckId, push::PushNo},
-    model::{CheckResult, Incarnation, Millis, PublicationState, SteadyTime, Tick},
+    engine::{health::ProbeId, push::PushNo},
+    model::{Incarnation, Millis, ProbeResult, PublicationState, SteadyTime, Tick},
     wire::peer::Message,
 };
 use std::sync::Arc;
@@ -90,10 +90,10 @@ pub enum AtHost {
         buffered: bool,
     },
     /// The result of a health check arrives.
-    Checked {
+    Probed {
         life: u32,
-        check: CheckId,
-        result: CheckResult,
+        probe: ProbeId,
+        result: ProbeResult,
     },
     Open {
         client: usize,

@@ -261,7 +261,7 @@ impl Host {
         if all {
             self.disk.entries.clear();
         }
-        while let Some(Ok(Reply::ToKeep(some))) = self.take(now, Input::Keep { all }) {
+        while let Some(Ok(Reply::JournalBatch(some))) = self.take(now, Input::ReadJournal { all }) {
             for (number, state) in some.entries {
                 self.disk.entries.remove(&number);
                 self.disk.entries.extend(state.map(|state| (number, state)));

@@ -48,10 +48,10 @@ impl World {
             }
             AtHost::Drain { life, slice } if runs && life == current => self.drain(host, slice),
             AtHost::Members { life } if runs && life == current => self.told_members(host),
-            AtHost::Checked { life, check, result } if runs && life == current => {
-                self.feed(host, Input::Checked { check, result });
+            AtHost::Probed { life, probe, result } if runs && life == current => {
+                self.feed(host, Input::Probed { probe, result });
             }
-            AtHost::Checked { .. }
+            AtHost::Probed { .. }
             | AtHost::Alarm { .. }
             | AtHost::Duty { .. }
             | AtHost::Terminate { .. }

@@ -92,7 +92,7 @@ impl Watched {
     }
 
     fn check(&self, views: &Views) {
-        let all = views.services(None).filter(|service| self.watcher.scope().admits(&service.key));
+        let all = views.services(None).filter(|service| self.watcher.scope().matches(&service.key));
         let listed = all.map(|service| (service.key.clone(), service.view())).filter(|(_, view)| view.listed);
         let shown: BTreeMap<_, _> = listed.map(|(key, view)| (key, known(&view))).collect();
         assert_eq!(self.services, shown, "a watcher knows what a query shows");

@@ -272,8 +272,8 @@ impl World {
                 let life = self.hosts[host].life;
                 self.later_at_host(0, host, AtHost::Drain { life, slice: 0 });
             }
-            Output::Check(_) | Output::HealthChanged(_) => self.carry_out_check(host, &output),
-            Output::ServiceChanged(_) | Output::DocumentPush(_) | Output::DocumentChanged(_) => {
+            Output::Probe(_) | Output::HealthChanged(_) => self.carry_out_probe(host, &output),
+            Output::ServiceChanged(_) | Output::ConfigPush(_) | Output::ConfigChanged(_) => {
                 self.fail("outputs", "nobody watches or listens");
             }
             Output::LargeList(list) => self.fail("limits", format!("{list:?}")),

@@ -12,7 +12,7 @@ use roster::{
     auth::Authorizer,
     cluster::{
         peer::{PeerSettings, Peers},
-        raft::{Agreement, GroupError},
+        raft::{Consensus, GroupError},
     },
     engine::{
         node::{Input, Membership, Reply},
@@ -35,7 +35,7 @@ pub struct Handlers {
 
 impl Handlers {
     /// Starts a node with default settings. `group` creates its Raft group.
-    pub fn start(group: impl FnOnce(&Arc<Runtime>) -> Arc<dyn Agreement>) -> (Self, Arc<Runtime>) {
+    pub fn start(group: impl FnOnce(&Arc<Runtime>) -> Arc<dyn Consensus>) -> (Self, Arc<Runtime>) {
         let data = tempfile::tempdir().expect("a directory");
         let raw = RawSettings { data: Some(data.path().join("node")), ..RawSettings::default() };
         let settings = raw.load(None).expect("valid settings");
@@ -60,14 +60,14 @@ impl Handlers {
 }
 
 /// A Raft group of one node, without a log and a disk. It accepts each valid proposal at once.
-pub struct InstantAgreement {
+pub struct InstantConsensus {
     runtime: Arc<Runtime>,
-    agreed: Mutex<(State, u64)>,
+    machine: Mutex<(State, u64)>,
 }
 
-impl InstantAgreement {
+impl InstantConsensus {
     pub fn new(runtime: Arc<Runtime>) -> Arc<Self> {
-        Arc::new(Self { runtime, agreed: Mutex::default() })
+        Arc::new(Self { runtime, machine: Mutex::default() })
     }
 
     /// Removes unused settings every 5 s, as the leader of a real group does.
@@ -77,7 +77,7 @@ impl InstantAgreement {
             tokio::time::sleep(Duration::from_secs(5)).await;
             let asked = self.runtime.handle(Input::Forgettable { after: None });
             let Ok(Reply::Forgettable(keys, _)) = asked else { unreachable!("the reply to `Forgettable`") };
-            let was = |key| self.agreed.lock().0.fingerprint(&key).map(|was| Forgotten { key, was });
+            let was = |key| self.machine.lock().0.fingerprint(&key).map(|was| Forgotten { key, was });
             let things: Vec<Forgotten> = keys.into_iter().filter_map(was).collect();
             if !things.is_empty() {
                 self.propose(Proposal::Forget(things)).await.expect("never refused");
@@ -87,18 +87,18 @@ impl InstantAgreement {
 }
 
 #[tonic::async_trait]
-impl Agreement for InstantAgreement {
+impl Consensus for InstantConsensus {
     async fn propose(&self, proposal: Proposal) -> Result<Reply, GroupError> {
         let Reply::Judged(Some(proposal)) = self.runtime.handle(Input::Judge(Box::new(proposal)))? else {
             return Ok(Reply::Done);
         };
         let applied = {
-            let (state, number) = &mut *self.agreed.lock();
+            let (state, number) = &mut *self.machine.lock();
             *number += 1;
             let id = ProposalId { origin: 1, number: *number, oldest: *number };
             state.apply(&id, *proposal)
         };
-        self.runtime.handle(Input::Agreed(applied.changes))?;
+        self.runtime.handle(Input::Committed(applied.changes))?;
         Ok(Reply::of(applied.outcome)?)
     }
 

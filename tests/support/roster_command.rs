@@ -11,6 +11,6 @@ pub fn roster() -> Command {
     for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("ROSTER_")) {
         command.env_remove(name);
     }
-    command.env("ROSTER_CHECK_TARGETS", "loopback");
+    command.env("ROSTER_PROBE_TARGETS", "loopback");
     command
 }

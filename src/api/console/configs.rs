@@ -1,4 +1,4 @@
-//! Documents with their versions.
+//! Configs with their versions.
 
 use std::sync::Arc;
 
@@ -19,12 +19,12 @@ use crate::{
 /// Unchanged lines around each change.
 const CONTEXT_LINES: usize = 3;
 
-/// A version of a document, as the API answers it.
+/// A version of a config, as the API answers it.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Version {
     group: String,
-    document: String,
+    data_id: String,
     format: String,
     md5: String,
     revision: u64,
@@ -34,8 +34,8 @@ struct Version {
     address: String,
     /// Only [`text`] answers it.
     #[serde(default)]
-    text: String,
-    /// The change that removed the document.
+    content: String,
+    /// The change that removed the config.
     removed: Option<serde::de::IgnoredAny>,
 }
 
@@ -50,13 +50,13 @@ impl Version {
     }
 
     fn href(&self, namespace: &str) -> String {
-        url("/console/document", [("namespace", namespace), ("group", &self.group), ("document", &self.document)])
+        url("/console/config", [("namespace", namespace), ("group", &self.group), ("dataId", &self.data_id)])
     }
 }
 
 #[derive(Template)]
-#[template(path = "documents.html")]
-struct DocumentsPage<'a> {
+#[template(path = "configs.html")]
+struct ConfigsPage<'a> {
     frame: Frame<'a>,
     namespaces: Vec<Namespace>,
     namespace: &'a str,
@@ -67,24 +67,24 @@ struct DocumentsPage<'a> {
     pager: Pager,
 }
 
-/// `GET /console/documents?namespace=&name=&group=&page=`
+/// `GET /console/configs?namespace=&name=&group=&page=`
 pub(super) async fn list(visit: Arc<Visit>) -> Page {
     let (namespace, name, group) = (visit.namespace(), visit.param("name"), visit.param("group"));
     let pattern = |part: &str| if part.is_empty() { String::new() } else { format!("*{part}*") };
     let (names, groups) = (pattern(name), pattern(group));
-    let query = [("namespace", namespace), ("document", names.as_str()), ("group", &groups)];
+    let query = [("namespace", namespace), ("dataId", names.as_str()), ("group", &groups)];
     let (all, namespaces) =
-        tokio::join!(visit.ask::<Vec<Version>>("/roster/v1/documents", query), all_namespaces(&visit));
+        tokio::join!(visit.ask::<Vec<Version>>("/roster/v1/configs", query), all_namespaces(&visit));
     let (all, number) = (all?, visit.page_number());
     let shared = [("namespace", visit.param("namespace")), ("name", name), ("group", group)];
-    let page = DocumentsPage {
-        frame: visit.frame(Section::Documents, visit.text.documents),
+    let page = ConfigsPage {
+        frame: visit.frame(Section::Configs, visit.text.configs),
         namespaces: namespaces?,
         namespace,
         name,
         group,
         total: grouped(all.len()),
-        pager: Pager::new("/console/documents", &shared, number, all.len()),
+        pager: Pager::new("/console/configs", &shared, number, all.len()),
         rows: all.into_iter().skip((number - 1).saturating_mul(PAGE_SIZE)).take(PAGE_SIZE).collect(),
     };
     Ok(page.render()?)
@@ -116,13 +116,13 @@ fn compare(before: &str, after: &str) -> Vec<Line> {
 }
 
 #[derive(Template)]
-#[template(path = "document.html")]
-struct DocumentPage<'a> {
+#[template(path = "config.html")]
+struct ConfigPage<'a> {
     frame: Frame<'a>,
     namespace: &'a str,
     group: &'a str,
-    document: &'a str,
-    /// The version that is shown. None for a new document, and for one that was removed.
+    data_id: &'a str,
+    /// The version that is shown. None for a new config, and for one that was removed.
     shown: Option<Version>,
     is_current: bool,
     /// The changes from the shown version to the current one.
@@ -130,47 +130,47 @@ struct DocumentPage<'a> {
     versions: Vec<Version>,
 }
 
-impl DocumentPage<'_> {
+impl ConfigPage<'_> {
     fn is_format(&self, format: &str) -> bool {
         self.shown.as_ref().is_some_and(|shown| shown.format == format)
     }
 
     fn version(&self, revision: &u64, compare: &str) -> String {
         let revision = revision.to_string();
-        let names = [("namespace", self.namespace), ("group", self.group), ("document", self.document)];
-        url("/console/document", names.into_iter().chain([("revision", revision.as_str()), ("compare", compare)]))
+        let names = [("namespace", self.namespace), ("group", self.group), ("dataId", self.data_id)];
+        url("/console/config", names.into_iter().chain([("revision", revision.as_str()), ("compare", compare)]))
     }
 }
 
-/// A version with its text. None if there is no such document.
+/// A version with its content. None if there is no such config.
 async fn text(visit: &Visit, names: [(&str, &str); 3], revision: &str) -> Result<Option<Version>, PageError> {
-    match visit.ask("/roster/v1/documents/text", names.into_iter().chain([("revision", revision)])).await {
+    match visit.ask("/roster/v1/configs/content", names.into_iter().chain([("revision", revision)])).await {
         Ok(version) => Ok(Some(version)),
         Err(PageError::Api { status: StatusCode::NOT_FOUND, .. }) if revision.is_empty() => Ok(None),
         Err(error) => Err(error),
     }
 }
 
-/// `GET /console/document?namespace=&group=&document=&revision=&compare=`. Without a document it is a form for a new one.
+/// `GET /console/config?namespace=&group=&dataId=&revision=&compare=`. Without a config it is a form for a new one.
 pub(super) async fn show(visit: Arc<Visit>) -> Page {
     let group = Some(visit.param("group")).filter(|group| !group.is_empty()).unwrap_or(DEFAULT_GROUP);
-    let (namespace, document, revision) = (visit.namespace(), visit.param("document"), visit.param("revision"));
-    let names = [("namespace", namespace), ("group", group), ("document", document)];
+    let (namespace, data_id, revision) = (visit.namespace(), visit.param("dataId"), visit.param("revision"));
+    let names = [("namespace", namespace), ("group", group), ("dataId", data_id)];
     let (mut versions, mut shown, mut is_current, mut compared) = (Vec::new(), None, true, None);
-    if !document.is_empty() {
-        versions = visit.ask("/roster/v1/documents/versions", names).await?;
+    if !data_id.is_empty() {
+        versions = visit.ask("/roster/v1/configs/versions", names).await?;
         shown = text(&visit, names, revision).await?;
         let current = if revision.is_empty() { None } else { text(&visit, names, "").await? };
         if let (Some(shown), Some(current)) = (&shown, &current) {
             is_current = shown.revision == current.revision;
-            compared = (!visit.param("compare").is_empty()).then(|| compare(&shown.text, &current.text));
+            compared = (!visit.param("compare").is_empty()).then(|| compare(&shown.content, &current.content));
         } else {
             is_current = revision.is_empty();
         }
     }
-    let title = if document.is_empty() { visit.text.new_document } else { document };
-    let frame = visit.frame(Section::Documents, title);
-    let page = DocumentPage { frame, namespace, group, document, shown, is_current, compared, versions };
+    let title = if data_id.is_empty() { visit.text.new_config } else { data_id };
+    let frame = visit.frame(Section::Configs, title);
+    let page = ConfigPage { frame, namespace, group, data_id, shown, is_current, compared, versions };
     Ok(page.render()?)
 }
 

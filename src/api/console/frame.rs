@@ -16,7 +16,7 @@ pub(super) enum Section {
     None,
     Overview,
     Services,
-    Documents,
+    Configs,
     Cluster,
     Problems,
     Namespaces,
@@ -52,7 +52,7 @@ impl<'a> Frame<'a> {
         let all = [
             (Section::Overview, super::ROOT.to_owned(), text.overview, true),
             (Section::Services, of_namespace("/console/services"), text.services, true),
-            (Section::Documents, of_namespace("/console/documents"), text.documents, true),
+            (Section::Configs, of_namespace("/console/configs"), text.configs, true),
             (Section::Cluster, "/console/cluster".to_owned(), text.cluster, true),
             (Section::Problems, "/console/problems".to_owned(), text.problems, visit.is_admin),
             (Section::Namespaces, "/console/namespaces".to_owned(), text.namespaces, true),

@@ -45,7 +45,7 @@ texts! {
     overview: "Overview", "概览";
     services: "Services", "服务";
     address: "Address", "地址";
-    documents: "Documents", "配置";
+    configs: "Configurations", "配置";
     cluster: "Cluster", "集群";
     namespaces: "Namespaces", "命名空间";
     users: "Users", "用户";
@@ -185,13 +185,13 @@ texts! {
     advice: "What to do", "建议";
     fails: "fails now", "已失效";
     may_fail: "may fail", "可能失效";
-    // Documents.
+    // Configs.
     format: "Format", "格式";
     bytes: "Bytes", "字节";
     changed_at: "Changed", "修改时间";
     changed_by: "By", "修改者";
-    text: "Text", "内容";
-    new_document: "New document", "新建配置";
+    content: "Content", "内容";
+    new_config: "New configuration", "新建配置";
     save: "Save", "保存";
     versions: "Versions", "历史版本";
     version: "Version", "版本";
@@ -199,8 +199,8 @@ texts! {
     compare: "Compare", "对比";
     restore: "Restore", "恢复";
     compared: "Changes from this version to the current one", "从此版本到当前版本的变化";
-    same_text: "Both have the same text.", "两个版本内容相同。";
-    was_removed: "This document was removed. Its versions can be restored.", "此配置已被删除，可以恢复其历史版本。";
+    same_content: "Both have the same content.", "两个版本内容相同。";
+    was_removed: "This configuration was removed. Its versions can be restored.", "此配置已被删除，可以恢复其历史版本。";
     // Namespaces, users and the audit trail.
     description: "Description", "描述";
     id: "Id", "标识";

@@ -103,12 +103,12 @@ impl FromRequestParts<Arc<Console>> for Visit {
         let token = session_token(&parts.headers);
         let login = token.map_or(Credentials::None, Credentials::Token);
         let principal = console.authorizer.authenticate_token(login, ClientAddress::of(&parts.extensions));
-        let admitted = match token {
+        let authorized = match token {
             // Nobody refuses somebody who is about to log in, so the audit trail does not have it.
             None if console.authorizer.mode() == AuthMode::On => Err(AuthError::NoLogin),
             _ => principal.require_login(OperationId::GetCluster),
         };
-        admitted.map_err(|why| match why {
+        authorized.map_err(|why| match why {
             AuthError::NoLogin | AuthError::Token(_) | AuthError::Denied(_) => {
                 let wanted = parts.uri.path_and_query().map_or("", |wanted| wanted.as_str());
                 Redirect::to(&url("/console/login", [("to", wanted)])).into_response()

@@ -1,4 +1,4 @@
-//! Encoded answers. The records of a service are encoded once. For each question they are copied behind its header and its
+//! Encoded answers. The records of a service are encoded once. For each query they are copied behind its header and its
 //! name, which has the same length in any case.
 
 use std::net::IpAddr;
@@ -16,10 +16,10 @@ use fastrand::Rng;
 use crate::api::dns::{
     endpoint::{Endpoint, Host},
     name::{INSTANCE, instance_label},
-    query::{Edns, HEADER, OPT, Question, TCP_BYTES, UDP_BYTES},
+    query::{Edns, HEADER, OPT, Query, TCP_BYTES, UDP_BYTES},
 };
 
-/// A pointer to the name of the question.
+/// A pointer to the name of the query.
 const ASKED: [u8; 2] = pointer(HEADER);
 /// Pointers reach this far into a message.
 const POINTED: usize = 0x4000;
@@ -40,7 +40,7 @@ pub(super) struct Zone {
     pub(super) ttl: u32,
 }
 
-/// The records of an answer, encoded for all questions with names of one length.
+/// The records of an answer, encoded for all queries with names of one length.
 #[derive(Clone, Debug)]
 pub(super) struct Answer {
     rcode: Rcode,
@@ -63,40 +63,40 @@ impl Answer {
     }
 
     /// An answer without records of the wanted type. Its SOA record tells caches how long they may keep it.
-    pub(super) fn negative(question: &Question<'_>, zone: &Zone, rcode: Rcode) -> Self {
+    pub(super) fn negative(query: &Query<'_>, zone: &Zone, rcode: Rcode) -> Self {
         let mut answer = Self { authority: 1, ..Self::error(rcode) };
-        answer.push_soa(question, zone);
+        answer.push_soa(query, zone);
         answer
     }
 
     /// The SOA record of the zone.
-    pub(super) fn soa(question: &Question<'_>, zone: &Zone) -> Self {
+    pub(super) fn soa(query: &Query<'_>, zone: &Zone) -> Self {
         let mut answer = Self::error(Rcode::NOERROR);
-        answer.push_soa(question, zone);
+        answer.push_soa(query, zone);
         answer.ends.push(answer.records.len() as u16);
         answer
     }
 
     /// The records of the wanted type for these instances, which are sorted by address. Without any, the answer is negative.
-    pub(super) fn of(question: &Question<'_>, zone: &Zone, endpoints: &[Endpoint]) -> Self {
-        let is_wanted = |ip: &IpAddr| match question.rtype {
+    pub(super) fn of(query: &Query<'_>, zone: &Zone, endpoints: &[Endpoint]) -> Self {
+        let is_wanted = |ip: &IpAddr| match query.rtype {
             Rtype::A => ip.is_ipv4(),
             Rtype::AAAA => ip.is_ipv6(),
             _ => false,
         };
         let mut answer = Self::error(Rcode::NOERROR);
-        if question.rtype == Rtype::SRV {
-            answer.push_srv(question, zone, endpoints);
+        if query.rtype == Rtype::SRV {
+            answer.push_srv(query, zone, endpoints);
         } else {
             let mut ips: Vec<IpAddr> = endpoints.iter().filter_map(|one| one.host.ip()).filter(is_wanted).collect();
             ips.dedup();
-            answer.push_all(question, &ips, |records, ip| push_address(records, &ASKED, zone.ttl, *ip));
+            answer.push_all(query, &ips, |records, ip| push_address(records, &ASKED, zone.ttl, *ip));
         }
-        if answer.ends.is_empty() { Self::negative(question, zone, Rcode::NOERROR) } else { answer }
+        if answer.ends.is_empty() { Self::negative(query, zone, Rcode::NOERROR) } else { answer }
     }
 
-    fn push_soa(&mut self, question: &Question<'_>, zone: &Zone) {
-        let apex = HEADER + question.name().len() - zone.name.len();
+    fn push_soa(&mut self, query: &Query<'_>, zone: &Zone) {
+        let apex = HEADER + query.name().len() - zone.name.len();
         let administrator = [b"\x0ahostmaster", zone.name.as_slice()].concat();
         let administrator = Name::from_octets(administrator).expect("a zone is short");
         let [hour, ttl] = [HOUR, zone.ttl].map(Ttl::from_secs);
@@ -105,10 +105,10 @@ impl Answer {
     }
 
     /// Adds a record for each item to the answer section, until the longest message is full.
-    fn push_all<T>(&mut self, question: &Question<'_>, items: &[T], write: impl Fn(&mut Vec<u8>, &T)) {
+    fn push_all<T>(&mut self, query: &Query<'_>, items: &[T], write: impl Fn(&mut Vec<u8>, &T)) {
         for item in items {
             write(&mut self.records, item);
-            if question.start() + self.records.len() + OPT > TCP_BYTES {
+            if query.start() + self.records.len() + OPT > TCP_BYTES {
                 self.records.truncate(self.ends.last().copied().unwrap_or_default().into());
                 self.is_cut = true;
                 return;
@@ -118,21 +118,21 @@ impl Answer {
     }
 
     /// Adds SRV records, and the addresses of their targets if there is room for all of them.
-    fn push_srv(&mut self, question: &Question<'_>, zone: &Zone, endpoints: &[Endpoint]) {
-        self.push_all(question, endpoints, |records, one| {
+    fn push_srv(&mut self, query: &Query<'_>, zone: &Zone, endpoints: &[Endpoint]) {
+        self.push_all(query, endpoints, |records, one| {
             let data = Srv::new(0, one.weight, one.port, target(one, zone));
             push(records, &ASKED, zone.ttl, &data);
         });
         let begin = self.records.len();
         let mut start = 0;
         for (one, end) in endpoints.iter().zip(&self.ends) {
-            let at = question.start() + start + BEFORE_TARGET;
+            let at = query.start() + start + BEFORE_TARGET;
             start = usize::from(*end);
             let Some(ip) = one.host.ip() else { continue };
-            let owner = if at < POINTED { pointer(at).to_vec() } else { self.far_owner(question, one, ip) };
+            let owner = if at < POINTED { pointer(at).to_vec() } else { self.far_owner(query, one, ip) };
             push_address(&mut self.records, &owner, zone.ttl, ip);
             self.additional += 1;
-            if question.start() + self.records.len() + OPT > TCP_BYTES {
+            if query.start() + self.records.len() + OPT > TCP_BYTES {
                 self.records.truncate(begin);
                 self.additional = 0;
                 return;
@@ -142,16 +142,16 @@ impl Answer {
 
     /// The name of a target that is too far behind for a pointer: its own label, and a pointer to the rest of the first target.
     /// The first target is no host name, because those are last.
-    fn far_owner(&self, question: &Question<'_>, one: &Endpoint, ip: IpAddr) -> Vec<u8> {
+    fn far_owner(&self, query: &Query<'_>, one: &Endpoint, ip: IpAddr) -> Vec<u8> {
         let label = instance_label(ip, one.port);
         let first = usize::from(self.records[BEFORE_TARGET]);
-        let parent = pointer(question.start() + BEFORE_TARGET + 1 + first);
+        let parent = pointer(query.start() + BEFORE_TARGET + 1 + first);
         [&[label.len() as u8], label.as_bytes(), &parent].concat()
     }
 
-    /// Writes the answer to a question. Returns whether records of the answer section are missing.
-    pub(super) fn write(&self, question: &Question<'_>, dice: &mut Rng, out: &mut Vec<u8>) -> bool {
-        let room = question.most.saturating_sub(question.start());
+    /// Writes the answer to a query. Returns whether records of the answer section are missing.
+    pub(super) fn write(&self, query: &Query<'_>, dice: &mut Rng, out: &mut Vec<u8>) -> bool {
+        let room = query.most.saturating_sub(query.start());
         let all = self.ends.last().copied().unwrap_or_default();
         let (mut answers, mut end, mut additional) = (self.ends.len(), self.records.len(), self.additional);
         if end > room && additional > 0 {
@@ -162,25 +162,25 @@ impl Answer {
             end = answers.checked_sub(1).map_or(0, |last| self.ends[last].into());
         }
         let is_cut = answers < self.ends.len();
-        let mut header = question.reply();
+        let mut header = query.reply();
         header.set_aa(self.rcode == Rcode::NOERROR || self.rcode == Rcode::NXDOMAIN);
         header.set_tc(is_cut);
         header.set_rcode(self.rcode);
-        let with_opt = additional + u16::from(question.edns != Edns::None);
-        let counts = [u16::from(!question.bytes.is_empty()), answers as u16, self.authority, with_opt];
+        let with_opt = additional + u16::from(query.edns != Edns::None);
+        let counts = [u16::from(!query.bytes.is_empty()), answers as u16, self.authority, with_opt];
         out.clear();
         out.extend_from_slice(header.as_slice());
         counts.iter().for_each(|count| out.extend_from_slice(&count.to_be_bytes()));
-        out.extend_from_slice(question.bytes);
+        out.extend_from_slice(query.bytes);
         out.extend_from_slice(&self.records[..end]);
         // Only the order changes. If the answer is cut, the same addresses remain each time.
-        let answered = &mut out[question.start()..];
-        match question.rtype {
+        let answered = &mut out[query.start()..];
+        match query.rtype {
             Rtype::A => shuffle::<A_BYTES>(answered, answers, dice),
             Rtype::AAAA => shuffle::<AAAA_BYTES>(answered, answers, dice),
             _ => {}
         }
-        push_opt(question, out);
+        push_opt(query, out);
         is_cut
     }
 
@@ -209,14 +209,14 @@ fn push_address(records: &mut Vec<u8>, owner: &[u8], ttl: u32, ip: IpAddr) {
     }
 }
 
-/// Answers a question with EDNS: the size that this node takes, and version 0.
-fn push_opt(question: &Question<'_>, out: &mut Vec<u8>) {
-    if question.edns == Edns::None {
+/// Answers a query with EDNS: the size that this node takes, and version 0.
+fn push_opt(query: &Query<'_>, out: &mut Vec<u8>) {
+    if query.edns == Edns::None {
         return;
     }
     let [high, low] = (UDP_BYTES as u16).to_be_bytes();
     // Together with the code in the header, 1 is BADVERS.
-    let extended = u8::from(question.edns == Edns::Newer);
+    let extended = u8::from(query.edns == Edns::Newer);
     out.extend_from_slice(&[0, 0, 41, high, low, extended, 0, 0, 0, 0, 0]);
 }
 

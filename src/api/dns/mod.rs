@@ -1,6 +1,6 @@
-//! Answers DNS questions about services, over UDP and TCP on a port of its own.
+//! Answers DNS queries about services, over UDP and TCP on a port of its own.
 //!
-//! `name.rs` says which names there are. `resolver.rs` finds the service of a question and keeps the encoded answers, without
+//! `name.rs` says which names there are. `resolver.rs` finds the service of a query and keeps the encoded answers, without
 //! sockets. `docs/discovery.md` describes all this for users, and what their programs do with it.
 
 mod answer;
@@ -54,8 +54,8 @@ pub struct DnsSettings {
     pub zone: ZoneName,
     /// The TTL of all answers, in seconds.
     pub ttl: u32,
-    /// Questions over UDP that one IP address may ask in a second. `None` for no limit.
-    pub questions_per_ip: Option<u32>,
+    /// Queries over UDP that one IP address may ask in a second. `None` for no limit.
+    pub queries_per_ip: Option<u32>,
 }
 
 /// The name of a zone, in lower case.
@@ -105,7 +105,7 @@ pub struct Dns {
 }
 
 impl Dns {
-    /// Opens the sockets. The second value answers questions until `stop` completes, first with SERVFAIL.
+    /// Opens the sockets. The second value answers queries until `stop` completes, first with SERVFAIL.
     pub fn open<S: Future<Output = ()>>(
         host: IpAddr,
         settings: &DnsSettings,
@@ -118,10 +118,10 @@ impl Dns {
         Ok((Self { address, responder }, serving))
     }
 
-    /// The node knows its services, so questions get real answers from now on. Returns the address of both sockets.
+    /// The node knows its services, so queries get real answers from now on. Returns the address of both sockets.
     pub fn begin(&self) -> SocketAddr {
         self.responder.has_begun.store(true, Ordering::Release);
-        tracing::info!(address = %self.address, "answers DNS questions");
+        tracing::info!(address = %self.address, "answers DNS queries");
         self.address
     }
 }
@@ -172,12 +172,12 @@ struct Responder {
 
 impl Responder {
     fn new(settings: &DnsSettings, runtime: Arc<Runtime>) -> Self {
-        let count = |result: &'static str| counter!(names::DNS_QUESTIONS, "result" => result);
+        let count = |result: &'static str| counter!(names::DNS_QUERIES, "result" => result);
         Self {
             runtime,
             has_begun: AtomicBool::new(false),
             answers: Answers::new(settings),
-            limit: SourceLimit::new(settings.questions_per_ip),
+            limit: SourceLimit::new(settings.queries_per_ip),
             outcomes: ["answered", "empty", "unknown_name", "unavailable", "refused", "invalid"].map(count),
             limited: count("limited"),
             cut: ["udp", "tcp"].map(|transport| counter!(names::DNS_CUT, "transport" => transport)),

@@ -1,4 +1,4 @@
-//! Reads questions, and the limits of their senders.
+//! Reads queries, and the limits of their senders.
 
 use domain::base::{
     Header, Message, Rtype,
@@ -8,7 +8,7 @@ use domain::base::{
 
 /// Length of the header of a message.
 pub(super) const HEADER: usize = 12;
-/// Length of the OPT record that each answer to a question with EDNS has.
+/// Length of the OPT record that each answer to a query with EDNS has.
 pub(super) const OPT: usize = 11;
 /// The largest answer over UDP, whatever the client takes. Larger datagrams may be lost in fragments.
 pub(super) const UDP_BYTES: usize = 1_232;
@@ -19,7 +19,7 @@ pub(super) const TCP_BYTES: usize = 65_535;
 /// The longest name in its encoded form.
 const NAME: usize = 255;
 
-/// How a question arrived.
+/// How a query arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Transport {
     /// As a datagram. Long answers are cut, and the client asks again over TCP.
@@ -28,7 +28,7 @@ pub enum Transport {
     Tcp,
 }
 
-/// EDNS of a question.
+/// EDNS of a query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Edns {
     None,
@@ -37,12 +37,12 @@ pub(super) enum Edns {
     Newer,
 }
 
-/// A question. It may still be one that gets an error.
+/// A query. It may still be one that gets an error.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Question<'a> {
+pub(super) struct Query<'a> {
     /// The header of the message.
     header: Header,
-    /// The question as it was sent: name, type and class. Empty if there is none that can be read.
+    /// The query as it was sent: name, type and class. Empty if there is none that can be read.
     pub(super) bytes: &'a [u8],
     pub(super) rtype: Rtype,
     pub(super) edns: Edns,
@@ -52,7 +52,7 @@ pub(super) struct Question<'a> {
     pub(super) fault: Option<Rcode>,
 }
 
-impl<'a> Question<'a> {
+impl<'a> Query<'a> {
     /// Reads a message. `None` if it needs no answer.
     pub(super) fn read(bytes: &'a [u8], transport: Transport) -> Option<Self> {
         let message = Message::from_slice(bytes).ok()?;
@@ -61,7 +61,7 @@ impl<'a> Question<'a> {
             // An answer to an answer could go on forever.
             return None;
         }
-        let mut question = Self {
+        let mut query = Self {
             header,
             bytes: &[],
             rtype: Rtype::ANY,
@@ -70,31 +70,31 @@ impl<'a> Question<'a> {
             fault: Some(Rcode::FORMERR),
         };
         if header.opcode() != Opcode::QUERY {
-            return Some(Self { fault: Some(Rcode::NOTIMP), ..question });
+            return Some(Self { fault: Some(Rcode::NOTIMP), ..query });
         }
-        let Ok(asked) = message.sole_question() else { return Some(question) };
+        let Ok(asked) = message.sole_question() else { return Some(query) };
         let end = HEADER + usize::from(asked.qname().compose_len()) + 4;
         if asked.qname().is_compressed() || end > bytes.len() {
-            return Some(question);
+            return Some(query);
         }
-        question.bytes = &bytes[HEADER..end];
-        question.rtype = asked.qtype();
-        question.fault = (!matches!(asked.qclass(), Class::IN | Class::ANY)).then_some(Rcode::REFUSED);
+        query.bytes = &bytes[HEADER..end];
+        query.rtype = asked.qtype();
+        query.fault = (!matches!(asked.qclass(), Class::IN | Class::ANY)).then_some(Rcode::REFUSED);
         let opt = message.opt();
         let size = opt.as_ref().map_or(PLAIN_BYTES, |opt| opt.udp_payload_size().into());
-        question.edns = match opt {
+        query.edns = match opt {
             None => Edns::None,
             Some(opt) if opt.version() == 0 => Edns::Version0,
             Some(_) => Edns::Newer,
         };
-        question.most = match transport {
+        query.most = match transport {
             Transport::Udp => size.clamp(PLAIN_BYTES, UDP_BYTES),
             Transport::Tcp => TCP_BYTES,
         };
-        if question.edns != Edns::None {
-            question.most -= OPT;
+        if query.edns != Edns::None {
+            query.most -= OPT;
         }
-        Some(question)
+        Some(query)
     }
 
     /// The name as it was sent.
@@ -126,10 +126,10 @@ pub(super) struct Folded {
 }
 
 impl Folded {
-    /// The name of a question.
-    pub(super) fn of(question: &Question<'_>) -> Self {
+    /// The name of a query.
+    pub(super) fn of(query: &Query<'_>) -> Self {
         // A name that can be read is never longer than NAME.
-        let (name, mut bytes) = (question.name(), [0; NAME]);
+        let (name, mut bytes) = (query.name(), [0; NAME]);
         let length = name.len();
         bytes[..length].copy_from_slice(name);
         // The lengths of labels are below 64, so they are no letters.

@@ -1,4 +1,4 @@
-//! Limits how many questions each source may ask in a second.
+//! Limits how many queries each source may ask in a second.
 //!
 //! The table has a fixed size. Sources that share a place in it also share the limit, which is rare and does no harm below the
 //! limit.
@@ -16,21 +16,21 @@ const PLACES: usize = 64 * 1024;
 
 pub(super) struct SourceLimit {
     most: u32,
-    /// The second in the upper half, and the questions in that second in the lower half.
+    /// The second in the upper half, and the queries in that second in the lower half.
     counts: Vec<AtomicU64>,
     hasher: RandomState,
 }
 
 impl SourceLimit {
-    /// Allows `most` questions in a second, or any number.
+    /// Allows `most` queries in a second, or any number.
     pub(super) fn new(most: Option<u32>) -> Self {
         let places = if most.is_some() { PLACES } else { 0 };
         let counts = std::iter::repeat_with(AtomicU64::default).take(places).collect();
         Self { most: most.unwrap_or_default(), counts, hasher: RandomState::new() }
     }
 
-    /// Counts a question, and returns whether it may be answered.
-    pub(super) fn admits(&self, from: IpAddr, now: Tick) -> bool {
+    /// Counts a query, and returns whether it may be answered.
+    pub(super) fn allows(&self, from: IpAddr, now: Tick) -> bool {
         if self.counts.is_empty() {
             return true;
         }
@@ -50,13 +50,13 @@ mod tests {
     #[test]
     fn a_source_over_the_limit_waits_for_the_next_second_and_stops_nobody_else() {
         let limit = SourceLimit::new(Some(3));
-        let admitted =
-            |from: &str, now| (0..5).filter(|_| limit.admits(from.parse().expect("an IP"), Tick(now))).count();
-        assert_eq!(admitted("10.0.0.1", 5_000), 3);
-        assert_eq!(admitted("10.0.0.1", 5_999), 0);
-        assert_eq!(admitted("::ffff:10.0.0.1", 5_999), 0, "the same address");
-        assert_eq!(admitted("10.0.0.1", 6_000), 3);
-        assert_eq!(admitted("2001:db8::1", 6_000) + admitted("2001:db8::2", 6_000), 3, "the same network");
-        assert_eq!((0..100).filter(|_| SourceLimit::new(None).admits([10, 0, 0, 1].into(), Tick(0))).count(), 100);
+        let allowed =
+            |from: &str, now| (0..5).filter(|_| limit.allows(from.parse().expect("an IP"), Tick(now))).count();
+        assert_eq!(allowed("10.0.0.1", 5_000), 3);
+        assert_eq!(allowed("10.0.0.1", 5_999), 0);
+        assert_eq!(allowed("::ffff:10.0.0.1", 5_999), 0, "the same address");
+        assert_eq!(allowed("10.0.0.1", 6_000), 3);
+        assert_eq!(allowed("2001:db8::1", 6_000) + allowed("2001:db8::2", 6_000), 3, "the same network");
+        assert_eq!((0..100).filter(|_| SourceLimit::new(None).allows([10, 0, 0, 1].into(), Tick(0))).count(), 100);
     }
 }

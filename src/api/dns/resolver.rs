@@ -1,4 +1,4 @@
-//! Answers questions from the registry, without sockets.
+//! Answers queries from the registry, without sockets.
 //!
 //! What a name means is looked up again after a second, and the instances of a service are read again only when it has changed.
 
@@ -22,7 +22,7 @@ use crate::{
         cache::Cache,
         endpoint::{Endpoint, Host, endpoints},
         name::{Asked, Wanted},
-        query::{Edns, Folded, Question, Transport},
+        query::{Edns, Folded, Query, Transport},
     },
     engine::{
         node::{NodeError, Reader},
@@ -39,7 +39,7 @@ const MEANING_MILLIS: u64 = 1_000;
 /// Services that are remembered so that a warning is logged once for each. When there are more, the memory is cleared.
 const TOLD: usize = 1_024;
 
-/// What became of a question, as metrics name it.
+/// What became of a query, as metrics name it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// It got records.
@@ -52,11 +52,11 @@ pub enum Outcome {
     Unavailable,
     /// The name is not in the zone.
     Refused,
-    /// The question is invalid.
+    /// The query is invalid.
     Invalid,
 }
 
-/// The node at the time of a question.
+/// The node at the time of a query.
 #[derive(Clone, Copy)]
 pub struct Moment<'a> {
     /// What the node knows.
@@ -67,7 +67,7 @@ pub struct Moment<'a> {
     pub now: Tick,
 }
 
-/// Answers questions, and keeps the answers.
+/// Answers queries, and keeps the answers.
 pub struct Answers {
     zone: Zone,
     /// The namespaces that may be asked for. The first is the default one.
@@ -142,54 +142,54 @@ impl Answers {
         dice: &mut Rng,
         out: &mut Vec<u8>,
     ) -> Option<(Outcome, bool)> {
-        let question = &Question::read(message, transport)?;
+        let query = &Query::read(message, transport)?;
         let mut write = |outcome, answer: &Answer| {
-            let is_cut = answer.write(question, dice, out) || answer.is_cut;
+            let is_cut = answer.write(query, dice, out) || answer.is_cut;
             Some((outcome, is_cut))
         };
-        if let Some(fault) = question.fault {
+        if let Some(fault) = query.fault {
             let outcome = if fault == Rcode::REFUSED { Outcome::Refused } else { Outcome::Invalid };
             return write(outcome, &Answer::error(fault));
         }
-        if question.edns == Edns::Newer {
+        if query.edns == Edns::Newer {
             return write(Outcome::Invalid, &Answer::error(Rcode::NOERROR));
         }
-        let name = Folded::of(question);
+        let name = Folded::of(query);
         let known = match self.remembered(moment, &name) {
             Some(known) => known,
-            None => match self.find(moment, question, &name) {
+            None => match self.find(moment, query, &name) {
                 Ok(known) => known,
                 Err((outcome, answer)) => return write(outcome, &answer),
             },
         };
-        self.answer_known(question, &known, dice, out)
+        self.answer_known(query, &known, dice, out)
     }
 
     fn answer_known(
         &self,
-        question: &Question<'_>,
+        query: &Query<'_>,
         known: &Known,
         dice: &mut Rng,
         out: &mut Vec<u8>,
     ) -> Option<(Outcome, bool)> {
-        let kind = [Rtype::A, Rtype::AAAA, Rtype::SRV].into_iter().position(|rtype| rtype == question.rtype);
+        let kind = [Rtype::A, Rtype::AAAA, Rtype::SRV].into_iter().position(|rtype| rtype == query.rtype);
         let made;
         let answer = match kind {
             Some(kind) if !known.one => {
-                known.answers[kind].get_or_init(|| Answer::of(question, &self.zone, &known.endpoints))
+                known.answers[kind].get_or_init(|| Answer::of(query, &self.zone, &known.endpoints))
             }
             Some(_) => {
-                let drawn = known.draw(question.rtype, dice);
-                made = Answer::of(question, &self.zone, drawn.map_or(&[], std::slice::from_ref));
+                let drawn = known.draw(query.rtype, dice);
+                made = Answer::of(query, &self.zone, drawn.map_or(&[], std::slice::from_ref));
                 &made
             }
             None => {
-                made = Answer::negative(question, &self.zone, Rcode::NOERROR);
+                made = Answer::negative(query, &self.zone, Rcode::NOERROR);
                 &made
             }
         };
         let outcome = if answer.has_records() { Outcome::Answered } else { Outcome::Empty };
-        Some((outcome, answer.write(question, dice, out) || answer.is_cut))
+        Some((outcome, answer.write(query, dice, out) || answer.is_cut))
     }
 
     /// Until when an answer may be used.
@@ -211,24 +211,19 @@ impl Answers {
     }
 
     /// Finds the service of a name. If the name means none, returns the answer.
-    fn find(
-        &self,
-        moment: Moment<'_>,
-        question: &Question<'_>,
-        name: &Folded,
-    ) -> Result<Arc<Known>, (Outcome, Answer)> {
-        let none = |outcome, rcode| (outcome, Answer::negative(question, &self.zone, rcode));
+    fn find(&self, moment: Moment<'_>, query: &Query<'_>, name: &Folded) -> Result<Arc<Known>, (Outcome, Answer)> {
+        let none = |outcome, rcode| (outcome, Answer::negative(query, &self.zone, rcode));
         let Some(labels) = name.labels_in(self.zone.name.as_slice()) else {
             return Err((Outcome::Refused, Answer::error(Rcode::REFUSED)));
         };
         let wanted = match Asked::of(&labels) {
-            Asked::Parent if labels.is_empty() && question.rtype == Rtype::SOA => {
-                return Err((Outcome::Answered, Answer::soa(question, &self.zone)));
+            Asked::Parent if labels.is_empty() && query.rtype == Rtype::SOA => {
+                return Err((Outcome::Answered, Answer::soa(query, &self.zone)));
             }
             Asked::Parent => return Err(none(Outcome::Empty, Rcode::NOERROR)),
             Asked::Nothing => return Err(none(Outcome::UnknownName, Rcode::NXDOMAIN)),
             Asked::Instance(address) => {
-                let answer = Answer::of(question, &self.zone, &[Endpoint::at(address)]);
+                let answer = Answer::of(query, &self.zone, &[Endpoint::at(address)]);
                 return Err((if answer.has_records() { Outcome::Answered } else { Outcome::Empty }, answer));
             }
             Asked::Service(wanted) => wanted,

@@ -33,7 +33,7 @@ struct Scene {
     now: Tick,
     phase: Phase,
     dice: Rng,
-    agreed: Alone,
+    machine: Alone,
 }
 
 /// An answer, decoded.
@@ -134,10 +134,10 @@ impl Scene {
             namespaces: namespaces.iter().map(|name| (*name).into()).collect(),
             zone: ZoneName::default(),
             ttl: 1,
-            questions_per_ip: None,
+            queries_per_ip: None,
         };
         let (phase, dice) = (Phase::Serving, Rng::with_seed(1));
-        Self { node, answers: Answers::new(&settings), now: Tick(0), phase, dice, agreed: Alone::default() }
+        Self { node, answers: Answers::new(&settings), now: Tick(0), phase, dice, machine: Alone::default() }
     }
 
     fn handle(&mut self, input: Input) {
@@ -276,7 +276,7 @@ fn unknown_is_servfail_nobody_is_empty_and_no_service_is_nxdomain() {
         assert_eq!((reply.rcode, reply.soa, reply.outcome), (Rcode::NOERROR, Some((1, 1)), Outcome::Empty));
         assert!(reply.records.is_empty());
     }
-    // While agreed data may be missing, only what is known for certain is answered.
+    // While committed data may be missing, only what is known for certain is answered.
     scene.register("orders", many(1));
     scene.handle(Input::Recovering(true));
     assert_eq!(scene.tcp("orders.service.nacos", Rtype::A).records.len(), 1, "an ephemeral service");
@@ -383,8 +383,8 @@ fn protection_shows_unhealthy_instances() {
     assert_eq!(scene.srv("orders.service.nacos").len(), 1);
     let metadata = ServiceMetadata { protect_threshold: Some(0.5), ..ServiceMetadata::default() };
     let service = ServiceKey::new("", "", "orders").expect("legal");
-    let (_, changes) = scene.agreed.propose(Proposal::Metadata(MetadataOperation::Update { service, metadata }));
-    scene.handle(Input::Agreed(changes));
+    let (_, changes) = scene.machine.propose(Proposal::Metadata(MetadataOperation::Update { service, metadata }));
+    scene.handle(Input::Committed(changes));
     assert_eq!(scene.srv("orders.service.nacos").len(), 4);
     scene.register("orders", all(3).collect());
     assert_eq!(scene.srv("orders.service.nacos").len(), 3);

@@ -1,4 +1,4 @@
-//! DNS over TCP. A client may ask many questions on one connection.
+//! DNS over TCP. A client may ask many queries on one connection.
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -17,12 +17,12 @@ use crate::{
 
 /// Connections at the same time. Each needs up to 128 KiB.
 const CONNECTIONS: usize = 1_000;
-/// A connection without questions is closed after this time. HAProxy asks each second, and keeps its connection.
+/// A connection without queries is closed after this time. HAProxy asks each second, and keeps its connection.
 const IDLE: Duration = Duration::from_secs(30);
 /// How long a client may take to read an answer.
 const WRITE: Duration = Duration::from_secs(5);
-/// The longest question. A name has 255 bytes, and options of EDNS are short.
-const QUESTION_BYTES: usize = 4_096;
+/// The longest query. A name has 255 bytes, and options of EDNS are short.
+const QUERY_BYTES: usize = 4_096;
 /// Connections that may wait until they are accepted.
 const BACKLOG: i32 = 1_024;
 /// Pause after a failed accept. The usual reason is that there are no free file descriptors.
@@ -32,7 +32,7 @@ pub(super) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     connection::listen(address, BACKLOG)
 }
 
-/// Accepts connections and answers their questions. Never completes.
+/// Accepts connections and answers their queries. Never completes.
 pub(super) async fn accept(listener: TcpListener, responder: Arc<Responder>) {
     let mut connections = JoinSet::new();
     let limit = Arc::new(FairLimit::new(CONNECTIONS));
@@ -59,15 +59,15 @@ async fn serve(stream: TcpStream, from: SocketAddr, limit: Arc<FairLimit>, respo
     }
 }
 
-/// Answers questions in their order, until the client closes the connection or is idle.
+/// Answers queries in their order, until the client closes the connection or is idle.
 async fn answer_all(stream: TcpStream, responder: &Responder) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let mut stream = BufReader::with_capacity(512, stream);
     let mut dice = Rng::with_seed(draw_bits()? as u64);
-    let (mut question, mut answer, mut message) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut query, mut answer, mut message) = (Vec::new(), Vec::new(), Vec::new());
     loop {
-        timeout(IDLE, read(&mut stream, &mut question)).await??;
-        if responder.answer(responder.moment(), &question, Transport::Tcp, &mut dice, &mut answer) {
+        timeout(IDLE, read(&mut stream, &mut query)).await??;
+        if responder.answer(responder.moment(), &query, Transport::Tcp, &mut dice, &mut answer) {
             // The length and the answer in one write, because some clients expect them in one packet.
             message.clear();
             message.extend_from_slice(&(answer.len() as u16).to_be_bytes());
@@ -77,11 +77,11 @@ async fn answer_all(stream: TcpStream, responder: &Responder) -> io::Result<()> 
     }
 }
 
-async fn read(stream: &mut BufReader<TcpStream>, question: &mut Vec<u8>) -> io::Result<()> {
+async fn read(stream: &mut BufReader<TcpStream>, query: &mut Vec<u8>) -> io::Result<()> {
     let length = usize::from(stream.read_u16().await?);
-    if length > QUESTION_BYTES {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, format!("a question of {length} bytes")));
+    if length > QUERY_BYTES {
+        return Err(io::Error::new(io::ErrorKind::InvalidData, format!("a query of {length} bytes")));
     }
-    question.resize(length, 0);
-    stream.read_exact(question).await.map(drop)
+    query.resize(length, 0);
+    stream.read_exact(query).await.map(drop)
 }

@@ -27,9 +27,9 @@ use crate::{
 
 /// The most sockets. More do not make the node faster, because each answer takes microseconds.
 const SOCKETS: usize = 4;
-/// Size of the receive buffer of each socket. nginx asks for all instances of a service at once, two questions for each.
+/// Size of the receive buffer of each socket. nginx asks for all instances of a service at once, two queries for each.
 const RECEIVE_BYTES: usize = 8 * 1024 * 1024;
-/// Receive buffers below this may lose questions in a burst, and the log says so.
+/// Receive buffers below this may lose queries in a burst, and the log says so.
 const ENOUGH_BYTES: usize = 4 * 1024 * 1024;
 /// Datagrams that are read at once.
 const BATCH: usize = 16;
@@ -77,7 +77,7 @@ fn open_one(address: SocketAddr) -> io::Result<UdpSocket> {
 }
 
 impl UdpSocket {
-    /// Answers questions until the server has `ended`. Then it still answers all that have arrived, because their senders would
+    /// Answers queries until the server has `ended`. Then it still answers all that have arrived, because their senders would
     /// wait for seconds.
     pub(super) async fn serve(mut self, responder: Arc<Responder>, ended: CancellationToken) {
         let (mut space, mut answer) = (vec![0; BATCH * DATAGRAM_BYTES], Vec::new());
@@ -87,8 +87,8 @@ impl UdpSocket {
                 Ok(count) => {
                     let moment = responder.moment();
                     for (datagrams, meta) in space.chunks(DATAGRAM_BYTES).zip(&read[..count]) {
-                        for question in datagrams[..meta.len].chunks(meta.stride.max(1)) {
-                            self.answer(&responder, moment, question, meta, &mut answer).await;
+                        for query in datagrams[..meta.len].chunks(meta.stride.max(1)) {
+                            self.answer(&responder, moment, query, meta, &mut answer).await;
                         }
                     }
                     // Other tasks get their turn between two batches.
@@ -96,7 +96,7 @@ impl UdpSocket {
                 }
                 Err(_) if ended.is_cancelled() => return,
                 Err(error) => {
-                    tracing::debug!(%error, "cannot read DNS questions");
+                    tracing::debug!(%error, "cannot read DNS queries");
                     sleep(READ_PAUSE).await;
                 }
             }
@@ -142,15 +142,15 @@ impl UdpSocket {
         &mut self,
         responder: &Responder,
         moment: Moment<'_>,
-        question: &[u8],
+        query: &[u8],
         meta: &RecvMeta,
         answer: &mut Vec<u8>,
     ) {
-        if !responder.limit.admits(meta.addr.ip(), moment.now) {
+        if !responder.limit.allows(meta.addr.ip(), moment.now) {
             responder.limited.increment(1);
             return;
         }
-        if !responder.answer(moment, question, Transport::Udp, &mut self.dice, answer) {
+        if !responder.answer(moment, query, Transport::Udp, &mut self.dice, answer) {
             return;
         }
         let sent = match self.send(meta, answer) {

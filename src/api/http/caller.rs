@@ -118,7 +118,7 @@ pub(crate) struct Caller {
     pub(crate) app: CompactString,
     /// Who the sender says to be.
     pub(crate) login: HeaderLogin,
-    /// How long the sender waits for a change of a document.
+    /// How long the sender waits for a change of a config.
     pub(crate) poll: Option<Duration>,
 }
 

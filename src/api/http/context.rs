@@ -97,11 +97,11 @@ impl Context {
             let login = credentials(&this.caller, &this.params, operation.need());
             this.principal = this.api.authorizer.authenticate(login, address).await;
         }
-        let admitted = match operation.need() {
+        let authorized = match operation.need() {
             Need::Nothing | Need::Login | Need::Admin => this.authorize(Target::Server).map(drop),
             Need::Read(_) | Need::Write(_) | Need::OwnAccount => this.principal.require_login(operation),
         };
-        admitted.map_err(|why| this.refusal(&why))?;
+        authorized.map_err(|why| this.refusal(&why))?;
         Ok(this)
     }
 
@@ -143,7 +143,7 @@ impl Context {
         self.change.lock().get_or_insert_with(|| Box::new(AuditedChange::begin(self, &value.target())));
     }
 
-    /// For operations that are not about certain services or documents.
+    /// For operations that are not about certain services or configs.
     pub(crate) fn reader(&self) -> Result<&Reader, AuthError> {
         Ok(self.api.reader(&self.authorize(Target::Server)?))
     }

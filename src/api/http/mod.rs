@@ -41,7 +41,7 @@ use crate::{
     auth::{AuthError, Authorized, Authorizer, PasswordError, Principal},
     cluster::{
         peer::{FORWARD_DEADLINE, Forwarded, Peers},
-        raft::{Agreement, GroupError, OPERATION_TIMEOUT},
+        raft::{Consensus, GroupError, OPERATION_TIMEOUT},
     },
     engine::{
         acl::{Need, OperationId},
@@ -87,7 +87,7 @@ pub struct Api {
     pub(super) metrics: Arc<Metrics>,
     pub(super) peers: Arc<Peers>,
     pub(super) process: Process,
-    pub(super) group: Arc<dyn Agreement>,
+    pub(super) group: Arc<dyn Consensus>,
     pub(super) settings: HttpSettings,
     pub(super) authorizer: Arc<Authorizer>,
     pub(super) watches: Watches,
@@ -106,7 +106,7 @@ impl Api {
         connections: Arc<Connections>,
         metrics: Arc<Metrics>,
         peers: Arc<Peers>,
-        group: Arc<dyn Agreement>,
+        group: Arc<dyn Consensus>,
         process: Process,
         settings: HttpSettings,
         authorizer: Arc<Authorizer>,

@@ -20,7 +20,7 @@ use crate::{
 
 /// Limit for the number of parameters. No operation has more than twenty.
 const MOST: usize = 1_000;
-/// Parameters that nobody may read. The text of a document may contain passwords.
+/// Parameters that nobody may read. The text of a config may contain passwords.
 const SECRETS: [&str; 7] = ["password", "oldPassword", "newPassword", "accessToken", "key", "content", "text"];
 /// Most requests have at most this many parameters.
 const EXPECTED: usize = 16;

@@ -12,15 +12,15 @@ use crate::{
         node::{Input, NodeError, Poll, Reader, Reply},
         registry::{Selection, Service, ServiceView, StateHash, Views},
     },
-    model::{ClientId, Document, DocumentKey, FormerDocument, ParamError, ServiceKey, Switches, matches_pattern},
+    model::{ClientId, Config, ConfigKey, FormerConfig, ParamError, ServiceKey, Switches, matches_pattern},
     wire::List,
 };
 
 /// All services of a namespace, or of all namespaces.
 pub(crate) struct AllServices(pub(crate) Option<CompactString>);
 
-/// The documents of a namespace whose names match patterns. `*` stands for any text, and an empty pattern for all.
-pub(crate) struct DocumentSearch<'a> {
+/// The configs of a namespace whose names match patterns. `*` stands for any text, and an empty pattern for all.
+pub(crate) struct ConfigSearch<'a> {
     namespace: CompactString,
     group: &'a str,
     id: &'a str,
@@ -32,18 +32,18 @@ impl Protected for AllServices {
     }
 }
 
-impl Protected for DocumentSearch<'_> {
+impl Protected for ConfigSearch<'_> {
     fn target(&self) -> Target {
-        Target::Documents(Place::namespace(&self.namespace))
+        Target::Configs(Place::namespace(&self.namespace))
     }
 }
 
-impl<'a> DocumentSearch<'a> {
+impl<'a> ConfigSearch<'a> {
     pub(crate) fn new(namespace: &str, group: &'a str, id: &'a str) -> Result<Self, ParamError> {
-        Ok(Self { namespace: DocumentKey::new(namespace, "", "any")?.namespace, group: group.trim(), id: id.trim() })
+        Ok(Self { namespace: ConfigKey::new(namespace, "", "any")?.namespace, group: group.trim(), id: id.trim() })
     }
 
-    fn matches(&self, key: &DocumentKey) -> bool {
+    fn matches(&self, key: &ConfigKey) -> bool {
         let matches = |pattern: &str, name| pattern.is_empty() || matches_pattern(pattern, name);
         matches(self.group, &key.group) && matches(self.id, &key.id)
     }
@@ -113,33 +113,31 @@ impl Api {
         self.unchecked().list(runtime.clock().tick(), &polled, usize::MAX)
     }
 
-    pub(crate) fn document(&self, key: &Authorized<DocumentKey>) -> Result<Option<Document>, NodeError> {
-        Ok(self.unchecked().agreed_documents()?.get(key))
+    pub(crate) fn config(&self, key: &Authorized<ConfigKey>) -> Result<Option<Config>, NodeError> {
+        Ok(self.unchecked().committed_configs()?.get(key))
     }
 
-    /// The MD5 of a document. Empty if it does not exist.
-    pub(crate) fn md5(&self, key: &Authorized<DocumentKey>) -> Result<CompactString, NodeError> {
-        Ok(self.unchecked().agreed_documents()?.md5(key))
+    /// The MD5 of a config. Empty if it does not exist.
+    pub(crate) fn md5(&self, key: &Authorized<ConfigKey>) -> Result<CompactString, NodeError> {
+        Ok(self.unchecked().committed_configs()?.md5(key))
     }
 
-    /// All versions of a document, the newest first.
-    pub(crate) fn versions(&self, key: &Authorized<DocumentKey>) -> Result<Vec<FormerDocument>, NodeError> {
-        let documents = self.unchecked().agreed_documents()?;
-        let current =
-            documents.get(key).map(|document| FormerDocument { document, ended: Default::default(), removed: false });
-        Ok(current.into_iter().chain(documents.history(key)).collect())
+    /// All versions of a config, the newest first.
+    pub(crate) fn versions(&self, key: &Authorized<ConfigKey>) -> Result<Vec<FormerConfig>, NodeError> {
+        let configs = self.unchecked().committed_configs()?;
+        let current = configs.get(key).map(|config| FormerConfig { config, ended: Default::default(), removed: false });
+        Ok(current.into_iter().chain(configs.history(key)).collect())
     }
 
-    /// The number of documents that match, and those at the positions in `page`.
-    pub(crate) fn documents(
+    /// The number of configs that match, and those at the positions in `page`.
+    pub(crate) fn configs(
         &self,
-        search: &Authorized<DocumentSearch<'_>>,
+        search: &Authorized<ConfigSearch<'_>>,
         page: Range<usize>,
-    ) -> Result<(usize, impl Iterator<Item = Document> + use<>), NodeError> {
-        let documents = self.unchecked().agreed_documents()?;
-        let all: Vec<&DocumentKey> =
-            documents.keys(Some(&search.namespace)).filter(|key| search.matches(key)).collect();
+    ) -> Result<(usize, impl Iterator<Item = Config> + use<>), NodeError> {
+        let configs = self.unchecked().committed_configs()?;
+        let all: Vec<&ConfigKey> = configs.keys(Some(&search.namespace)).filter(|key| search.matches(key)).collect();
         let (count, keys) = (all.len(), Vec::from_iter(all.into_iter().take(page.end).skip(page.start).cloned()));
-        Ok((count, keys.into_iter().filter_map(move |key| documents.get(&key))))
+        Ok((count, keys.into_iter().filter_map(move |key| configs.get(&key))))
     }
 }

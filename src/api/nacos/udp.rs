@@ -45,7 +45,7 @@ const READ_PAUSE: Duration = Duration::from_millis(100);
 const TOLD: usize = 1_024;
 
 /// The UDP socket with the pushes that wait to be sent.
-pub struct Datagrams {
+pub struct UdpPusher {
     runtime: Arc<Runtime>,
     metrics: Arc<Metrics>,
     socket: UdpSocket,
@@ -56,7 +56,7 @@ pub struct Datagrams {
     added: Notify,
 }
 
-impl Datagrams {
+impl UdpPusher {
     /// Opens the socket on `host`. If `host` is 0.0.0.0 or ::, the socket uses IPv4 and IPv6, as far as the machine has both.
     pub fn open(host: IpAddr, runtime: Arc<Runtime>, metrics: Arc<Metrics>) -> io::Result<Arc<Self>> {
         let both = host.is_unspecified().then(|| bind(Ipv6Addr::UNSPECIFIED.into()));
@@ -101,17 +101,17 @@ impl Datagrams {
 
     /// Sends one push. Returns the result as metrics name it.
     async fn send_one(&self, push: &Push, told: &mut BTreeSet<Arc<ServiceKey>>) -> &'static str {
-        let Some(address) = push.client.datagram_address() else {
+        let Some(address) = push.client.udp_address() else {
             return "failed";
         };
-        let datagram = match wire::push_datagram(push.number.0, &push.info()) {
+        let datagram = match wire::udp_push(push.number.0, &push.info()) {
             Ok(datagram) => datagram,
             Err(too_large) => {
                 if told.len() >= TOLD {
                     told.clear();
                 }
                 if told.insert(push.service.clone()) {
-                    tracing::warn!(service = %push.service, %too_large, "not pushed by datagram; subscribers poll");
+                    tracing::warn!(service = %push.service, %too_large, "not pushed over UDP; subscribers poll");
                 }
                 return "too_large";
             }
@@ -149,8 +149,8 @@ impl Datagrams {
     }
 
     fn take(&self, datagram: &[u8], from: IpAddr) {
-        let acked = wire::decode_datagram_ack(datagram)
-            .map(|number| self.runtime.handle(Input::AckedByDatagram { from, push: PushNo(number) }));
+        let acked = wire::decode_udp_ack(datagram)
+            .map(|number| self.runtime.handle(Input::AckedByUdp { from, push: PushNo(number) }));
         match acked {
             Some(Ok(Reply::Acked(Some(delay)))) => self.metrics.push_delay(delay),
             _ => count("ignored"),
@@ -159,7 +159,7 @@ impl Datagrams {
 }
 
 fn count(result: &'static str) {
-    ::metrics::counter!(names::DATAGRAMS, "result" => result).increment(1);
+    ::metrics::counter!(names::UDP_PUSHES, "result" => result).increment(1);
 }
 
 fn bind(host: IpAddr) -> io::Result<UdpSocket> {

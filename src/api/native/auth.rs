@@ -125,7 +125,7 @@ pub(crate) async fn set_password(context: &Context) -> Result<Json<Value>, ApiEr
 /// `POST /roster/v1/access/logout`: ends the token of the request.
 pub(crate) async fn log_out(context: &Context) -> Result<Json<Value>, ApiError> {
     let Some(Session { user, token: Some((token, _)), .. }) = context.principal.session() else {
-        return Err(ApiError(StatusCode::CONFLICT, "this request was not admitted by a token".into()));
+        return Err(ApiError(StatusCode::CONFLICT, "this request was not authorized by a token".into()));
     };
     context.propose(Proposal::Access(AccessOperation::LogOut(user.clone(), *token))).await?;
     Ok(Json(json!({"loggedOut": true})))

@@ -38,7 +38,7 @@ struct ThisNode {
     phase: &'static str,
 }
 
-/// Another node. `heard`, `agreed` and `has_all` are milliseconds ago, null for never.
+/// Another node. `heard`, `verified` and `has_all` are milliseconds ago, null for never.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Member {
@@ -59,7 +59,7 @@ struct Member {
     /// Number of clients whose newest state it has not received from this node yet.
     behind: usize,
     /// When it last reported that it has everything that this node owns.
-    agreed: Option<Millis>,
+    verified: Option<Millis>,
     /// When this node last found that it has everything that the member owns.
     has_all: Option<Millis>,
 }
@@ -82,7 +82,7 @@ fn state_name(state: Regard) -> &'static str {
 
 impl From<MemberDetail> for Member {
     fn from(detail: MemberDetail) -> Self {
-        let MemberDetail { peer, linked, heard, owns, behind, agreed, has_all } = detail;
+        let MemberDetail { peer, linked, heard, owns, behind, verified, has_all } = detail;
         let Peer { told: _, address, incarnation, state, phase, skewed } = peer;
         Self {
             address: address.into(),
@@ -95,7 +95,7 @@ impl From<MemberDetail> for Member {
             heard,
             owns,
             behind,
-            agreed,
+            verified,
             has_all,
         }
     }
@@ -143,7 +143,7 @@ mod tests {
             heard,
             owns: 3,
             behind: 2,
-            agreed: Some(10),
+            verified: Some(10),
             has_all: None,
         };
         let shown = shown(&cluster, vec![detail(heard, Some(5)), detail(never, None)], Status::default());
@@ -153,7 +153,7 @@ mod tests {
         assert_eq!(
             shown["members"][0],
             json!({"address": "n2:1", "id": id('2'), "since": 9, "state": "suspect", "phase": "leaving", "skewed": true,
-                "linked": true, "heard": 5, "owns": 3, "behind": 2, "agreed": 10, "hasAll": null})
+                "linked": true, "heard": 5, "owns": 3, "behind": 2, "verified": 10, "hasAll": null})
         );
         assert_eq!(shown["members"][1]["id"], json!(null));
         assert_eq!(shown["members"][1]["state"], "down");

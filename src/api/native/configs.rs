@@ -1,4 +1,4 @@
-//! Documents in Roster's own API, which the command line uses: also their former versions.
+//! Configs in Roster's own API, which the command line uses: also their former versions.
 
 use axum::Json;
 use compact_str::CompactString;
@@ -6,18 +6,18 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::{
-    api::http::{Api, ApiError, bad_request, context::Context, reads::DocumentSearch},
+    api::http::{Api, ApiError, bad_request, context::Context, reads::ConfigSearch},
     auth::Authorized,
-    model::{ChangedBy, Document, DocumentKey, DocumentOperation, FormerDocument, Proposal},
+    model::{ChangedBy, Config, ConfigKey, ConfigOperation, FormerConfig, Proposal},
 };
 
-/// A version of a document, without its text.
+/// A version of a config, without its content.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Version<'a> {
     namespace: &'a str,
     group: &'a str,
-    document: &'a str,
+    data_id: &'a str,
     format: &'a str,
     md5: &'a str,
     revision: u64,
@@ -27,22 +27,22 @@ struct Version<'a> {
     changed_at: u64,
     user: &'a str,
     address: &'a str,
-    /// The change that removed the document. Only the last version of a removed document has it.
+    /// The change that removed the config. Only the last version of a removed config has it.
     #[serde(skip_serializing_if = "Option::is_none")]
     removed: Option<&'a ChangedBy>,
 }
 
-impl<'a> From<&'a Document> for Version<'a> {
-    fn from(document: &'a Document) -> Self {
-        let Document { key, format, md5, revision, changed, text } = document;
+impl<'a> From<&'a Config> for Version<'a> {
+    fn from(config: &'a Config) -> Self {
+        let Config { key, format, md5, revision, changed, content } = config;
         Self {
             namespace: &key.namespace,
             group: &key.group,
-            document: &key.id,
+            data_id: &key.id,
             format,
             md5,
             revision: *revision,
-            bytes: text.len(),
+            bytes: content.len(),
             changed_at: changed.at,
             user: &changed.user,
             address: &changed.address,
@@ -51,57 +51,55 @@ impl<'a> From<&'a Document> for Version<'a> {
     }
 }
 
-fn find(api: &Api, key: &Authorized<DocumentKey>, revision: Option<u64>) -> Result<Document, ApiError> {
+fn find(api: &Api, key: &Authorized<ConfigKey>, revision: Option<u64>) -> Result<Config, ApiError> {
     let found = match revision {
-        None => api.document(key)?,
-        Some(revision) => api
-            .versions(key)?
-            .into_iter()
-            .map(|version| version.document)
-            .find(|document| document.revision == revision),
+        None => api.config(key)?,
+        Some(revision) => {
+            api.versions(key)?.into_iter().map(|version| version.config).find(|config| config.revision == revision)
+        }
     };
     let what = revision.map_or_else(String::new, |revision| format!(" with revision {revision}"));
-    found.ok_or_else(|| ApiError::not_found(format!("there is no document {key}{what}")))
+    found.ok_or_else(|| ApiError::not_found(format!("there is no config {key}{what}")))
 }
 
-/// `GET /roster/v1/documents?namespace=&group=&document=`: lists documents. `*` in a name stands for any text, and an empty name
+/// `GET /roster/v1/configs?namespace=&group=&dataId=`: lists configs. `*` in a name stands for any text, and an empty name
 /// for all.
 pub(crate) async fn list(context: &Context) -> Result<Json<Value>, ApiError> {
     let Context { api, params, .. } = context;
-    let search = DocumentSearch::new(params.text("namespace"), params.text("group"), params.text("document"));
-    let (_, found) = api.documents(&context.authorize(search.map_err(bad_request)?)?, 0..usize::MAX)?;
-    Ok(Json(found.map(|document| json!(Version::from(&document))).collect()))
+    let search = ConfigSearch::new(params.text("namespace"), params.text("group"), params.text("dataId"));
+    let (_, found) = api.configs(&context.authorize(search.map_err(bad_request)?)?, 0..usize::MAX)?;
+    Ok(Json(found.map(|config| json!(Version::from(&config))).collect()))
 }
 
-/// `GET /roster/v1/documents/text?namespace=&group=&document=&revision=`: returns a document, or a version of it.
+/// `GET /roster/v1/configs/content?namespace=&group=&dataId=&revision=`: returns a config, or a version of it.
 pub(crate) async fn get(context: &Context) -> Result<Json<Value>, ApiError> {
     let Context { api, params, .. } = context;
     let revision = match params.text("revision") {
         "" => None,
         given => Some(given.parse().map_err(|_| bad_request("revision is not a number"))?),
     };
-    let document = find(api, &context.document()?, revision)?;
-    let mut shown = json!(Version::from(&document));
-    shown["text"] = document.text.into();
+    let config = find(api, &context.config()?, revision)?;
+    let mut shown = json!(Version::from(&config));
+    shown["content"] = config.content.into();
     Ok(Json(shown))
 }
 
-/// `GET /roster/v1/documents/versions?namespace=&group=&document=`: lists the versions of a document, the newest first.
+/// `GET /roster/v1/configs/versions?namespace=&group=&dataId=`: lists the versions of a config, the newest first.
 pub(crate) async fn history(context: &Context) -> Result<Json<Value>, ApiError> {
     let Context { api, .. } = context;
-    let key = context.document()?;
+    let key = context.config()?;
     let all = api.versions(&key)?;
-    let shown = all.iter().map(|FormerDocument { document, ended, removed }| {
-        json!(Version { removed: removed.then_some(ended), ..Version::from(document) })
+    let shown = all.iter().map(|FormerConfig { config, ended, removed }| {
+        json!(Version { removed: removed.then_some(ended), ..Version::from(config) })
     });
     Ok(Json(shown.collect()))
 }
 
-/// A change of a document.
+/// A change of a config.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Change {
-    text: Option<String>,
+    content: Option<String>,
     #[serde(default)]
     format: String,
     expected_md5: Option<CompactString>,
@@ -109,39 +107,37 @@ struct Change {
     revision: Option<u64>,
 }
 
-/// `POST /roster/v1/documents/text`: sets the text of a document, if it has the MD5 `expectedMd5` or does not exist.
+/// `POST /roster/v1/configs/content`: sets the content of a config, if it has the MD5 `expectedMd5` or does not exist.
 pub(crate) async fn publish(context: &Context) -> Result<Json<Value>, ApiError> {
     let change: Change = context.body()?;
-    let key = context.document()?;
-    let text = change.text.filter(|text| !text.is_empty()).ok_or_else(|| bad_request("text is missing"))?;
-    let document = Box::new(Document::new(DocumentKey::clone(&key), &change.format, text, context.principal.author()));
-    let md5 = document.md5.clone();
-    context.propose(Proposal::Document(DocumentOperation::Publish { document, expected: change.expected_md5 })).await?;
+    let key = context.config()?;
+    let content =
+        change.content.filter(|content| !content.is_empty()).ok_or_else(|| bad_request("content is missing"))?;
+    let config = Box::new(Config::new(ConfigKey::clone(&key), &change.format, content, context.principal.author()));
+    let md5 = config.md5.clone();
+    context.propose(Proposal::Config(ConfigOperation::Publish { config, expected: change.expected_md5 })).await?;
     Ok(Json(json!({"published": key.to_string(), "md5": md5})))
 }
 
-/// `POST /roster/v1/documents/restore`: gives a document the text that it had at `revision`. It may be removed meanwhile.
+/// `POST /roster/v1/configs/restore`: gives a config the content that it had at `revision`. It may be removed meanwhile.
 pub(crate) async fn restore(context: &Context) -> Result<Json<Value>, ApiError> {
     let Context { api, .. } = context;
     let change: Change = context.body()?;
-    let key = context.document()?;
+    let key = context.config()?;
     let revision = change.revision.ok_or_else(|| bad_request("revision is missing"))?;
     let former = find(api, &key, Some(revision))?;
-    let document = Box::new(Document { changed: context.principal.author(), ..former });
-    context.propose(Proposal::Document(DocumentOperation::Publish { document, expected: None })).await?;
+    let config = Box::new(Config { changed: context.principal.author(), ..former });
+    context.propose(Proposal::Config(ConfigOperation::Publish { config, expected: None })).await?;
     Ok(Json(json!({"restored": key.to_string(), "revision": revision})))
 }
 
-/// `DELETE /roster/v1/documents/text?namespace=&group=&document=`: removes a document. Its versions stay.
+/// `DELETE /roster/v1/configs/content?namespace=&group=&dataId=`: removes a config. Its versions stay.
 pub(crate) async fn remove(context: &Context) -> Result<Json<Value>, ApiError> {
     let Context { api, .. } = context;
-    let key = context.document()?;
-    let existed = api.document(&key)?.is_some();
+    let key = context.config()?;
+    let existed = api.config(&key)?.is_some();
     context
-        .propose(Proposal::Document(DocumentOperation::Remove {
-            key: key.into_inner(),
-            by: context.principal.author(),
-        }))
+        .propose(Proposal::Config(ConfigOperation::Remove { key: key.into_inner(), by: context.principal.author() }))
         .await?;
     Ok(Json(json!({"removed": existed})))
 }

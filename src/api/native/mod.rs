@@ -44,7 +44,7 @@ use crate::{
     },
     auth::{AuthError, Authorized},
     engine::acl::OperationId,
-    model::{DocumentKey, Language, ServiceKey},
+    model::{ConfigKey, Language, ServiceKey},
     wire::peer::Phase,
 };
 
@@ -140,10 +140,10 @@ impl Context {
         Ok(self.authorize(ServiceKey::new(namespace, group, name).map_err(bad_request)?)?)
     }
 
-    /// The document that the request is for.
-    pub(super) fn document(&self) -> Result<Authorized<DocumentKey>, ApiError> {
-        let [namespace, group, name] = self.names("document")?;
-        Ok(self.authorize(DocumentKey::new(namespace, group, name).map_err(bad_request)?)?)
+    /// The config that the request is for.
+    pub(super) fn config(&self) -> Result<Authorized<ConfigKey>, ApiError> {
+        let [namespace, group, name] = self.names("dataId")?;
+        Ok(self.authorize(ConfigKey::new(namespace, group, name).map_err(bad_request)?)?)
     }
 
     /// The language for sentences.

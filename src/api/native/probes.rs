@@ -76,13 +76,13 @@ pub(crate) async fn change(context: &Context) -> Result<Json<Value>, ApiError> {
         use_instance_port: port.is_none(),
         ..ClusterMetadata::default()
     };
-    context.propose(Proposal::Metadata(MetadataOperation::Check { service, cluster, metadata })).await?;
+    context.propose(Proposal::Metadata(MetadataOperation::HealthCheck { service, cluster, metadata })).await?;
     Ok(Json(json!({"changed": true})))
 }
 
 /// Adds what checks found out to the instances of a list, where they found out something.
 pub(crate) fn explain(list: Bytes, view: &ServiceView) -> Result<Bytes, ApiError> {
-    let found = view.visible_verdicts();
+    let found = view.visible_statuses();
     if found.is_empty() {
         return Ok(list);
     }
@@ -90,8 +90,8 @@ pub(crate) fn explain(list: Bytes, view: &ServiceView) -> Result<Bytes, ApiError
     for host in list["hosts"].as_array_mut().into_iter().flatten() {
         let (ip, cluster) = (host["ip"].as_str().unwrap_or_default(), host["clusterName"].as_str().unwrap_or_default());
         let port = host["port"].as_u64().and_then(|port| u16::try_from(port).ok()).unwrap_or_default();
-        if let Some(verdict) = found.get(&(ip, port, cluster)) {
-            let (reason, since) = (json!(verdict.reason), json!(verdict.since.millis()));
+        if let Some(status) = found.get(&(ip, port, cluster)) {
+            let (reason, since) = (json!(status.reason), json!(status.since.millis()));
             (host["healthReason"], host["healthSince"]) = (reason, since);
         }
     }

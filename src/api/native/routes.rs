@@ -48,12 +48,12 @@ const SIZE: Param = Param::new(Integer, "size", "50", "Entries per page.");
 const SINCE: Param = Param::new(Text, "revision", "", "The last revision that the caller got, or `now`.");
 const WITHIN: Param = Param::new(Integer, "within", "3600000", "Milliseconds until now.");
 const LIMIT: Param = Param::new(Integer, "limit", "100", "The most entries.");
-const DOCUMENT: Param = Param::new(Text, "document", "orders.yaml", "Name of the document.").required();
-const PATTERN: Param = Param::new(Text, "document", "orders*", "`*` stands for any text, here and in `group`.");
-const REVISION: Param = Param::new(Integer, "revision", "1", "A version of the document.");
-const TEXT: Param = Param::new(Text, "text", "port: 80", "Text of the document.").required();
+const DATA_ID: Param = Param::new(Text, "dataId", "orders.yaml", "Name of the config.").required();
+const PATTERN: Param = Param::new(Text, "dataId", "orders*", "`*` stands for any text, here and in `group`.");
+const REVISION: Param = Param::new(Integer, "revision", "1", "A version of the config.");
+const CONTENT: Param = Param::new(Text, "content", "port: 80", "Content of the config.").required();
 const FORMAT: Param = Param::new(Text, "format", "yaml", "Format of the text.");
-const EXPECTED: Param = Param::new(Text, "expectedMd5", "", "Only if the document does not exist, or has this MD5.");
+const EXPECTED: Param = Param::new(Text, "expectedMd5", "", "Only if the config does not exist, or has this MD5.");
 const NODE: Param = Param::new(Text, "address", "127.0.0.1:1", "Main address of a node.");
 const HERE: Param = Param::new(Boolean, "here", "true", "Ask no other nodes.");
 const RECORDED: Param = Param::new(Boolean, "recorded", "true", "Also look at the events of the last hour.");
@@ -102,12 +102,12 @@ routes! {
     Get "/explain" Explain explain::explain, [NAMESPACE, GROUP, ANY_SERVICE, ANY_IP, ANY_PORT, WITHIN, LIMIT];
     Get "/clients" FindClients clients::find, [WORDS, ANY_IP];
 
-    Get "/documents" ListDocuments configs::list, [NAMESPACE, GROUP, PATTERN];
-    Get "/documents/text" GetDocument configs::get, [NAMESPACE, GROUP, DOCUMENT, REVISION];
-    Post "/documents/text" PublishDocument configs::publish, [NAMESPACE, GROUP, DOCUMENT, TEXT, FORMAT, EXPECTED];
-    Delete "/documents/text" RemoveDocument configs::remove, [NAMESPACE, GROUP, DOCUMENT];
-    Get "/documents/versions" ListDocumentVersions configs::history, [NAMESPACE, GROUP, DOCUMENT];
-    Post "/documents/restore" RestoreDocument configs::restore, [NAMESPACE, GROUP, DOCUMENT, REVISION.required()];
+    Get "/configs" ListConfigs configs::list, [NAMESPACE, GROUP, PATTERN];
+    Get "/configs/content" GetConfig configs::get, [NAMESPACE, GROUP, DATA_ID, REVISION];
+    Post "/configs/content" PublishConfig configs::publish, [NAMESPACE, GROUP, DATA_ID, CONTENT, FORMAT, EXPECTED];
+    Delete "/configs/content" RemoveConfig configs::remove, [NAMESPACE, GROUP, DATA_ID];
+    Get "/configs/versions" ListConfigVersions configs::history, [NAMESPACE, GROUP, DATA_ID];
+    Post "/configs/restore" RestoreConfig configs::restore, [NAMESPACE, GROUP, DATA_ID, REVISION.required()];
 
     Get "/cluster" GetCluster cluster_status::show, [], while_loading: true;
     Post "/cluster/members" JoinCluster cluster_admin::join, [NODE.required()], while_loading: true, timeout: OPERATION;

@@ -134,12 +134,12 @@ fn shown<'a>(
     owners: &BTreeMap<&ClientId, Incarnation>,
     Found { client, instance, address }: &'a Found,
 ) -> Shown<'a> {
-    let verdict = view.verdict_at(address);
+    let status = view.status_at(address);
     let published = view.publisher_at(address).map(|publisher| publisher.publication.published).unwrap_or_default();
     Shown {
         host: Host::new(service, instance, instance.healthy, !client.is_persistent()),
-        health_reason: verdict.map(|verdict| verdict.reason.clone()),
-        health_since: verdict.map(|verdict| verdict.since.millis()),
+        health_reason: status.map(|status| status.reason.clone()),
+        health_since: status.map(|status| status.since.millis()),
         drained: view.drained(address).is_some_and(|drained| drained.at >= published),
         client: client.as_str(),
         registered_at: (!client.is_persistent()).then_some(published.millis()),

@@ -76,7 +76,7 @@ fn address(ip: &str, port: u16, cluster: &str) -> proto::Address {
     proto::Address { ip: ip.to_owned(), port: port.into(), cluster: cluster.to_owned() }
 }
 
-fn instance(WatchedInstance { instance, ephemeral, verdict }: &WatchedInstance) -> proto::Instance {
+fn instance(WatchedInstance { instance, ephemeral, status }: &WatchedInstance) -> proto::Instance {
     proto::Instance {
         address: Some(address(&instance.ip, instance.port, &instance.cluster)),
         weight: instance.weight,
@@ -84,8 +84,8 @@ fn instance(WatchedInstance { instance, ephemeral, verdict }: &WatchedInstance) 
         enabled: instance.enabled,
         ephemeral: *ephemeral,
         metadata: labels(&instance.metadata),
-        health_reason: verdict.as_ref().map(|verdict| verdict.reason.to_string()).unwrap_or_default(),
-        health_since: verdict.as_ref().map(|verdict| verdict.since.millis()).unwrap_or_default(),
+        health_reason: status.as_ref().map(|status| status.reason.to_string()).unwrap_or_default(),
+        health_since: status.as_ref().map(|status| status.since.millis()).unwrap_or_default(),
     }
 }
 

@@ -83,10 +83,10 @@ impl<'a> From<&'a ServiceKey> for Name<'a> {
 impl<'a> From<&'a ServiceUpdate> for Changed<'a> {
     fn from(update: &'a ServiceUpdate) -> Self {
         let ServiceUpdate { service, replace, settings, instances, removed } = update;
-        let hosts = instances.iter().map(|WatchedInstance { instance, ephemeral, verdict }| Shown {
+        let hosts = instances.iter().map(|WatchedInstance { instance, ephemeral, status }| Shown {
             host: Host::new(service, instance, instance.healthy, *ephemeral),
-            health_reason: verdict.as_ref().map(|verdict| &*verdict.reason),
-            health_since: verdict.as_ref().map(|verdict| verdict.since.millis()),
+            health_reason: status.as_ref().map(|status| &*status.reason),
+            health_since: status.as_ref().map(|status| status.since.millis()),
         });
         let removed =
             removed.iter().map(|Address { ip, port, cluster }| Removed { ip, port: *port, cluster_name: cluster });

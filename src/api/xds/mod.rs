@@ -38,7 +38,7 @@ use crate::{
         },
     },
     auth::Authorizer,
-    cluster::raft::Agreement,
+    cluster::raft::Consensus,
     model::{HybridTime, ServiceKey, limits},
     proto::xds::{
         DeltaDiscoveryRequest, DeltaDiscoveryResponse, DiscoveryRequest, DiscoveryResponse,
@@ -112,7 +112,7 @@ impl Source {
 /// Serves xDS on the gRPC port.
 pub struct Xds {
     source: Arc<Source>,
-    group: Arc<dyn Agreement>,
+    group: Arc<dyn Consensus>,
     streams: Arc<Quota>,
 }
 
@@ -140,7 +140,7 @@ impl Xds {
     /// The service for [`served_path`].
     pub fn service(
         connections: Arc<Connections>,
-        group: Arc<dyn Agreement>,
+        group: Arc<dyn Consensus>,
         authorizer: Arc<Authorizer>,
     ) -> AggregatedDiscoveryServiceServer<Self> {
         let source = Arc::new(Source { connections, authorizer, encoded: Mutex::default() });
@@ -148,8 +148,8 @@ impl Xds {
         AggregatedDiscoveryServiceServer::new(Self { source, group, streams })
     }
 
-    /// Admits a client, and waits until this node has the lists of the cluster. Until then clients go on with what they have.
-    async fn admit<T>(&self, request: &Request<T>) -> Result<(Client, Open), Status> {
+    /// Authorizes a client, and waits until this node has the lists of the cluster. Until then clients go on with what they have.
+    async fn authorize<T>(&self, request: &Request<T>) -> Result<(Client, Open), Status> {
         let connection =
             request.extensions().get::<Arc<Connection>>().ok_or_else(|| Status::internal("no connection"))?;
         let runtime = self.source.connections.runtime();
@@ -177,7 +177,7 @@ impl AggregatedDiscoveryService for Xds {
         &self,
         request: Request<Streaming<DiscoveryRequest>>,
     ) -> Result<Response<Self::StreamAggregatedResourcesStream>, Status> {
-        let (client, open) = self.admit(&request).await?;
+        let (client, open) = self.authorize(&request).await?;
         Ok(Response::new(respond(State::new(client), request.into_inner(), open)))
     }
 
@@ -185,7 +185,7 @@ impl AggregatedDiscoveryService for Xds {
         &self,
         request: Request<Streaming<DeltaDiscoveryRequest>>,
     ) -> Result<Response<Self::DeltaAggregatedResourcesStream>, Status> {
-        let (client, open) = self.admit(&request).await?;
+        let (client, open) = self.authorize(&request).await?;
         Ok(Response::new(respond(Delta(client), request.into_inner(), open)))
     }
 }

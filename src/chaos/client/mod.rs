@@ -131,14 +131,14 @@ impl NacosClient {
         self.send(ClientRequest { service, action: ClientAction::Subscribe(false) }).await.map(drop)
     }
 
-    /// Sets the text of a document.
-    pub async fn publish_document(&self, id: &str, text: &str) -> Result<(), CallError> {
+    /// Sets the text of a config.
+    pub async fn publish_config(&self, id: &str, text: &str) -> Result<(), CallError> {
         let body =
             json!({"headers": {}, "dataId": id, "group": GROUP, "tenant": "", "content": text, "module": "config"});
         self.calls.call("ConfigPublishRequest", "ConfigPublishResponse", body.to_string()).await.map(drop)
     }
 
-    /// Listens to documents.
+    /// Listens to configs.
     pub async fn listen(&self, ids: &[String]) -> Result<(), CallError> {
         let one = |id: &String| json!({"dataId": id, "group": GROUP, "tenant": "", "md5": ""});
         let all: Vec<_> = ids.iter().map(one).collect();

@@ -76,7 +76,7 @@ impl Peers {
 
     /// Logs why another node is refused, once an hour for each reason.
     pub(super) fn log_refusal(&self, from: Option<SocketAddr>, refusal: &HandshakeError) {
-        if self.refusals.admits(source(from), refusal.to_string()) {
+        if self.refusals.allows(source(from), refusal.to_string()) {
             tracing::warn!(?from, error = %refusal, "refused a node on the cluster port");
         }
     }

@@ -127,7 +127,7 @@ fn weight(message: &Message) -> usize {
                 let known = heartbeat.known.as_ref().map_or(0, Vec::len);
                 (heartbeat.missed.len() + heartbeat.lacks.len() + known) * SMALL
             }
-            Message::Verdicts(verdicts) => verdicts.len() * 4 * SMALL,
+            Message::HealthStatuses(statuses) => statuses.len() * 4 * SMALL,
             Message::SyncTaken { .. } | Message::LeaveTaken => 0,
         }
 }

@@ -30,7 +30,7 @@ use crate::{
     },
     engine::node::{Input, Write},
     model::{Incarnation, NodeId},
-    proto::peer::{AdmitRequest, peer_client::PeerClient},
+    proto::peer::{AuthorizeRequest, peer_client::PeerClient},
     runtime::{LogLimit, metrics::names},
     wire::peer::Message,
 };
@@ -244,7 +244,7 @@ impl Peers {
             service_fn(move |_| ready(socket.take().ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected))));
         let channel = endpoint.connect_with_connector(once).await.map_err(BoxError::from)?;
         let mut client = PeerClient::new(channel).max_decoding_message_size(MESSAGE_BYTES);
-        client.admit(AdmitRequest {}).await?;
+        client.authorize(AuthorizeRequest {}).await?;
         // With two streams each would replace the other, again and again.
         let links = self.links();
         if let Some(other) = links.iter().find(|other| other.peer().is_some_and(|other| other.node == peer.node)) {

@@ -117,8 +117,8 @@ struct PeerService {
 
 #[tonic::async_trait]
 impl Peer for PeerService {
-    async fn admit(&self, _: Request<proto::AdmitRequest>) -> Result<Response<proto::AdmitAnswer>, Status> {
-        Ok(Response::new(proto::AdmitAnswer {}))
+    async fn authorize(&self, _: Request<proto::AuthorizeRequest>) -> Result<Response<proto::AuthorizeAnswer>, Status> {
+        Ok(Response::new(proto::AuthorizeAnswer {}))
     }
 
     async fn link(&self, request: Request<Streaming<proto::Frame>>) -> Result<Response<proto::LinkEnd>, Status> {

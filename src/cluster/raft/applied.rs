@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use crate::{
     cluster::raft::types::{Entry, LogId, Membership, SnapshotMeta, StoredMembership},
     engine::state_machine::{Pair, State},
-    model::{AgreedChange, Outcome, Proposal, ProposalId},
+    model::{CommittedChange, Outcome, Proposal, ProposalId},
     wire::raft::decode_command,
 };
 
@@ -30,7 +30,7 @@ pub struct AppliedState {
 #[derive(Default)]
 pub(super) struct Effects {
     /// For the registry.
-    pub(super) changes: Vec<AgreedChange>,
+    pub(super) changes: Vec<CommittedChange>,
     /// For the disk.
     pub(super) pairs: Vec<Pair>,
     /// For the callers: one for each entry. None if the entry is not a proposal.
@@ -125,7 +125,7 @@ impl SharedState {
     pub(super) fn apply(
         &self,
         entries: Vec<DecodedEntry>,
-        show: impl FnOnce(Vec<AgreedChange>),
+        show: impl FnOnce(Vec<CommittedChange>),
     ) -> (Vec<Pair>, SnapshotMeta, Vec<Option<Outcome>>) {
         let mut effects = Effects::default();
         let meta = {

@@ -1,6 +1,6 @@
-//! How a node becomes a member: it founds a group together with other new nodes, or it joins an existing group.
+//! How a node becomes a member: it bootstraps a group together with other new nodes, or it joins an existing group.
 //!
-//! Promises that nodes which start together found only one group. The first of them by address founds it, and only after each
+//! Promises that nodes which start together bootstrap only one group. The first of them by address bootstraps it, and only after each
 //! other one has said that it has no data and was started with the same addresses. A node that finds an existing group asks to
 //! join it instead.
 //!
@@ -48,8 +48,8 @@ struct NodeStatus {
     /// None if it belongs to no group.
     identity: Option<Identity>,
     has_data: bool,
-    /// The nodes that it is to found a group with.
-    founders: Vec<String>,
+    /// The nodes that it is to bootstrap a group with.
+    initial_members: Vec<String>,
     /// Main address of the leader. Empty if the node knows none.
     leader: String,
     disk_id: NodeId,
@@ -69,7 +69,7 @@ enum Step {
 }
 
 impl Group {
-    /// Founds or joins a group. Returns when this node votes.
+    /// Bootstraps or joins a group. Returns when this node votes.
     pub(super) async fn found_or_join(&self) {
         let mut pause = FIRST_PAUSE;
         let mut logged = String::new();
@@ -98,7 +98,7 @@ impl Group {
                     }
                 }
                 Step::Join(at) => self.ask_to_join(&at).await,
-                Step::Found(members) => self.found(running.as_deref(), members).await,
+                Step::Found(members) => self.bootstrap_group(running.as_deref(), members).await,
             }
             sleep(pause.mul_f64(self.jitter())).await;
             pause = LONGEST_PAUSE.min(pause * 2);
@@ -125,7 +125,7 @@ impl Group {
         if running.is_some_and(Running::has_data) {
             return Step::Wait("this node has data of a group and waits for its leader".into());
         }
-        if !self.bootstrap.founds {
+        if !self.bootstrap.is_initial_member {
             let none = format!("none of {} is a member of a group", self.bootstrap.seeds.join(", "));
             return Step::Wait(match silent.first() {
                 Some((address, why)) => format!("{none}, and {address} does not answer: {why}"),
@@ -137,16 +137,16 @@ impl Group {
                 "all nodes must answer before they found a group, and {address} does not answer: {why}"
             ));
         }
-        let founders: Vec<String> = self.founders().iter().map(ToString::to_string).collect();
-        if let Some(other) = answers.iter().find(|other| other.founders != founders) {
+        let initial_members: Vec<String> = self.initial_members().iter().map(ToString::to_string).collect();
+        if let Some(other) = answers.iter().find(|other| other.initial_members != initial_members) {
             return Step::Wait(format!(
                 "all nodes must be started with the same peers, and {} was started with {}",
                 other.address,
-                other.founders.join(", ")
+                other.initial_members.join(", ")
             ));
         }
-        if founders.first().is_some_and(|first| *first != own_address) {
-            return Step::Wait(format!("{} founds the group", founders[0]));
+        if initial_members.first().is_some_and(|first| *first != own_address) {
+            return Step::Wait(format!("{} bootstraps the group", initial_members[0]));
         }
         let this = Member { address: own_address, node: self.disk_id };
         let others = answers.into_iter().map(|other| Member { address: other.address, node: other.disk_id });
@@ -219,8 +219,8 @@ impl Group {
         }
     }
 
-    /// Founds a group in two calls: the first gives this node its identity and starts raft, the second initializes raft.
-    async fn found(&self, running: Option<&Running>, members: BTreeMap<u64, Member>) {
+    /// Bootstraps a group in two calls: the first gives this node its identity and starts raft, the second initializes raft.
+    async fn bootstrap_group(&self, running: Option<&Running>, members: BTreeMap<u64, Member>) {
         let own = members.iter().find(|(_, member)| member.node == self.disk_id);
         let (id, _) = own.expect("this node is one of the members");
         let Some(running) = running.filter(|running| running.identity.id == *id) else {
@@ -231,7 +231,7 @@ impl Group {
             return;
         };
         match running.raft.initialize(members).await {
-            Ok(()) => tracing::info!("founded the raft group for persistent instances"),
+            Ok(()) => tracing::info!("bootstrapped the raft group for persistent instances"),
             // Raft has data already. The next step sees that.
             Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {}
             Err(error) => tracing::error!(%error, "cannot found the group"),
@@ -312,7 +312,7 @@ async fn status(mut client: Client, address: CompactString) -> Result<NodeStatus
         address,
         identity: identity.map_err(|illegal| illegal.to_string())?,
         has_data: answer.has_data,
-        founders: answer.founders,
+        initial_members: answer.initial_members,
         leader: answer.leader,
         disk_id: answer.node.map(decode_node).ok_or("the answer lacks the id of the node")?,
         members: answer.members,

@@ -78,7 +78,7 @@ pub(super) fn encode_stored_membership(stored: &StoredMembership) -> proto::Stor
     }
 }
 
-/// Before a group is founded its membership is empty. Any other empty membership is illegal.
+/// Before a group is bootstrapped its membership is empty. Any other empty membership is illegal.
 pub(super) fn decode_stored_membership(
     stored: Option<proto::StoredMembership>,
 ) -> Result<StoredMembership, MessageError> {

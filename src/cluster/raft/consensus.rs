@@ -21,7 +21,7 @@ pub enum MemberChange {
 
 /// A way to change and read what all nodes agree on. The server uses [`Group`](crate::cluster::raft::Group); tests use simpler ones.
 #[tonic::async_trait]
-pub trait Agreement: Send + Sync {
+pub trait Consensus: Send + Sync {
     /// Makes a change. When this returns `Ok`, the change is committed and this node has applied it.
     async fn propose(&self, proposal: Proposal) -> Result<Reply, GroupError>;
 
@@ -51,7 +51,7 @@ pub trait Agreement: Send + Sync {
         Err(no_members())
     }
 
-    /// Writes the whole agreed state to a file and returns it, positioned at the start. The file has no name, so the system
+    /// Writes the whole committed state to a file and returns it, positioned at the start. The file has no name, so the system
     /// deletes it when it is closed. Returns `GroupError::Busy` if another backup is being written.
     async fn backup(&self) -> Result<File, GroupError> {
         Err(no_members())

@@ -9,14 +9,14 @@ use std::time::Duration;
 
 use crate::{
     cluster::raft::{
-        Agreement,
+        Consensus,
         group::{Group, Running},
     },
     engine::{
         node::{Input, Reply},
         registry::ServiceNo,
     },
-    model::{Agreed, AgreedKey, Forgotten, Proposal},
+    model::{CommittedKey, CommittedValue, Forgotten, Proposal},
 };
 
 /// Pause between two searches. The same as that of Nacos (`ExpiredMetadataCleaner`).
@@ -43,7 +43,7 @@ impl Group {
             let ended = self.runtime.ended_overrides(BATCH).await;
             let state = running.shared.current().state;
             let unchanged = move |(key, at)| match state.get(&key)? {
-                Agreed::Override { value, .. } if value.at == at => {
+                CommittedValue::Override { value, .. } if value.at == at => {
                     Some(Forgotten { was: state.fingerprint(&key)?, key })
                 }
                 _ => None,
@@ -63,7 +63,7 @@ impl Group {
         loop {
             let (keys, next) = self.unneeded(after);
             let state = running.shared.current().state;
-            let was = |key: AgreedKey| state.fingerprint(&key).map(|was| Forgotten { key, was });
+            let was = |key: CommittedKey| state.fingerprint(&key).map(|was| Forgotten { key, was });
             let things: Vec<Forgotten> = keys.into_iter().filter_map(was).collect();
             for batch in things.chunks(BATCH) {
                 if let Err(error) = self.propose(Proposal::Forget(batch.to_vec())).await {
@@ -78,7 +78,7 @@ impl Group {
         }
     }
 
-    fn unneeded(&self, after: Option<ServiceNo>) -> (Vec<AgreedKey>, Option<ServiceNo>) {
+    fn unneeded(&self, after: Option<ServiceNo>) -> (Vec<CommittedKey>, Option<ServiceNo>) {
         match self.runtime.handle(Input::Forgettable { after }) {
             Ok(Reply::Forgettable(keys, next)) => (keys, next),
             _ => (Vec::new(), None),

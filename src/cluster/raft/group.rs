@@ -85,11 +85,11 @@ impl RaftSettings {
 pub struct Bootstrap {
     /// Directory of the group's data.
     pub dir: PathBuf,
-    /// Sorted main addresses. If `founds`: all nodes that found the group together, this one included. Otherwise: members
+    /// Sorted main addresses. If `is_initial_member`: all nodes that bootstrap the group together, this one included. Otherwise: members
     /// that this node asks to join.
     pub seeds: Vec<CompactString>,
     /// Whether the seeds may found a new group.
-    pub founds: bool,
+    pub is_initial_member: bool,
 }
 
 pub(super) type Raft = openraft::Raft<TypeConfig, StateMachine>;
@@ -227,9 +227,9 @@ impl Group {
         self.runtime.cluster().address.clone()
     }
 
-    /// The nodes that found the group together. Empty if this node joins a group.
-    pub(super) fn founders(&self) -> &[CompactString] {
-        if self.bootstrap.founds { &self.bootstrap.seeds } else { &[] }
+    /// The nodes that bootstrap the group together. Empty if this node joins a group.
+    pub(super) fn initial_members(&self) -> &[CompactString] {
+        if self.bootstrap.is_initial_member { &self.bootstrap.seeds } else { &[] }
     }
 
     /// A random factor between 0.5 and 1.5 for pauses, so that nodes do not retry at the same moments.

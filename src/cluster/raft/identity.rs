@@ -31,7 +31,7 @@ const DISK: &str = "disk";
 /// A member of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Identity {
-    /// Id of the group: 128 random bits, drawn when it was founded.
+    /// Id of the group: 128 random bits, drawn when it was bootstrapped.
     pub(super) group: u128,
     /// Id of the member. No other node ever gets it.
     pub(super) id: u64,

@@ -24,7 +24,7 @@ use crate::{
         types::Member,
     },
     engine::node::Input,
-    model::AgreedChange,
+    model::CommittedChange,
     runtime::Runtime,
 };
 
@@ -89,13 +89,13 @@ impl Group {
         }
     }
 
-    /// Whether this node is the only voter, or is about to found a group alone.
+    /// Whether this node is the only voter, or is about to bootstrap a group alone.
     fn is_alone(&self) -> bool {
         match self.running() {
             Ok(running) if running.shared.current().meta.last_membership.voter_ids().next().is_some() => {
                 is_only_voter(&running.shared, running.identity.id)
             }
-            _ => *self.founders() == [self.address()],
+            _ => *self.initial_members() == [self.address()],
         }
     }
 
@@ -208,9 +208,9 @@ impl Group {
             return;
         }
         while changes.peek().is_some() {
-            tell(&self.runtime, Input::Agreed(changes.by_ref().take(CHANGES).collect()));
+            tell(&self.runtime, Input::Committed(changes.by_ref().take(CHANGES).collect()));
         }
-        tracing::info!(count = state.count(), "restored persistent instances, settings and documents");
+        tracing::info!(count = state.count(), "restored persistent instances, settings and configs");
     }
 
     /// Does the work of a member until raft has to stop.
@@ -302,8 +302,8 @@ pub(super) fn tell(runtime: &Runtime, input: Input) {
 struct RegistryListener(Arc<Runtime>);
 
 impl ChangeListener for RegistryListener {
-    fn agreed(&self, changes: Vec<AgreedChange>) {
-        self.0.agreed(changes);
+    fn committed(&self, changes: Vec<CommittedChange>) {
+        self.0.committed(changes);
     }
 }
 

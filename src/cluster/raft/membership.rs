@@ -42,7 +42,7 @@ const BUSY_TIMEOUT: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(100);
 /// Pause before each try to finish a change of voters that was interrupted.
 const JOINT_PAUSE: Duration = Duration::from_secs(1);
-/// Founders have ids below 1000. A node that joins gets 1000 plus the index of a log entry, so no id is ever used twice.
+/// Initial members have ids below 1000. A node that joins gets 1000 plus the index of a log entry, so no id is ever used twice.
 const FIRST_JOINED_ID: u64 = 1_000;
 
 impl Group {

@@ -43,7 +43,7 @@ pub fn publish_metrics(status: &Status) {
 /// Counts one proposal that a caller made through this node, and how long it took.
 pub(super) fn proposed(result: &Result<Reply, GroupError>, took: Duration) {
     let result = match result {
-        Ok(_) => "agreed",
+        Ok(_) => "committed",
         Err(GroupError::Rejected(_)) => "rejected",
         Err(GroupError::Unavailable(_)) => "unavailable",
         Err(GroupError::Unknown(_)) => "unknown",

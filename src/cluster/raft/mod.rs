@@ -38,7 +38,7 @@ mod status;
 pub mod store;
 pub mod types;
 
-pub use consensus::{Agreement, MemberChange};
+pub use consensus::{Consensus, MemberChange};
 pub use error::GroupError;
 pub use group::{Bootstrap, Group, PROPOSALS, RaftSettings};
 pub use identity::MemberIdentityError;

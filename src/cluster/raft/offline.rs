@@ -20,7 +20,7 @@ use crate::{
         store::{Store, StoreError, read_snapshot},
         types::{Entry, LeaderId, LogId, Member, SnapshotMeta, TypeConfig, Vote},
     },
-    model::{AgreedChange, NodeId},
+    model::{CommittedChange, NodeId},
     runtime::{DataDir, DataDirError, draw_bits, durable},
 };
 
@@ -57,7 +57,7 @@ pub enum OfflineError {
 struct Ignore;
 
 impl ChangeListener for Ignore {
-    fn agreed(&self, _: Vec<AgreedChange>) {}
+    fn committed(&self, _: Vec<CommittedChange>) {}
 }
 
 /// Fills an empty data directory from a backup. Its node becomes the only member of a new group. Returns the number of restored

@@ -248,7 +248,7 @@ impl Group {
             return Ok(Vec::new());
         }
         let Ok(_counted) = self.leader_proposals.try_acquire_many(count as u32) else { return Err(Attempt::Busy) };
-        #[cfg(feature = "sabotage")]
+        #[cfg(feature = "failpoints")]
         if crate::engine::failpoints::Bug::AcknowledgeBeforeCommit.is_planted() {
             let raft = running.raft.clone();
             let commands = commands.into_iter().map(Command).collect::<Vec<_>>();
@@ -283,7 +283,7 @@ impl Group {
 pub(super) fn encode_answer(attempts: Vec<Attempt>) -> proto::ProposeAnswer {
     let encode = |attempt| match attempt {
         Attempt::Committed(outcome, index) => {
-            ProposeResult::Agreed(proto::propose_result::Agreed { outcome: encode(&outcome), index })
+            ProposeResult::Committed(proto::propose_result::Committed { outcome: encode(&outcome), index })
         }
         Attempt::NotLeader(leader) => ProposeResult::NotLeader(proto::NotLeader { leader }),
         Attempt::Unknown(why) => ProposeResult::Unknown(why),
@@ -301,8 +301,8 @@ fn decode_answer(answer: proto::ProposeAnswer, count: usize) -> Result<Vec<Attem
         return Err(unreadable());
     }
     let decode = |result: proto::ProposeResult| match result.result {
-        Some(ProposeResult::Agreed(agreed)) => match decode(&agreed.outcome) {
-            Ok(outcome) => Attempt::Committed(outcome, agreed.index),
+        Some(ProposeResult::Committed(committed)) => match decode(&committed.outcome) {
+            Ok(outcome) => Attempt::Committed(outcome, committed.index),
             Err(_) => unreadable(),
         },
         Some(ProposeResult::NotLeader(other)) => Attempt::NotLeader(other.leader),

@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::{
     cluster::raft::{
-        Agreement, GroupError, MemberChange, Status,
+        Consensus, GroupError, MemberChange, Status,
         blocking::off_thread,
         group::{Group, Running},
         membership::OPERATION_TIMEOUT,
@@ -26,7 +26,7 @@ use crate::{
         types::Member,
     },
     engine::node::{Input, Reply},
-    model::{AgreedKey, Forgotten, MetadataOperation, Outcome, Proposal},
+    model::{CommittedKey, Forgotten, MetadataOperation, Outcome, Proposal},
     proto::{
         raft as proto,
         raft::{change_request::Change, read_index_answer},
@@ -72,7 +72,7 @@ impl fmt::Display for Attempt {
 }
 
 #[tonic::async_trait]
-impl Agreement for Group {
+impl Consensus for Group {
     async fn propose(&self, proposal: Proposal) -> Result<Reply, GroupError> {
         let began = Instant::now();
         let result = self.check_and_propose(proposal).await;
@@ -167,7 +167,7 @@ impl Group {
     async fn forget_old_service(&self, proposal: &Proposal, deadline: Instant) -> Result<(), GroupError> {
         let Proposal::Metadata(MetadataOperation::Create { service, .. }) = proposal else { return Ok(()) };
         let Ok(running) = self.running() else { return Ok(()) };
-        let key = AgreedKey::Service(service.clone());
+        let key = CommittedKey::Service(service.clone());
         let Some(was) = running.shared.current().state.fingerprint(&key) else { return Ok(()) };
         let forget = Proposal::Forget(vec![Forgotten { key, was }]);
         let pending = self.ids.next();

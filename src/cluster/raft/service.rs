@@ -75,7 +75,7 @@ impl Raft for Service {
     async fn status(&self, _: Request<proto::StatusRequest>) -> Result<Response<proto::StatusAnswer>, Status> {
         let group = &self.0;
         let mut answer = proto::StatusAnswer {
-            founders: group.founders().iter().map(ToString::to_string).collect(),
+            initial_members: group.initial_members().iter().map(ToString::to_string).collect(),
             node: Some(encode_node(group.disk_id)),
             ..proto::StatusAnswer::default()
         };

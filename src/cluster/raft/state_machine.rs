@@ -23,7 +23,7 @@ use crate::{
         store::{AppliedStore, LogStore, SnapshotData, Snapshots, StoreError},
         types::{LogId, SnapshotMeta, StoredMembership, TypeConfig},
     },
-    model::AgreedChange,
+    model::CommittedChange,
 };
 
 /// The most entries that are applied at once. 512 take a few milliseconds.
@@ -32,7 +32,7 @@ const BATCH: usize = 512;
 /// Is told of all changes that are applied. The server gives them to the registry.
 pub trait ChangeListener: Send + Sync {
     /// The changes, in their order. When this returns, readers must see them.
-    fn agreed(&self, changes: Vec<AgreedChange>);
+    fn committed(&self, changes: Vec<CommittedChange>);
 }
 
 /// The state machine that openraft uses.
@@ -73,9 +73,9 @@ impl StateMachine {
         Ok(self.applied.add(pairs, meta)?)
     }
 
-    fn show(&self, changes: Vec<AgreedChange>) {
+    fn show(&self, changes: Vec<CommittedChange>) {
         if !changes.is_empty() {
-            self.listener.agreed(changes);
+            self.listener.committed(changes);
         }
     }
 }
@@ -143,7 +143,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let replaced = off_thread(move || {
             applied.replace(new.meta.last_log_id)?;
             let changes = old.state.differences(&new.state);
-            shared.replace(new, || listener.agreed(changes));
+            shared.replace(new, || listener.committed(changes));
             Ok::<_, StoreError>(())
         });
         Ok(replaced.await??)

@@ -2,7 +2,7 @@
 //!
 //! All protocols use this table. So an operation needs the same permission over gRPC and over HTTP.
 
-/// The services or documents that a request is for.
+/// The services or configs that a request is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
     /// One service.
@@ -13,10 +13,10 @@ pub enum Scope {
     Namespace,
     /// All services.
     Everything,
-    /// One document.
-    Document,
-    /// All documents of a namespace.
-    Documents,
+    /// One config.
+    Config,
+    /// All configs of a namespace.
+    Configs,
 }
 
 /// Who may perform an operation.
@@ -46,14 +46,14 @@ impl Need {
             Self::Read(Scope::Group) => "read group",
             Self::Read(Scope::Namespace) => "read namespace",
             Self::Read(Scope::Everything) => "read everything",
-            Self::Read(Scope::Document) => "read document",
-            Self::Read(Scope::Documents) => "read documents of namespace",
+            Self::Read(Scope::Config) => "read config",
+            Self::Read(Scope::Configs) => "read configs of namespace",
             Self::Write(Scope::Service) => "write service",
             Self::Write(Scope::Group) => "write group",
             Self::Write(Scope::Namespace) => "write namespace",
             Self::Write(Scope::Everything) => "write everything",
-            Self::Write(Scope::Document) => "write document",
-            Self::Write(Scope::Documents) => "write documents of namespace",
+            Self::Write(Scope::Config) => "write config",
+            Self::Write(Scope::Configs) => "write configs of namespace",
             Self::OwnAccount => "own account",
             Self::Admin => "admin",
         }
@@ -104,7 +104,7 @@ macro_rules! operations {
             /// Who may perform it.
             pub const fn need(self) -> Need {
                 use Need::{Admin, Login, Nothing, OwnAccount, Read, Write};
-                use Scope::{Document, Documents, Everything, Group, Namespace, Service};
+                use Scope::{Config, Configs, Everything, Group, Namespace, Service};
                 match self { $(Self::$id => $need,)* }
             }
 
@@ -298,20 +298,20 @@ operations! {
     GetHealthCheck "getHealthCheck" Read(Service);
     /// Replaces the health check of a cluster.
     SetHealthCheck "setHealthCheck" Write(Service), Audited GetService;
-    /// Returns a document.
-    GetDocument "getDocument" Read(Document);
-    /// Creates a document, or replaces its text. With `casMd5` only if the document still has that MD5.
-    PublishDocument "publishDocument" Write(Document), Audited GetDocument;
-    /// Removes a document. It is not an error if the document does not exist. Its former versions stay.
-    RemoveDocument "removeDocument" Write(Document), Audited GetDocument;
-    /// Waits until one of some documents changes. Only those are named that the user may read.
-    ListenToDocuments "listenToDocuments" Login;
-    /// Lists documents in pages. `*` in a name or a group stands for any text.
-    ListDocuments "listDocuments" Read(Documents);
-    /// Lists the versions of a document, the newest first. A removed document has them, too.
-    ListDocumentVersions "listDocumentVersions" Read(Document);
-    /// Gives a document the text of a former version.
-    RestoreDocument "restoreDocument" Write(Document), Audited GetDocument;
+    /// Returns a config.
+    GetConfig "getConfig" Read(Config);
+    /// Creates a config, or replaces its text. With `casMd5` only if the config still has that MD5.
+    PublishConfig "publishConfig" Write(Config), Audited GetConfig;
+    /// Removes a config. It is not an error if the config does not exist. Its former versions stay.
+    RemoveConfig "removeConfig" Write(Config), Audited GetConfig;
+    /// Waits until one of some configs changes. Only those are named that the user may read.
+    ListenToConfigs "listenToConfigs" Login;
+    /// Lists configs in pages. `*` in a name or a group stands for any text.
+    ListConfigs "listConfigs" Read(Configs);
+    /// Lists the versions of a config, the newest first. A removed config has them, too.
+    ListConfigVersions "listConfigVersions" Read(Config);
+    /// Gives a config the text of a former version.
+    RestoreConfig "restoreConfig" Write(Config), Audited GetConfig;
     /// Returns the metrics of the node for Prometheus.
     GetMetricsPage "getMetricsPage" Nothing;
     /// Returns the OpenAPI description.

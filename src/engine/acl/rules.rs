@@ -1,4 +1,4 @@
-//! The users, roles, permissions and token keys that all nodes agreed on.
+//! The users, roles, permissions and token keys that Raft committed.
 
 use std::sync::Arc;
 
@@ -9,8 +9,8 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::{
     engine::acl::{Need, OperationId, Place, Protected, Target},
     model::{
-        ADMIN_ROLE, Action, Agreed, AgreedChange, AgreedKey, Fingerprint, Permission, ResourceKind, RoleMember,
-        ServiceKey, TokenId, TokenKeys, User,
+        ADMIN_ROLE, Action, CommittedChange, CommittedKey, CommittedValue, Fingerprint, Permission, ResourceKind,
+        RoleMember, ServiceKey, TokenId, TokenKeys, User,
     },
     wire::raft::encode,
 };
@@ -58,34 +58,34 @@ pub struct AccessRules {
 
 impl AccessRules {
     /// Applies a change. Returns false if it is about something else.
-    pub fn change(&mut self, change: &AgreedChange) -> bool {
+    pub fn change(&mut self, change: &CommittedChange) -> bool {
         match change {
-            AgreedChange::Put(Agreed::User(user)) => {
+            CommittedChange::Put(CommittedValue::User(user)) => {
                 self.users.insert(user.name.clone(), Arc::new(user.clone()));
             }
-            AgreedChange::Gone(AgreedKey::User(name)) => {
+            CommittedChange::Gone(CommittedKey::User(name)) => {
                 self.users.remove(name);
             }
-            AgreedChange::Put(Agreed::RoleMember(member)) => {
+            CommittedChange::Put(CommittedValue::RoleMember(member)) => {
                 self.members.insert(member.clone());
                 self.roles.entry(member.user.clone()).or_default().insert(member.role.clone());
             }
-            AgreedChange::Gone(AgreedKey::RoleMember(member)) => {
+            CommittedChange::Gone(CommittedKey::RoleMember(member)) => {
                 self.members.remove(member);
                 if let Some(roles) = self.roles.get_mut(&member.user) {
                     roles.remove(&member.role);
                 }
             }
-            AgreedChange::Put(Agreed::Permission(permission)) => {
+            CommittedChange::Put(CommittedValue::Permission(permission)) => {
                 self.permissions.entry(permission.role.clone()).or_default().insert(permission.clone());
             }
-            AgreedChange::Gone(AgreedKey::Permission(permission)) => {
+            CommittedChange::Gone(CommittedKey::Permission(permission)) => {
                 if let Some(all) = self.permissions.get_mut(&permission.role) {
                     all.remove(permission);
                 }
             }
-            AgreedChange::Put(Agreed::TokenKeys(keys)) => self.keys = Some(Arc::new(keys.clone())),
-            AgreedChange::Gone(AgreedKey::TokenKeys) => self.keys = None,
+            CommittedChange::Put(CommittedValue::TokenKeys(keys)) => self.keys = Some(Arc::new(keys.clone())),
+            CommittedChange::Gone(CommittedKey::TokenKeys) => self.keys = None,
             _ => return false,
         }
         true
@@ -172,7 +172,7 @@ impl AccessRules {
     pub fn allows(&self, user: &str, operation: OperationId, target: &Target) -> bool {
         let permits = |action| match target {
             Target::Services(place) => self.permits(user, action, ResourceKind::Services, place),
-            Target::Documents(place) => self.permits(user, action, ResourceKind::Documents, place),
+            Target::Configs(place) => self.permits(user, action, ResourceKind::Configs, place),
             Target::Account(_) | Target::Server => false,
         };
         let is_allowed = match operation.need() {
@@ -205,20 +205,21 @@ mod tests {
 
     fn rules() -> AccessRules {
         let mut rules = AccessRules::default();
-        let member = |role: &str, user: &str| Agreed::RoleMember(RoleMember { role: role.into(), user: user.into() });
+        let member =
+            |role: &str, user: &str| CommittedValue::RoleMember(RoleMember { role: role.into(), user: user.into() });
         let permission = |role: &str, resource: &str, action: &str| {
             let (resource, action) = (resource.parse().expect("legal"), action.parse().expect("legal"));
-            Agreed::Permission(Permission { role: role.into(), resource, action })
+            CommittedValue::Permission(Permission { role: role.into(), resource, action })
         };
         for thing in [
-            Agreed::User(User::new("ann", "hash")),
+            CommittedValue::User(User::new("ann", "hash")),
             member(ADMIN_ROLE, "root"),
             member("viewers", "ann"),
             member("shop", "ann"),
             permission("viewers", "dev:*:*", "r"),
             permission("shop", "dev:shop:naming/*", "rw"),
         ] {
-            assert!(rules.change(&AgreedChange::Put(thing)));
+            assert!(rules.change(&CommittedChange::Put(thing)));
         }
         rules
     }
@@ -255,7 +256,7 @@ mod tests {
     fn what_is_taken_away_is_not_allowed_any_more() {
         let mut rules = rules();
         let member = RoleMember { role: "shop".into(), user: "ann".into() };
-        rules.change(&AgreedChange::Gone(AgreedKey::RoleMember(member)));
+        rules.change(&CommittedChange::Gone(CommittedKey::RoleMember(member)));
         assert!(!rules.allows("ann", OperationId::RegisterInstance, &place("shop")));
         assert_eq!(rules.members().count(), 2);
     }

@@ -6,10 +6,10 @@ use compact_str::CompactString;
 
 use crate::{
     model::{
-        AccessOperation, DocumentKey, DocumentOperation, MetadataOperation, PersistentOperation, Proposal,
-        ResourceKind, ServiceKey,
+        AccessOperation, ConfigKey, ConfigOperation, MetadataOperation, PersistentOperation, Proposal, ResourceKind,
+        ServiceKey,
     },
-    wire::{DocumentRequest, Request},
+    wire::{ConfigRequest, Request},
 };
 
 /// A value that only those with a permission may read or execute.
@@ -18,14 +18,14 @@ pub trait Protected {
     fn target(&self) -> Target;
 }
 
-/// The services or documents that an operation is for. `*` stands for all groups, or for everything in the group.
+/// The services or configs that an operation is for. `*` stands for all groups, or for everything in the group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Place {
     /// Id of the namespace. `*` for all.
     pub namespace: CompactString,
     /// Name of the group.
     pub group: CompactString,
-    /// Name of the service or document, without its group.
+    /// Name of the service or config, without its group.
     pub name: CompactString,
 }
 
@@ -46,8 +46,8 @@ impl Place {
 pub enum Target {
     /// Services.
     Services(Place),
-    /// Documents.
-    Documents(Place),
+    /// Configs.
+    Configs(Place),
     /// The user with this name.
     Account(CompactString),
     /// The server.
@@ -58,7 +58,7 @@ impl fmt::Display for Target {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Target::Services(place) => place.write(ResourceKind::Services, out),
-            Target::Documents(place) => place.write(ResourceKind::Documents, out),
+            Target::Configs(place) => place.write(ResourceKind::Configs, out),
             Target::Account(name) => write!(out, "user {name}"),
             Target::Server => out.write_str("the server"),
         }
@@ -73,8 +73,8 @@ impl From<&ServiceKey> for Place {
     }
 }
 
-impl From<&DocumentKey> for Place {
-    fn from(DocumentKey { namespace, group, id }: &DocumentKey) -> Self {
+impl From<&ConfigKey> for Place {
+    fn from(ConfigKey { namespace, group, id }: &ConfigKey) -> Self {
         Self { namespace: namespace.clone(), group: group.clone(), name: id.clone() }
     }
 }
@@ -103,15 +103,15 @@ impl Protected for ServiceKey {
     }
 }
 
-impl Protected for DocumentKey {
+impl Protected for ConfigKey {
     fn target(&self) -> Target {
-        Target::Documents(self.into())
+        Target::Configs(self.into())
     }
 }
 
 impl Protected for Proposal {
     fn target(&self) -> Target {
-        use MetadataOperation::{Check, Create, Drain, Override, Protect, Remove, Update, UpdateCluster};
+        use MetadataOperation::{Create, Drain, HealthCheck, Override, Protect, Remove, Update, UpdateCluster};
         use PersistentOperation::{Deregister, Health, Register};
         match self {
             Self::Instance(Register { service, .. } | Deregister { service, .. } | Health { service, .. })
@@ -121,12 +121,12 @@ impl Protected for Proposal {
                 | Protect { service, .. }
                 | Remove { service }
                 | UpdateCluster { service, .. }
-                | Check { service, .. }
+                | HealthCheck { service, .. }
                 | Override { service, .. }
                 | Drain { service, .. },
             ) => service.target(),
-            Self::Document(DocumentOperation::Publish { document, .. }) => document.key.target(),
-            Self::Document(DocumentOperation::Remove { key, .. }) => key.target(),
+            Self::Config(ConfigOperation::Publish { config, .. }) => config.key.target(),
+            Self::Config(ConfigOperation::Remove { key, .. }) => key.target(),
             Self::Access(AccessOperation::SetPassword(user)) => Target::Account(user.name.clone()),
             Self::Access(AccessOperation::LogOut(user, _)) => Target::Account(user.clone()),
             Self::Access(_) | Self::Namespace(_) | Self::Switch(_) | Self::Forget(_) => Target::Server,
@@ -143,12 +143,12 @@ impl Protected for Request {
             | Self::Subscribe { service, subscribe: true, .. }
             | Self::Query { service, .. }
             | Self::List { group: service, .. } => service.target(),
-            Self::Document(
-                DocumentRequest::Query(key) | DocumentRequest::Publish { key, .. } | DocumentRequest::Remove(key),
+            Self::Config(
+                ConfigRequest::Query(key) | ConfigRequest::Publish { key, .. } | ConfigRequest::Remove(key),
             ) => key.target(),
             // Their answers leave out what the user may not read.
             Self::Subscribe { subscribe: false, .. }
-            | Self::Document(DocumentRequest::Listen(_) | DocumentRequest::Ignore(_))
+            | Self::Config(ConfigRequest::Listen(_) | ConfigRequest::Ignore(_))
             | Self::Names(_)
             | Self::HealthCheck
             | Self::NotImplemented(_) => Target::Server,

@@ -1,6 +1,6 @@
-//! The documents that all nodes agreed on, for readers (Nacos `ConfigInfoPersistService`).
+//! The configs that Raft committed, for readers (Nacos `ConfigInfoPersistService`).
 //!
-//! Texts stay encoded until somebody reads them. The agreed state has the same bytes, so they are in memory once.
+//! Texts stay encoded until somebody reads them. The committed state has the same bytes, so they are in memory once.
 
 #[cfg(test)]
 mod configs_test;
@@ -12,39 +12,41 @@ use compact_str::CompactString;
 use imbl::OrdMap;
 
 use crate::{
-    model::{Agreed, AgreedChange, AgreedKey, Document, DocumentError, DocumentKey, DocumentOperation, FormerDocument},
+    model::{
+        CommittedChange, CommittedKey, CommittedValue, Config, ConfigError, ConfigKey, ConfigOperation, FormerConfig,
+    },
     wire::raft::decode,
 };
 
 /// Limits of the texts that a node accepts. Nodes may have different ones.
 #[derive(Clone, Copy, Debug)]
-pub struct DocumentLimits {
+pub struct ConfigLimits {
     /// Bytes of one text.
     pub one: usize,
-    /// Bytes of all documents together, with their names. Former versions do not count.
+    /// Bytes of all configs together, with their names. Former versions do not count.
     pub all: usize,
 }
 
-/// All documents and their former versions. A copy shares its data.
+/// All configs and their former versions. A copy shares its data.
 #[derive(Clone, Debug, Default)]
-pub struct Documents {
-    current: OrdMap<DocumentKey, Bytes>,
+pub struct Configs {
+    current: OrdMap<ConfigKey, Bytes>,
     /// By the revision of the change that ended them.
-    former: OrdMap<(DocumentKey, u64), Bytes>,
-    /// Bytes of all current documents.
+    former: OrdMap<(ConfigKey, u64), Bytes>,
+    /// Bytes of all current configs.
     bytes: usize,
 }
 
-impl Documents {
+impl Configs {
     /// Applies a change. Returns false if it is about something else.
-    pub fn change(&mut self, change: &AgreedChange) -> bool {
+    pub fn change(&mut self, change: &CommittedChange) -> bool {
         match change {
-            AgreedChange::PutDocument(AgreedKey::Document(key), value) => self.set(key, Some(value.clone())),
-            AgreedChange::Gone(AgreedKey::Document(key)) => self.set(key, None),
-            AgreedChange::PutDocument(AgreedKey::FormerDocument(key, until), value) => {
+            CommittedChange::PutConfig(CommittedKey::Config(key), value) => self.set(key, Some(value.clone())),
+            CommittedChange::Gone(CommittedKey::Config(key)) => self.set(key, None),
+            CommittedChange::PutConfig(CommittedKey::FormerConfig(key, until), value) => {
                 self.former.insert((key.clone(), *until), value.clone());
             }
-            AgreedChange::Gone(AgreedKey::FormerDocument(key, until)) => {
+            CommittedChange::Gone(CommittedKey::FormerConfig(key, until)) => {
                 self.former.remove(&(key.clone(), *until));
             }
             _ => return false,
@@ -52,7 +54,7 @@ impl Documents {
         true
     }
 
-    fn set(&mut self, key: &DocumentKey, value: Option<Bytes>) {
+    fn set(&mut self, key: &ConfigKey, value: Option<Bytes>) {
         let size = |value: &Option<Bytes>| value.as_ref().map_or(0, |value| value.len() + ENTRY_BYTES);
         let new = size(&value);
         let old = match value {
@@ -62,7 +64,7 @@ impl Documents {
         self.bytes = self.bytes + new - size(&old);
     }
 
-    /// How many documents there are.
+    /// How many configs there are.
     pub fn len(&self) -> usize {
         self.current.len()
     }
@@ -72,60 +74,60 @@ impl Documents {
         self.current.is_empty()
     }
 
-    /// About the memory of all documents.
+    /// About the memory of all configs.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// A document, if it exists.
-    pub fn get(&self, key: &DocumentKey) -> Option<Document> {
-        self.current.get(key).and_then(document)
+    /// A config, if it exists.
+    pub fn get(&self, key: &ConfigKey) -> Option<Config> {
+        self.current.get(key).and_then(config)
     }
 
-    /// The MD5 of a document. Empty if it does not exist.
-    pub fn md5(&self, key: &DocumentKey) -> CompactString {
-        self.get(key).map(|document| document.md5).unwrap_or_default()
+    /// The MD5 of a config. Empty if it does not exist.
+    pub fn md5(&self, key: &ConfigKey) -> CompactString {
+        self.get(key).map(|config| config.md5).unwrap_or_default()
     }
 
-    /// The names of all documents of a namespace, or of all namespaces, in order.
-    pub fn keys(&self, namespace: Option<&str>) -> impl Iterator<Item = &DocumentKey> {
-        let first = DocumentKey { namespace: namespace.unwrap_or_default().into(), ..DocumentKey::default() };
+    /// The names of all configs of a namespace, or of all namespaces, in order.
+    pub fn keys(&self, namespace: Option<&str>) -> impl Iterator<Item = &ConfigKey> {
+        let first = ConfigKey { namespace: namespace.unwrap_or_default().into(), ..ConfigKey::default() };
         let all = self.current.range(first..).map(|(key, _)| key);
         all.take_while(move |key| namespace.is_none_or(|namespace| key.namespace == namespace))
     }
 
-    /// The former versions of a document, the newest first. A removed document has them, too.
-    pub fn history(&self, key: &DocumentKey) -> Vec<FormerDocument> {
+    /// The former versions of a config, the newest first. A removed config has them, too.
+    pub fn history(&self, key: &ConfigKey) -> Vec<FormerConfig> {
         let all = self.former.range((key.clone(), 0)..=(key.clone(), u64::MAX)).rev();
         all.filter_map(|(_, value)| former(value)).collect()
     }
 
     /// Refuses a text that is too long, or for which there is no room.
-    pub fn check(&self, operation: &DocumentOperation, limits: &DocumentLimits) -> Result<(), DocumentError> {
-        let DocumentOperation::Publish { document, .. } = operation else { return Ok(()) };
-        let (new, old) = (document.text.len(), self.current.get(&document.key).map_or(0, Bytes::len));
+    pub fn check_limits(&self, operation: &ConfigOperation, limits: &ConfigLimits) -> Result<(), ConfigError> {
+        let ConfigOperation::Publish { config, .. } = operation else { return Ok(()) };
+        let (new, old) = (config.content.len(), self.current.get(&config.key).map_or(0, Bytes::len));
         if new > limits.one {
-            return Err(DocumentError::TooLong(new, limits.one));
+            return Err(ConfigError::TooLong(new, limits.one));
         }
         let is_full = new > old && self.bytes + new + ENTRY_BYTES - old > limits.all;
-        if is_full { Err(DocumentError::Full(limits.all)) } else { Ok(()) }
+        if is_full { Err(ConfigError::Full(limits.all)) } else { Ok(()) }
     }
 }
 
-/// About the memory of a document without its value.
-const ENTRY_BYTES: usize = 4 * size_of::<(DocumentKey, Bytes)>();
+/// About the memory of a config without its value.
+const ENTRY_BYTES: usize = 4 * size_of::<(ConfigKey, Bytes)>();
 
-/// Decodes the value of a document. All values were checked when they were agreed on.
-fn document(value: &Bytes) -> Option<Document> {
+/// Decodes the value of a config. All values were checked when they were committed.
+fn config(value: &Bytes) -> Option<Config> {
     match decode(value) {
-        Ok(Agreed::Document(document)) => Some(*document),
+        Ok(CommittedValue::Config(config)) => Some(*config),
         _ => None,
     }
 }
 
-fn former(value: &Bytes) -> Option<FormerDocument> {
+fn former(value: &Bytes) -> Option<FormerConfig> {
     match decode(value) {
-        Ok(Agreed::FormerDocument { former, .. }) => Some(*former),
+        Ok(CommittedValue::FormerConfig { former, .. }) => Some(*former),
         _ => None,
     }
 }

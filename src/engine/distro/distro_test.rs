@@ -153,7 +153,7 @@ impl Side {
 
     pub(super) fn publish(&mut self, id: &str, content: Published) {
         self.publish_unchecked(id, content);
-        self.check();
+        self.assert_invariants();
     }
 
     /// For many: the check looks at all of them.
@@ -178,7 +178,7 @@ impl Side {
         let location = self.location(&of(id)).expect("published");
         self.change(|registry| registry.disconnect(&id.into()));
         self.distro.withdrawn(self.now, location, &mut self.members, (&Cause::Client, later));
-        self.check();
+        self.assert_invariants();
     }
 
     /// As the node takes what is news.
@@ -195,7 +195,7 @@ impl Side {
             });
             self.distro.learned(self.now, state, location, &mut self.members);
         }
-        self.check();
+        self.assert_invariants();
         judgement
     }
 
@@ -222,9 +222,9 @@ impl Side {
         self.distro.expire(self.now, (&self.registry, &mut self.members), |_| true, later)
     }
 
-    pub(super) fn check(&self) {
-        self.distro.check(&self.registry);
-        self.members.check();
+    pub(super) fn assert_invariants(&self) {
+        self.distro.assert_invariants(&self.registry);
+        self.members.assert_invariants();
     }
 
     pub(super) fn poll(&mut self) -> Vec<(usize, Message)> {
@@ -232,7 +232,7 @@ impl Side {
         self.members.signs_of_life(Now { tick: self.now, wall: 0 }, 0, 0);
         let time = || HybridTime(u64::MAX);
         self.distro.poll(self.now, (&self.registry, &mut self.members), true, time, &mut out);
-        self.check();
+        self.assert_invariants();
         let index = |node| self.members.all.iter().position(|member| member.peer.id() == Some(node)).expect("a member");
         out.into_iter().map(|(to, message)| (index(to), message)).collect()
     }

@@ -17,7 +17,7 @@ use crate::{
 
 /// Some changes to the file of entries.
 #[derive(Clone, Debug, Default)]
-pub struct ToKeep {
+pub struct JournalBatch {
     /// Hybrid time when they were read.
     pub at: Millis,
     /// A lease in them is the hybrid time when it ends.
@@ -28,7 +28,7 @@ pub struct ToKeep {
 
 /// Which records may differ from the file: those with a mark, and all from `rest` on.
 #[derive(Debug, Default)]
-pub(super) struct Unkept {
+pub(super) struct DirtyRecords {
     marks: BTreeSet<RecordNo>,
     rest: RecordNo,
     /// Where this pass over the records has come to. A record that changes behind it waits for the next pass, so each pass
@@ -42,7 +42,7 @@ fn next(number: RecordNo) -> RecordNo {
     RecordNo(number.0 + 1)
 }
 
-impl Unkept {
+impl DirtyRecords {
     /// A record changed, or is gone.
     pub(super) fn mark(&mut self, number: RecordNo) {
         if number < self.rest {
@@ -68,31 +68,31 @@ impl Unkept {
 impl Distro {
     /// Some of what changed since this was asked last, or with `all` the beginning of all there is.
     ///
-    /// Kept are this node's own publications, those whose owner is gone, and for [`limits::KEPT_BY_ALL_MILLIS`] whatever is
+    /// Kept are this node's own publications, those whose owner is gone, and for [`limits::JOURNAL_OF_ALL_MILLIS`] whatever is
     /// new: its owner may have been another node until now, and neither has it on disk.
-    pub fn changes_to_keep(
+    pub fn journal_batch(
         &mut self,
         (now, at): (Tick, Millis),
         all: bool,
         cluster: &Cluster,
         registry: &Registry,
-    ) -> ToKeep {
+    ) -> JournalBatch {
         if all {
-            self.records.unkept = Unkept::default();
+            self.records.dirty = DirtyRecords::default();
         }
-        let unkept = &mut self.records.unkept;
-        for _ in 0..limits::KEPT_PER_READ {
-            let Some((number, ())) = unkept.copies.pop_due(now) else { break };
-            unkept.mark(number);
+        let dirty = &mut self.records.dirty;
+        for _ in 0..limits::JOURNAL_BATCH {
+            let Some((number, ())) = dirty.copies.pop_due(now) else { break };
+            dirty.mark(number);
         }
         let (mut entries, mut instances) = (Vec::new(), 0);
-        while entries.len() < limits::KEPT_PER_READ && instances < limits::SYNC_INSTANCES {
+        while entries.len() < limits::JOURNAL_BATCH && instances < limits::SYNC_INSTANCES {
             let end = self.records.end();
-            let Some(number) = self.records.unkept.pop(end) else {
-                let more = self.records.unkept.copies.next_due().is_some_and(|due| due <= now);
-                return ToKeep { at, entries, more };
+            let Some(number) = self.records.dirty.pop(end) else {
+                let more = self.records.dirty.copies.next_due().is_some_and(|due| due <= now);
+                return JournalBatch { at, entries, more };
             };
-            let state = self.is_kept(number, (now, at), cluster).then(|| {
+            let state = self.is_persisted(number, (now, at), cluster).then(|| {
                 let state = self.read(now, number, registry);
                 PublicationState { lease: state.lease.map(|left| at + left), ..state }
             });
@@ -100,26 +100,26 @@ impl Distro {
             instances += publication.map_or(0, |publication| publication.content.weight());
             entries.push((number.0, state));
         }
-        ToKeep { at, entries, more: true }
+        JournalBatch { at, entries, more: true }
     }
 
-    fn is_kept(&mut self, number: RecordNo, (now, at): (Tick, Millis), cluster: &Cluster) -> bool {
+    fn is_persisted(&mut self, number: RecordNo, (now, at): (Tick, Millis), cluster: &Cluster) -> bool {
         let Some(record) = self.records.try_get(number).filter(|record| record.location.is_some()) else {
             return false;
         };
-        let (owner, new_until) = (record.owner(), record.version().heard.millis() + limits::KEPT_BY_ALL_MILLIS);
-        if self.keeps(owner, cluster) {
+        let (owner, new_until) = (record.owner(), record.version().heard.millis() + limits::JOURNAL_OF_ALL_MILLIS);
+        if self.persists(owner, cluster) {
             return true;
         }
         if new_until >= at {
-            self.records.unkept.copies.add(number, (), now + (new_until - at + 1));
+            self.records.dirty.copies.add(number, (), now + (new_until - at + 1));
         }
         new_until >= at
     }
 
     /// Whether this node keeps what a life of a node owns. Orphans too: this life may be short, and the disk of another owner
     /// may be gone with it.
-    fn keeps(&self, owner: Incarnation, cluster: &Cluster) -> bool {
+    fn persists(&self, owner: Incarnation, cluster: &Cluster) -> bool {
         owner.node == self.this.node || !cluster.is_alive(owner)
     }
 }

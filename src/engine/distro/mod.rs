@@ -31,7 +31,7 @@ use std::{
     sync::Arc,
 };
 
-pub use journal::ToKeep;
+pub use journal::JournalBatch;
 pub use ownership::{Due, LONGEST_LEASE_MILLIS, lease};
 
 use crate::{
@@ -333,8 +333,8 @@ impl Distro {
     }
 
     /// Panics when a part contradicts itself or the registry.
-    pub fn check(&self, registry: &Registry) {
-        self.records.check();
+    pub fn assert_invariants(&self, registry: &Registry) {
+        self.records.assert_invariants();
         for (number, record) in self.records.all() {
             let buried = self.tombstones.get(number).is_some();
             assert_eq!(buried, record.location.is_none(), "{} is gone and buried, or neither", record.id);
@@ -347,8 +347,8 @@ impl Distro {
                 assert_eq!(digest::fingerprint(&state), hash, "{} is what its hash says", record.id);
             }
         }
-        self.orphans.check();
-        self.tombstones.check();
-        self.reviews.check();
+        self.orphans.assert_invariants();
+        self.tombstones.assert_invariants();
+        self.reviews.assert_invariants();
     }
 }

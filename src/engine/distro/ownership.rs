@@ -87,7 +87,7 @@ impl Distro {
             self.settle(now, number, cluster, |distro, record| {
                 let (_, client) = record.location.filter(|_| distro.orphans.get(number).is_none())?;
                 let lease = lease(&registry.client(client).attributes);
-                #[cfg(feature = "sabotage")]
+                #[cfg(feature = "failpoints")]
                 let lease = if crate::engine::failpoints::Bug::ForgetLease.is_planted() { 0 } else { lease };
                 let ended = distro.ended.get(&record.owner()).copied().unwrap_or(now);
                 Some(now.max(ended + lease))
@@ -117,7 +117,7 @@ impl Distro {
             return;
         }
         // Whether this node keeps it on disk depends on whether its owner lives.
-        self.records.unkept.mark(number);
+        self.records.dirty.mark(number);
         let record = self.records.get(number);
         let is_alive = cluster.is_alive(record.owner());
         if record.id.client.is_address() {
@@ -195,7 +195,7 @@ impl Distro {
                 self.counts.leases_over += 1;
                 due.push(Due::Gone(self.end_lease(now, number, Cause::LeaseOver(owner.node).into(), members)));
             } else {
-                self.orphans.add(number, Lease { extended }, now + limits::BRAKE_RETRY_MILLIS);
+                self.orphans.add(number, Lease { extended }, now + limits::SELF_PRESERVATION_RETRY_MILLIS);
             }
         }
         for _ in 0..limits::EXPIRED_PER_POLL {

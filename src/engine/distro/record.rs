@@ -7,7 +7,7 @@ use crate::{
         distro::{
             digest::{Table, bucket, hash_id},
             hash_index::{Finder, hash_location},
-            journal::Unkept,
+            journal::DirtyRecords,
         },
         registry::{ClientNo, ServiceNo},
         task::Slots,
@@ -105,7 +105,7 @@ pub(super) struct Records {
     /// Above all numbers that were ever used.
     end: RecordNo,
     /// Those that are to be written to disk.
-    pub(super) unkept: Unkept,
+    pub(super) dirty: DirtyRecords,
 }
 
 impl Records {
@@ -209,7 +209,7 @@ impl Records {
         let record = &mut self.all[number.0 as usize];
         (record.written, record.heard) = (version.time, version.heard);
         set_hash(&mut self.owners, record, hash);
-        self.unkept.mark(number);
+        self.dirty.mark(number);
         number
     }
 
@@ -235,11 +235,11 @@ impl Records {
         subtract(&mut self.owners, &record);
         record.location.into_iter().for_each(|location| self.by_location.remove(hash_location(location), number));
         self.by_id.remove(hash_id(&record.id), number);
-        self.unkept.mark(number);
+        self.dirty.mark(number);
     }
 
     /// Panics when records and the ways to them disagree.
-    pub(super) fn check(&self) {
+    pub(super) fn assert_invariants(&self) {
         let mut owners = Owners::new();
         for (number, record) in self.all() {
             assert_eq!(self.find(&record.id), Some(number), "{} is found by id", record.id);

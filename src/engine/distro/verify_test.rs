@@ -85,13 +85,13 @@ fn a_comparison_counts_for_its_digest_only() {
     assert_eq!(contents(&mut side, number - 1, &[bucket]), None, "of an older digest");
     let buckets = contents(&mut side, number, &[bucket]).expect("told");
     assert_eq!((buckets.len(), buckets[0].states.len()), (1, 1));
-    assert_eq!(side.member(0).progress.agreed, None);
+    assert_eq!(side.member(0).progress.verified, None);
     side.taken(0, 1);
     side.now = side.now + limits::REPAIR_MILLIS;
     let again = digest_to(&mut side, 0).number;
     assert_eq!(contents(&mut side, again, &[]), None);
     let now = side.now;
-    assert_eq!(side.member(0).progress.agreed, Some(now), "sooner than usual");
+    assert_eq!(side.member(0).progress.verified, Some(now), "sooner than usual");
 }
 
 fn contents(states: Vec<(PublicationId, Version, u64)>) -> impl Fn(&str) -> BucketContents {

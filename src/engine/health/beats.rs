@@ -107,7 +107,7 @@ impl Beats {
     }
 
     /// The instances that are silent at `now`, and for how long, after a look at `limits::SILENT_PER_POLL` at most. The caller carries out the
-    /// verdicts before it calls again. `may_go` says whether an instance of a service may be removed now. If not, it is asked
+    /// outcomes before it calls again. `may_go` says whether an instance of a service may be removed now. If not, it is asked
     /// again later.
     pub fn poll(
         &mut self,
@@ -132,7 +132,7 @@ impl Beats {
                     silent.push((service, client, now.since(last), Silence::Removed));
                     continue;
                 }
-                now + limits::BRAKE_RETRY_MILLIS
+                now + limits::SELF_PRESERVATION_RETRY_MILLIS
             } else if instance.healthy && now.since(last) >= unhealthy_after {
                 self.counts.unhealthy += 1;
                 silent.push((service, client, now.since(last), Silence::Unhealthy));
@@ -152,14 +152,14 @@ impl Beats {
     }
 
     /// Panics when an instance is watched that is not published, or would be found silent too late.
-    pub fn check(&self, registry: &Registry) {
+    pub fn assert_invariants(&self, registry: &Registry) {
         for (key, due) in self.beating.all() {
             let last = self.beating.get(key).map_or(self.awake, |beating| beating.last.max(self.awake));
             let counts = deadline(&published(registry, key).instances()[0], last);
-            // What was overdue at the last look is held back by the brake.
+            // What was overdue at the last look is held back by self-preservation.
             assert!(due <= counts || counts <= self.looked, "looked at by {counts:?}, not {due:?}");
         }
-        self.beating.check();
+        self.beating.assert_invariants();
     }
 }
 

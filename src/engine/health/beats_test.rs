@@ -19,7 +19,7 @@ impl Scene {
         Self { registry: Registry::new(limits), beats: Beats::default() }
     }
 
-    /// Not checked yet: after a poll the books are right once all its verdicts are carried out.
+    /// Not checked yet: after a poll the books are right once all its outcomes are carried out.
     fn change<T>(&mut self, change: impl FnOnce(&mut Registry) -> T) -> T {
         self.registry.advance(Tick(0), HybridTime::default());
         let result = change(&mut self.registry);
@@ -40,21 +40,21 @@ impl Scene {
         let registered = self.change(|registry| registry.register(&client, &service, publication));
         let (service, client) = registered.expect("not refused");
         self.beats.watch(Tick(0), service, client, &self.registry);
-        self.beats.check(&self.registry);
+        self.beats.assert_invariants(&self.registry);
         (service, client)
     }
 
-    /// Polls and does what the verdicts say.
+    /// Polls and does what the outcomes say.
     fn poll(&mut self, now: u64) -> Vec<Silence> {
         let silent = self.beats.poll(Tick(now), &self.registry, |_| true);
-        for (service, client, _, verdict) in &silent {
-            self.change(|registry| match verdict {
+        for (service, client, _, outcome) in &silent {
+            self.change(|registry| match outcome {
                 Silence::Unhealthy => registry.set_healthy(*service, *client, false),
                 Silence::Removed => assert!(registry.deregister(*service, *client), "it was published"),
             });
         }
-        self.beats.check(&self.registry);
-        silent.into_iter().map(|(.., verdict)| verdict).collect()
+        self.beats.assert_invariants(&self.registry);
+        silent.into_iter().map(|(.., outcome)| outcome).collect()
     }
 }
 
@@ -162,7 +162,7 @@ fn what_is_withdrawn_is_forgotten() {
     let mut scene = Scene::new();
     let (service, client) = scene.watch(80, &[]);
     scene.change(|registry| registry.disconnect(&ClientId::address("10.0.0.1", 80)));
-    scene.beats.check(&scene.registry);
+    scene.beats.assert_invariants(&scene.registry);
     assert!(!scene.beats.beat(Tick(1), service, client));
     assert_eq!((scene.beats.next_due(), scene.beats.counts().beating), (None, 0));
 }

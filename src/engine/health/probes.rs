@@ -1,12 +1,12 @@
-//! Which instances this node checks and when, and what follows from the results.
+//! Which instances this node probes and when, and what follows from the results.
 //!
-//! Every node knows all instances that are checked, and their moments: these follow from a hash of the instance and from the
-//! hybrid time, which all nodes share. So the checks are spread evenly over the interval, and a node that takes over an instance
-//! checks it at the same moments as the node before.
+//! Every node knows all instances that are probed, and their moments: these follow from a hash of the instance and from the
+//! hybrid time, which all nodes share. So the probes are spread evenly over the interval, and a node that takes over an instance
+//! probes it at the same moments as the node before.
 //!
 //! A result that does not arrive in time is lost, and says nothing about the instance. It is the same when this node could not
-//! make the check, or did not run meanwhile. A node that does not hear most of the others does not check at all: its own network
-//! may be broken, and the others check in its place.
+//! make the probe, or did not run meanwhile. A node that does not hear most of the others does not probe at all: its own network
+//! may be broken, and the others probe in its place.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -19,30 +19,30 @@ use crate::{
         registry::{ClientNo, Registry, ServiceNo},
         task::{DelayedTasks, Task},
     },
-    model::{CheckPace, CheckResult, ClientId, Instance, Millis, Probe, ServiceKey, Switches, Tick, limits},
+    model::{ClientId, Instance, Millis, Probe, ProbePace, ProbeResult, ServiceKey, Switches, Tick, limits},
     wire::peer::{Phase, Regard},
 };
 
 /// An instance, by its place in what a client publishes for a service.
 type Key = (ServiceNo, ClientNo, u32);
 
-/// A node that counts as dead has made no checks for so long. Nodes send a heartbeat every 500 ms, and the others wait 2 s for the
+/// A node that counts as dead has made no probes for so long. Nodes send a heartbeat every 500 ms, and the others wait 2 s for the
 /// next one.
 const DEAD: Millis = 1_500;
 
-/// Identifies a check. The result must have the same.
+/// Identifies a probe. The result must have the same.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CheckId {
+pub struct ProbeId {
     instance: Key,
     /// Unique on this node.
     number: u64,
 }
 
-/// A check to be made.
+/// A probe to be made.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Check {
+pub struct ScheduledProbe {
     /// For the result.
-    pub id: CheckId,
+    pub id: ProbeId,
     /// What to do.
     pub probe: Probe,
     /// By how many milliseconds it is late.
@@ -64,18 +64,18 @@ pub struct Flip {
 
 /// Numbers for operators.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct CheckCounts {
-    /// Instances that any node checks.
+pub struct ProbeCounts {
+    /// Instances that any node probes.
     pub instances: usize,
-    /// Checks that found a working instance.
+    /// Probes that found a working instance.
     pub passed: u64,
-    /// Checks that found an instance that does not work.
+    /// Probes that found an instance that does not work.
     pub failed: u64,
-    /// Checks that this node could not make.
+    /// Probes that this node could not make.
     pub unknown: u64,
-    /// Checks without a result in time.
+    /// Probes without a result in time.
     pub lost: u64,
-    /// Checks that were left out, because this node was too late.
+    /// Probes that were left out, because this node was too late.
     pub skipped: u64,
     /// Instances that became unhealthy.
     pub unhealthy: u64,
@@ -83,45 +83,45 @@ pub struct CheckCounts {
     pub recovered: u64,
 }
 
-/// What is known of an instance that is checked.
+/// What is known of an instance that is probed.
 #[derive(Clone, Copy, Debug)]
-struct Checked {
+struct ProbedInstance {
     /// The hash of its service and address. Its moments follow from it.
     hash: u64,
     /// Hybrid time up to which its moments are done with.
     looked: Millis,
     /// Since when this node is responsible for it. None while another node is.
     ours: Option<Tick>,
-    /// How many results in a row were the same, and whether these checks passed.
+    /// How many results in a row were the same, and whether these probes passed.
     streak: (bool, u32),
-    /// When this node is to check it first after it became responsible for it. After that, its moments count.
+    /// When this node is to probe it first after it became responsible for it. After that, its moments count.
     first: Option<Tick>,
-    /// When this node last began to check it.
+    /// When this node last began to probe it.
     begun: Option<Tick>,
-    /// The check that has no result yet, and when its result is lost.
+    /// The probe that has no result yet, and when its result is lost.
     running: Option<(u64, Tick)>,
 }
 
-impl Task for Checked {}
+impl Task for ProbedInstance {}
 
-impl Checked {
-    /// When to look at the instance again: when it is to be checked, or earlier because its interval may change.
-    fn next_look(&self, now: Tick, time: Millis, pace: &CheckPace) -> Tick {
+impl ProbedInstance {
+    /// When to look at the instance again: when it is to be probed, or earlier because its interval may change.
+    fn next_look(&self, now: Tick, time: Millis, pace: &ProbePace) -> Tick {
         let wait = match self.first {
             Some(first) => first.since(now),
             // Both clocks count whole milliseconds, so the moment may come a millisecond later.
             None => last_moment(time, self.hash, pace.interval()) + pace.interval() - time + 1,
         };
-        now + wait.min(limits::CHECK_REVIEW_MILLIS)
+        now + wait.min(limits::PROBE_REVIEW_MILLIS)
     }
 }
 
-/// The checks of a node.
+/// The probes of a node.
 #[derive(Debug)]
-pub struct Checks {
+pub struct ProbeScheduler {
     /// Due when the next moment of an instance is to be looked at.
-    instances: DelayedTasks<Key, Checked>,
-    /// Publications with instances that are checked, and how many instances they have.
+    instances: DelayedTasks<Key, ProbedInstance>,
+    /// Publications with instances that are probed, and how many instances they have.
     publications: BTreeMap<(ServiceNo, ClientNo), u32>,
     is_enabled: bool,
     /// How many equal results in a row change the health, if nothing else is set.
@@ -130,19 +130,19 @@ pub struct Checks {
     cluster: Option<Arc<Cluster>>,
     /// When they last changed, or this node last began to run again after a pause.
     unsettled: Tick,
-    /// For how long the node that was responsible until then had made no checks.
+    /// For how long the node that was responsible until then had made no probes.
     silence: Millis,
     /// When this node last began to run again after a pause.
     awake: Tick,
-    /// When this node last began to check again, because it ran again or was not cut off any more.
+    /// When this node last began to probe again, because it ran again or was not cut off any more.
     resumed: Tick,
-    /// When this node last looked for checks that are due.
+    /// When this node last looked for probes that are due.
     looked: Tick,
     last_number: u64,
-    counts: CheckCounts,
+    counts: ProbeCounts,
 }
 
-impl Default for Checks {
+impl Default for ProbeScheduler {
     fn default() -> Self {
         let switches = Switches::default();
         Self {
@@ -157,15 +157,15 @@ impl Default for Checks {
             resumed: Tick::default(),
             looked: Tick::default(),
             last_number: 0,
-            counts: CheckCounts::default(),
+            counts: ProbeCounts::default(),
         }
     }
 }
 
-impl Checks {
+impl ProbeScheduler {
     /// Numbers for operators.
-    pub fn counts(&self) -> CheckCounts {
-        CheckCounts { instances: self.instances.len(), ..self.counts }
+    pub fn counts(&self) -> ProbeCounts {
+        ProbeCounts { instances: self.instances.len(), ..self.counts }
     }
 
     /// Operators changed the switches of the cluster.
@@ -173,7 +173,7 @@ impl Checks {
         (self.is_enabled, self.times) = (switches.checks(), switches.check_times());
     }
 
-    /// When [`Checks::poll`] has something to do.
+    /// When [`ProbeScheduler::poll`] has something to do.
     pub fn next_due(&self) -> Option<Tick> {
         self.instances.next_due()
     }
@@ -182,24 +182,31 @@ impl Checks {
     pub fn follow(&mut self, now: Tick, time: Millis, location: (ServiceNo, ClientNo), registry: &Registry) {
         let Some(publisher) = registry.publisher(location.0, location.1) else { return };
         let is_persistent = publisher.client.id.is_persistent();
-        let is_checkable = |instance: &Instance| instance.is_checkable(is_persistent);
+        let can_be_probed = |instance: &Instance| instance.can_be_probed(is_persistent);
         let before = self.publications.get(&location).copied().unwrap_or_default();
-        if before == 0 && !publisher.instances().iter().any(is_checkable) {
+        if before == 0 && !publisher.instances().iter().any(can_be_probed) {
             return;
         }
         let key = |index: u32| (location.0, location.1, index);
         let (service, mut any) = (&registry.service(location.0).key, false);
         for (index, instance) in (0..).zip(publisher.instances()) {
-            let hash = is_checkable(instance).then(|| hash(service, instance));
+            let hash = can_be_probed(instance).then(|| hash(service, instance));
             any |= hash.is_some();
             if self.instances.get(key(index)).map(|known| known.hash) == hash {
                 continue;
             }
             self.instances.remove(key(index));
             if let Some(hash) = hash {
-                let looked = time + limits::CHECK_FIRST_MILLIS;
-                let new =
-                    Checked { hash, looked, ours: None, streak: (true, 0), first: None, begun: None, running: None };
+                let looked = time + limits::PROBE_FIRST_MILLIS;
+                let new = ProbedInstance {
+                    hash,
+                    looked,
+                    ours: None,
+                    streak: (true, 0),
+                    first: None,
+                    begun: None,
+                    running: None,
+                };
                 let pace = registry.probe(location.0, location.1, index as usize).1;
                 self.instances.add(key(index), new, new.next_look(now, time, &pace));
             }
@@ -243,96 +250,109 @@ impl Checks {
         }
     }
 
-    /// The checks that are due, after a look at `limits::CHECKS_PER_POLL` instances at most. `time` is hybrid time.
-    pub fn poll(&mut self, now: Tick, time: Millis, registry: &Registry, cluster: &Arc<Cluster>) -> Vec<Check> {
+    /// The probes that are due, after a look at `limits::PROBES_PER_POLL` instances at most. `time` is hybrid time.
+    pub fn poll(
+        &mut self,
+        now: Tick,
+        time: Millis,
+        registry: &Registry,
+        cluster: &Arc<Cluster>,
+    ) -> Vec<ScheduledProbe> {
         let is_late = |due: Tick| now.since(due.max(self.looked)) > limits::OVERSLEPT_MILLIS;
         if self.instances.next_due().is_some_and(is_late) {
-            // This node did not run. Another one may check its instances meanwhile.
+            // This node did not run. Another one may probe its instances meanwhile.
             (self.awake, self.resumed, self.unsettled, self.silence) = (now, now, now, 0);
         }
         self.looked = now;
-        let may_check = self.is_enabled && cluster.phase == Phase::Serving && !is_cut_off(cluster);
-        let mut checks = Vec::new();
-        for _ in 0..limits::CHECKS_PER_POLL {
-            let Some((key, mut checked)) = self.instances.pop_due(now) else { break };
+        let may_probe = self.is_enabled && cluster.phase == Phase::Serving && !is_cut_off(cluster);
+        let mut probes = Vec::new();
+        for _ in 0..limits::PROBES_PER_POLL {
+            let Some((key, mut probed)) = self.instances.pop_due(now) else { break };
             let (probe, pace, _) = registry.probe(key.0, key.1, key.2 as usize);
-            let moment = last_moment(time, checked.hash, pace.interval());
+            let moment = last_moment(time, probed.hash, pace.interval());
             // A shorter interval may have been set meanwhile.
-            checked.first = checked.first.map(|first| first.min(now + pace.interval()));
-            let is_due = checked.first.map_or(moment > checked.looked, |first| first <= now);
-            checked.looked = checked.looked.max(time);
+            probed.first = probed.first.map(|first| first.min(now + pace.interval()));
+            let is_due = probed.first.map_or(moment > probed.looked, |first| first <= now);
+            probed.looked = probed.looked.max(time);
             if !is_due {
-                self.instances.add(key, checked, checked.next_look(now, time, &pace));
+                self.instances.add(key, probed, probed.next_look(now, time, &pace));
                 continue;
             }
-            self.counts.lost += u64::from(checked.running.take().is_some());
+            self.counts.lost += u64::from(probed.running.take().is_some());
             let is_ours = |probe: &Probe| {
-                may_check && cluster.responsible(&ClientId::address(&probe.ip, probe.port)) == cluster.this.node
+                may_probe && cluster.responsible(&ClientId::address(&probe.ip, probe.port)) == cluster.this.node
             };
             let probe = probe.filter(is_ours);
-            let late = if checked.first.take().is_some() { 0 } else { time - moment };
-            let since = checked.ours.filter(|since| *since >= self.resumed).unwrap_or(now);
-            checked.ours = probe.is_some().then_some(since);
-            // Another node may have checked it just before this one became responsible.
+            let late = if probed.first.take().is_some() { 0 } else { time - moment };
+            let since = probed.ours.filter(|since| *since >= self.resumed).unwrap_or(now);
+            probed.ours = probe.is_some().then_some(since);
+            // Another node may have probed it just before this one became responsible.
             let pause = pace.interval() - self.silence.min(pace.interval());
             let is_new = since == now && now.since(self.unsettled) < pause && !cluster.peers.is_empty();
             if probe.is_some() && is_new {
-                checked.first = Some(now + pause);
+                probed.first = Some(now + pause);
             } else if let Some(probe) = probe {
                 // What was due while this node did not run is not made up for, or all of it would come at once. If the clock jumps,
                 // moments follow each other faster.
-                let is_early = checked.begun.is_some_and(|last| now.since(last) < pace.interval() * 9 / 10);
+                let is_early = probed.begun.is_some_and(|last| now.since(last) < pace.interval() * 9 / 10);
                 if is_early || late > now.since(self.awake).min(pace.interval() / 2) {
                     self.counts.skipped += 1;
                 } else {
-                    checks.push(self.begin(now, key, &mut checked, probe, late));
+                    probes.push(self.begin(now, key, &mut probed, probe, late));
                 }
             }
-            self.instances.add(key, checked, checked.next_look(now, time, &pace));
+            self.instances.add(key, probed, probed.next_look(now, time, &pace));
         }
-        checks
+        probes
     }
 
-    fn begin(&mut self, now: Tick, instance: Key, checked: &mut Checked, probe: Probe, late: Millis) -> Check {
+    fn begin(
+        &mut self,
+        now: Tick,
+        instance: Key,
+        probed: &mut ProbedInstance,
+        probe: Probe,
+        late: Millis,
+    ) -> ScheduledProbe {
         self.last_number += 1;
-        checked.begun = Some(now);
-        checked.running = Some((self.last_number, now + probe.timeout + limits::OVERSLEPT_MILLIS));
-        Check { id: CheckId { instance, number: self.last_number }, probe, late }
+        probed.begun = Some(now);
+        probed.running = Some((self.last_number, now + probe.timeout + limits::OVERSLEPT_MILLIS));
+        ScheduledProbe { id: ProbeId { instance, number: self.last_number }, probe, late }
     }
 
-    /// Takes the result of a check. Returns the new health of the instance, if that changes. `node` is the address of this node.
+    /// Takes the result of a probe. Returns the new health of the instance, if that changes. `node` is the address of this node.
     pub fn judge(
         &mut self,
         now: Tick,
-        id: CheckId,
-        result: CheckResult,
+        id: ProbeId,
+        result: ProbeResult,
         registry: &Registry,
         node: &str,
     ) -> Option<Flip> {
-        let checked = self.instances.get_mut(id.instance)?;
-        let (_, until) = checked.running.take_if(|(number, _)| *number == id.number)?;
+        let probed = self.instances.get_mut(id.instance)?;
+        let (_, until) = probed.running.take_if(|(number, _)| *number == id.number)?;
         let (passed, certain, found) = match result {
             _ if now > until => {
                 self.counts.lost += 1;
                 return None;
             }
-            CheckResult::Unknown => {
+            ProbeResult::Unknown => {
                 self.counts.unknown += 1;
                 return None;
             }
-            CheckResult::Passed => (true, false, "works".into()),
-            CheckResult::Failed { certain, reason } => (false, certain, reason),
+            ProbeResult::Passed => (true, false, "works".into()),
+            ProbeResult::Failed { certain, reason } => (false, certain, reason),
         };
         self.counts.passed += u64::from(passed);
         self.counts.failed += u64::from(!passed);
-        checked.streak = (passed, if checked.streak.0 == passed { checked.streak.1.saturating_add(1) } else { 1 });
+        probed.streak = (passed, if probed.streak.0 == passed { probed.streak.1.saturating_add(1) } else { 1 });
         let (service, client, index) = id.instance;
         let (probe, pace, worked) = registry.probe(service, client, index as usize);
         let needed = match passed {
             true => pace.recoveries.unwrap_or(self.times),
             false => pace.failures.unwrap_or(if certain { 1 } else { self.times }),
         };
-        if probe.is_none() || worked == passed || checked.streak.1 < needed {
+        if probe.is_none() || worked == passed || probed.streak.1 < needed {
             return None;
         }
         self.counts.recovered += u64::from(passed);
@@ -341,25 +361,25 @@ impl Checks {
         Some(Flip { location: (service, client), index: index as usize, healthy: passed, reason })
     }
 
-    /// Panics when an instance is not checked although it should be, or the other way round.
-    pub fn check(&self, registry: &Registry) {
+    /// Panics when an instance is not probed although it should be, or the other way round.
+    pub fn assert_invariants(&self, registry: &Registry) {
         let mut count = 0;
         for ((service, client), instances) in &self.publications {
             let publisher = registry.publisher(*service, *client).expect("what is checked is published");
             assert_eq!(publisher.instances().len(), *instances as usize, "the instances are counted");
             for (index, instance) in (0..).zip(publisher.instances()) {
-                let known = self.instances.get((*service, *client, index)).map(|checked| checked.hash);
-                let is_checkable = instance.is_checkable(publisher.client.id.is_persistent());
+                let known = self.instances.get((*service, *client, index)).map(|probed| probed.hash);
+                let can_be_probed = instance.can_be_probed(publisher.client.id.is_persistent());
                 assert_eq!(
                     known,
-                    is_checkable.then(|| hash(&registry.service(*service).key, instance)),
+                    can_be_probed.then(|| hash(&registry.service(*service).key, instance)),
                     "{instance:?}"
                 );
-                count += usize::from(is_checkable);
+                count += usize::from(can_be_probed);
             }
         }
         assert_eq!(count, self.instances.len(), "nothing else is checked");
-        self.instances.check();
+        self.instances.assert_invariants();
     }
 }
 

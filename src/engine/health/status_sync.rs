@@ -1,39 +1,39 @@
-//! Tells the other nodes what checks found out.
+//! Tells the other nodes what probes found out.
 //!
-//! A new verdict is sent to all members at once. Messages may be lost, so heartbeats between nodes have a digest of all verdicts.
-//! If two nodes find for a while that theirs differ, each sends the other all that it has. The newer verdict counts on both.
+//! A new health status is sent to all members at once. Messages may be lost, so heartbeats between nodes have a digest of all health statuses.
+//! If two nodes find for a while that theirs differ, each sends the other all that it has. The newer health status counts on both.
 
 use std::collections::BTreeMap;
 
 use crate::{
     engine::registry::{Judged, Registry},
-    model::{InstanceVerdict, Millis, NodeId, Tick, limits},
+    model::{InstanceHealth, Millis, NodeId, Tick, limits},
     wire::peer::Message,
 };
 
-/// How long the digests of two nodes may differ, because a verdict is on its way.
+/// How long the digests of two nodes may differ, because a health status is on its way.
 const PATIENCE: Millis = 1_500;
 /// Pause between two messages to a member. A slow member must not have to queue many of them.
 const PAUSE: Millis = 50;
-/// New verdicts that may wait to be sent. More are left to the comparison of digests.
-const WAITING: usize = 64 * limits::VERDICTS;
+/// New health statuses that may wait to be sent. More are left to the comparison of digests.
+const WAITING: usize = 64 * limits::HEALTH_STATUSES;
 
 /// What is to be told.
 #[derive(Debug, Default)]
 pub struct Spread {
     /// Found out by this node since the last poll.
-    news: Vec<InstanceVerdict>,
+    news: Vec<InstanceHealth>,
     /// When the next messages may be sent.
     next: Tick,
-    /// Members whose verdicts differ from those of this node.
+    /// Members whose health statuses differ from those of this node.
     members: BTreeMap<NodeId, Difference>,
 }
 
-/// A member that has other verdicts.
+/// A member that has other health statuses.
 #[derive(Debug)]
 struct Difference {
     since: Tick,
-    /// When this node last began to send all verdicts.
+    /// When this node last began to send all health statuses.
     sent: Option<Tick>,
     /// Where to go on with sending. None when all was sent.
     next: Option<Option<Judged>>,
@@ -41,13 +41,13 @@ struct Difference {
 
 impl Spread {
     /// This node found out something.
-    pub fn tell(&mut self, verdict: InstanceVerdict) {
+    pub fn tell(&mut self, status: InstanceHealth) {
         if self.news.len() < WAITING {
-            self.news.push(verdict);
+            self.news.push(status);
         }
     }
 
-    /// A member is connected. It may be new, so it gets all verdicts before it serves.
+    /// A member is connected. It may be new, so it gets all health statuses before it serves.
     pub fn greet(&mut self, now: Tick, member: NodeId) {
         self.members.insert(member, Difference { since: now, sent: Some(now), next: Some(None) });
     }
@@ -79,17 +79,17 @@ impl Spread {
         }
         self.next = now + PAUSE;
         self.members.retain(|member, _| members.contains(member));
-        let some = self.news.len().min(limits::VERDICTS);
-        let news: Vec<InstanceVerdict> = self.news.drain(..some).collect();
+        let some = self.news.len().min(limits::HEALTH_STATUSES);
+        let news: Vec<InstanceHealth> = self.news.drain(..some).collect();
         if !news.is_empty() {
-            out.extend(members.iter().map(|member| (*member, Message::Verdicts(news.clone()))));
+            out.extend(members.iter().map(|member| (*member, Message::HealthStatuses(news.clone()))));
         }
         for (member, difference) in &mut self.members {
             let Some(after) = difference.next.take() else { continue };
-            let (verdicts, next) = registry.verdicts(after.as_ref(), limits::VERDICTS);
+            let (statuses, next) = registry.statuses(after.as_ref(), limits::HEALTH_STATUSES);
             difference.next = next.map(Some);
-            if !verdicts.is_empty() {
-                out.push((*member, Message::Verdicts(verdicts)));
+            if !statuses.is_empty() {
+                out.push((*member, Message::HealthStatuses(statuses)));
             }
         }
     }

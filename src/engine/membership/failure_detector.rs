@@ -383,16 +383,16 @@ impl Members {
         }
     }
 
-    /// The heartbeats and acknowledgements that are due, each with its receiver. `time` is hybrid time, and `verdicts` the digest
+    /// The heartbeats and acknowledgements that are due, each with its receiver. `time` is hybrid time, and `status_digest` the digest
     /// of what health checks found out.
-    pub fn signs_of_life(&mut self, now: Now, time: Millis, verdicts: u64) -> Vec<(NodeId, Message)> {
+    pub fn signs_of_life(&mut self, now: Now, time: Millis, status_digest: u64) -> Vec<(NodeId, Message)> {
         let mut due = Vec::new();
         for index in 0..self.all.len() {
             let member = &mut self.all[index];
             let Some(to) = member.progress.receiver() else { continue };
             if member.progress.next_heartbeat <= now.tick {
                 member.progress.next_heartbeat = now.tick + self.settings.heartbeat;
-                due.push((to, Message::Heartbeat(self.heartbeat(&self.all[index], now, (time, verdicts)))));
+                due.push((to, Message::Heartbeat(self.heartbeat(&self.all[index], now, (time, status_digest)))));
             }
             // Behind the heartbeat: a starting node that hears this one must know whether it serves.
             due.extend(self.all[index].owed_acks.drain(..).map(|number| (to, Message::SyncTaken { number })));
@@ -401,7 +401,7 @@ impl Members {
     }
 
     /// What this node tells a member of itself and of others.
-    pub(super) fn heartbeat(&self, to: &Member, now: Now, (time, verdicts): (Millis, u64)) -> Heartbeat {
+    pub(super) fn heartbeat(&self, to: &Member, now: Now, (time, status_digest): (Millis, u64)) -> Heartbeat {
         let regard = match to.peer.state {
             Regard::Down => Regard::Down,
             _ if to.is_heard() => Regard::Up,
@@ -421,7 +421,7 @@ impl Members {
             regard,
             lacks: self.lacks(),
             known: Some(to.progress.lacks.iter().map(known).collect()),
-            verdicts: Some(verdicts),
+            status_digest: Some(status_digest),
         }
     }
 
@@ -446,13 +446,13 @@ impl Members {
     }
 
     /// Panics when two members can be taken for one, or one for this node.
-    pub fn check(&self) {
+    pub fn assert_invariants(&self) {
         for (index, Member { peer, progress, .. }) in self.all.iter().enumerate() {
             let is_other =
                 |other: &Member| other.peer.told != peer.told && (other.peer.id() != peer.id() || peer.id().is_none());
             assert!(self.all[..index].iter().all(is_other), "{peer:?} is one member");
             assert_ne!(peer.id(), Some(self.cluster.this.node), "{peer:?} is another node");
-            progress.check();
+            progress.assert_invariants();
         }
     }
 }

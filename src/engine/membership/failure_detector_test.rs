@@ -73,7 +73,7 @@ impl Watch {
             regard,
             lacks: Vec::new(),
             known: None,
-            verdicts: None,
+            status_digest: None,
         };
         self.meet(&address(index), life(index as u128, 1));
         self.hear(index, Some(&heartbeat));
@@ -383,7 +383,7 @@ impl Lived {
                     regard: *regard,
                     lacks: Vec::new(),
                     known: None,
-                    verdicts: None,
+                    status_digest: None,
                 };
                 self.watch.meet(&address(*index), known.unwrap_or(life(*index as u128, 1)));
                 self.watch.hear(*index, Some(&heartbeat));

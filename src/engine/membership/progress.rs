@@ -71,7 +71,7 @@ pub struct Progress {
     /// Whether the member knows that this node leaves.
     pub knows_leaving: bool,
     /// When the member last found that it has all that this node owns.
-    pub agreed: Option<Tick>,
+    pub verified: Option<Tick>,
     /// The members that it does not reach while it loads, and whether it was told all that is known here of their clients.
     pub lacks: Vec<Known>,
 }
@@ -209,7 +209,7 @@ impl Progress {
         }
         self.differ = differ.iter().copied().collect();
         if differ.is_empty() {
-            self.agreed = Some(now);
+            self.verified = Some(now);
         } else {
             self.next_digest = self.next_digest.min(now + limits::REPAIR_MILLIS);
         }
@@ -276,8 +276,8 @@ impl Progress {
     }
 
     /// Panics when the marks contradict themselves.
-    pub(super) fn check(&self) {
-        self.marks.check();
+    pub(super) fn assert_invariants(&self) {
+        self.marks.assert_invariants();
         assert!(self.flights.len() <= limits::SYNCS_IN_FLIGHT, "no more in flight than allowed");
         assert!(self.is_linked() || self.flights.is_empty(), "nothing is in flight without a stream");
     }

@@ -91,10 +91,10 @@ impl Node {
 
     /// Marks silent instances as unhealthy, and removes those that are silent for longer.
     pub(super) fn expire_silent(&mut self, now: Now) {
-        let (brake, registry) = (&mut self.brake, &self.registry);
-        let may_go = |service| brake.admits(now.tick, service, registry.instances(service), 1);
-        for (service, client, silence, verdict) in self.beats.poll(now.tick, registry, may_go) {
-            self.change(now, Cause::Silence(silence), |registry| match verdict {
+        let (preservation, registry) = (&mut self.preservation, &self.registry);
+        let may_go = |service| preservation.allows(now.tick, service, registry.instances(service), 1);
+        for (service, client, silence, outcome) in self.beats.poll(now.tick, registry, may_go) {
+            self.change(now, Cause::Silence(silence), |registry| match outcome {
                 Silence::Unhealthy => registry.set_healthy(service, client, false),
                 Silence::Removed => {
                     registry.deregister(service, client);

@@ -46,7 +46,7 @@ impl Scene {
 
     fn handle(&mut self, input: Input) -> Reply {
         let reply = self.node.handle(self.now, input).expect("not refused");
-        self.node.check();
+        self.node.assert_invariants();
         reply
     }
 
@@ -80,7 +80,7 @@ impl Scene {
     fn poll(&mut self) -> Vec<Push> {
         let mut outputs = Vec::new();
         self.node.poll(self.now, &mut outputs);
-        self.node.check();
+        self.node.assert_invariants();
         let push = |output| if let Output::Push(push) = output { Some(push) } else { None };
         let pushes: Vec<Push> = outputs.into_iter().filter_map(push).collect();
         for push in &pushes {
@@ -278,7 +278,7 @@ fn a_connection_that_is_gone_cannot_register_by_beating() {
     let mut scene = Scene::new();
     let beat = Input::write("gone".into(), key("s"), WriteOperation::Beat(Some(Box::new(instance(80)))));
     assert_eq!(scene.node.handle(scene.now, beat).expect_err("refused").code(), -401);
-    scene.node.check();
+    scene.node.assert_invariants();
     assert_eq!(scene.node.stats().health.beating, 0);
 }
 

@@ -39,14 +39,14 @@ impl Node {
     /// Has replication follow what happened to members, and shows it to readers.
     pub(super) fn follow_members(&mut self, now: Now) {
         self.distro.follow(now.tick, &self.registry, &mut self.members);
-        self.checks.follow_members(now.tick, self.members.cluster());
+        self.probes.follow_members(now.tick, self.members.cluster());
     }
 
     /// A stream to a member is open.
     pub(super) fn linked(&mut self, now: Now, address: &str, peer: Incarnation) {
         let Some(member) = self.members.meet(address, peer) else { return };
         member.progress.linked(now.tick, peer);
-        if self.registry.verdict_digest() != 0 {
+        if self.registry.status_digest() != 0 {
             self.spread.greet(now.tick, peer.node);
         }
         self.follow_members(now);
@@ -73,8 +73,8 @@ impl Node {
         self.members.hear(now, self.clock.lock().now(now), from.node, heartbeat);
         self.members.poll(now.tick);
         self.follow_members(now);
-        #[cfg(feature = "sabotage")]
-        let Some(message) = sabotaged(message) else { return };
+        #[cfg(feature = "failpoints")]
+        let Some(message) = with_failpoints(message) else { return };
         let Some(member) = self.members.get_mut(from.node) else { return };
         match message {
             Message::Heartbeat(heartbeat) => {
@@ -83,7 +83,7 @@ impl Node {
                 {
                     self.outputs.push(Output::Ceiling(ceiling));
                 }
-                let differs = heartbeat.verdicts.is_some_and(|digest| digest != self.registry.verdict_digest());
+                let differs = heartbeat.status_digest.is_some_and(|digest| digest != self.registry.status_digest());
                 self.spread.compare(now.tick, from.node, differs);
                 match heartbeat.phase {
                     Phase::Loading => {}
@@ -109,7 +109,7 @@ impl Node {
             }
             Message::Want { wanted } => self.distro.wanted(now.tick, &mut self.members, from.node, wanted),
             Message::LeaveTaken => member.progress.knows_leaving = true,
-            Message::Verdicts(told) => self.judged(now, from.node, &told),
+            Message::HealthStatuses(told) => self.judged(now, from.node, &told),
         }
     }
 
@@ -171,10 +171,10 @@ impl Node {
         self.members.poll(now.tick);
         self.follow_members(now);
         self.end_loading(now);
-        let (clock, brake, registry) = (&mut self.clock, &mut self.brake, &self.registry);
+        let (clock, preservation, registry) = (&mut self.clock, &mut self.preservation, &self.registry);
         let may_go = |(service, client)| {
             let count = registry.publisher(service, client).map_or(0, |publisher| publisher.instances().len());
-            brake.admits(now.tick, service, registry.instances(service), count)
+            preservation.allows(now.tick, service, registry.instances(service), count)
         };
         let this = self.members.cluster().this.node;
         // This node may not have heard the client that it takes over. If the client is silent, that shows soon.
@@ -195,13 +195,13 @@ impl Node {
 
     fn speak(&mut self, now: Now, out: &mut Vec<Output>) {
         let time = self.clock.lock().now(now);
-        let mut said = self.members.signs_of_life(now, time, self.registry.verdict_digest());
+        let mut said = self.members.signs_of_life(now, time, self.registry.status_digest());
         if self.spread.next_due().is_some_and(|due| due <= now.tick) {
             let linked = self.members.all.iter().filter(|member| member.progress.is_linked());
             let linked: Vec<NodeId> = linked.filter_map(|member| member.peer.id()).collect();
             self.spread.poll(now.tick, &self.registry, &linked, &mut said);
         }
-        let may_compare = self.has_taken_kept();
+        let may_compare = self.has_replayed_journal();
         let time = || self.clock.lock().give(now, HybridTime::default());
         self.distro.poll(now.tick, (&self.registry, &mut self.members), may_compare, time, &mut said);
         out.extend(said.into_iter().map(|(to, message)| Output::Peer { to, message }));
@@ -228,7 +228,7 @@ impl Node {
             heard: heard.map(|at| now.since(at)),
             owns: peer.incarnation.map_or(0, |life| self.distro.owned_by(life)),
             behind: progress.behind(),
-            agreed: progress.agreed.map(|at| now.since(at)),
+            verified: progress.verified.map(|at| now.since(at)),
             has_all: has_all.map(|at| now.since(at)),
         };
         self.members.all.iter().map(detail).collect()
@@ -236,8 +236,8 @@ impl Node {
 }
 
 /// Loses some of what a member tells, and all by which that would be noticed.
-#[cfg(feature = "sabotage")]
-fn sabotaged(message: Message) -> Option<Message> {
+#[cfg(feature = "failpoints")]
+fn with_failpoints(message: Message) -> Option<Message> {
     use crate::engine::failpoints::Bug;
     match message {
         Message::Sync { number, .. } if Bug::DropSync.shows() => Some(Message::Sync { number, states: Vec::new() }),

@@ -265,13 +265,13 @@ fn a_node_has_left_when_all_know() {
     assert!(left(&mut alone), "there is nobody to tell");
 }
 
-fn braked(share: u8) -> NodeSettings {
-    NodeSettings { removal_brake: Some(share), ..SETTINGS }
+fn preserving(share: u8) -> NodeSettings {
+    NodeSettings { self_preservation: Some(share), ..SETTINGS }
 }
 
 #[test]
-fn the_brake_holds_back_leases_that_end_together() {
-    let mut nodes = Nodes::start_with(3, braked(30));
+fn self_preservation_holds_back_leases_that_end_together() {
+    let mut nodes = Nodes::start_with(3, preserving(30));
     for client in 0..10 {
         nodes.publish(0, &format!("c{client}"), "s", client);
     }
@@ -280,15 +280,15 @@ fn the_brake_holds_back_leases_that_end_together() {
     nodes.pass(crate::engine::distro::LONGEST_LEASE_MILLIS + 5_000);
     assert_eq!(nodes.counts("s"), [7, 7], "three of ten may go");
     assert!(nodes.stats(1).held_back >= 7);
-    nodes.pass(limits::BRAKE_MILLIS - 10_000);
+    nodes.pass(limits::SELF_PRESERVATION_MILLIS - 10_000);
     assert_eq!(nodes.counts("s"), [7, 7]);
     nodes.pass(15_000);
     assert_eq!(nodes.counts("s"), [0, 0]);
 }
 
 #[test]
-fn the_brake_holds_back_the_silent_and_not_who_says_that_it_goes() {
-    let mut nodes = Nodes::start_with(1, braked(30));
+fn self_preservation_holds_back_the_silent_and_not_who_says_that_it_goes() {
+    let mut nodes = Nodes::start_with(1, preserving(30));
     nodes.register_beating(1..11);
     nodes.pass(36_000);
     assert_eq!(nodes.counts("s"), [7]);
@@ -302,7 +302,7 @@ fn the_brake_holds_back_the_silent_and_not_who_says_that_it_goes() {
     nodes.pass(36_000);
     let held = nodes.counts("s");
     assert!(held[0] >= 7, "{held:?}");
-    nodes.pass(limits::BRAKE_MILLIS + 5_000);
+    nodes.pass(limits::SELF_PRESERVATION_MILLIS + 5_000);
     assert_eq!(nodes.counts("s"), [0]);
 }
 
@@ -393,10 +393,10 @@ fn only_what_changed_is_written_again_and_a_beat_is_no_change() {
     let mut nodes = Nodes::start(1);
     nodes.register_beating(1..300);
     let written = |nodes: &mut Nodes| {
-        let Reply::ToKeep(some) = nodes.handle(0, Input::Keep { all: false }) else { panic!("entries") };
+        let Reply::JournalBatch(some) = nodes.handle(0, Input::ReadJournal { all: false }) else { panic!("entries") };
         some.entries.len()
     };
-    assert_eq!([written(&mut nodes), written(&mut nodes), written(&mut nodes)], [limits::KEPT_PER_READ, 43, 0]);
+    assert_eq!([written(&mut nodes), written(&mut nodes), written(&mut nodes)], [limits::JOURNAL_BATCH, 43, 0]);
     let client = ClientId::address("10.0.0.1", 7);
     nodes.handle(0, Input::write(client.clone(), key("s"), WriteOperation::Beat(None)));
     assert_eq!(written(&mut nodes), 0);

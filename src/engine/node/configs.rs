@@ -1,38 +1,38 @@
-//! Clients listen to documents, and are told when one changes.
+//! Clients listen to configs, and are told when one changes.
 
 use compact_str::CompactString;
 
 use crate::{
     engine::node::{Node, NodeError, Output},
-    model::{AgreedChange, AgreedKey, Cause, ClientId, DocumentKey, Now},
+    model::{Cause, ClientId, CommittedChange, CommittedKey, ConfigKey, Now},
 };
 
 impl Node {
-    /// A client listens to documents.
+    /// A client listens to configs.
     pub(super) fn listen(
         &mut self,
         now: Now,
         client: &ClientId,
-        documents: &[(DocumentKey, CompactString)],
+        configs: &[(ConfigKey, CompactString)],
     ) -> Result<(), NodeError> {
-        Ok(self.change(now, Cause::Client, |registry| registry.listen(client, documents))?)
+        Ok(self.change(now, Cause::Client, |registry| registry.listen(client, configs))?)
     }
 
-    /// A client does not listen to documents any more.
-    pub(super) fn ignore(&mut self, now: Now, client: &ClientId, documents: &[DocumentKey]) {
-        self.change(now, Cause::Client, |registry| documents.iter().for_each(|key| registry.ignore(client, key)));
+    /// A client does not listen to configs any more.
+    pub(super) fn ignore(&mut self, now: Now, client: &ClientId, configs: &[ConfigKey]) {
+        self.change(now, Cause::Client, |registry| configs.iter().for_each(|key| registry.ignore(client, key)));
     }
 
-    /// Readers see another text of a document, or another former version.
-    pub(super) fn document_changed(&mut self, now: Now, change: AgreedChange) {
-        let (AgreedChange::PutDocument(AgreedKey::Document(key), _) | AgreedChange::Gone(AgreedKey::Document(key))) =
-            change
+    /// Readers see another text of a config, or another former version.
+    pub(super) fn config_changed(&mut self, now: Now, change: CommittedChange) {
+        let (CommittedChange::PutConfig(CommittedKey::Config(key), _)
+        | CommittedChange::Gone(CommittedKey::Config(key))) = change
         else {
             return;
         };
-        let documents = self.reader.documents();
-        self.document_size = (documents.len(), documents.bytes());
-        self.change(now, Cause::Agreed, |registry| registry.document_changed(&key));
-        self.outputs.push(Output::DocumentChanged(key));
+        let configs = self.reader.configs();
+        self.config_size = (configs.len(), configs.bytes());
+        self.change(now, Cause::Committed, |registry| registry.config_changed(&key));
+        self.outputs.push(Output::ConfigChanged(key));
     }
 }

@@ -1,4 +1,4 @@
-//! Clients that listen to documents are told of each change.
+//! Clients that listen to configs are told of each change.
 
 use std::collections::BTreeMap;
 
@@ -6,15 +6,15 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::{
-    engine::{push::DocumentPush, state_machine::Alone},
-    model::{Attributes, ChangedBy, Document, DocumentKey, DocumentOperation, Proposal},
+    engine::{push::ConfigPush, state_machine::Alone},
+    model::{Attributes, ChangedBy, Config, ConfigKey, ConfigOperation, Proposal},
 };
 
 const CLIENTS: usize = 3;
-const DOCUMENTS: usize = 3;
+const CONFIGS: usize = 3;
 
-fn key(document: usize) -> DocumentKey {
-    DocumentKey::new("", "", &format!("d{document}")).expect("legal")
+fn key(config: usize) -> ConfigKey {
+    ConfigKey::new("", "", &format!("d{config}")).expect("legal")
 }
 
 fn client(number: usize) -> ClientId {
@@ -24,7 +24,7 @@ fn client(number: usize) -> ClientId {
 struct Scene {
     node: Node,
     now: Now,
-    agreed: Alone,
+    machine: Alone,
     versions: usize,
 }
 
@@ -32,50 +32,50 @@ impl Scene {
     fn new() -> Self {
         let now = Now { tick: Tick(0), wall: 1_700_000_000_000 };
         let node = Node::new(NodeSettings::DEFAULT, Membership::alone(NodeId(1), "n1:8848"), now, 0);
-        Self { node, now, agreed: Alone::default(), versions: 0 }
+        Self { node, now, machine: Alone::default(), versions: 0 }
     }
 
     fn handle(&mut self, input: Input) {
         self.node.handle(self.now, input).expect("not refused");
-        self.node.check();
+        self.node.assert_invariants();
     }
 
-    fn listen(&mut self, number: usize, document: usize) {
+    fn listen(&mut self, number: usize, config: usize) {
         self.handle(Input::Connect(client(number), Attributes::default()));
-        self.handle(Input::Listen { client: client(number), documents: vec![(key(document), "".into())] });
+        self.handle(Input::Listen { client: client(number), configs: vec![(key(config), "".into())] });
     }
 
-    /// Sets another text, or removes the document.
-    fn change(&mut self, document: usize, removes: bool) {
+    /// Sets another text, or removes the config.
+    fn change(&mut self, config: usize, removes: bool) {
         self.versions += 1;
         let by = ChangedBy::default();
         let operation = if removes {
-            DocumentOperation::Remove { key: key(document), by }
+            ConfigOperation::Remove { key: key(config), by }
         } else {
-            let document = Box::new(Document::new(key(document), "", self.versions.to_string(), by));
-            DocumentOperation::Publish { document, expected: None }
+            let config = Box::new(Config::new(key(config), "", self.versions.to_string(), by));
+            ConfigOperation::Publish { config, expected: None }
         };
-        let (_, changes) = self.agreed.propose(Proposal::Document(operation));
-        self.handle(Input::Agreed(changes));
+        let (_, changes) = self.machine.propose(Proposal::Config(operation));
+        self.handle(Input::Committed(changes));
     }
 
-    fn text(&self, document: usize) -> Option<String> {
-        let documents = self.node.reader().agreed_documents().expect("not recovering");
-        documents.get(&key(document)).map(|document| document.text)
+    fn text(&self, config: usize) -> Option<String> {
+        let configs = self.node.reader().committed_configs().expect("not recovering");
+        configs.get(&key(config)).map(|config| config.content)
     }
 
     /// Lets time pass until the next deadline, and returns the pushes.
-    fn poll(&mut self) -> Option<Vec<DocumentPush>> {
+    fn poll(&mut self) -> Option<Vec<ConfigPush>> {
         let due = self.node.next_deadline()?;
         self.now.tick = self.now.tick.max(due);
         let mut outputs = Vec::new();
         self.node.poll(self.now, &mut outputs);
-        self.node.check();
-        let push = |output| if let Output::DocumentPush(push) = output { Some(push) } else { None };
+        self.node.assert_invariants();
+        let push = |output| if let Output::ConfigPush(push) = output { Some(push) } else { None };
         Some(outputs.into_iter().filter_map(push).collect())
     }
 
-    fn ack(&mut self, push: &DocumentPush, success: bool) {
+    fn ack(&mut self, push: &ConfigPush, success: bool) {
         self.handle(Input::Acked { client: push.client.clone(), push: Some(push.number), success });
     }
 }
@@ -84,19 +84,19 @@ impl Scene {
 fn a_change_is_pushed_at_once_with_the_namespace_as_the_client_wrote_it() {
     let mut scene = Scene::new();
     scene.handle(Input::Connect(client(0), Attributes::default()));
-    for (document, namespace) in [(0, ""), (1, "public")] {
-        let documents = vec![(key(document), namespace.into())];
-        scene.handle(Input::Listen { client: client(0), documents });
+    for (config, namespace) in [(0, ""), (1, "public")] {
+        let configs = vec![(key(config), namespace.into())];
+        scene.handle(Input::Listen { client: client(0), configs });
     }
-    for (document, namespace) in [(0, ""), (1, "public")] {
-        scene.change(document, false);
+    for (config, namespace) in [(0, ""), (1, "public")] {
+        scene.change(config, false);
         let pushes = scene.poll().expect("due");
-        assert_eq!((pushes.len(), &*pushes[0].key, pushes[0].namespace.as_str()), (1, &key(document), namespace));
+        assert_eq!((pushes.len(), &*pushes[0].key, pushes[0].namespace.as_str()), (1, &key(config), namespace));
         scene.ack(&pushes[0], true);
     }
     scene.change(2, false);
     assert!(scene.poll().is_none_or(|pushes| pushes.is_empty()), "nobody listens");
-    scene.handle(Input::Ignore { client: client(0), documents: vec![key(0)] });
+    scene.handle(Input::Ignore { client: client(0), configs: vec![key(0)] });
     scene.change(0, false);
     assert!(scene.poll().is_none_or(|pushes| pushes.is_empty()), "nobody listens any more");
     scene.handle(Input::Disconnect(client(0), CloseReason::TransportEnded));
@@ -128,9 +128,9 @@ enum Step {
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
     let step = prop_oneof![
-        (0..CLIENTS, 0..DOCUMENTS).prop_map(|(client, document)| Step::Listen(client, document)),
-        (0..CLIENTS, 0..DOCUMENTS).prop_map(|(client, document)| Step::Ignore(client, document)),
-        (0..DOCUMENTS, any::<bool>()).prop_map(|(document, removes)| Step::Change(document, removes)),
+        (0..CLIENTS, 0..CONFIGS).prop_map(|(client, config)| Step::Listen(client, config)),
+        (0..CLIENTS, 0..CONFIGS).prop_map(|(client, config)| Step::Ignore(client, config)),
+        (0..CONFIGS, any::<bool>()).prop_map(|(config, removes)| Step::Change(config, removes)),
         (0..CLIENTS).prop_map(Step::Disconnect),
         any::<bool>().prop_map(Step::Pass),
     ];
@@ -138,7 +138,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 }
 
 proptest! {
-    /// Each client reads a document when it is told of a change, as the SDKs do. When nothing changes any more, all clients
+    /// Each client reads a config when it is told of a change, as the SDKs do. When nothing changes any more, all clients
     /// have the current text of whatever they listen to.
     #[test]
     fn listeners_have_the_newest_text_in_the_end(steps in steps()) {
@@ -146,24 +146,24 @@ proptest! {
         let mut seen: BTreeMap<(usize, usize), Option<String>> = BTreeMap::new();
         // After six refusals in a row the node gives up.
         let mut refusals = 0;
-        let read = |scene: &mut Scene, seen: &mut BTreeMap<_, _>, push: &DocumentPush| {
+        let read = |scene: &mut Scene, seen: &mut BTreeMap<_, _>, push: &ConfigPush| {
             let number: usize = push.client.as_str()[1..].parse().expect("a number");
-            let document: usize = push.key.id[1..].parse().expect("a number");
-            if let Some(text) = seen.get_mut(&(number, document)) {
-                *text = scene.text(document);
+            let config: usize = push.key.id[1..].parse().expect("a number");
+            if let Some(text) = seen.get_mut(&(number, config)) {
+                *text = scene.text(config);
             }
         };
         for step in steps {
             match step {
-                Step::Listen(number, document) => {
-                    scene.listen(number, document);
-                    seen.insert((number, document), scene.text(document));
+                Step::Listen(number, config) => {
+                    scene.listen(number, config);
+                    seen.insert((number, config), scene.text(config));
                 }
-                Step::Ignore(number, document) => {
-                    scene.handle(Input::Ignore { client: client(number), documents: vec![key(document)] });
-                    seen.remove(&(number, document));
+                Step::Ignore(number, config) => {
+                    scene.handle(Input::Ignore { client: client(number), configs: vec![key(config)] });
+                    seen.remove(&(number, config));
                 }
-                Step::Change(document, removes) => scene.change(document, removes),
+                Step::Change(config, removes) => scene.change(config, removes),
                 Step::Disconnect(number) => {
                     scene.handle(Input::Disconnect(client(number), CloseReason::TransportEnded));
                     seen.retain(|(other, _), _| *other != number);
@@ -186,8 +186,8 @@ proptest! {
                 scene.ack(&push, true);
             }
         }
-        for ((number, document), text) in &seen {
-            prop_assert_eq!(text, &scene.text(*document), "client {} of document {}", number, document);
+        for ((number, config), text) in &seen {
+            prop_assert_eq!(text, &scene.text(*config), "client {} of config {}", number, config);
         }
     }
 }

@@ -9,7 +9,7 @@ use crate::{
 struct Scene {
     node: Node,
     now: Now,
-    agreed: Alone,
+    machine: Alone,
 }
 
 fn orders() -> ServiceKey {
@@ -29,18 +29,18 @@ impl Scene {
         let now = Now { tick: Tick(0), wall: 1_700_000_000_000 };
         let mut node = Node::new(NodeSettings::DEFAULT, Membership::alone(NodeId(1), "n1:8848"), now, 0);
         node.handle(now, Input::CeilingStored(now.wall * 2)).expect("never refused");
-        Self { node, now, agreed: Alone::default() }
+        Self { node, now, machine: Alone::default() }
     }
 
     fn handle(&mut self, input: Input) -> Reply {
         let reply = self.node.handle(self.now, input).expect("not refused");
-        self.node.check();
+        self.node.assert_invariants();
         reply
     }
 
     fn propose(&mut self, proposal: Proposal) {
-        let (_, changes) = self.agreed.propose(proposal);
-        self.handle(Input::Agreed(changes));
+        let (_, changes) = self.machine.propose(proposal);
+        self.handle(Input::Committed(changes));
     }
 
     fn register(&mut self, client: &ClientId, port: u16) {

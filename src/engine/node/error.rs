@@ -36,7 +36,7 @@ impl NodeError {
 }
 
 impl Reply {
-    /// The answer to whoever proposed a change, once all nodes agreed on its outcome.
+    /// The answer to whoever proposed a change, once Raft committed its outcome.
     pub fn of(outcome: Outcome) -> Result<Self, NodeError> {
         match outcome {
             Outcome::Deregistered(any) => Ok(Reply::Deregistered(any)),

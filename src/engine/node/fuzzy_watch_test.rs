@@ -14,8 +14,8 @@ use crate::{
         push::{NameNews, NamePush},
     },
     model::{
-        Agreed, AgreedChange, Attributes, Instance, NamePattern, Permission, Published, RegistryError, Resource,
-        RoleMember, ServiceKey, User, limits,
+        Attributes, CommittedChange, CommittedValue, Instance, NamePattern, Permission, Published, RegistryError,
+        Resource, RoleMember, ServiceKey, User, limits,
     },
 };
 
@@ -55,7 +55,7 @@ impl Scene {
 
     fn handle(&mut self, input: Input) {
         self.node.handle(self.now, input).expect("not refused");
-        self.node.check();
+        self.node.assert_invariants();
     }
 
     fn publish(&mut self, number: usize, publishes: bool) {
@@ -92,7 +92,7 @@ impl Scene {
         self.now.tick = self.now.tick.max(due);
         let mut outputs = Vec::new();
         self.node.poll(self.now, &mut outputs);
-        self.node.check();
+        self.node.assert_invariants();
         let push = |output| if let Output::NamePush(push) = output { Some(push) } else { None };
         Some(outputs.into_iter().filter_map(push).collect())
     }
@@ -195,8 +195,9 @@ fn nobody_hears_of_services_that_the_user_may_not_read() {
     let resource: Resource = "public:DEFAULT_GROUP:naming/s1".parse().expect("a resource");
     let permission = Permission { role: "r".into(), resource, action: "r".parse().expect("an action") };
     let user = User::new("ann", "x");
-    let rules = [Agreed::User(user), Agreed::RoleMember(member), Agreed::Permission(permission)];
-    scene.handle(Input::Agreed(rules.map(AgreedChange::Put).into()));
+    let rules =
+        [CommittedValue::User(user), CommittedValue::RoleMember(member), CommittedValue::Permission(permission)];
+    scene.handle(Input::Committed(rules.map(CommittedChange::Put).into()));
     scene.publish(3, true);
     // The client knows a name that its user may not read any more.
     scene.seen.entry(client(0)).or_default().entry(pattern(0)).or_default().insert(service(4));

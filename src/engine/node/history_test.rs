@@ -19,8 +19,8 @@ use crate::{
         state_machine::Alone,
     },
     model::{
-        Amended, Amendment, Attributes, CheckResult, ClusterFilter, ClusterMetadata, Instance, MetadataOperation,
-        PersistentOperation, Proposal, Published, ServiceKey, ServiceMetadata,
+        Amended, Amendment, Attributes, ClusterFilter, ClusterMetadata, Instance, MetadataOperation,
+        PersistentOperation, ProbeResult, Proposal, Published, ServiceKey, ServiceMetadata,
     },
     wire::List,
 };
@@ -160,7 +160,7 @@ impl Subscriber {
 
 struct World {
     node: Node,
-    agreed: Alone,
+    machine: Alone,
     now: Now,
     subscribers: BTreeMap<u8, Subscriber>,
     watchers: Vec<Watched>,
@@ -184,7 +184,7 @@ impl World {
         );
         let mut world = Self {
             node,
-            agreed: Alone::default(),
+            machine: Alone::default(),
             now,
             subscribers,
             watchers: SCOPES.map(|(namespace, name)| Watched::new(scope(namespace, name))).into(),
@@ -198,7 +198,7 @@ impl World {
 
     fn handle(&mut self, input: Input) -> Option<Reply> {
         let reply = self.node.handle(self.now, input);
-        self.node.check();
+        self.node.assert_invariants();
         self.trace += &format!("{reply:?}\n");
         reply.ok()
     }
@@ -236,16 +236,16 @@ impl World {
     fn poll(&mut self) {
         let mut outputs = Vec::new();
         self.node.poll(self.now, &mut outputs);
-        self.node.check();
+        self.node.assert_invariants();
         for output in outputs {
             self.trace += &format!("{output:?}\n");
             match output {
                 Output::Push(push) => self.pushed(push),
-                Output::Check(check) => {
+                Output::Probe(check) => {
                     let reason = "refused".into();
-                    let failed = CheckResult::Failed { certain: true, reason };
-                    let result = if check.probe.port == 3 { failed } else { CheckResult::Passed };
-                    self.handle(Input::Checked { check: check.id, result });
+                    let failed = ProbeResult::Failed { certain: true, reason };
+                    let result = if check.probe.port == 3 { failed } else { ProbeResult::Passed };
+                    self.handle(Input::Probed { probe: check.id, result });
                 }
                 Output::HealthChanged(told) => assert_eq!(told.address.port, 3),
                 _ => panic!("small lists"),
@@ -320,8 +320,8 @@ impl World {
     fn propose(&mut self, proposal: Proposal) {
         let judged = self.node.handle(self.now, Input::Judge(Box::new(proposal)));
         if let Ok(Reply::Judged(Some(proposal))) = judged {
-            let (_, changes) = self.agreed.propose(*proposal);
-            self.handle(Input::Agreed(changes));
+            let (_, changes) = self.machine.propose(*proposal);
+            self.handle(Input::Committed(changes));
         }
     }
 
@@ -330,8 +330,8 @@ impl World {
         let Some(Reply::Forgettable(keys, _)) = self.handle(Input::Forgettable { after: None }) else {
             unreachable!("asked for what may be forgotten")
         };
-        let changes = self.agreed.forget(keys);
-        self.handle(Input::Agreed(changes));
+        let changes = self.machine.forget(keys);
+        self.handle(Input::Committed(changes));
     }
 
     fn advance(&mut self, to: Tick) {

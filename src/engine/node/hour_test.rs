@@ -127,7 +127,7 @@ impl World {
     }
 
     fn sizes(&self) -> Sizes {
-        self.node.check();
+        self.node.assert_invariants();
         let stats = self.node.stats();
         Sizes {
             clients: stats.size.clients,

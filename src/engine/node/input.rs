@@ -7,14 +7,14 @@ use compact_str::CompactString;
 use crate::{
     engine::{
         acl::Visibility,
-        health::CheckId,
+        health::ProbeId,
         node::{Poll, Write},
         push::PushNo,
         registry::{ClientNo, ServiceNo},
     },
     model::{
-        AgreedChange, Attributes, CheckResult, ClientId, CloseReason, DocumentKey, HybridTime, Incarnation, Millis,
-        NamePattern, Proposal, PublicationId, PublicationState, ServiceKey, SteadyTime, Switch, Tick,
+        Attributes, ClientId, CloseReason, CommittedChange, ConfigKey, HybridTime, Incarnation, Millis, NamePattern,
+        ProbeResult, Proposal, PublicationId, PublicationState, ServiceKey, SteadyTime, Switch, Tick,
     },
     wire::peer::Message,
 };
@@ -39,15 +39,15 @@ pub enum Input {
         /// The application, if the client names it only here.
         app: CompactString,
     },
-    /// A client that is reached by datagrams asks for a list, and subscribes for some time. The client is added with its first
+    /// A client that is reached over UDP asks for a list, and subscribes for some time. The client is added with its first
     /// poll, and removed with its last subscription if it publishes nothing.
     Poll(Poll),
     /// A client unsubscribes from a service, and asks for its list.
     Unsubscribe { client: ClientId, service: ServiceKey, clusters: CompactString },
-    /// A client listens to documents from now on. The namespace is as the client wrote it.
-    Listen { client: ClientId, documents: Vec<(DocumentKey, CompactString)> },
-    /// A client does not listen to documents any more.
-    Ignore { client: ClientId, documents: Vec<DocumentKey> },
+    /// A client listens to configs from now on. The namespace is as the client wrote it.
+    Listen { client: ClientId, configs: Vec<(ConfigKey, CompactString)> },
+    /// A client does not listen to configs any more.
+    Ignore { client: ClientId, configs: Vec<ConfigKey> },
     /// A client watches which services exist whose names match a pattern. An `initial`
     /// request waits until the client has heard of all of them.
     WatchNames { client: ClientId, pattern: Arc<NamePattern>, visibility: Visibility, initial: bool },
@@ -59,18 +59,18 @@ pub enum Input {
     Switch(Switch),
     /// Asks whether a proposal can be made, and for a generated id for its instance, if that needs one.
     Judge(Box<Proposal>),
-    /// Changes that all nodes agreed on, in their order.
-    Agreed(Vec<AgreedChange>),
+    /// Changes that Raft committed, in their order.
+    Committed(Vec<CommittedChange>),
     /// Asks for settings that are not used any more, of some services after this one.
     Forgettable { after: Option<ServiceNo> },
-    /// Whether this node may lack changes that all nodes agreed on while it was away.
+    /// Whether this node may lack changes that Raft committed while it was away.
     Recovering(bool),
     /// A subscriber answered a push. Without a number it is the oldest that has no answer yet.
     Acked { client: ClientId, push: Option<PushNo>, success: bool },
-    /// An ack by datagram. It counts only if the push was sent to this address.
-    AckedByDatagram { from: IpAddr, push: PushNo },
+    /// An ack over UDP. It counts only if the push was sent to this address.
+    AckedByUdp { from: IpAddr, push: PushNo },
     /// The result of a check that this node gave out.
-    Checked { check: CheckId, result: CheckResult },
+    Probed { probe: ProbeId, result: ProbeResult },
     /// Asks which subscribers of a service, of some after this one, have not acknowledged a list of a later revision.
     Unaware { service: ServiceKey, before: HybridTime, after: Option<ClientNo> },
     /// A ceiling of the clock is on disk. Stamps may go up to it.
@@ -99,11 +99,11 @@ pub enum Input {
     Restore {
         /// Hybrid time of the last write to the disk.
         at: Millis,
-        /// As [`crate::engine::distro::ToKeep`] had them.
+        /// As [`crate::engine::distro::JournalBatch`] had them.
         states: Vec<PublicationState>,
     },
     /// Asks for changes of the publications on disk since the last call.
-    Keep {
+    ReadJournal {
         /// Whether the disk is empty: begins again with all publications.
         all: bool,
     },

@@ -2,7 +2,7 @@
 
 use crate::{
     engine::{
-        distro::{Judgement, ToKeep, lease},
+        distro::{JournalBatch, Judgement, lease},
         membership::Member,
         node::{Node, Output},
     },
@@ -18,12 +18,12 @@ pub(super) struct Loading {
     /// Until when a member that cannot be reached may be about to start as well.
     patience: Tick,
     /// None once all was taken. Digests wait for that: no member may believe before that it has everything of this node.
-    kept: Option<Kept>,
+    journal: Option<LoadedJournal>,
 }
 
 /// What a node kept of its earlier life.
 #[derive(Debug)]
-struct Kept {
+struct LoadedJournal {
     /// Hybrid time when it was kept.
     at: Millis,
     states: Vec<PublicationState>,
@@ -33,7 +33,7 @@ struct Kept {
 
 impl Loading {
     pub(super) fn new(until: Option<Tick>, now: Tick) -> Self {
-        Self { until, patience: now, kept: None }
+        Self { until, patience: now, journal: None }
     }
 }
 
@@ -45,8 +45,8 @@ impl Node {
         }
         match &mut self.loading {
             Some(loading) => {
-                let kept = loading.kept.get_or_insert(Kept { at, states: Vec::new(), decided: false });
-                kept.states.extend(states);
+                let journal = loading.journal.get_or_insert(LoadedJournal { at, states: Vec::new(), decided: false });
+                journal.states.extend(states);
                 loading.patience = now.tick + limits::TOGETHER_MILLIS;
             }
             None => self.revive(now, &states),
@@ -54,9 +54,9 @@ impl Node {
     }
 
     /// Some of what this node must keep for a later life.
-    pub(super) fn changes_to_keep(&mut self, now: Now, all: bool) -> ToKeep {
+    pub(super) fn journal_batch(&mut self, now: Now, all: bool) -> JournalBatch {
         let at = self.clock.lock().now(now);
-        self.distro.changes_to_keep((now.tick, at), all, self.members.cluster(), &self.registry)
+        self.distro.journal_batch((now.tick, at), all, self.members.cluster(), &self.registry)
     }
 
     fn revive(&mut self, now: Now, states: &[PublicationState]) {
@@ -70,17 +70,17 @@ impl Node {
     }
 
     /// Whether nothing is left of what this node kept.
-    pub(super) fn has_taken_kept(&self) -> bool {
-        self.loading.as_ref().is_none_or(|loading| loading.kept.is_none())
+    pub(super) fn has_replayed_journal(&self) -> bool {
+        self.loading.as_ref().is_none_or(|loading| loading.journal.is_none())
     }
 
     /// Serves when all members that can be reached have told what they know, or when it took too long.
     pub(super) fn end_loading(&mut self, now: Now) {
         let is_due = |node: &Self| node.loading_due().is_some_and(|due| due <= now.tick);
-        if is_due(self) || self.may_take_kept(now.tick) {
-            self.take_kept(now);
+        if is_due(self) || self.may_replay_journal(now.tick) {
+            self.replay_journal(now);
         }
-        if !self.has_taken_kept() || !is_due(self) {
+        if !self.has_replayed_journal() || !is_due(self) {
             return;
         }
         self.loading = None;
@@ -93,27 +93,27 @@ impl Node {
 
     /// Whether this node can take what it kept: all who serve have told what they know, and the others were met. So nodes that
     /// start together serve with what all of them kept.
-    fn may_take_kept(&self, now: Tick) -> bool {
-        let Some(Loading { patience, kept: Some(kept), .. }) = &self.loading else { return false };
+    fn may_replay_journal(&self, now: Tick) -> bool {
+        let Some(Loading { patience, journal: Some(journal), .. }) = &self.loading else { return false };
         let is_met = |member: &Member| match member.peer.phase {
             Phase::Serving => member.has_all.is_some() || now >= *patience && self.members.can_do_without(member),
             Phase::Loading | Phase::Leaving => member.heard.is_some() || now >= *patience && member.is_away(),
         };
-        kept.decided || self.members.all.iter().all(is_met)
+        journal.decided || self.members.all.iter().all(is_met)
     }
 
     /// Takes some of what this node kept. If other nodes serve, its clients could go there. Those that did not within their
     /// lease are gone.
-    fn take_kept(&mut self, now: Now) {
-        let Some(kept) = self.loading.as_mut().and_then(|loading| loading.kept.as_mut()) else { return };
-        kept.decided = true;
-        let left = kept.states.len().saturating_sub(limits::KEPT_PER_READ);
-        let (at, mut some) = (kept.at, kept.states.split_off(left));
+    fn replay_journal(&mut self, now: Now) {
+        let Some(journal) = self.loading.as_mut().and_then(|loading| loading.journal.as_mut()) else { return };
+        journal.decided = true;
+        let left = journal.states.len().saturating_sub(limits::JOURNAL_BATCH);
+        let (at, mut some) = (journal.at, journal.states.split_off(left));
         if self.members.all.iter().any(|member| member.peer.phase == Phase::Serving) {
             let away = self.clock.lock().now(now).saturating_sub(at);
             some.retain_mut(|state| {
                 let lease = lease(&state.attributes);
-                let left = (lease + limits::KEPT_SLACK_MILLIS).saturating_sub(away).min(lease);
+                let left = (lease + limits::JOURNAL_SLACK_MILLIS).saturating_sub(away).min(lease);
                 state.lease = Some(left);
                 left > 0
             });
@@ -128,7 +128,7 @@ impl Node {
         self.revive(now, &some);
         if left == 0 {
             self.members.all.iter_mut().for_each(|member| member.progress.next_digest = now.tick);
-            self.loading.iter_mut().for_each(|loading| loading.kept = None);
+            self.loading.iter_mut().for_each(|loading| loading.journal = None);
         }
     }
 
@@ -136,7 +136,7 @@ impl Node {
     /// nobody knows more of those that cannot be reached.
     pub(super) fn loading_due(&self) -> Option<Tick> {
         let loading = self.loading.as_ref()?;
-        if loading.kept.as_ref().is_some_and(|kept| kept.decided) {
+        if loading.journal.as_ref().is_some_and(|journal| journal.decided) {
             return Some(Tick(0));
         }
         let until = loading.until?;

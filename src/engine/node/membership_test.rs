@@ -91,7 +91,7 @@ fn a_member_that_was_removed_is_not_heard() {
         regard: Regard::Up,
         lacks: Vec::new(),
         known: None,
-        verdicts: None,
+        status_digest: None,
     };
     for message in [Message::Sync { number: 9, states: vec![state] }, Message::Heartbeat(heartbeat)] {
         nodes.handle(0, Input::Peer { address: address(1), from, message });
@@ -299,7 +299,7 @@ fn a_lease_that_begins_when_a_node_wakes_is_no_longer_for_its_sleep() {
                 regard,
                 lacks: Vec::new(),
                 known: None,
-                verdicts: None,
+                status_digest: None,
             };
             nodes.handle(0, Input::Peer { address: address(1), from, message: Message::Heartbeat(heartbeat) });
         } else {

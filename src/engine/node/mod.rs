@@ -70,11 +70,11 @@ pub use reader::{Namespaces, Reader, Snapshot};
 
 use crate::{
     engine::{
-        configs::DocumentLimits,
+        configs::ConfigLimits,
         distro::{Distro, DistroCounts},
-        health::{Beats, CheckCounts, Checks, HealthCounts, Spread},
+        health::{Beats, HealthCounts, ProbeCounts, ProbeScheduler, Spread},
         membership::{MemberSettings, Members},
-        node::{loading::Loading, pause::Pause, self_preservation::Brake},
+        node::{loading::Loading, pause::Pause, self_preservation::SelfPreservation},
         push::{NameWatches, PushCounts, PushEngine, PushSettings},
         registry::{Change, ClientNo, Registry, RegistryLimits, RegistrySize, ServiceNo, TraceEntry},
         task::DelayedTasks,
@@ -95,12 +95,12 @@ pub struct NodeSettings {
     pub push: PushSettings,
     /// Times for members.
     pub member: MemberSettings,
-    /// Limits of documents.
-    pub documents: DocumentLimits,
+    /// Limits of configs.
+    pub configs: ConfigLimits,
     /// The longest time that a starting node waits for the data of the others.
     pub loading_limit: Millis,
     /// The share of a service, in percent, that may expire within a short time. None for no limit.
-    pub removal_brake: Option<u8>,
+    pub self_preservation: Option<u8>,
     /// Whether the node notes what happens, for [`Node::take_trace`].
     pub trace: bool,
 }
@@ -116,9 +116,9 @@ impl NodeSettings {
         },
         push: PushSettings::DEFAULT,
         member: MemberSettings::DEFAULT,
-        documents: DocumentLimits { one: 100 << 10, all: 256 << 20 },
+        configs: ConfigLimits { one: 100 << 10, all: 256 << 20 },
         loading_limit: 30_000,
-        removal_brake: None,
+        self_preservation: None,
         trace: false,
     };
 }
@@ -141,10 +141,10 @@ pub struct Membership {
 pub struct Stats {
     /// How much the registry has.
     pub size: RegistrySize,
-    /// How many documents there are.
-    pub documents: usize,
-    /// About the memory of all documents.
-    pub document_bytes: usize,
+    /// How many configs there are.
+    pub configs: usize,
+    /// About the memory of all configs.
+    pub config_bytes: usize,
     /// Counts of pushes.
     pub pushes: PushCounts,
     /// Services and subscribers that wait for a push.
@@ -152,12 +152,12 @@ pub struct Stats {
     /// Counts of heartbeats.
     pub health: HealthCounts,
     /// Counts of active health checks.
-    pub checks: CheckCounts,
+    pub probes: ProbeCounts,
     /// Counts of the replication.
     pub distro: DistroCounts,
     /// Publications that other nodes own.
     pub copies: usize,
-    /// How often the brake delayed a removal.
+    /// How often self-preservation delayed a removal.
     pub held_back: u64,
     /// Changes of the registry, by [`Change::kind`].
     pub changes: [u64; Change::KINDS.len()],
@@ -175,7 +175,7 @@ pub struct Node {
     beats: Beats,
     /// What was deregistered a moment ago: hashes of service and client.
     just_left: DelayedTasks<u64, ()>,
-    checks: Checks,
+    probes: ProbeScheduler,
     /// What other nodes are to know of the results of checks.
     spread: Spread,
     /// Subscriptions that last only while they are polled, each with the time of its last poll.
@@ -184,14 +184,14 @@ pub struct Node {
     reader: Arc<Reader>,
     members: Members,
     distro: Distro,
-    brake: Brake,
+    preservation: SelfPreservation,
     /// None once this node serves.
     loading: Option<Loading>,
     loading_limit: Millis,
     pause: Pause,
-    document_limits: DocumentLimits,
-    /// How many documents there are, and their bytes.
-    document_size: (usize, usize),
+    config_limits: ConfigLimits,
+    /// How many configs there are, and their bytes.
+    config_size: (usize, usize),
     /// Whether the node leaves, and `Output::Left` is still to come.
     leaving: bool,
     /// For the next poll.
@@ -220,11 +220,11 @@ impl Node {
         let loading = (joins || !peers.is_empty()).then(|| Loading::new(until, now.tick));
         Self {
             loading_limit: settings.loading_limit,
-            document_limits: settings.documents,
-            document_size: (0, 0),
+            config_limits: settings.configs,
+            config_size: (0, 0),
             members: Members::new(settings.member, this, address, &peers, joins),
             distro: Distro::new(this),
-            brake: Brake::new(settings.removal_brake),
+            preservation: SelfPreservation::new(settings.self_preservation),
             loading,
             pause: Pause::default(),
             leaving: false,
@@ -235,7 +235,7 @@ impl Node {
             names: NameWatches::new(settings.push),
             just_left: DelayedTasks::default(),
             beats: Beats::default(),
-            checks: Checks::default(),
+            probes: ProbeScheduler::default(),
             spread: Spread::default(),
             polling: DelayedTasks::default(),
             clock,
@@ -256,8 +256,8 @@ impl Node {
                 return self.unsubscribe(now, &client, &service, &clusters);
             }
             Input::Poll(poll) => return self.polled(now, poll),
-            Input::Listen { client, documents } => self.listen(now, &client, &documents)?,
-            Input::Ignore { client, documents } => self.ignore(now, &client, &documents),
+            Input::Listen { client, configs } => self.listen(now, &client, &configs)?,
+            Input::Ignore { client, configs } => self.ignore(now, &client, &configs),
             Input::Judge(proposal) => return self.judge(now, proposal),
             Input::Forgettable { after } => {
                 let (keys, last) = self.registry.forgettable(now.tick, after);
@@ -278,18 +278,18 @@ impl Node {
             }
             Input::Acked { client, push, success } => return Ok(self.acked(now, &client, push, success)),
             Input::Unaware { service, before, after } => return Ok(self.unaware(&service, before, after)),
-            Input::AckedByDatagram { from, push } => return Ok(self.acked_by_datagram(now.tick, from, push)),
+            Input::AckedByUdp { from, push } => return Ok(self.acked_by_udp(now.tick, from, push)),
             Input::State(id) => return Ok(Reply::State(self.distro.state(now.tick, &id, &self.registry))),
-            Input::Keep { all } => return Ok(Reply::ToKeep(self.changes_to_keep(now, all))),
+            Input::ReadJournal { all } => return Ok(Reply::JournalBatch(self.journal_batch(now, all))),
             Input::Connect(client, attributes) => {
                 self.change(now, Cause::Client, |registry| registry.connect(&client, attributes));
             }
             Input::Disconnect(client, reason) => self.disconnect(now, &client, reason),
             Input::ProbeAnswered { client, sent } => self.probe_answered(&client, sent),
             Input::Switch(switch) => self.switch(|all| all.set(switch)),
-            Input::Agreed(changes) => self.agreed(now, changes),
+            Input::Committed(changes) => self.committed(now, changes),
             Input::Recovering(recovering) => self.reader.set_recovering(recovering),
-            Input::Checked { check, result } => self.checked(now, check, result),
+            Input::Probed { probe, result } => self.probed(now, probe, result),
             Input::CeilingStored(ceiling) => self.clock.lock().raise_ceiling(ceiling),
             Input::Linked { address, peer } => self.linked(now, &address, peer),
             Input::Unlinked { address, vacant } => self.unlinked(now, &address, vacant),
@@ -316,8 +316,8 @@ impl Node {
         }
         self.poll_cluster(now, out);
         self.push_names(now, out);
-        if self.checks.next_due().is_some_and(|due| due <= now.tick) {
-            self.poll_checks(now, out);
+        if self.probes.next_due().is_some_and(|due| due <= now.tick) {
+            self.poll_probes(now, out);
         }
         self.push.poll(now, &self.registry, &self.clock, out);
         self.trace_informed(now);
@@ -326,8 +326,8 @@ impl Node {
     /// When [`Node::poll`] has something to do. None if it waits for inputs only.
     pub fn next_deadline(&self) -> Option<Tick> {
         let own = [self.registry.next_due(), self.beats.next_due(), self.polling.next_due(), self.push.next_due()];
-        let checks = [self.checks.next_due(), self.spread.next_due()];
-        own.into_iter().chain(checks).chain([self.names.next_due(), self.cluster_due()]).flatten().min()
+        let probes = [self.probes.next_due(), self.spread.next_due()];
+        own.into_iter().chain(probes).chain([self.names.next_due(), self.cluster_due()]).flatten().min()
     }
 
     /// The hybrid time, in milliseconds. The runtime stores a ceiling above it.
@@ -368,30 +368,30 @@ impl Node {
     pub fn stats(&self) -> Stats {
         Stats {
             size: self.registry.size(),
-            documents: self.document_size.0,
-            document_bytes: self.document_size.1,
+            configs: self.config_size.0,
+            config_bytes: self.config_size.1,
             pushes: self.push.counts(),
             pending_pushes: self.push.pending(),
             health: self.beats.counts(),
-            checks: self.checks.counts(),
+            probes: self.probes.counts(),
             distro: self.distro.counts(&self.members),
             copies: self.distro.copies(),
-            held_back: self.brake.held,
+            held_back: self.preservation.held,
             changes: self.changes,
             longest_hold: 0,
         }
     }
 
     /// Panics when the node contradicts itself.
-    pub fn check(&self) {
-        self.registry.check();
-        self.push.check(&self.registry);
-        self.names.check();
-        self.beats.check(&self.registry);
-        self.checks.check(&self.registry);
-        self.check_polling();
-        self.distro.check(&self.registry);
-        self.members.check();
+    pub fn assert_invariants(&self) {
+        self.registry.assert_invariants();
+        self.push.assert_invariants(&self.registry);
+        self.names.assert_invariants();
+        self.beats.assert_invariants(&self.registry);
+        self.probes.assert_invariants(&self.registry);
+        self.assert_polling_invariants();
+        self.distro.assert_invariants(&self.registry);
+        self.members.assert_invariants();
     }
 
     /// Changes the registry, and has all other parts of the node follow.
@@ -415,9 +415,9 @@ impl Node {
             match change {
                 Change::ClientChanged { service, client } => {
                     let time = clock.lock().now(now);
-                    self.checks.follow(now.tick, time, (service, client), &self.registry);
+                    self.probes.follow(now.tick, time, (service, client), &self.registry);
                 }
-                Change::ClientDeregistered { service, client } => self.checks.forget((service, client)),
+                Change::ClientDeregistered { service, client } => self.probes.forget((service, client)),
                 _ => {}
             }
             match change {
@@ -427,7 +427,7 @@ impl Node {
                 Change::ServiceAppeared(service) | Change::ServiceDisappeared(service) => {
                     self.names.changed(&self.registry.service(service).key);
                 }
-                Change::ServiceRemoved(service) => self.brake.forget(service),
+                Change::ServiceRemoved(service) => self.preservation.forget(service),
                 Change::ClientUnsubscribed { service, client } => drop(self.polling.remove((service, client))),
                 Change::ClientDeregistered { service, client } => {
                     self.beats.forget(service, client);

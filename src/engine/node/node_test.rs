@@ -27,7 +27,7 @@ struct Scene {
     node: Node,
     tick: Tick,
     wall: Millis,
-    agreed: Alone,
+    machine: Alone,
 }
 
 impl Scene {
@@ -41,7 +41,7 @@ impl Scene {
             node: Node::new(settings, Membership::alone(NodeId(1), "n1:8848"), Now { tick: Tick(0), wall }, stored),
             tick: Tick(0),
             wall,
-            agreed: Alone::default(),
+            machine: Alone::default(),
         };
         scene.handle(Input::CeilingStored(wall.max(stored) + 10_000));
         scene
@@ -52,13 +52,13 @@ impl Scene {
     }
 
     fn propose(&mut self, proposal: Proposal) {
-        let (_, changes) = self.agreed.propose(proposal);
-        self.handle(Input::Agreed(changes));
+        let (_, changes) = self.machine.propose(proposal);
+        self.handle(Input::Committed(changes));
     }
 
     fn handle(&mut self, input: Input) -> Reply {
         let reply = self.node.handle(self.now(), input).expect("not refused");
-        self.node.check();
+        self.node.assert_invariants();
         reply
     }
 
@@ -98,7 +98,7 @@ impl Scene {
     fn poll(&mut self) -> Vec<Push> {
         let mut outputs = Vec::new();
         self.node.poll(self.now(), &mut outputs);
-        self.node.check();
+        self.node.assert_invariants();
         let push = |output| if let Output::Push(push) = output { Some(push) } else { None };
         outputs.into_iter().filter_map(push).collect()
     }
@@ -396,7 +396,7 @@ fn storm(settings: NodeSettings, spread: Millis, subscribers: u64) -> Cost {
         scene.tick = scene.tick + 1;
         scene.wall += 1;
     }
-    scene.node.check();
+    scene.node.assert_invariants();
     cost
 }
 

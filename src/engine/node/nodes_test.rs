@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::*;
 use crate::{
     engine::membership::Cluster,
-    model::{Attributes, CheckResult, Instance, NodeId, PublicationState, Published, ServiceKey},
+    model::{Attributes, Instance, NodeId, ProbeResult, PublicationState, Published, ServiceKey},
     ops::explain::{Story, Witness},
     wire::peer::{Heartbeat, Message},
 };
@@ -40,9 +40,9 @@ pub(super) struct Nodes {
     /// A node of a release that knows of nobody who is lacked.
     pub(super) old: Option<usize>,
     /// The health checks that nodes gave out: when, which node, and the port.
-    pub(super) checks: Vec<(Tick, usize, u16)>,
+    pub(super) probes: Vec<(Tick, usize, u16)>,
     /// What checks of these ports find. All others work.
-    pub(super) broken: BTreeMap<u16, CheckResult>,
+    pub(super) broken: BTreeMap<u16, ProbeResult>,
     /// Whether nodes are not looked at after each step, for very many clients.
     pub(super) unchecked: bool,
 }
@@ -78,7 +78,7 @@ impl Nodes {
             lost: |_| false,
             cuts: BTreeSet::new(),
             old: None,
-            checks: Vec::new(),
+            probes: Vec::new(),
             broken: BTreeMap::new(),
             unchecked: false,
         };
@@ -175,7 +175,7 @@ impl Nodes {
         let node = self.nodes[index].as_mut().expect("runs");
         let reply = node.handle(now, input).expect("not refused");
         if !self.unchecked {
-            node.check();
+            node.assert_invariants();
         }
         reply
     }
@@ -220,13 +220,13 @@ impl Nodes {
         let (mut out, from) = (Vec::new(), node.cluster().this);
         node.poll(now, &mut out);
         if !self.unchecked {
-            node.check();
+            node.assert_invariants();
         }
         for output in out {
-            if let Output::Check(check) = &output {
-                self.checks.push((now.tick, index, check.probe.port));
-                let result = self.broken.get(&check.probe.port).cloned().unwrap_or(CheckResult::Passed);
-                self.handle(index, Input::Checked { check: check.id, result });
+            if let Output::Probe(probe) = &output {
+                self.probes.push((now.tick, index, probe.probe.port));
+                let result = self.broken.get(&probe.probe.port).cloned().unwrap_or(ProbeResult::Passed);
+                self.handle(index, Input::Probed { probe: probe.id, result });
             }
             let Output::Peer { to, message } = output else { continue };
             let to = self.index_of(to);
@@ -270,7 +270,7 @@ impl Nodes {
     /// A file of entries with what the node with this index says.
     fn write(&mut self, index: usize, mut all: bool, mut file: Entries) -> Entries {
         loop {
-            let Reply::ToKeep(some) = self.handle(index, Input::Keep { all }) else { panic!("entries") };
+            let Reply::JournalBatch(some) = self.handle(index, Input::ReadJournal { all }) else { panic!("entries") };
             for (number, state) in some.entries {
                 file.remove(&number);
                 file.extend(state.map(|state| (number, state)));
@@ -329,7 +329,7 @@ impl Nodes {
 fn aged(message: Message) -> Message {
     match message {
         Message::Heartbeat(heartbeat) => {
-            Message::Heartbeat(Heartbeat { lacks: Vec::new(), known: None, verdicts: None, ..heartbeat })
+            Message::Heartbeat(Heartbeat { lacks: Vec::new(), known: None, status_digest: None, ..heartbeat })
         }
         other => other,
     }

@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use crate::{
     engine::{
-        distro::ToKeep,
-        health::Check,
+        distro::JournalBatch,
+        health::ScheduledProbe,
         membership::Peer,
         node::Snapshot,
-        push::{DocumentPush, LargeList, NamePush, Push},
+        push::{ConfigPush, LargeList, NamePush, Push},
         registry::{ClientNo, ServiceNo, Subscription},
     },
-    model::{AgreedKey, DocumentKey, InstanceVerdict, Millis, NodeId, Proposal, PublicationState, ServiceKey, Tick},
+    model::{CommittedKey, ConfigKey, InstanceHealth, Millis, NodeId, Proposal, PublicationState, ServiceKey, Tick},
     wire::peer::Message,
 };
 
@@ -31,11 +31,11 @@ pub enum Reply {
     /// The state of a publication. None if nothing is known of it.
     State(Option<Arc<PublicationState>>),
     /// Changes of the publications on disk.
-    ToKeep(ToKeep),
+    JournalBatch(JournalBatch),
     /// The proposal to make. None if it would change nothing.
     Judged(Option<Box<Proposal>>),
     /// Settings that are not used any more, and the service to go on after. None at the end.
-    Forgettable(Vec<AgreedKey>, Option<ServiceNo>),
+    Forgettable(Vec<CommittedKey>, Option<ServiceNo>),
     /// Subscribers that have not acknowledged a change, each with the time since when a push is on its way to it. The last value
     /// is where to go on. None at the end.
     Unaware(Vec<(Arc<Subscription>, Option<Tick>)>, Option<ClientNo>),
@@ -57,7 +57,7 @@ pub struct MemberDetail {
     /// How many publications it lacks the newest state of.
     pub behind: usize,
     /// When it last found that it has all that this node owns.
-    pub agreed: Option<Millis>,
+    pub verified: Option<Millis>,
     /// When this node last found that it has all that the member owns.
     pub has_all: Option<Millis>,
 }
@@ -77,20 +77,20 @@ pub enum Beat {
 pub enum Output {
     /// Send this list to a subscriber.
     Push(Push),
-    /// Tell a listener that a document changed.
-    DocumentPush(DocumentPush),
+    /// Tell a listener that a config changed.
+    ConfigPush(ConfigPush),
     /// Tell a client which services exist.
     NamePush(NamePush),
     /// Readers may see a service differently. Only while somebody watches services.
     ServiceChanged(Arc<ServiceKey>),
-    /// A document was changed or removed. Requests over HTTP may wait for that.
-    DocumentChanged(DocumentKey),
+    /// A config was changed or removed. Requests over HTTP may wait for that.
+    ConfigChanged(ConfigKey),
     /// Tell the operator that this list is too long for some subscribers, or soon will be.
     LargeList(LargeList),
-    /// Check an instance, and bring the result with [`Input::Checked`](crate::engine::node::Input::Checked).
-    Check(Box<Check>),
+    /// Check an instance, and bring the result with [`Input::Probed`](crate::engine::node::Input::Probed).
+    Probe(Box<ScheduledProbe>),
     /// Checks of this node changed the health of an instance.
-    HealthChanged(Box<InstanceVerdict>),
+    HealthChanged(Box<InstanceHealth>),
     /// Send this message to a member.
     #[expect(missing_docs, reason = "described above")]
     Peer { to: NodeId, message: Message },
@@ -111,9 +111,9 @@ impl From<Push> for Output {
     }
 }
 
-impl From<DocumentPush> for Output {
-    fn from(push: DocumentPush) -> Self {
-        Self::DocumentPush(push)
+impl From<ConfigPush> for Output {
+    fn from(push: ConfigPush) -> Self {
+        Self::ConfigPush(push)
     }
 }
 

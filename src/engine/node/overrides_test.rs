@@ -24,7 +24,7 @@ fn set(nodes: &mut Nodes, group: &mut Alone, enabled: Amended<bool>) {
     let Reply::Judged(Some(proposal)) = nodes.handle(0, Input::Judge(proposal.into())) else { panic!("a change") };
     let (_, changes) = group.propose(*proposal);
     for index in 0..3 {
-        nodes.handle(index, Input::Agreed(changes.clone()));
+        nodes.handle(index, Input::Committed(changes.clone()));
     }
 }
 

@@ -1,4 +1,4 @@
-//! Subscribers that are reached by datagrams (Nacos `EphemeralIpPortClientManager` with `PushClient`). They subscribe by
+//! Subscribers that are reached over UDP (Nacos `EphemeralIpPortClientManager` with `PushClient`). They subscribe by
 //! polling a service, and their subscription ends `limits::POLLED_MILLIS` after the last poll.
 
 use std::net::{IpAddr, SocketAddr};
@@ -14,7 +14,7 @@ use crate::{
     model::{Attributes, Cause, ClientId, ClusterFilter, Now, ServiceKey, Tick, limits},
 };
 
-/// A client that is reached by datagrams polls a service.
+/// A client that is reached over UDP polls a service.
 #[derive(Clone, Debug)]
 pub struct Poll {
     /// Where datagrams reach it.
@@ -52,10 +52,10 @@ impl Node {
         Ok(self.answer(now, service, client, selection))
     }
 
-    /// Takes an acknowledgement by datagram, which names nothing but the push.
-    pub(super) fn acked_by_datagram(&mut self, now: Tick, from: IpAddr, push: PushNo) -> Reply {
-        let client = self.push.datagram(push).filter(|client| {
-            let address = self.registry.client(*client).id.datagram_address();
+    /// Takes an acknowledgement over UDP, which names nothing but the push.
+    pub(super) fn acked_by_udp(&mut self, now: Tick, from: IpAddr, push: PushNo) -> Reply {
+        let client = self.push.udp_subscriber(push).filter(|client| {
+            let address = self.registry.client(*client).id.udp_address();
             // The port may differ behind an address translator.
             address.is_some_and(|address| address.ip() == from)
         });
@@ -85,13 +85,13 @@ impl Node {
     }
 
     /// Panics when a subscription is kept that is not there, or would end too late.
-    pub(super) fn check_polling(&self) {
+    pub(super) fn assert_polling_invariants(&self) {
         for ((service, client), due) in self.polling.all() {
             assert!(self.registry.subscriber(service, client).is_some(), "what is polled is subscribed to");
             assert!(self.registry.client(client).id.is_address(), "a connection keeps its subscriptions by itself");
             let last = self.polling.get((service, client)).expect("what is due has a last poll");
             assert!(due <= *last + limits::POLLED_MILLIS, "looked at before it ends");
         }
-        self.polling.check();
+        self.polling.assert_invariants();
     }
 }

@@ -37,7 +37,7 @@ impl Scene {
 
     fn handle(&mut self, input: Input) -> Reply {
         let reply = self.node.handle(self.now, input).expect("not refused");
-        self.node.check();
+        self.node.assert_invariants();
         reply
     }
 
@@ -54,7 +54,7 @@ impl Scene {
     }
 
     fn acknowledge(&mut self, from: impl Into<IpAddr>, push: &Push) -> bool {
-        let reply = self.handle(Input::AckedByDatagram { from: from.into(), push: push.number });
+        let reply = self.handle(Input::AckedByUdp { from: from.into(), push: push.number });
         matches!(reply, Reply::Acked(Some(_)))
     }
 
@@ -65,11 +65,11 @@ impl Scene {
             self.jump(due.max(self.now.tick));
             let mut outputs = Vec::new();
             self.node.poll(self.now, &mut outputs);
-            self.node.check();
+            self.node.assert_invariants();
             for output in outputs {
                 let Output::Push(push) = output else { panic!("small lists") };
                 if self.answering {
-                    let address = push.client.datagram_address().expect("reached by datagrams");
+                    let address = push.client.udp_address().expect("reached over UDP");
                     assert!(self.acknowledge(address.ip(), &push), "is waited for");
                 }
                 left.push((self.now.tick.0, push));
@@ -203,7 +203,7 @@ fn polls_leave_an_unanswered_push_its_resend_and_no_more() {
         scene.polls(A, "s", "");
         left.extend(scene.until(poll * 10_000 + 9_999));
     }
-    assert_eq!(times(&left), [WINDOW, WINDOW + limits::DATAGRAM_ACK_MILLIS]);
+    assert_eq!(times(&left), [WINDOW, WINDOW + limits::UDP_ACK_MILLIS]);
     left.extend(scene.until(200_000));
     assert_eq!((left.len(), scene.size()), (2, (0, 0)));
 }
@@ -224,7 +224,7 @@ fn an_ack_counts_only_from_where_the_push_went() {
     assert!(!scene.acknowledge([192, 0, 2, 1], &to_a), "of nobody");
     assert!(scene.acknowledge(A.0, &to_a));
     assert!(!scene.acknowledge(A.0, &to_a), "once");
-    assert_eq!(times(&scene.until(29_000)), [WINDOW + limits::DATAGRAM_ACK_MILLIS], "to the other one");
+    assert_eq!(times(&scene.until(29_000)), [WINDOW + limits::UDP_ACK_MILLIS], "to the other one");
     assert!(!scene.acknowledge(B.0, &to_b), "the resend has a number of its own");
 }
 

@@ -1,26 +1,26 @@
-//! Active health checks: gives out those that are due, takes the results, and follows what other nodes found out.
+//! Health probes: gives out those that are due, takes the results, and follows what other nodes found out.
 
 use crate::{
     engine::{
-        health::{CheckId, Flip},
+        health::{Flip, ProbeId},
         node::{Node, Output},
         registry::address,
     },
-    model::{Cause, CheckResult, InstanceVerdict, NodeId, Now, PublicationId, Verdict},
+    model::{Cause, HealthStatus, InstanceHealth, NodeId, Now, ProbeResult, PublicationId},
 };
 
 impl Node {
-    /// Gives out the checks that are due.
-    pub(super) fn poll_checks(&mut self, now: Now, out: &mut Vec<Output>) {
+    /// Gives out the probes that are due.
+    pub(super) fn poll_probes(&mut self, now: Now, out: &mut Vec<Output>) {
         let time = self.clock.lock().now(now);
-        let checks = self.checks.poll(now.tick, time, &self.registry, self.members.cluster());
-        out.extend(checks.into_iter().map(|check| Output::Check(Box::new(check))));
+        let probes = self.probes.poll(now.tick, time, &self.registry, self.members.cluster());
+        out.extend(probes.into_iter().map(|probe| Output::Probe(Box::new(probe))));
     }
 
-    /// Takes the result of a check.
-    pub(super) fn checked(&mut self, now: Now, check: CheckId, result: CheckResult) {
+    /// Takes the result of a probe.
+    pub(super) fn probed(&mut self, now: Now, probe: ProbeId, result: ProbeResult) {
         let cluster = self.members.cluster().clone();
-        let flip = self.checks.judge(now.tick, check, result, &self.registry, &cluster.address);
+        let flip = self.probes.judge(now.tick, probe, result, &self.registry, &cluster.address);
         if let Some(flip) = flip {
             self.flip(now, flip, cluster.this.node);
         }
@@ -32,24 +32,24 @@ impl Node {
         let Some(publisher) = self.registry.publisher(service, client) else { return };
         let instance = &publisher.instances()[index];
         let key = self.registry.service(service).key.clone();
-        let before = self.registry.service(service).view().verdict(client, instance).map(|verdict| verdict.since);
+        let before = self.registry.service(service).view().status(client, instance).map(|status| status.since);
         let since = self.clock.lock().give(now, before.unwrap_or_default());
         let publication = PublicationId { client: publisher.client.id.clone(), service: key };
-        let verdict = Verdict { healthy, reason, since, by };
-        let told = InstanceVerdict { publication, address: address(instance), verdict };
+        let status = HealthStatus { healthy, reason, since, by };
+        let told = InstanceHealth { publication, address: address(instance), status };
         self.change(now, Cause::Told(by, None), |registry| {
-            registry.judge_health((service, client, told.address.clone()), &told.verdict);
+            registry.judge_health((service, client, told.address.clone()), &told.status);
         });
         self.spread.tell(told.clone());
         self.outputs.push(Output::HealthChanged(Box::new(told)));
     }
 
     /// Takes what another node found out. What is not known here yet, is told again later.
-    pub(super) fn judged(&mut self, now: Now, from: NodeId, told: &[InstanceVerdict]) {
+    pub(super) fn judged(&mut self, now: Now, from: NodeId, told: &[InstanceHealth]) {
         self.change(now, Cause::Told(from, None), |registry| {
-            for InstanceVerdict { publication, address, verdict } in told {
+            for InstanceHealth { publication, address, status } in told {
                 if let Some((service, client)) = registry.numbers(&publication.service, &publication.client) {
-                    registry.judge_health((service, client, address.clone()), verdict);
+                    registry.judge_health((service, client, address.clone()), status);
                 }
             }
         });

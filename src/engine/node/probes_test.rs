@@ -1,4 +1,4 @@
-//! Active health checks in a cluster: who checks what and when, and that all nodes come to show the same health.
+//! Health probes in a cluster: who probes what and when, and that all nodes come to show the same health.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,42 +7,49 @@ use super::{
     *,
 };
 use crate::{
-    engine::health::CheckCounts,
+    engine::health::ProbeCounts,
     model::{
-        Agreed, AgreedChange, CheckPace, CheckResult, ClusterMetadata, HealthChecker, Instance, Published, Switch,
-        Verdict,
+        ClusterMetadata, CommittedChange, CommittedValue, HealthChecker, HealthStatus, Instance, ProbePace,
+        ProbeResult, Published, Switch,
     },
     wire::peer::Message,
 };
 
 const INTERVAL: Millis = 5_000;
-/// After this time, each new instance was checked once.
+/// After this time, each new instance was probed once.
 const FIRST: Millis = 2_000 + INTERVAL + 10;
 
-fn refused() -> CheckResult {
-    CheckResult::Failed { certain: true, reason: "connect: refused".into() }
+fn refused() -> ProbeResult {
+    ProbeResult::Failed { certain: true, reason: "connect: refused".into() }
 }
 
-fn silent() -> CheckResult {
-    CheckResult::Failed { certain: false, reason: "connect: timeout after 1s".into() }
+fn silent() -> ProbeResult {
+    ProbeResult::Failed { certain: false, reason: "connect: timeout after 1s".into() }
 }
 
 impl Nodes {
     /// All nodes agree on a change.
-    fn agree(&mut self, change: &AgreedChange) {
+    fn agree(&mut self, change: &CommittedChange) {
         let running: Vec<usize> = (0..self.nodes.len()).filter(|index| self.nodes[*index].is_some()).collect();
-        running.into_iter().for_each(|index| drop(self.handle(index, Input::Agreed(vec![change.clone()]))));
+        running.into_iter().for_each(|index| drop(self.handle(index, Input::Committed(vec![change.clone()]))));
     }
 
     fn register_persistent(&mut self, ports: std::ops::Range<u16>) {
         for port in ports {
             let Published::One(instance) = one(port) else { panic!("one") };
-            self.agree(&AgreedChange::Put(Agreed::Instance { service: key("db"), instance: Box::new(instance) }));
+            self.agree(&CommittedChange::Put(CommittedValue::Instance {
+                service: key("db"),
+                instance: Box::new(instance),
+            }));
         }
     }
 
     fn set_check(&mut self, metadata: ClusterMetadata) {
-        self.agree(&AgreedChange::Put(Agreed::Cluster { service: key("db"), cluster: "DEFAULT".into(), metadata }));
+        self.agree(&CommittedChange::Put(CommittedValue::Cluster {
+            service: key("db"),
+            cluster: "DEFAULT".into(),
+            metadata,
+        }));
     }
 
     /// The unhealthy ports, as a node shows them.
@@ -52,21 +59,21 @@ impl Nodes {
         view.visible().filter(|(_, instance)| !instance.healthy).map(|(_, instance)| instance.port).collect()
     }
 
-    fn verdict(&self, index: usize, port: u16) -> Verdict {
+    fn status(&self, index: usize, port: u16) -> HealthStatus {
         let node = self.nodes[index].as_ref().expect("runs");
         let (_, view) = node.reader().service(&key("db")).expect("complete").expect("there");
-        view.visible_verdicts()[&("10.0.0.1", port, "DEFAULT")].clone()
+        view.visible_statuses()[&("10.0.0.1", port, "DEFAULT")].clone()
     }
 
-    fn check_counts(&self, index: usize) -> CheckCounts {
-        self.stats(index).checks
+    fn probe_counts(&self, index: usize) -> ProbeCounts {
+        self.stats(index).probes
     }
 
-    /// The pauses between two checks of the same port, whoever made them.
+    /// The pauses between two probes of the same port, whoever made them.
     fn pauses(&self) -> Vec<Millis> {
         let mut last = BTreeMap::new();
         let pause = |(at, _, port): &(Tick, usize, u16)| Some(at.since(last.insert(*port, *at)?));
-        self.checks.iter().filter_map(pause).collect()
+        self.probes.iter().filter_map(pause).collect()
     }
 }
 
@@ -77,19 +84,19 @@ fn a_refused_connection_counts_at_once_and_silence_after_three_times() {
     nodes.broken = [(1, refused()), (2, silent())].into();
     nodes.pass(FIRST);
     assert_eq!(nodes.unhealthy(0, "db"), [1]);
-    assert_eq!(nodes.verdict(0, 1).reason, "connect: refused, 1 of 1 from node n0:8848");
+    assert_eq!(nodes.status(0, 1).reason, "connect: refused, 1 of 1 from node n0:8848");
     nodes.pass(INTERVAL);
     assert_eq!(nodes.unhealthy(0, "db"), [1]);
     nodes.pass(INTERVAL);
     assert_eq!(nodes.unhealthy(0, "db"), [1, 2]);
-    assert_eq!(nodes.verdict(0, 2).reason, "connect: timeout after 1s, 3 of 3 from node n0:8848");
+    assert_eq!(nodes.status(0, 2).reason, "connect: timeout after 1s, 3 of 3 from node n0:8848");
     nodes.broken.clear();
     nodes.pass(2 * INTERVAL);
     assert_eq!(nodes.unhealthy(0, "db"), [1, 2]);
     nodes.pass(FIRST);
     assert_eq!(nodes.unhealthy(0, "db"), [0; 0]);
-    assert_eq!(nodes.verdict(0, 1).reason, "works, 3 of 3 from node n0:8848");
-    let counts = nodes.check_counts(0);
+    assert_eq!(nodes.status(0, 1).reason, "works, 3 of 3 from node n0:8848");
+    let counts = nodes.probe_counts(0);
     assert_eq!((counts.unhealthy, counts.recovered, counts.lost, counts.instances), (2, 2, 0, 3));
 }
 
@@ -97,10 +104,10 @@ fn a_refused_connection_counts_at_once_and_silence_after_three_times() {
 fn a_cluster_sets_its_own_pace() {
     let mut nodes = Nodes::start(1);
     nodes.register_persistent(1..2);
-    let pace = CheckPace { interval: Some(1_000), failures: Some(2), recoveries: Some(1), timeout: None };
+    let pace = ProbePace { interval: Some(1_000), failures: Some(2), recoveries: Some(1), timeout: None };
     nodes.set_check(ClusterMetadata { pace, ..ClusterMetadata::default() });
     nodes.pass(FIRST);
-    nodes.checks.clear();
+    nodes.probes.clear();
     nodes.broken = [(1, refused())].into();
     nodes.pass(1_010);
     assert_eq!(nodes.unhealthy(0, "db"), [0; 0]);
@@ -109,7 +116,7 @@ fn a_cluster_sets_its_own_pace() {
     nodes.broken.clear();
     nodes.pass(1_000);
     assert_eq!(nodes.unhealthy(0, "db"), [0; 0]);
-    assert_eq!(nodes.checks.len(), 3);
+    assert_eq!(nodes.probes.len(), 3);
 }
 
 #[test]
@@ -119,14 +126,14 @@ fn nothing_is_checked_while_the_checks_are_off() {
     nodes.broken = [(1, refused())].into();
     nodes.set_check(ClusterMetadata { checker: HealthChecker::None, ..ClusterMetadata::default() });
     nodes.pass(3 * INTERVAL);
-    assert_eq!(nodes.checks, []);
+    assert_eq!(nodes.probes, []);
     nodes.set_check(ClusterMetadata::default());
     let switch = |value: bool| {
-        AgreedChange::Put(Agreed::Switch(Switch { name: "healthCheckEnabled".into(), value: value.into() }))
+        CommittedChange::Put(CommittedValue::Switch(Switch { name: "healthCheckEnabled".into(), value: value.into() }))
     };
     nodes.agree(&switch(false));
     nodes.pass(3 * INTERVAL);
-    assert_eq!(nodes.checks, []);
+    assert_eq!(nodes.probes, []);
     nodes.agree(&switch(true));
     nodes.pass(FIRST);
     assert_eq!(nodes.unhealthy(0, "db"), [1]);
@@ -152,7 +159,7 @@ fn an_ephemeral_instance_needs_its_heartbeats_and_the_check_that_it_asks_for() {
     nodes.broken.clear();
     assert_eq!(nodes.unhealthy(0, "s"), [1, 2], "no heartbeats");
     nodes.pass(4 * INTERVAL);
-    assert_eq!(nodes.check_counts(0).recovered, 1);
+    assert_eq!(nodes.probe_counts(0).recovered, 1);
     assert_eq!(nodes.unhealthy(0, "s"), [1, 2], "it works again, but still has no heartbeats");
 }
 
@@ -162,19 +169,19 @@ fn the_cluster_checks_each_instance_once_per_interval_at_even_moments() {
     nodes.unchecked = true;
     nodes.register_persistent(1..1_001);
     nodes.pass(FIRST);
-    nodes.checks.clear();
+    nodes.probes.clear();
     let begin = nodes.tick;
     nodes.pass(4 * INTERVAL);
-    let ports: BTreeSet<u16> = nodes.checks.iter().map(|(_, _, port)| *port).collect();
-    assert!(ports.len() == 1_000 && nodes.checks.len().abs_diff(4_000) < 20, "{} checks", nodes.checks.len());
+    let ports: BTreeSet<u16> = nodes.probes.iter().map(|(_, _, port)| *port).collect();
+    assert!(ports.len() == 1_000 && nodes.probes.len().abs_diff(4_000) < 20, "{} checks", nodes.probes.len());
     assert!(nodes.pauses().iter().all(|pause| pause.abs_diff(INTERVAL) <= 20));
     for part in 0..20 {
         let from = begin + part * 1_000;
-        let count = nodes.checks.iter().filter(|(at, ..)| *at >= from && at.since(from) < 1_000).count();
+        let count = nodes.probes.iter().filter(|(at, ..)| *at >= from && at.since(from) < 1_000).count();
         assert!((150..250).contains(&count), "{count} checks in second {part}");
     }
     for node in 0..3 {
-        let share = nodes.checks.iter().filter(|(_, by, _)| *by == node).count();
+        let share = nodes.probes.iter().filter(|(_, by, _)| *by == node).count();
         assert!((1_100..1_600).contains(&share), "{share} of 4,000 by node {node}");
     }
 }
@@ -189,12 +196,12 @@ fn others_take_over_within_ten_seconds_and_never_check_twice() {
     nodes.pass(10_000);
     let late = nodes.tick.0 - 10_000 - INTERVAL;
     let lately =
-        |nodes: &Nodes, port: u16| nodes.checks.iter().any(|(at, by, of)| at.0 > late && *by != 1 && *of == port);
+        |nodes: &Nodes, port: u16| nodes.probes.iter().any(|(at, by, of)| at.0 > late && *by != 1 && *of == port);
     assert!((1..301).all(|port| lately(&nodes, port)), "every instance has a check by the others");
     nodes.run(1);
     nodes.register_persistent(1..301);
     nodes.pass(20_000);
-    assert!(nodes.checks.iter().rev().take(300).any(|(_, by, _)| *by == 1), "it checks again");
+    assert!(nodes.probes.iter().rev().take(300).any(|(_, by, _)| *by == 1), "it checks again");
     let pauses = nodes.pauses();
     let shortest = pauses.iter().min().expect("some");
     assert!(*shortest + 20 >= INTERVAL, "one was checked again after {shortest} ms");
@@ -205,7 +212,7 @@ fn others_take_over_within_ten_seconds_and_never_check_twice() {
 fn all_nodes_show_the_same_health_although_messages_are_lost() {
     let mut nodes = Nodes::start(3);
     nodes.register_persistent(1..31);
-    nodes.lost = |message| matches!(message, Message::Verdicts(_));
+    nodes.lost = |message| matches!(message, Message::HealthStatuses(_));
     nodes.broken = (1..21).map(|port| (port, refused())).collect();
     nodes.pass(FIRST + INTERVAL);
     let counts: Vec<usize> = (0..3).map(|index| nodes.unhealthy(index, "db").len()).collect();
@@ -214,7 +221,7 @@ fn all_nodes_show_the_same_health_although_messages_are_lost() {
     nodes.pass(INTERVAL + 3_000);
     let all: Vec<u16> = (1..21).collect();
     assert!((0..3).all(|index| nodes.unhealthy(index, "db") == all));
-    assert_eq!(nodes.verdict(0, 1), nodes.verdict(2, 1));
+    assert_eq!(nodes.status(0, 1), nodes.status(2, 1));
     let said = nodes.said;
     nodes.pass(10_000);
     let idle = nodes.said - said;
@@ -233,8 +240,9 @@ fn a_restarted_node_learns_the_health_before_it_serves() {
     // The node has its persistent instances before it hears others.
     for port in 1..11 {
         let Published::One(instance) = one(port) else { panic!("one") };
-        let change = AgreedChange::Put(Agreed::Instance { service: key("db"), instance: Box::new(instance) });
-        nodes.handle(2, Input::Agreed(vec![change]));
+        let change =
+            CommittedChange::Put(CommittedValue::Instance { service: key("db"), instance: Box::new(instance) });
+        nodes.handle(2, Input::Committed(vec![change]));
     }
     while nodes.cluster(2).phase == Phase::Loading {
         nodes.pass(10);
@@ -247,20 +255,20 @@ fn a_node_that_did_not_run_judges_nobody() {
     let mut nodes = Nodes::start(1);
     nodes.register_persistent(1..101);
     nodes.pass(FIRST);
-    let checks = nodes.checks.len();
+    let probes = nodes.probes.len();
     nodes.tick = nodes.tick + 60_000;
     nodes.pass(10);
-    assert!(nodes.checks.len() - checks < 10, "it does not catch up");
-    // The results of a check that began before the pause come after it.
+    assert!(nodes.probes.len() - probes < 10, "it does not catch up");
+    // The results of a probe that began before the pause come after it.
     let (mut out, now) = (Vec::new(), nodes.now());
     let node = nodes.nodes[0].as_mut().expect("runs");
     let later = Now { tick: now.tick + 500, wall: now.wall + 500 };
     node.poll(later, &mut out);
-    let begun = out.iter().find_map(|output| if let Output::Check(check) = output { Some(check.id) } else { None });
+    let begun = out.iter().find_map(|output| if let Output::Probe(probe) = output { Some(probe.id) } else { None });
     let after = Now { tick: later.tick + 30_000, wall: later.wall + 30_000 };
-    let checked = Input::Checked { check: begun.expect("a check"), result: refused() };
-    node.handle(after, checked).expect("not refused");
-    assert_eq!((node.stats().checks.lost, node.stats().checks.unhealthy), (1, 0));
+    let probed = Input::Probed { probe: begun.expect("a check"), result: refused() };
+    node.handle(after, probed).expect("not refused");
+    assert_eq!((node.stats().probes.lost, node.stats().probes.unhealthy), (1, 0));
 }
 
 #[test]
@@ -272,14 +280,14 @@ fn a_node_that_is_cut_off_leaves_the_checks_to_the_others() {
     nodes.cut(0, 1);
     nodes.cut(0, 2);
     nodes.pass(3_000);
-    nodes.checks.clear();
+    nodes.probes.clear();
     // All that the node would reach is broken for it.
     nodes.pass(20_000);
-    assert!(nodes.checks.iter().all(|(_, by, _)| *by != 0));
-    let checked: BTreeSet<u16> = nodes.checks.iter().map(|(_, _, port)| *port).collect();
-    assert_eq!(checked.len(), 100);
+    assert!(nodes.probes.iter().all(|(_, by, _)| *by != 0));
+    let probed: BTreeSet<u16> = nodes.probes.iter().map(|(_, _, port)| *port).collect();
+    assert_eq!(probed.len(), 100);
     nodes.mend();
     nodes.pass(20_000);
-    assert!(nodes.checks.iter().any(|(_, by, _)| *by == 0));
+    assert!(nodes.probes.iter().any(|(_, by, _)| *by == 0));
     assert_eq!(nodes.cluster(0).address, address(0));
 }

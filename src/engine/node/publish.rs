@@ -1,6 +1,6 @@
 //! Registrations and deregistrations of ephemeral instances, over gRPC and HTTP.
 //!
-//! Persistent instances are changed by proposals, and reach the registry by [`Input::Agreed`].
+//! Persistent instances are changed by proposals, and reach the registry by [`Input::Committed`].
 
 use compact_str::format_compact;
 
@@ -98,7 +98,7 @@ impl Node {
         mut content: Published,
         beating: bool,
     ) -> Result<Reply, NodeError> {
-        let published = self.mint(now, service, content.instances_mut());
+        let published = self.generate_ids(now, service, content.instances_mut());
         let rank = self.rank(now, client, service, &content);
         let publication = Publication { published, rank, beating, content };
         let register = |registry: &mut Registry| registry.register(client, service, publication);
@@ -153,7 +153,7 @@ impl Node {
 
     /// Gives ids to the instances that asked for generated ones, unique in the cluster (Nacos generator `snowflake`). Returns
     /// the time of the registration.
-    pub(super) fn mint(&mut self, now: Now, service: &ServiceKey, instances: &mut [Instance]) -> HybridTime {
+    pub(super) fn generate_ids(&mut self, now: Now, service: &ServiceKey, instances: &mut [Instance]) -> HybridTime {
         let published = self.clock.lock().give(now, HybridTime::default());
         let node = self.cluster().this.node.0 as u16;
         for (index, instance) in instances.iter_mut().enumerate() {

@@ -15,15 +15,15 @@ use parking_lot::RwLock;
 use crate::{
     engine::{
         acl::AccessRules,
-        configs::Documents,
+        configs::Configs,
         node::NodeError,
         registry::{AnyCase, ClientDetail, Encoded, Selection, Service, ServiceView, Views},
     },
-    model::{AgreedChange, ClientId, Millis, Namespace, Now, ServiceKey, SharedClock, Switches, Tick},
+    model::{ClientId, CommittedChange, Millis, Namespace, Now, ServiceKey, SharedClock, Switches, Tick},
     wire::List,
 };
 
-/// Answers questions about a node. While the node may lack agreed changes, it answers only for ephemeral services that it
+/// Answers questions about a node. While the node may lack committed changes, it answers only for ephemeral services that it
 /// knows.
 #[derive(Debug)]
 pub struct Reader {
@@ -32,7 +32,7 @@ pub struct Reader {
     switches: RwLock<Arc<Switches>>,
     namespaces: RwLock<Arc<Namespaces>>,
     access: RwLock<Arc<AccessRules>>,
-    documents: RwLock<Documents>,
+    configs: RwLock<Configs>,
     recovering: AtomicBool,
     /// Each watcher of services has a clone.
     watched: Arc<()>,
@@ -58,7 +58,7 @@ impl Reader {
             switches: RwLock::default(),
             namespaces: RwLock::default(),
             access: RwLock::default(),
-            documents: RwLock::default(),
+            configs: RwLock::default(),
             recovering: AtomicBool::new(false),
             watched: Arc::new(()),
         }
@@ -84,28 +84,28 @@ impl Reader {
     }
 
     /// Users, roles and permissions, unless they may be old.
-    pub fn agreed_access(&self) -> Result<Arc<AccessRules>, NodeError> {
+    pub fn committed_access(&self) -> Result<Arc<AccessRules>, NodeError> {
         self.complete().map(|_| self.access())
     }
 
     /// Applies a change of users, roles or permissions. Returns false if the change is about something else.
-    pub(super) fn change_access(&self, change: &AgreedChange) -> bool {
+    pub(super) fn change_access(&self, change: &CommittedChange) -> bool {
         Arc::make_mut(&mut self.access.write()).change(change)
     }
 
-    /// All documents. While the node recovers they may be old.
-    pub(super) fn documents(&self) -> Documents {
-        self.documents.read().clone()
+    /// All configs. While the node recovers they may be old.
+    pub(super) fn configs(&self) -> Configs {
+        self.configs.read().clone()
     }
 
-    /// All documents, unless they may be old.
-    pub fn agreed_documents(&self) -> Result<Documents, NodeError> {
-        self.complete().map(|_| self.documents())
+    /// All configs, unless they may be old.
+    pub fn committed_configs(&self) -> Result<Configs, NodeError> {
+        self.complete().map(|_| self.configs())
     }
 
-    /// Applies a change of a document. Returns false if the change is about something else.
-    pub(super) fn change_documents(&self, change: &AgreedChange) -> bool {
-        self.documents.write().change(change)
+    /// Applies a change of a config. Returns false if the change is about something else.
+    pub(super) fn change_configs(&self, change: &CommittedChange) -> bool {
+        self.configs.write().change(change)
     }
 
     pub(super) fn change_switches(&self, change: impl FnOnce(&mut Switches)) {
@@ -116,7 +116,7 @@ impl Reader {
         change(Arc::make_mut(&mut self.namespaces.write()));
     }
 
-    /// Whether this node may lack agreed changes.
+    /// Whether this node may lack committed changes.
     pub(super) fn is_recovering(&self) -> bool {
         self.recovering.load(Ordering::Acquire)
     }
@@ -141,7 +141,7 @@ impl Reader {
     }
 
     /// All switches, unless they may be old.
-    pub fn agreed_switches(&self) -> Result<Arc<Switches>, NodeError> {
+    pub fn committed_switches(&self) -> Result<Arc<Switches>, NodeError> {
         self.complete().map(|_| self.switches())
     }
 
@@ -213,7 +213,7 @@ impl Reader {
         self.views.forget_unread(now);
     }
 
-    /// Refuses a question if this node may lack agreed changes that decide the answer.
+    /// Refuses a question if this node may lack committed changes that decide the answer.
     pub(super) fn check_certain(&self, service: Option<&ServiceView>) -> Result<(), NodeError> {
         let is_certain = !self.is_recovering() || service.is_some_and(|view| view.listed && view.ephemeral);
         if is_certain { Ok(()) } else { Err(NodeError::Recovering) }

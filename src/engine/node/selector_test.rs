@@ -3,7 +3,10 @@
 use super::*;
 use crate::{
     engine::registry::Selection,
-    model::{Agreed, AgreedChange, Attributes, Instance, Metadata, Published, Selector, ServiceKey, ServiceMetadata},
+    model::{
+        Attributes, CommittedChange, CommittedValue, Instance, Metadata, Published, Selector, ServiceKey,
+        ServiceMetadata,
+    },
 };
 
 struct Scene {
@@ -34,14 +37,14 @@ impl Scene {
         scene.publish("provider", &orders(), providers);
         let selector = Selector::Label { expression: None, labels: vec!["zone".into()] };
         let metadata = ServiceMetadata { selector, ..ServiceMetadata::default() };
-        let set = Agreed::Service { service: orders(), ephemeral: true, metadata };
-        scene.handle(Input::Agreed(vec![AgreedChange::Put(set)]));
+        let set = CommittedValue::Service { service: orders(), ephemeral: true, metadata };
+        scene.handle(Input::Committed(vec![CommittedChange::Put(set)]));
         scene
     }
 
     fn handle(&mut self, input: Input) -> Reply {
         let reply = self.node.handle(self.now, input).expect("not refused");
-        self.node.check();
+        self.node.assert_invariants();
         reply
     }
 

@@ -1,8 +1,8 @@
-//! The brake on mass removal: when much of a service would expire at once, the network is more likely at fault than all of
+//! Self-preservation: when much of a service would expire at once, the network is more likely at fault than all of
 //! the instances.
 //!
-//! The brake is off unless it is set. It never holds back what clients ask for themselves, such as deregistrations and ended
-//! connections. What it holds back may go after `limits::BRAKE_MILLIS`.
+//! Self-preservation is off unless it is set. It never holds back what clients ask for themselves, such as deregistrations and ended
+//! connections. What it holds back may go after `limits::SELF_PRESERVATION_MILLIS`.
 
 use crate::{
     engine::{
@@ -12,9 +12,9 @@ use crate::{
     model::{Tick, limits},
 };
 
-/// The brake.
+/// Self-preservation.
 #[derive(Debug, Default)]
-pub(super) struct Brake {
+pub(super) struct SelfPreservation {
     /// The share of a service, in percent, that may expire within a window. None for no limit.
     share: Option<u8>,
     /// Due when the window may be over.
@@ -31,7 +31,7 @@ struct Window {
     before: usize,
     /// Instances that expired since.
     gone: usize,
-    /// When the brake held something back for the first time and for the last time.
+    /// When self-preservation held something back for the first time and for the last time.
     held: Option<(Tick, Tick)>,
 }
 
@@ -40,17 +40,17 @@ impl Task for Window {}
 impl Window {
     /// A window in which something is held back goes on until nobody has asked for as long as a window lasts.
     fn end(&self) -> Tick {
-        self.held.map_or(self.since, |(_, last)| last) + limits::BRAKE_WINDOW_MILLIS
+        self.held.map_or(self.since, |(_, last)| last) + limits::SELF_PRESERVATION_WINDOW_MILLIS
     }
 }
 
-impl Brake {
+impl SelfPreservation {
     pub(super) fn new(share: Option<u8>) -> Self {
         Self { share, ..Self::default() }
     }
 
     /// Whether `count` of the `total` instances of a service may expire now.
-    pub(super) fn admits(&mut self, now: Tick, service: ServiceNo, total: usize, count: usize) -> bool {
+    pub(super) fn allows(&mut self, now: Tick, service: ServiceNo, total: usize, count: usize) -> bool {
         let Some(share) = self.share else { return true };
         self.forget_some(now);
         if self.windows.get(service).is_none_or(|window| window.end() <= now) {
@@ -61,7 +61,7 @@ impl Brake {
         if (window.gone + count) * 100 > window.before * usize::from(share) {
             let since = window.held.map_or(now, |(since, _)| since);
             window.held = Some((since, now));
-            if now.since(since) < limits::BRAKE_MILLIS {
+            if now.since(since) < limits::SELF_PRESERVATION_MILLIS {
                 self.held += 1;
                 return false;
             }
@@ -114,32 +114,35 @@ mod tests {
 
     #[test]
     fn off_it_admits_everything() {
-        let mut brake = Brake::new(None);
-        assert!(brake.admits(Tick(0), service(), 10, 10));
+        let mut preservation = SelfPreservation::new(None);
+        assert!(preservation.allows(Tick(0), service(), 10, 10));
     }
 
     #[test]
     fn more_than_the_share_waits_and_then_goes() {
-        let (mut brake, service) = (Brake::new(Some(50)), service());
+        let (mut preservation, service) = (SelfPreservation::new(Some(50)), service());
         for gone in 0..5 {
-            assert!(brake.admits(Tick(0), service, 10 - gone, 1), "instance {gone}");
+            assert!(preservation.allows(Tick(0), service, 10 - gone, 1), "instance {gone}");
         }
-        let tries = limits::BRAKE_MILLIS / limits::BRAKE_RETRY_MILLIS;
+        let tries = limits::SELF_PRESERVATION_MILLIS / limits::SELF_PRESERVATION_RETRY_MILLIS;
         for held in 0..tries {
-            assert!(!brake.admits(Tick(held * limits::BRAKE_RETRY_MILLIS), service, 5, 1), "try {held}");
+            assert!(
+                !preservation.allows(Tick(held * limits::SELF_PRESERVATION_RETRY_MILLIS), service, 5, 1),
+                "try {held}"
+            );
         }
-        assert!(brake.admits(Tick(limits::BRAKE_MILLIS), service, 5, 1));
-        assert_eq!(brake.held, tries);
+        assert!(preservation.allows(Tick(limits::SELF_PRESERVATION_MILLIS), service, 5, 1));
+        assert_eq!(preservation.held, tries);
     }
 
     /// It was off for good once it had held something back: what came an hour later went at once.
     #[test]
     fn it_holds_again_after_it_held_once() {
-        let (mut brake, service) = (Brake::new(Some(50)), service());
+        let (mut preservation, service) = (SelfPreservation::new(Some(50)), service());
         let hour = |hours: u64| Tick(hours * 3_600_000);
         for hours in 0..3 {
-            let admitted = (0..10).filter(|gone| brake.admits(hour(hours), service, 10 - gone, 1)).count();
-            assert_eq!(admitted, 5, "after {hours} hours");
+            let allowed = (0..10).filter(|gone| preservation.allows(hour(hours), service, 10 - gone, 1)).count();
+            assert_eq!(allowed, 5, "after {hours} hours");
         }
     }
 
@@ -151,19 +154,29 @@ mod tests {
             client: 64 << 20,
             metadata: 64 << 10,
         });
-        let mut brake = Brake::new(Some(50));
+        let mut preservation = SelfPreservation::new(Some(50));
         for number in 0..1_000u64 {
             let name = format!("s{number}");
-            brake.admits(Tick(number * limits::BRAKE_WINDOW_MILLIS / 10), service_in(&mut registry, &name), 10, 1);
-            assert!(brake.windows.len() <= 12);
+            preservation.allows(
+                Tick(number * limits::SELF_PRESERVATION_WINDOW_MILLIS / 10),
+                service_in(&mut registry, &name),
+                10,
+                1,
+            );
+            assert!(preservation.windows.len() <= 12);
         }
     }
 
     #[test]
     fn a_trickle_is_never_held_back() {
-        let (mut brake, service) = (Brake::new(Some(10)), service());
+        let (mut preservation, service) = (SelfPreservation::new(Some(10)), service());
         for step in 0..9 {
-            assert!(brake.admits(Tick(step * limits::BRAKE_WINDOW_MILLIS), service, 100 - step as usize, 1));
+            assert!(preservation.allows(
+                Tick(step * limits::SELF_PRESERVATION_WINDOW_MILLIS),
+                service,
+                100 - step as usize,
+                1
+            ));
         }
     }
 }

@@ -6,13 +6,13 @@ use super::*;
 use crate::{
     engine::{
         acl::Visibility,
-        distro::ToKeep,
+        distro::JournalBatch,
         node::nodes_test::{EPOCH, SETTINGS, address},
         task::steps,
     },
     model::{
-        Agreed, AgreedChange, Attributes, CheckResult, HybridTime, Instance, NamePattern, Publication, PublicationId,
-        PublicationState, Published, Requester, ServiceKey, limits,
+        Attributes, CommittedChange, CommittedValue, HybridTime, Instance, NamePattern, ProbeResult, Publication,
+        PublicationId, PublicationState, Published, Requester, ServiceKey, limits,
     },
     wire::peer::{BucketContents, Heartbeat, Message, Regard},
 };
@@ -108,9 +108,9 @@ impl Counted {
                         self.hear(to.0, Message::SyncTaken { number });
                     }
                     // All that is checked does not work.
-                    Output::Check(check) => {
-                        let result = CheckResult::Failed { certain: true, reason: "connect: refused".into() };
-                        self.handle(Input::Checked { check: check.id, result });
+                    Output::Probe(check) => {
+                        let result = ProbeResult::Failed { certain: true, reason: "connect: refused".into() };
+                        self.handle(Input::Probed { probe: check.id, result });
                     }
                     _ => {}
                 }
@@ -135,7 +135,7 @@ impl Counted {
                         regard,
                         lacks,
                         known: None,
-                        verdicts: Some(0),
+                        status_digest: Some(0),
                     }),
                 );
             }
@@ -190,14 +190,14 @@ impl Counted {
     fn fill_with_persistent(&mut self) {
         let put = |number: usize| {
             let service = ServiceKey::new("", "kept", &format!("k{}", number % 100)).expect("legal");
-            AgreedChange::Put(Agreed::Instance { service, instance: instance(number) })
+            CommittedChange::Put(CommittedValue::Instance { service, instance: instance(number) })
         };
-        for first in (0..PERSISTENT).step_by(limits::AGREED_AT_ONCE) {
-            let some = first..PERSISTENT.min(first + limits::AGREED_AT_ONCE);
-            self.handle(Input::Agreed(some.map(put).collect()));
+        for first in (0..PERSISTENT).step_by(limits::COMMITTED_AT_ONCE) {
+            let some = first..PERSISTENT.min(first + limits::COMMITTED_AT_ONCE);
+            self.handle(Input::Committed(some.map(put).collect()));
         }
         self.pass(20_000);
-        let checks = self.node.stats().checks;
+        let checks = self.node.stats().probes;
         assert_eq!(checks.instances, PERSISTENT);
         assert!(checks.unhealthy as usize > PERSISTENT / 4, "{checks:?}");
     }
@@ -211,7 +211,8 @@ impl Counted {
     /// Everything that operators list, and what is written to the disk.
     fn list(&mut self) -> Vec<PublicationState> {
         let (mut all, mut kept) = (true, Vec::new());
-        while let Reply::ToKeep(some @ ToKeep { more: true, .. }) = self.handle(Input::Keep { all }) {
+        while let Reply::JournalBatch(some @ JournalBatch { more: true, .. }) = self.handle(Input::ReadJournal { all })
+        {
             kept.extend(some.entries.into_iter().filter_map(|(_, state)| state));
             all = false;
         }
@@ -308,7 +309,7 @@ impl Counted {
 
 #[test]
 fn no_hold_of_the_lock_grows_with_the_registry() {
-    let mut node = Counted::new(NodeSettings { removal_brake: Some(50), ..SETTINGS }, EPOCH);
+    let mut node = Counted::new(NodeSettings { self_preservation: Some(50), ..SETTINGS }, EPOCH);
     node.link();
     node.pass(31_000);
     assert_eq!(node.node.cluster().phase, Phase::Serving);
@@ -348,7 +349,7 @@ fn no_hold_of_the_lock_grows_with_the_registry() {
 
     let mut again = Counted::new(SETTINGS, node.now.wall);
     again.begin("a node starts with what it kept");
-    for some in kept.chunks(limits::KEPT_PER_READ) {
+    for some in kept.chunks(limits::JOURNAL_BATCH) {
         again.handle(Input::Restore { at: EPOCH, states: some.to_vec() });
     }
     for node in [2, 3] {

@@ -1,4 +1,4 @@
-//! Subscriptions of gRPC clients. `polling.rs` has those of clients that are reached by datagrams.
+//! Subscriptions of gRPC clients. `polling.rs` has those of clients that are reached over UDP.
 
 use compact_str::CompactString;
 

@@ -1,6 +1,6 @@
 //! Finds out when all subscribers of a service have acknowledged a change.
 //!
-//! Subscribers that are reached by datagrams do not count, because many of them never answer.
+//! Subscribers that are reached over UDP do not count, because many of them never answer.
 
 use std::collections::BTreeMap;
 
@@ -105,7 +105,7 @@ impl LateServices {
     }
 
     /// Panics unless all who are awaited subscribe, and are counted.
-    pub(super) fn check(&self, subscribes: impl Fn(ServiceNo, ClientNo) -> bool) {
+    pub(super) fn assert_invariants(&self, subscribes: impl Fn(ServiceNo, ClientNo) -> bool) {
         for (service, late) in &self.all {
             let awaited = late.receipts.iter().filter(|(_, receipt)| **receipt == Receipt::Awaited);
             let count = awaited.filter(|(client, _)| subscribes(*service, **client)).count();

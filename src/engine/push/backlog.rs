@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    engine::push::{DocumentPush, NameNews, NamePush, Push, PushNo},
+    engine::push::{ConfigPush, NameNews, NamePush, Push, PushNo},
     model::ClientId,
 };
 
@@ -31,7 +31,7 @@ impl QueuedPush for Push {
     }
 }
 
-impl QueuedPush for DocumentPush {
+impl QueuedPush for ConfigPush {
     fn number(&self) -> PushNo {
         self.number
     }
@@ -68,8 +68,8 @@ const NAME_BYTES: usize = 128;
 pub enum StreamPush {
     /// The list of a service.
     List(Push),
-    /// Tells that a document changed.
-    Document(DocumentPush),
+    /// Tells that a config changed.
+    Config(ConfigPush),
     /// Tells which services exist.
     Names(NamePush),
 }
@@ -79,7 +79,7 @@ impl StreamPush {
     pub fn client(&self) -> &ClientId {
         match self {
             Self::List(push) => &push.client,
-            Self::Document(push) => &push.client,
+            Self::Config(push) => &push.client,
             Self::Names(push) => &push.client,
         }
     }
@@ -87,7 +87,7 @@ impl StreamPush {
     fn queued(&self) -> &dyn QueuedPush {
         match self {
             Self::List(push) => push,
-            Self::Document(push) => push,
+            Self::Config(push) => push,
             Self::Names(push) => push,
         }
     }

@@ -219,7 +219,7 @@ impl NameWatches {
             let known = |service: &ServiceKey| watched.known(&visibility, service);
             while let Some(news) = watcher.next(now, &self.log, known, &mut cost) {
                 let number = number();
-                watcher.take_off(now, number, news.clone());
+                watcher.mark_in_flight(now, number, news.clone());
                 out.push(NamePush { client: watched.registry.client(client).id.clone(), number, news }.into());
             }
             if let Some(due) = watcher.due(now, &self.log, &self.settings) {
@@ -263,7 +263,7 @@ impl NameWatches {
     }
 
     /// Panics when the watches contradict themselves.
-    pub fn check(&self) {
+    pub fn assert_invariants(&self) {
         let pairs = self.patterns.iter().flat_map(|(pattern, clients)| clients.iter().map(move |one| (one, pattern)));
         let known = pairs.inspect(|(client, pattern)| {
             assert!(self.watchers[*client].patterns.contains_key(*pattern), "a watcher knows its patterns");
@@ -271,7 +271,7 @@ impl NameWatches {
         assert_eq!(known.count(), self.count(), "each pattern knows its watchers");
         assert!(self.watchers.values().all(|watcher| !watcher.patterns.is_empty()), "watchers watch something");
         assert!(self.due.all().all(|(client, _)| self.watchers.contains_key(&client)), "only watchers are told");
-        self.due.check();
-        self.log.check();
+        self.due.assert_invariants();
+        self.log.assert_invariants();
     }
 }

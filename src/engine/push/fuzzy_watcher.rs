@@ -145,7 +145,7 @@ impl Watcher {
     }
 
     /// A message leaves.
-    pub(super) fn take_off(&mut self, now: Tick, number: PushNo, news: NameNews) {
+    pub(super) fn mark_in_flight(&mut self, now: Tick, number: PushNo, news: NameNews) {
         self.sent.insert(number, (now, news));
     }
 

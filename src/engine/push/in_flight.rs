@@ -13,25 +13,25 @@ use crate::{
 
 /// All pushes without an ack: at most one of each subscription.
 #[derive(Debug, Default)]
-pub(super) struct Flights {
+pub(super) struct InFlightPushes {
     by_client: BTreeMap<(ClientNo, PushNo), Topic>,
-    /// Those by datagram. Their acks contain only the number.
-    datagrams: BTreeMap<PushNo, ClientNo>,
+    /// Those over UDP. Their acks contain only the number.
+    udp: BTreeMap<PushNo, ClientNo>,
     timeouts: DelayedTasks<(Topic, ClientNo), ()>,
 }
 
-impl Flights {
-    pub(super) fn take_off(&mut self, topic: Topic, client: ClientNo, number: PushNo, until: Tick, datagram: bool) {
+impl InFlightPushes {
+    pub(super) fn mark_in_flight(&mut self, topic: Topic, client: ClientNo, number: PushNo, until: Tick, udp: bool) {
         self.by_client.insert((client, number), topic);
         self.timeouts.add((topic, client), (), until);
-        if datagram {
-            self.datagrams.insert(number, client);
+        if udp {
+            self.udp.insert(number, client);
         }
     }
 
     pub(super) fn land(&mut self, topic: Topic, client: ClientNo, number: PushNo) {
         self.by_client.remove(&(client, number));
-        self.datagrams.remove(&number);
+        self.udp.remove(&number);
         self.timeouts.remove((topic, client));
     }
 
@@ -41,9 +41,9 @@ impl Flights {
         self.by_client.range((client, first)..=(client, last)).next().map(|(_, topic)| *topic)
     }
 
-    /// The subscriber that a datagram was sent to.
-    pub(super) fn datagram(&self, number: PushNo) -> Option<ClientNo> {
-        self.datagrams.get(&number).copied()
+    /// The subscriber that a UDP push was sent to.
+    pub(super) fn udp_subscriber(&self, number: PushNo) -> Option<ClientNo> {
+        self.udp.get(&number).copied()
     }
 
     /// The subscription whose ack is overdue for the longest time.
@@ -56,15 +56,15 @@ impl Flights {
     }
 
     /// Panics unless there are `expected` pushes, each found in all ways.
-    pub(super) fn check(&self, expected: usize) {
+    pub(super) fn assert_invariants(&self, expected: usize) {
         assert_eq!((self.by_client.len(), self.timeouts.len()), (expected, expected), "books of pushes in flight");
         for ((client, _), topic) in &self.by_client {
             assert!(self.timeouts.get((*topic, *client)).is_some(), "every push in flight times out");
         }
-        for (number, client) in &self.datagrams {
-            assert!(self.by_client.contains_key(&(*client, *number)), "a datagram is a push in flight");
+        for (number, client) in &self.udp {
+            assert!(self.by_client.contains_key(&(*client, *number)), "a UDP push is a push in flight");
         }
-        self.timeouts.check();
+        self.timeouts.assert_invariants();
     }
 
     #[cfg(test)]

@@ -7,27 +7,27 @@ use crate::engine::{
 
 impl PushEngine {
     /// Panics when the engine contradicts itself or the registry.
-    pub fn check(&self, registry: &Registry) {
+    pub fn assert_invariants(&self, registry: &Registry) {
         let size = registry.size();
         assert_eq!(self.deliveries.len(), size.subscribers + size.listeners, "one delivery for each subscription");
         for ((topic, client), delivery) in &self.deliveries {
             let is_wanted = match *topic {
                 Topic::Service(service) => registry.subscriber(service, *client).is_some(),
-                Topic::Document(document) => registry.listened(document).namespace_for(*client).is_some(),
+                Topic::Config(config) => registry.listened(config).namespace_for(*client).is_some(),
             };
             assert!(is_wanted, "a delivery has its subscription");
             if let Some(in_flight) = &delivery.in_flight {
                 let found = self.flights.topic(*client, Some(in_flight.number));
                 assert_eq!(found, Some(*topic), "an ack finds its push");
-                let by_datagram = self.flights.datagram(in_flight.number) == Some(*client);
-                assert_eq!(by_datagram, delivery.retry.is_datagram(), "an ack by datagram finds its push");
+                let by_udp = self.flights.udp_subscriber(in_flight.number) == Some(*client);
+                assert_eq!(by_udp, delivery.retry.is_udp(), "an ack over UDP finds its push");
             } else {
                 assert!(delivery.pending.is_none(), "only a push in flight holds another back");
             }
         }
         let in_flight = self.deliveries.values().filter(|delivery| delivery.in_flight.is_some()).count();
-        self.flights.check(in_flight);
-        self.late.check(|service, client| registry.subscriber(service, client).is_some());
-        self.marks.check();
+        self.flights.assert_invariants(in_flight);
+        self.late.assert_invariants(|service, client| registry.subscriber(service, client).is_some());
+        self.marks.assert_invariants();
     }
 }

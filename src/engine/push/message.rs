@@ -5,7 +5,7 @@ use std::sync::Arc;
 use compact_str::CompactString;
 
 use crate::{
-    model::{ClientId, DocumentKey, NamePattern, ServiceKey},
+    model::{ClientId, ConfigKey, NamePattern, ServiceKey},
     wire::{List, ServiceInfo},
 };
 
@@ -37,17 +37,17 @@ impl Push {
     }
 }
 
-/// Tells one listener that a document changed. The client then reads it.
+/// Tells one listener that a config changed. The client then reads it.
 #[derive(Clone, Debug)]
-pub struct DocumentPush {
+pub struct ConfigPush {
     /// The listener.
     pub client: ClientId,
     /// The ack must contain it.
     pub number: PushNo,
-    /// The push before this one for the same document. If it still waits, it need not be sent.
+    /// The push before this one for the same config. If it still waits, it need not be sent.
     pub supersedes: Option<PushNo>,
-    /// The document.
-    pub key: Arc<DocumentKey>,
+    /// The config.
+    pub key: Arc<ConfigKey>,
     /// Its namespace, as the listener wrote it.
     pub namespace: CompactString,
 }

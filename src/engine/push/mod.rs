@@ -3,7 +3,7 @@
 //!
 //! A change only marks the service. Its state is read when the push is made, so a slow subscriber gets only the newest list.
 //! The first change of a quiet service is pushed at once, and later ones merge for a while. Each subscription has at most one
-//! push without an ack. A push that fails is repeated until it is acked, replaced or not wanted any more; a datagram is
+//! push without an ack. A push that fails is repeated until it is acked, replaced or not wanted any more; a UDP push is
 //! repeated once. An acked list is not sent again.
 
 mod ack_latency;
@@ -31,19 +31,19 @@ use std::collections::BTreeMap;
 pub use backlog::{Backlog, Full, QueuedPush, StreamPush};
 pub use fuzzy_watch::{NameWatches, Watched};
 pub use large::{LargeList, Outgrown};
-pub use message::{DocumentPush, NameNews, NamePush, Push, PushNo};
+pub use message::{ConfigPush, NameNews, NamePush, Push, PushNo};
 
 use crate::{
     engine::{
         push::{
             ack_latency::{LateServices, Receipt},
-            in_flight::Flights,
+            in_flight::InFlightPushes,
             large::LargeLists,
             pace::{Burst, Pace},
             retry::{Delivery, InFlight, Retry},
             round::{Round, bytes_of},
         },
-        registry::{Change, ClientNo, DocumentNo, Registry, ServiceNo, Topic},
+        registry::{Change, ClientNo, ConfigNo, Registry, ServiceNo, Topic},
         task::DelayedTasks,
     },
     model::{EventKind, HybridTime, Millis, Now, SharedClock, Switches, Tick, limits},
@@ -111,7 +111,7 @@ enum Mark {
 
 /// A topic that is being pushed to all subscribers.
 #[derive(Clone, Copy, Debug)]
-struct Drain {
+struct FanOut {
     topic: Topic,
     burst: Burst,
     /// The last subscriber that got its push.
@@ -123,9 +123,9 @@ struct Drain {
 pub struct PushEngine {
     settings: PushSettings,
     marks: DelayedTasks<Mark, Burst>,
-    drain: Option<Drain>,
+    drain: Option<FanOut>,
     deliveries: BTreeMap<(Topic, ClientNo), Delivery>,
-    flights: Flights,
+    flights: InFlightPushes,
     late: LateServices,
     paces: BTreeMap<Topic, Pace>,
     large: LargeLists,
@@ -146,7 +146,7 @@ impl PushEngine {
             marks: DelayedTasks::default(),
             drain: None,
             deliveries: BTreeMap::new(),
-            flights: Flights::default(),
+            flights: InFlightPushes::default(),
             late: LateServices::default(),
             paces: BTreeMap::new(),
             large: LargeLists::default(),
@@ -183,24 +183,24 @@ impl PushEngine {
     pub fn note(&mut self, now: Tick, change: Change, registry: &Registry) {
         match change {
             Change::ServiceChanged(service) => self.changed(now, Topic::Service(service), registry),
-            Change::DocumentChanged(document) => self.changed(now, Topic::Document(document), registry),
+            Change::ConfigChanged(config) => self.changed(now, Topic::Config(config), registry),
             Change::ClientSubscribed { service, client, first } => {
-                let by_datagram = registry.client(client).id.is_address();
-                let retry = if by_datagram { Retry::Datagram { failed: None } } else { Retry::LIST };
+                let by_udp = registry.client(client).id.is_address();
+                let retry = if by_udp { Retry::Udp { failed: None } } else { Retry::LIST };
                 self.subscribed(now, (Topic::Service(service), client), retry, first);
             }
             // The client says what it has, and is answered what changed. So it needs no first push.
-            Change::ClientListens { document, client } => {
-                self.subscribed(now, (Topic::Document(document), client), Retry::DOCUMENT, false);
+            Change::ClientListens { config, client } => {
+                self.subscribed(now, (Topic::Config(config), client), Retry::CONFIG, false);
             }
             Change::ClientUnsubscribed { service, client } => self.unsubscribed(Topic::Service(service), client),
-            Change::ClientIgnores { document, client } => self.unsubscribed(Topic::Document(document), client),
+            Change::ClientIgnores { config, client } => self.unsubscribed(Topic::Config(config), client),
             Change::ServiceRemoved(service) => {
                 self.forget(Topic::Service(service));
                 self.late.forget(service);
                 self.large.forget(service);
             }
-            Change::DocumentForgotten(document) => self.forget(Topic::Document(document)),
+            Change::ConfigForgotten(config) => self.forget(Topic::Config(config)),
             // What a client publishes has the labels that selectors compare.
             Change::ClientChanged { client, .. } | Change::ClientDeregistered { client, .. } => {
                 for service in registry.selecting(client) {
@@ -282,9 +282,9 @@ impl PushEngine {
         PushNo(self.last_number)
     }
 
-    /// The subscriber that a datagram without an ack was sent to.
-    pub fn datagram(&self, number: PushNo) -> Option<ClientNo> {
-        self.flights.datagram(number)
+    /// The subscriber that a UDP push without an ack was sent to.
+    pub fn udp_subscriber(&self, number: PushNo) -> Option<ClientNo> {
+        self.flights.udp_subscriber(number)
     }
 
     /// Handles an ack. Without a number (from the Node SDK) it is for the oldest push to the client. Returns the time from the
@@ -315,7 +315,7 @@ impl PushEngine {
     /// Makes the pushes that are due, some at a time.
     pub fn poll<O>(&mut self, now: Now, registry: &Registry, clock: &SharedClock, out: &mut Vec<O>)
     where
-        O: From<Push> + From<DocumentPush> + From<LargeList>,
+        O: From<Push> + From<ConfigPush> + From<LargeList>,
     {
         self.time_out(now.tick);
         let mut cost = 0;
@@ -326,7 +326,7 @@ impl PushEngine {
             let mut round = Round::new(now, burst, registry, clock);
             match (drain, mark) {
                 (Some(drain), _) => self.drain(drain, limits::PUSHES_PER_POLL - cost, &mut round, out),
-                (None, Mark::All(topic)) => self.begin_drain(topic, &round),
+                (None, Mark::All(topic)) => self.begin_fan_out(topic, &round),
                 // A push to all subscribers includes this one.
                 (None, Mark::Subscriber(topic, _)) if self.marks.get(Mark::All(topic)).is_some() => {}
                 (None, Mark::Subscriber(topic, client)) => self.push(topic, client, &mut round, out),
@@ -354,7 +354,7 @@ impl PushEngine {
     }
 
     /// Begins to push a topic to all subscribers, unless it waits for more changes.
-    fn begin_drain(&mut self, topic: Topic, round: &Round<'_>) {
+    fn begin_fan_out(&mut self, topic: Topic, round: &Round<'_>) {
         let now = round.now.tick;
         let subscribers = round.registry.count_subscribers(topic);
         let cost = (round.bytes(topic) * subscribers) as u64;
@@ -368,20 +368,20 @@ impl PushEngine {
             self.large.begin(service);
             self.late.begin(service, round.registry.service(service).view().revision);
         }
-        self.drain = Some(Drain { topic, burst: round.burst, after: None });
+        self.drain = Some(FanOut { topic, burst: round.burst, after: None });
     }
 
     /// Pushes a topic to its next subscribers, `most` of them.
-    fn drain<O: From<Push> + From<DocumentPush>>(
+    fn drain<O: From<Push> + From<ConfigPush>>(
         &mut self,
-        drain: Drain,
+        drain: FanOut,
         most: usize,
         round: &mut Round<'_>,
         out: &mut Vec<O>,
     ) {
         let clients = round.registry.subscribers(drain.topic, drain.after, most);
         if clients.len() == most {
-            self.drain = Some(Drain { after: clients.last().copied(), ..drain });
+            self.drain = Some(FanOut { after: clients.last().copied(), ..drain });
         }
         round.cost += clients.len();
         for client in clients {
@@ -394,10 +394,10 @@ impl PushEngine {
 
     fn push<O>(&mut self, topic: Topic, client: ClientNo, round: &mut Round<'_>, out: &mut Vec<O>)
     where
-        O: From<Push> + From<DocumentPush>,
+        O: From<Push> + From<ConfigPush>,
     {
         let Some(delivery) = self.deliveries.get_mut(&(topic, client)) else { return };
-        if delivery.in_flight.is_some() && !delivery.retry.is_datagram() {
+        if delivery.in_flight.is_some() && !delivery.retry.is_udp() {
             delivery.keep_pending(round.burst);
             return;
         }
@@ -407,29 +407,29 @@ impl PushEngine {
                 // If it is still awaited, it has this list already.
                 None => self.late.settle(topic, client, Receipt::Confirmed),
             },
-            Topic::Document(document) => out.extend(self.push_document(document, client, round).map(O::from)),
+            Topic::Config(config) => out.extend(self.push_config(config, client, round).map(O::from)),
         }
     }
 
-    fn push_document(&mut self, document: DocumentNo, client: ClientNo, round: &Round<'_>) -> Option<DocumentPush> {
-        let listened = round.registry.listened(document);
+    fn push_config(&mut self, config: ConfigNo, client: ClientNo, round: &Round<'_>) -> Option<ConfigPush> {
+        let listened = round.registry.listened(config);
         let namespace = listened.namespace_for(client)?.clone();
         let (number, supersedes) =
-            self.take_off((Topic::Document(document), client), listened.version, HybridTime::default(), round)?;
+            self.send((Topic::Config(config), client), listened.version, HybridTime::default(), round)?;
         let client = round.registry.client(client).id.clone();
-        Some(DocumentPush { client, number, supersedes, key: listened.key.clone(), namespace })
+        Some(ConfigPush { client, number, supersedes, key: listened.key.clone(), namespace })
     }
 
     fn push_list(&mut self, service: ServiceNo, client: ClientNo, round: &mut Round<'_>) -> Option<Push> {
         let topic = Topic::Service(service);
         let delivery = self.deliveries.get_mut(&(topic, client))?;
-        let by_datagram = delivery.retry.is_datagram();
+        let by_udp = delivery.retry.is_udp();
         let (clusters, encoded) = round.hosts(service, client)?;
-        // By datagram nobody is sent long lists anyway.
-        let readable = by_datagram || self.large.is_readable(service, client, &clusters, bytes_of(&encoded), round);
+        // Over UDP nobody is sent long lists anyway.
+        let readable = by_udp || self.large.is_readable(service, client, &clusters, bytes_of(&encoded), round);
         let Some(encoded) = encoded.ok().filter(|_| readable) else {
             self.counts.oversized += 1;
-            if !by_datagram {
+            if !by_udp {
                 self.late.note(service, client, Receipt::Missed);
             }
             return None;
@@ -437,13 +437,13 @@ impl PushEngine {
         if delivery.in_flight.as_ref().is_some_and(|in_flight| in_flight.fingerprint == encoded.fingerprint) {
             return None;
         }
-        // The ack of a datagram may never come: news overtake it, and nobody knows whether it arrived.
+        // The ack of a UDP push may never come: news overtake it, and nobody knows whether it arrived.
         if let Some(overtaken) = delivery.in_flight.take() {
             self.flights.land(topic, client, overtaken.number);
             delivery.forget_content();
         }
         let (above, revision) = (delivery.stamp, round.registry.service(service).view().revision);
-        let (number, supersedes) = self.take_off((topic, client), encoded.fingerprint, revision, round)?;
+        let (number, supersedes) = self.send((topic, client), encoded.fingerprint, revision, round)?;
         self.counts.empty += u64::from(encoded.count == 0);
         let now = round.now;
         let stamp = round.registry.stamp(service, Some(above), |floor| round.clock.lock().stamp(now, floor));
@@ -451,10 +451,11 @@ impl PushEngine {
         if let Some(pace) = self.paces.get_mut(&topic) {
             pace.sent(encoded.hosts.len());
         }
-        #[cfg(feature = "sabotage")]
-        let encoded = crate::engine::registry::Encoded {
-            hosts: crate::engine::failpoints::hosts(round.registry.service(service).key, encoded.hosts),
-            ..encoded
+        #[cfg(feature = "failpoints")]
+        let encoded = {
+            let mut encoded = encoded;
+            encoded.hosts = crate::engine::failpoints::hosts(&round.registry.service(service).key, encoded.hosts);
+            encoded
         };
         let client = round.registry.client(client).id.clone();
         let service = round.registry.service(service).key.clone();
@@ -463,7 +464,7 @@ impl PushEngine {
 
     /// Begins a push of this content. Returns its number, and that of the push before it. None if the subscriber has acked the
     /// same content.
-    fn take_off(
+    fn send(
         &mut self,
         (topic, client): (Topic, ClientNo),
         fingerprint: u64,
@@ -481,13 +482,13 @@ impl PushEngine {
         let number = PushNo(self.last_number);
         let supersedes = delivery.last.replace(number);
         if let Topic::Service(service) = topic
-            && !delivery.retry.is_datagram()
+            && !delivery.retry.is_udp()
         {
             self.late.note(service, client, Receipt::Awaited);
         }
         delivery.in_flight = Some(InFlight { number, fingerprint, revision, since: round.burst.since() });
         let timeout = round.now.tick + delivery.retry.ack_timeout(&self.settings);
-        self.flights.take_off(topic, client, number, timeout, delivery.retry.is_datagram());
+        self.flights.mark_in_flight(topic, client, number, timeout, delivery.retry.is_udp());
         Some((number, supersedes))
     }
 }

@@ -59,7 +59,7 @@ impl NameLog {
     }
 
     /// Panics unless each name has its last change.
-    pub(super) fn check(&self) {
+    pub(super) fn assert_invariants(&self) {
         assert!(self.names.len() <= limits::NAME_CHANGES, "the log has a limit");
         let found = (self.first()..=self.last).filter(|number| self.get(*number).is_some());
         assert_eq!(found.count(), self.newest.len(), "each name changed last at one place");
@@ -80,13 +80,13 @@ mod tests {
         for number in 0..limits::NAME_CHANGES {
             log.add(&name(number % 1_000));
         }
-        log.check();
+        log.assert_invariants();
         assert_eq!(
             (log.first(), log.between(0, 10).count(), log.between(0, log.last()).count()),
             (4, 7, limits::NAME_CHANGES)
         );
         log.clear();
         log.add(&name(1));
-        log.check();
+        log.assert_invariants();
     }
 }

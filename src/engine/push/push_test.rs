@@ -19,9 +19,9 @@ impl From<Push> for Left {
     }
 }
 
-impl From<DocumentPush> for Left {
-    fn from(_: DocumentPush) -> Self {
-        unreachable!("nobody listens to documents here")
+impl From<ConfigPush> for Left {
+    fn from(_: ConfigPush) -> Self {
+        unreachable!("nobody listens to configs here")
     }
 }
 
@@ -70,7 +70,7 @@ impl Scene {
 
     fn change<T>(&mut self, change: impl FnOnce(&mut Registry) -> T) -> T {
         let result = self.change_unchecked(change);
-        self.check();
+        self.assert_invariants();
         result
     }
 
@@ -84,9 +84,9 @@ impl Scene {
         result
     }
 
-    pub(super) fn check(&self) {
-        self.registry.check();
-        self.engine.check(&self.registry);
+    pub(super) fn assert_invariants(&self) {
+        self.registry.assert_invariants();
+        self.engine.assert_invariants(&self.registry);
         let size = self.registry.size();
         assert!(self.engine.pending() <= size.subscribers + size.services, "marks are bounded");
         assert!(self.engine.flights.all().len() <= size.subscribers, "pushes in flight are bounded");
@@ -131,7 +131,7 @@ impl Scene {
         let mut left = Vec::new();
         let now = Now { tick: self.now, wall: 1_000_000 + self.now.0 };
         self.engine.poll(now, &self.registry, &self.clock, &mut left);
-        self.check();
+        self.assert_invariants();
         let mut pushes = Vec::new();
         for left in left {
             match left {
@@ -170,7 +170,7 @@ impl Scene {
     fn ack(&mut self, client: &str, number: Option<PushNo>, success: bool) -> Option<Millis> {
         let client = self.registry.client_no(&client.into())?;
         let taken = self.engine.acked(self.now, client, number, success);
-        self.check();
+        self.assert_invariants();
         taken
     }
 

@@ -1,6 +1,6 @@
 //! The state of one subscription, and when a failed push is repeated.
 //!
-//! On a stream a push is repeated until the client answers or disconnects. A datagram is repeated only once: many clients cannot be
+//! On a stream a push is repeated until the client answers or disconnects. A UDP push is repeated only once: many clients cannot be
 //! reached, and all of them poll anyway.
 
 use crate::{
@@ -82,7 +82,7 @@ pub(super) enum Retry {
         most: Option<u8>,
     },
     /// Over UDP.
-    Datagram {
+    Udp {
         /// The fingerprint of the list that failed once.
         failed: Option<u64>,
     },
@@ -91,22 +91,22 @@ pub(super) enum Retry {
 impl Retry {
     /// Lists go over a stream until the client has them.
     pub(super) const LIST: Self = Self::Stream { failures: 0, most: None };
-    /// The Go SDK sends no ack for documents that it does not listen to any more. Clients ask for changes every few minutes
+    /// The Go SDK sends no ack for configs that it does not listen to any more. Clients ask for changes every few minutes
     /// anyway.
-    pub(super) const DOCUMENT: Self = Self::Stream { failures: 0, most: Some(5) };
+    pub(super) const CONFIG: Self = Self::Stream { failures: 0, most: Some(5) };
 
     /// Clients that watch names ask again every few minutes, too.
-    pub(super) const NAMES: Self = Self::DOCUMENT;
+    pub(super) const NAMES: Self = Self::CONFIG;
 
-    pub(super) fn is_datagram(&self) -> bool {
-        matches!(self, Self::Datagram { .. })
+    pub(super) fn is_udp(&self) -> bool {
+        matches!(self, Self::Udp { .. })
     }
 
     /// Timeout for an ack.
     pub(super) fn ack_timeout(&self, settings: &PushSettings) -> Millis {
         match self {
             Self::Stream { .. } => settings.ack_timeout,
-            Self::Datagram { .. } => limits::DATAGRAM_ACK_MILLIS,
+            Self::Udp { .. } => limits::UDP_ACK_MILLIS,
         }
     }
 
@@ -114,13 +114,13 @@ impl Retry {
     pub(super) fn succeed(&mut self) {
         match self {
             Self::Stream { failures, .. } => *failures = 0,
-            Self::Datagram { failed } => *failed = None,
+            Self::Udp { failed } => *failed = None,
         }
     }
 
     /// The next list differs from those that failed. A stream that failed still gets longer pauses.
     pub(super) fn begin_anew(&mut self) {
-        if let Self::Datagram { failed } = self {
+        if let Self::Udp { failed } = self {
             *failed = None;
         }
     }
@@ -138,7 +138,7 @@ impl Retry {
                 let spread = number.0.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32;
                 Some(pause + spread % (pause / 4 + 1))
             }
-            Self::Datagram { failed } => {
+            Self::Udp { failed } => {
                 if failed.take() == Some(fingerprint) {
                     return None;
                 }
@@ -170,15 +170,15 @@ mod tests {
     }
 
     #[test]
-    fn changes_of_documents_are_not_repeated_for_ever() {
-        let mut retry = Retry::DOCUMENT;
+    fn changes_of_configs_are_not_repeated_for_ever() {
+        let mut retry = Retry::CONFIG;
         let mut fail = || retry.fail(&SETTINGS, PushNo(7), 1).is_some();
         assert_eq!([(); 7].map(|()| fail()), [true, true, true, true, true, false, false]);
     }
 
     #[test]
     fn content_goes_by_datagram_twice_at_most() {
-        let mut retry = Retry::Datagram { failed: None };
+        let mut retry = Retry::Udp { failed: None };
         let mut fail = |fingerprint| retry.fail(&SETTINGS, PushNo(7), fingerprint);
         assert_eq!((fail(1), fail(1)), (Some(0), None));
         assert_eq!((fail(1), fail(2), fail(2)), (Some(0), Some(0), None), "other content has a try of its own");

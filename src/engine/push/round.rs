@@ -12,8 +12,8 @@ use crate::{
 
 /// About how many instances are encoded in the time of one push.
 const HOSTS_PER_PUSH: usize = 8;
-/// About the bytes of a push that tells of a changed document.
-const DOCUMENT_PUSH_BYTES: usize = 256;
+/// About the bytes of a push that tells of a changed config.
+const CONFIG_PUSH_BYTES: usize = 256;
 
 /// The pushes of one mark.
 pub(super) struct Round<'a> {
@@ -38,7 +38,7 @@ impl<'a> Round<'a> {
     pub(super) fn bytes(&self, topic: Topic) -> usize {
         match topic {
             Topic::Service(service) => self.registry.list_bytes(service),
-            Topic::Document(_) => DOCUMENT_PUSH_BYTES,
+            Topic::Config(_) => CONFIG_PUSH_BYTES,
         }
     }
 

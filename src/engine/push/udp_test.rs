@@ -1,4 +1,4 @@
-//! What differs for subscribers that are reached by datagrams: one resend, news that overtake, and acks known by number.
+//! What differs for subscribers that are reached over UDP: one resend, news that overtake, and acks known by number.
 
 use proptest::prelude::*;
 
@@ -9,7 +9,7 @@ use super::{
 
 const B: &str = "10.0.0.9:55000#true";
 
-/// A service `s` with a subscriber by datagram, who has acknowledged its first push.
+/// A service `s` with a subscriber over UDP, who has acknowledged its first push.
 fn settled() -> Scene {
     let mut scene = Scene::new();
     scene.subscribe(B, "s", "");
@@ -21,9 +21,9 @@ fn settled() -> Scene {
 
 /// Acknowledges as the socket does: by number alone. Returns whether somebody waited for it.
 fn acknowledge(scene: &mut Scene, number: PushNo) -> bool {
-    let client = scene.engine.datagram(number);
+    let client = scene.engine.udp_subscriber(number);
     let taken = client.and_then(|client| scene.engine.acked(scene.now, client, Some(number), true));
-    scene.check();
+    scene.assert_invariants();
     taken.is_some()
 }
 
@@ -161,7 +161,7 @@ fn pushes_by_stream_are_not_found_by_their_number_alone() {
     let mut scene = Scene::new();
     scene.subscribe("b", "s", "");
     let (_, push) = scene.next_push();
-    assert_eq!(scene.engine.datagram(push.number), None);
+    assert_eq!(scene.engine.udp_subscriber(push.number), None);
 }
 
 const SETTINGS: PushSettings = PushSettings::DEFAULT;

@@ -27,7 +27,7 @@ impl PushEngine {
         let (mut late, mut last, mut count) = (Vec::new(), None, 0);
         for ((_, client), delivery) in deliveries.take(most) {
             (last, count) = (Some(*client), count + 1);
-            if !delivery.retry.is_datagram() && delivery.has <= before {
+            if !delivery.retry.is_udp() && delivery.has <= before {
                 late.push((*client, delivery.in_flight.as_ref().map(|push| push.since)));
             }
         }

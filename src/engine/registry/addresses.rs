@@ -75,7 +75,7 @@ impl ServiceView {
     }
 
     /// Panics unless the index has each instance once.
-    pub(super) fn check_addresses(&self) {
+    pub(super) fn assert_address_invariants(&self) {
         assert_eq!(self.addresses.0.is_some(), self.instances > SEARCHED, "large services have an index");
         let Some(entries) = &self.addresses.0 else { return };
         assert_eq!(entries.len(), self.instances, "the index has as many instances as the service");

@@ -1,6 +1,6 @@
 //! What changed in the registry, in the words of Nacos's events.
 
-use crate::engine::registry::{ClientNo, DocumentNo, ServiceNo};
+use crate::engine::registry::{ClientNo, ConfigNo, ServiceNo};
 
 /// One change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,14 +28,14 @@ pub enum Change {
     ServiceAppeared(ServiceNo),
     /// A service lost its last publisher.
     ServiceDisappeared(ServiceNo),
-    /// A client listens to a document.
-    ClientListens { document: DocumentNo, client: ClientNo },
-    /// A client does not listen to a document any more.
-    ClientIgnores { document: DocumentNo, client: ClientNo },
-    /// A document with listeners was changed or removed.
-    DocumentChanged(DocumentNo),
-    /// A document has no listeners any more. Its number may be reused.
-    DocumentForgotten(DocumentNo),
+    /// A client listens to a config.
+    ClientListens { config: ConfigNo, client: ClientNo },
+    /// A client does not listen to a config any more.
+    ClientIgnores { config: ConfigNo, client: ClientNo },
+    /// A config with listeners was changed or removed.
+    ConfigChanged(ConfigNo),
+    /// A config has no listeners any more. Its number may be reused.
+    ConfigForgotten(ConfigNo),
 }
 
 impl Change {
@@ -52,8 +52,8 @@ impl Change {
         "client_changed",
         "client_listens",
         "client_ignores",
-        "document_changed",
-        "document_forgotten",
+        "config_changed",
+        "config_forgotten",
         "service_appeared",
         "service_disappeared",
     ];
@@ -72,8 +72,8 @@ impl Change {
             Change::ClientChanged { .. } => 8,
             Change::ClientListens { .. } => 9,
             Change::ClientIgnores { .. } => 10,
-            Change::DocumentChanged(_) => 11,
-            Change::DocumentForgotten(_) => 12,
+            Change::ConfigChanged(_) => 11,
+            Change::ConfigForgotten(_) => 12,
             Change::ServiceAppeared(_) => 13,
             Change::ServiceDisappeared(_) => 14,
         }

@@ -6,7 +6,7 @@ use imbl::OrdSet;
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::{
-    engine::registry::{Change, DocumentNo, Registry, ServiceNo},
+    engine::registry::{Change, ConfigNo, Registry, ServiceNo},
     model::{Attributes, ClientId, RegistryError, Tick, limits},
 };
 
@@ -44,8 +44,8 @@ pub(super) struct Activity {
     pub(super) kept: usize,
     pub(super) publishes: OrdSet<ServiceNo>,
     pub(super) subscribes: OrdSet<ServiceNo>,
-    /// The documents that it listens to.
-    pub(super) listens: OrdSet<DocumentNo>,
+    /// The configs that it listens to.
+    pub(super) listens: OrdSet<ConfigNo>,
 }
 
 impl Client {
@@ -140,8 +140,8 @@ impl Registry {
                 continue;
             }
             let listened = gone.lock().listens.remove_min();
-            if let Some(document) = listened {
-                self.forget_listener(document, client);
+            if let Some(config) = listened {
+                self.forget_listener(config, client);
                 continue;
             } else if is_orphan {
                 self.orphaned.push(client);

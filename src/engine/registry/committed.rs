@@ -1,4 +1,4 @@
-//! Changes that all nodes agreed on: persistent instances, and what operators set on services.
+//! Changes that Raft committed: persistent instances, and what operators set on services.
 //!
 //! They are never refused here, because nodes must come to agree. Whoever proposes one has it checked first
 //! ([`Registry::judge`]).
@@ -12,59 +12,61 @@ use crate::{
         record::{Drained, Record},
     },
     model::{
-        Agreed, AgreedChange, AgreedKey, ClientId, HybridTime, Instance, Publication, Published, ServiceKey,
-        ServiceMetadata,
+        ClientId, CommittedChange, CommittedKey, CommittedValue, HybridTime, Instance, Publication, Published,
+        ServiceKey, ServiceMetadata,
     },
 };
 
 impl Registry {
-    /// Makes a change that all nodes agreed on.
-    pub fn agree(&mut self, change: AgreedChange) {
-        if let AgreedChange::Gone(key) = &change
+    /// Makes a change that Raft committed.
+    pub fn agree(&mut self, change: CommittedChange) {
+        if let CommittedChange::Gone(key) = &change
             && self.ended_overrides.remove(key).is_some()
         {
             return;
         }
-        self.trace_agreed(&change);
+        self.trace_committed(&change);
         match change {
-            AgreedChange::Put(Agreed::Service { service, ephemeral, metadata }) => {
+            CommittedChange::Put(CommittedValue::Service { service, ephemeral, metadata }) => {
                 let number = self.find_or_create(&service);
                 if !self.service(number).lock().listed {
                     self.service(number).lock().ephemeral = ephemeral;
                     self.set_listed(number, true);
                     self.empty.add(number, (), self.now + self.limits.empty_service_expiry);
                 }
-                self.set(number, &AgreedKey::Service(service), |_, record| record.metadata = metadata);
+                self.set(number, &CommittedKey::Service(service), |_, record| record.metadata = metadata);
             }
-            AgreedChange::Put(Agreed::Cluster { service, cluster, metadata }) => {
+            CommittedChange::Put(CommittedValue::Cluster { service, cluster, metadata }) => {
                 let number = self.find_or_create(&service);
-                let key = AgreedKey::Cluster(service, cluster.clone());
+                let key = CommittedKey::Cluster(service, cluster.clone());
                 self.set(number, &key, |_, record| drop(record.clusters.insert(cluster, metadata)));
             }
-            AgreedChange::Put(Agreed::Override { service, address, value }) => {
+            CommittedChange::Put(CommittedValue::Override { service, address, value }) => {
                 let (now, number) = (self.now, self.find_or_create(&service));
-                let key = AgreedKey::Override(service, address.clone());
+                let key = CommittedKey::Override(service, address.clone());
                 self.ended_overrides.remove(&key);
                 self.set(number, &key, |service, record| {
                     record.follow(service);
                     record.set_override(now, address, value);
                 });
             }
-            AgreedChange::Put(Agreed::Drained { service, address, at }) => {
+            CommittedChange::Put(CommittedValue::Drained { service, address, at }) => {
                 let (now, number) = (self.now, self.find_or_create(&service));
                 let (before, read_until) = (self.revision, self.service(number).read_until());
-                self.set(number, &AgreedKey::Drained(service, address.clone()), |service, record| {
+                self.set(number, &CommittedKey::Drained(service, address.clone()), |service, record| {
                     record.follow(service);
                     record.drain(now, address, Drained { at, before, read_until });
                 });
             }
-            AgreedChange::Put(Agreed::Instance { service, instance }) => self.register_persistent(&service, *instance),
-            AgreedChange::Gone(AgreedKey::Instance(service, ip, port)) => {
+            CommittedChange::Put(CommittedValue::Instance { service, instance }) => {
+                self.register_persistent(&service, *instance)
+            }
+            CommittedChange::Gone(CommittedKey::Instance(service, ip, port)) => {
                 self.deregister_persistent(&service, &ip, port);
             }
-            AgreedChange::Gone(key) => self.unset(&key),
+            CommittedChange::Gone(key) => self.unset(&key),
             // The registry does not keep these.
-            AgreedChange::Put(_) | AgreedChange::PutDocument(..) => {}
+            CommittedChange::Put(_) | CommittedChange::PutConfig(..) => {}
         }
     }
 
@@ -84,7 +86,7 @@ impl Registry {
     }
 
     /// Sets something on a service.
-    fn set(&mut self, number: ServiceNo, key: &AgreedKey, set: impl FnOnce(&ServiceView, &mut Record)) {
+    fn set(&mut self, number: ServiceNo, key: &CommittedKey, set: impl FnOnce(&ServiceView, &mut Record)) {
         let revision = self.next_revision();
         let service = &self.services[number.slot()];
         let mut view = service.lock();
@@ -93,7 +95,7 @@ impl Registry {
         set(&view, &mut record);
         let now = record.hash(key);
         view.record = Some(Arc::new(record));
-        let hashes = (before.wrapping_add(self.verdicts.forget_unchecked(number, &mut view)), now);
+        let hashes = (before.wrapping_add(self.statuses.forget_unprobed(number, &mut view)), now);
         view.changed(revision);
         let changed = view.seen(key);
         self.recorder.note(&service.key, &mut view, hashes, vec![changed]);
@@ -105,7 +107,7 @@ impl Registry {
     }
 
     /// Removes something that was set on a service.
-    fn unset(&mut self, key: &AgreedKey) {
+    fn unset(&mut self, key: &CommittedKey) {
         let Some(number) = key.service().and_then(|service| self.find(service)) else { return };
         let revision = self.next_revision();
         let service = &self.services[number.slot()];
@@ -114,10 +116,10 @@ impl Registry {
         let before = hash(&view);
         if let Some(record) = view.record.as_mut().map(Arc::make_mut) {
             match key {
-                AgreedKey::Service(_) => record.metadata = ServiceMetadata::default(),
-                AgreedKey::Cluster(_, cluster) => drop(record.clusters.remove(cluster)),
-                AgreedKey::Override(_, address) => record.forget(address, |set| set.value = None),
-                AgreedKey::Drained(_, address) => record.forget(address, |set| set.drained = None),
+                CommittedKey::Service(_) => record.metadata = ServiceMetadata::default(),
+                CommittedKey::Cluster(_, cluster) => drop(record.clusters.remove(cluster)),
+                CommittedKey::Override(_, address) => record.forget(address, |set| set.value = None),
+                CommittedKey::Drained(_, address) => record.forget(address, |set| set.drained = None),
                 _ => {}
             }
             if record.is_bare() {
@@ -132,7 +134,7 @@ impl Registry {
         drop(view);
         self.views.history.lock().extend(&mut self.recorder);
         self.note_selector(number);
-        if is_empty && matches!(key, AgreedKey::Service(_)) {
+        if is_empty && matches!(key, CommittedKey::Service(_)) {
             self.set_listed(number, false);
             self.empty.remove(number);
         }
@@ -145,14 +147,14 @@ impl Registry {
 
 impl ServiceView {
     /// What watchers see when something is set on the service, or not any more.
-    fn seen(&self, key: &AgreedKey) -> Changed {
+    fn seen(&self, key: &CommittedKey) -> Changed {
         match key {
-            AgreedKey::Service(_) => Changed::Settings,
-            AgreedKey::Override(_, address) | AgreedKey::Drained(_, address) => {
+            CommittedKey::Service(_) => Changed::Settings,
+            CommittedKey::Override(_, address) | CommittedKey::Drained(_, address) => {
                 Changed::Instance(Box::new(address.clone()))
             }
             // Whether the results of health checks count depends on the settings of the cluster.
-            AgreedKey::Cluster(..) if !self.verdicts.is_empty() => Changed::Everything,
+            CommittedKey::Cluster(..) if !self.statuses.is_empty() => Changed::Everything,
             _ => Changed::Hidden,
         }
     }

@@ -1,4 +1,4 @@
-//! Clients listen to documents (Nacos `ConfigChangeListenContext`). The registry knows who listens, and not the texts.
+//! Clients listen to configs (Nacos `ConfigChangeListenContext`). The registry knows who listens, and not the texts.
 
 use std::{collections::BTreeMap, num::NonZeroU32, ops::Bound, sync::Arc};
 
@@ -6,17 +6,17 @@ use compact_str::CompactString;
 
 use crate::{
     engine::registry::{Change, ClientNo, Registry},
-    model::{ClientId, DocumentKey, RegistryError},
+    model::{ClientId, ConfigKey, RegistryError},
 };
 
-/// Number of a document that clients listen to. The registry reuses it when nobody does any more.
+/// Number of a config that clients listen to. The registry reuses it when nobody does any more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct DocumentNo(NonZeroU32);
+pub struct ConfigNo(NonZeroU32);
 
-impl DocumentNo {
+impl ConfigNo {
     fn of(slot: usize) -> Self {
         let number = u32::try_from(slot + 1).ok().and_then(NonZeroU32::new);
-        Self(number.expect("fewer than 2^32 documents"))
+        Self(number.expect("fewer than 2^32 configs"))
     }
 
     fn slot(self) -> usize {
@@ -24,121 +24,117 @@ impl DocumentNo {
     }
 }
 
-/// A document that clients listen to. It need not exist.
+/// A config that clients listen to. It need not exist.
 #[derive(Debug)]
-pub struct ListenedDocument {
+pub struct ListenedConfig {
     /// Its name.
-    pub key: Arc<DocumentKey>,
+    pub key: Arc<ConfigKey>,
     /// Each listener, with the namespace as the client wrote it, because pushes repeat it.
     listeners: BTreeMap<ClientNo, CompactString>,
     /// Grows with each change.
     pub version: u64,
 }
 
-impl ListenedDocument {
+impl ListenedConfig {
     /// The namespace as a listener wrote it.
     pub fn namespace_for(&self, client: ClientNo) -> Option<&CompactString> {
         self.listeners.get(&client)
     }
 }
 
-/// About the memory of one more document that a client listens to.
+/// About the memory of one more config that a client listens to.
 pub(super) const LISTENER_BYTES: usize = 512;
 
 impl Registry {
-    /// A client listens to these documents from now on. Each has its namespace as the client wrote it.
-    pub fn listen(
-        &mut self,
-        client: &ClientId,
-        documents: &[(DocumentKey, CompactString)],
-    ) -> Result<(), RegistryError> {
+    /// A client listens to these configs from now on. Each has its namespace as the client wrote it.
+    pub fn listen(&mut self, client: &ClientId, configs: &[(ConfigKey, CompactString)]) -> Result<(), RegistryError> {
         let client = self.connected(client)?;
         let listens = self.client(client).lock().listens.clone();
-        let is_new = |key| self.listened_to.get(key).is_none_or(|document| !listens.contains(document));
-        let count = documents.iter().filter(|(key, _)| is_new(key)).count();
+        let is_new = |key| self.listened_to.get(key).is_none_or(|config| !listens.contains(config));
+        let count = configs.iter().filter(|(key, _)| is_new(key)).count();
         self.check_room(client, count * LISTENER_BYTES, 0)?;
-        for (key, namespace) in documents {
-            let document = self.find_or_add_document(key);
-            let replaced = self.documents[document.slot()].listeners.insert(client, namespace.clone());
+        for (key, namespace) in configs {
+            let config = self.find_or_add_config(key);
+            let replaced = self.configs[config.slot()].listeners.insert(client, namespace.clone());
             if replaced.is_none() {
                 let mut activity = self.client(client).lock();
                 activity.kept += LISTENER_BYTES;
-                activity.listens.insert(document);
+                activity.listens.insert(config);
                 drop(activity);
                 self.size.listeners += 1;
-                self.changes.push(Change::ClientListens { document, client });
+                self.changes.push(Change::ClientListens { config, client });
             }
         }
         Ok(())
     }
 
-    fn find_or_add_document(&mut self, key: &DocumentKey) -> DocumentNo {
+    fn find_or_add_config(&mut self, key: &ConfigKey) -> ConfigNo {
         self.listened_to.get(key).copied().unwrap_or_else(|| {
             let key = Arc::new(key.clone());
-            let listened = ListenedDocument { key: key.clone(), listeners: BTreeMap::new(), version: 0 };
-            let document = DocumentNo::of(self.documents.insert_with(|_| listened));
-            self.listened_to.insert(key, document);
-            document
+            let listened = ListenedConfig { key: key.clone(), listeners: BTreeMap::new(), version: 0 };
+            let config = ConfigNo::of(self.configs.insert_with(|_| listened));
+            self.listened_to.insert(key, config);
+            config
         })
     }
 
-    /// A client does not listen to a document any more.
-    pub fn ignore(&mut self, client: &ClientId, key: &DocumentKey) {
-        let Some((client, document)) = self.client_no(client).zip(self.listened_to.get(key).copied()) else { return };
-        let listened = self.client(client).lock().listens.remove(&document);
+    /// A client does not listen to a config any more.
+    pub fn ignore(&mut self, client: &ClientId, key: &ConfigKey) {
+        let Some((client, config)) = self.client_no(client).zip(self.listened_to.get(key).copied()) else { return };
+        let listened = self.client(client).lock().listens.remove(&config);
         if listened.is_some() {
-            self.forget_listener(document, client);
+            self.forget_listener(config, client);
         }
     }
 
     /// Removes a listener that its client no longer lists.
-    pub(super) fn forget_listener(&mut self, document: DocumentNo, client: ClientNo) {
+    pub(super) fn forget_listener(&mut self, config: ConfigNo, client: ClientNo) {
         self.client(client).lock().kept -= LISTENER_BYTES;
-        let listened = &mut self.documents[document.slot()];
+        let listened = &mut self.configs[config.slot()];
         listened.listeners.remove(&client);
         let is_last = listened.listeners.is_empty();
         self.size.listeners -= 1;
-        self.changes.push(Change::ClientIgnores { document, client });
+        self.changes.push(Change::ClientIgnores { config, client });
         if is_last {
-            let listened = self.documents.remove(document.slot());
+            let listened = self.configs.remove(config.slot());
             self.listened_to.remove(&listened.key);
-            self.changes.push(Change::DocumentForgotten(document));
+            self.changes.push(Change::ConfigForgotten(config));
         }
     }
 
-    /// A document was changed or removed.
-    pub fn document_changed(&mut self, key: &DocumentKey) {
-        if let Some(document) = self.listened_to.get(key).copied() {
-            self.documents[document.slot()].version += 1;
-            self.changes.push(Change::DocumentChanged(document));
+    /// A config was changed or removed.
+    pub fn config_changed(&mut self, key: &ConfigKey) {
+        if let Some(config) = self.listened_to.get(key).copied() {
+            self.configs[config.slot()].version += 1;
+            self.changes.push(Change::ConfigChanged(config));
         }
     }
 
-    /// A document that clients listen to.
-    pub fn listened(&self, document: DocumentNo) -> &ListenedDocument {
-        &self.documents[document.slot()]
+    /// A config that clients listen to.
+    pub fn listened(&self, config: ConfigNo) -> &ListenedConfig {
+        &self.configs[config.slot()]
     }
 
-    /// The next listeners of a document after `after`, `most` of them.
-    pub(super) fn listeners(&self, document: DocumentNo, after: Option<ClientNo>, most: usize) -> Vec<ClientNo> {
+    /// The next listeners of a config after `after`, `most` of them.
+    pub(super) fn listeners(&self, config: ConfigNo, after: Option<ClientNo>, most: usize) -> Vec<ClientNo> {
         let start = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let listeners = &self.listened(document).listeners;
+        let listeners = &self.listened(config).listeners;
         listeners.range((start, Bound::Unbounded)).take(most).map(|(client, _)| *client).collect()
     }
 
-    /// How many clients listen to a document.
-    pub(super) fn count_listeners(&self, document: DocumentNo) -> usize {
-        self.listened(document).listeners.len()
+    /// How many clients listen to a config.
+    pub(super) fn count_listeners(&self, config: ConfigNo) -> usize {
+        self.listened(config).listeners.len()
     }
 
-    /// Panics unless clients and documents agree on who listens.
-    pub(super) fn check_listeners(&self) {
-        assert_eq!(self.documents.count(), self.listened_to.len(), "each document is found by name");
-        let pairs = self.documents.iter().flat_map(|(slot, listened)| {
-            assert_eq!(self.listened_to.get(&listened.key), Some(&DocumentNo::of(slot)), "found by name");
-            listened.listeners.keys().map(move |client| (DocumentNo::of(slot), *client))
+    /// Panics unless clients and configs agree on who listens.
+    pub(super) fn assert_listener_invariants(&self) {
+        assert_eq!(self.configs.count(), self.listened_to.len(), "each config is found by name");
+        let pairs = self.configs.iter().flat_map(|(slot, listened)| {
+            assert_eq!(self.listened_to.get(&listened.key), Some(&ConfigNo::of(slot)), "found by name");
+            listened.listeners.keys().map(move |client| (ConfigNo::of(slot), *client))
         });
-        let count = pairs.inspect(|(document, client)| assert!(self.client(*client).lock().listens.contains(document)));
+        let count = pairs.inspect(|(config, client)| assert!(self.client(*client).lock().listens.contains(config)));
         let listened: usize = self.clients.iter().map(|(_, client)| client.lock().listens.len()).sum();
         assert_eq!((count.count(), listened), (self.size.listeners, self.size.listeners), "counts match");
     }

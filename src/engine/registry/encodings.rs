@@ -71,7 +71,7 @@ pub struct ListTooLongError {
 pub(super) type Making = Arc<OnceLock<Encoded>>;
 
 #[derive(Debug)]
-struct Kept {
+struct CachedEncoding {
     selection: Selection,
     revision: HybridTime,
     list: Making,
@@ -88,7 +88,7 @@ pub(super) struct Encodings {
     budget: usize,
     bytes: usize,
     turn: u64,
-    services: BTreeMap<ServiceNo, Vec<Kept>>,
+    services: BTreeMap<ServiceNo, Vec<CachedEncoding>>,
     /// By turn of last use.
     order: BTreeMap<u64, ServiceNo>,
 }
@@ -114,25 +114,28 @@ impl Encodings {
         let all = self.services.entry(service).or_default();
         self.turn += 1;
         let is_full = all.len() >= limits::ENCODINGS_PER_SERVICE;
-        match all.iter_mut().find(|kept| kept.selection == *selection) {
+        match all.iter_mut().find(|cached| cached.selection == *selection) {
             // A slow reader asks for an old list, or the length of this one is all that is kept.
-            Some(kept) if kept.revision > revision || kept.is_too_long_to_keep(most) => return Making::default(),
-            Some(kept) if kept.revision == revision => {
-                self.order.remove(&kept.turn);
-                (kept.turn, kept.used) = (self.turn, now);
-                self.order.insert(self.turn, service);
-                return kept.list.clone();
+            Some(cached) if cached.revision > revision || cached.is_too_long_to_cache(most) => {
+                return Making::default();
             }
-            Some(_) => self.take(service, |kept| kept.selection == *selection),
+            Some(cached) if cached.revision == revision => {
+                self.order.remove(&cached.turn);
+                (cached.turn, cached.used) = (self.turn, now);
+                self.order.insert(self.turn, service);
+                return cached.list.clone();
+            }
+            Some(_) => self.take(service, |cached| cached.selection == *selection),
             None if is_full => {
-                let oldest = all.iter().map(|kept| kept.turn).min();
-                self.take(service, |kept| Some(kept.turn) == oldest);
+                let oldest = all.iter().map(|cached| cached.turn).min();
+                self.take(service, |cached| Some(cached.turn) == oldest);
             }
             None => {}
         }
         let (list, turn) = (Making::default(), self.turn);
-        let kept = Kept { selection: selection.clone(), revision, list: list.clone(), bytes: 0, used: now, turn };
-        self.services.entry(service).or_default().push(kept);
+        let cached =
+            CachedEncoding { selection: selection.clone(), revision, list: list.clone(), bytes: 0, used: now, turn };
+        self.services.entry(service).or_default().push(cached);
         self.order.insert(turn, service);
         list
     }
@@ -141,25 +144,27 @@ impl Encodings {
     /// whoever cannot take it is told so at little cost.
     pub(super) fn made(&mut self, service: ServiceNo, selection: &Selection, revision: HybridTime, made: &Encoded) {
         let mut all = self.services.get_mut(&service).into_iter().flatten();
-        let Some(kept) = all.find(|kept| kept.selection == *selection && kept.revision == revision) else { return };
+        let Some(cached) = all.find(|cached| cached.selection == *selection && cached.revision == revision) else {
+            return;
+        };
         let filter = selection.bytes();
-        kept.bytes = filter + made.hosts.len();
-        if kept.bytes > self.budget {
-            kept.bytes = filter;
-            kept.list = Arc::new(Encoded { hosts: Bytes::new(), ..made.clone() }.into());
+        cached.bytes = filter + made.hosts.len();
+        if cached.bytes > self.budget {
+            cached.bytes = filter;
+            cached.list = Arc::new(Encoded { hosts: Bytes::new(), ..made.clone() }.into());
         }
-        self.bytes += kept.bytes;
+        self.bytes += cached.bytes;
         while self.bytes > self.budget {
             let Some((turn, service)) = self.order.first_key_value().map(|(turn, service)| (*turn, *service)) else {
                 break;
             };
-            self.take(service, |kept| kept.turn == turn);
+            self.take(service, |cached| cached.turn == turn);
         }
     }
 
     /// The length of the longest list of a service that was made lately.
     pub(super) fn longest(&self, service: ServiceNo) -> usize {
-        let made = self.services.get(&service).into_iter().flatten().filter_map(|kept| kept.list.get());
+        let made = self.services.get(&service).into_iter().flatten().filter_map(|cached| cached.list.get());
         made.map(|encoded| encoded.bytes).max().unwrap_or_default()
     }
 
@@ -169,7 +174,8 @@ impl Encodings {
             let Some((turn, service)) = self.order.first_key_value().map(|(turn, service)| (*turn, *service)) else {
                 return false;
             };
-            let is_idle = |kept: &Kept| kept.turn == turn && now.since(kept.used) >= limits::ENCODING_IDLE_MILLIS;
+            let is_idle =
+                |cached: &CachedEncoding| cached.turn == turn && now.since(cached.used) >= limits::ENCODING_IDLE_MILLIS;
             if !self.services[&service].iter().any(is_idle) {
                 return false;
             }
@@ -183,11 +189,11 @@ impl Encodings {
         self.take(service, |_| true);
     }
 
-    fn take(&mut self, service: ServiceNo, matches: impl Fn(&Kept) -> bool) {
+    fn take(&mut self, service: ServiceNo, matches: impl Fn(&CachedEncoding) -> bool) {
         let Some(all) = self.services.get_mut(&service) else { return };
-        for kept in all.extract_if(.., |kept| matches(kept)) {
-            self.bytes -= kept.bytes;
-            self.order.remove(&kept.turn);
+        for cached in all.extract_if(.., |cached| matches(cached)) {
+            self.bytes -= cached.bytes;
+            self.order.remove(&cached.turn);
         }
         if all.is_empty() {
             self.services.remove(&service);
@@ -195,18 +201,18 @@ impl Encodings {
     }
 
     /// Panics when the books do not balance.
-    pub(super) fn check(&self) {
-        let kept = || self.services.values().flatten();
-        assert_eq!(self.bytes, kept().map(|kept| kept.bytes).sum::<usize>(), "bytes are counted");
+    pub(super) fn assert_invariants(&self) {
+        let cached = || self.services.values().flatten();
+        assert_eq!(self.bytes, cached().map(|cached| cached.bytes).sum::<usize>(), "bytes are counted");
         assert!(self.bytes <= self.budget, "the budget holds");
-        assert_eq!(self.order.len(), kept().count(), "each encoding has one turn");
+        assert_eq!(self.order.len(), cached().count(), "each encoding has one turn");
         assert!(self.services.values().all(|all| !all.is_empty() && all.len() <= limits::ENCODINGS_PER_SERVICE));
     }
 }
 
-impl Kept {
+impl CachedEncoding {
     /// Whether a reader that takes `most` bytes needs more than what is kept.
-    fn is_too_long_to_keep(&self, most: usize) -> bool {
+    fn is_too_long_to_cache(&self, most: usize) -> bool {
         self.list.get().is_some_and(|list| list.hosts.is_empty() && list.bytes <= most)
     }
 }
@@ -216,69 +222,76 @@ mod tests {
     use super::*;
 
     /// Asks for a list of `size` bytes. Says whether it had to be made.
-    fn read(kept: &mut Encodings, now: u64, service: usize, selection: &Selection, revision: u64, size: usize) -> bool {
+    fn read(
+        cached: &mut Encodings,
+        now: u64,
+        service: usize,
+        selection: &Selection,
+        revision: u64,
+        size: usize,
+    ) -> bool {
         let (service, revision) = (ServiceNo::of(service), HybridTime(revision));
-        let list = kept.get(Tick(now), service, selection, revision, usize::MAX);
+        let list = cached.get(Tick(now), service, selection, revision, usize::MAX);
         let is_new = list.get().is_none();
         let made = list.get_or_init(|| Encoded::new(0, false, vec![b' '; size]));
         assert_eq!(made.hosts.len(), size, "never another list");
         if is_new {
-            kept.made(service, selection, revision, made);
+            cached.made(service, selection, revision, made);
         }
-        kept.check();
+        cached.assert_invariants();
         is_new
     }
 
     #[test]
     fn a_list_is_made_once_for_each_revision() {
-        let mut kept = Encodings::new(1_000);
-        assert!(read(&mut kept, 0, 1, &Selection::default(), 1, 10));
-        assert!(!read(&mut kept, 0, 1, &Selection::default(), 1, 10));
-        assert!(read(&mut kept, 0, 1, &Selection::default(), 2, 20));
-        assert!(read(&mut kept, 0, 1, &Selection::default(), 1, 10), "a slow reader gets what it asked for");
-        assert!(!read(&mut kept, 0, 1, &Selection::default(), 2, 20), "and does not replace the newer one");
-        assert_eq!(kept.bytes(), 20);
+        let mut cached = Encodings::new(1_000);
+        assert!(read(&mut cached, 0, 1, &Selection::default(), 1, 10));
+        assert!(!read(&mut cached, 0, 1, &Selection::default(), 1, 10));
+        assert!(read(&mut cached, 0, 1, &Selection::default(), 2, 20));
+        assert!(read(&mut cached, 0, 1, &Selection::default(), 1, 10), "a slow reader gets what it asked for");
+        assert!(!read(&mut cached, 0, 1, &Selection::default(), 2, 20), "and does not replace the newer one");
+        assert_eq!(cached.bytes(), 20);
     }
 
     #[test]
     fn beyond_the_budget_the_one_used_longest_ago_goes() {
-        let mut kept = Encodings::new(100);
-        read(&mut kept, 0, 1, &Selection::default(), 1, 40);
-        read(&mut kept, 0, 2, &Selection::default(), 1, 40);
-        assert!(!read(&mut kept, 1, 1, &Selection::default(), 1, 40));
-        read(&mut kept, 2, 3, &Selection::default(), 1, 40);
-        assert!(!read(&mut kept, 3, 1, &Selection::default(), 1, 40));
-        assert!(read(&mut kept, 3, 2, &Selection::default(), 1, 10));
-        assert!(read(&mut kept, 4, 4, &Selection::default(), 1, 101));
-        assert!(read(&mut kept, 4, 4, &Selection::default(), 1, 101), "what never fits is made again");
-        assert_eq!(kept.bytes(), 90, "and drives nothing out");
-        let known = kept.get(Tick(4), ServiceNo::of(4), &Selection::default(), HybridTime(1), 100);
+        let mut cached = Encodings::new(100);
+        read(&mut cached, 0, 1, &Selection::default(), 1, 40);
+        read(&mut cached, 0, 2, &Selection::default(), 1, 40);
+        assert!(!read(&mut cached, 1, 1, &Selection::default(), 1, 40));
+        read(&mut cached, 2, 3, &Selection::default(), 1, 40);
+        assert!(!read(&mut cached, 3, 1, &Selection::default(), 1, 40));
+        assert!(read(&mut cached, 3, 2, &Selection::default(), 1, 10));
+        assert!(read(&mut cached, 4, 4, &Selection::default(), 1, 101));
+        assert!(read(&mut cached, 4, 4, &Selection::default(), 1, 101), "what never fits is made again");
+        assert_eq!(cached.bytes(), 90, "and drives nothing out");
+        let known = cached.get(Tick(4), ServiceNo::of(4), &Selection::default(), HybridTime(1), 100);
         let known = known.get().cloned().expect("its length");
         assert_eq!(known.within(100).map(drop), Err(ListTooLongError { bytes: 101 }));
     }
 
     #[test]
     fn clients_cannot_grow_one_service_by_asking_for_many_clusters() {
-        let mut kept = Encodings::new(1_000_000);
+        let mut cached = Encodings::new(1_000_000);
         let of =
             |n: u64| Selection { filter: crate::model::ClusterFilter::parse(&format!("c{n}")), ..Selection::default() };
         for n in 0..100 {
-            read(&mut kept, n, 1, &of(n), 1, 10);
+            read(&mut cached, n, 1, &of(n), 1, 10);
         }
-        assert_eq!(kept.bytes(), (10 + of(99).bytes()) * limits::ENCODINGS_PER_SERVICE);
-        assert!(!read(&mut kept, 100, 1, &of(99), 1, 10));
+        assert_eq!(cached.bytes(), (10 + of(99).bytes()) * limits::ENCODINGS_PER_SERVICE);
+        assert!(!read(&mut cached, 100, 1, &of(99), 1, 10));
     }
 
     #[test]
     fn unread_ones_expire() {
-        let mut kept = Encodings::new(1_000);
-        read(&mut kept, 0, 1, &Selection::default(), 1, 10);
-        read(&mut kept, 0, 2, &Selection::default(), 1, 10);
-        read(&mut kept, 5_000, 2, &Selection::default(), 1, 10);
-        assert!(!kept.expire(Tick(9_999)) && kept.bytes() == 20);
-        assert!(!kept.expire(Tick(10_000)) && kept.bytes() == 10);
-        kept.forget(ServiceNo::of(2));
-        assert_eq!(kept.bytes(), 0);
-        kept.check();
+        let mut cached = Encodings::new(1_000);
+        read(&mut cached, 0, 1, &Selection::default(), 1, 10);
+        read(&mut cached, 0, 2, &Selection::default(), 1, 10);
+        read(&mut cached, 5_000, 2, &Selection::default(), 1, 10);
+        assert!(!cached.expire(Tick(9_999)) && cached.bytes() == 20);
+        assert!(!cached.expire(Tick(10_000)) && cached.bytes() == 10);
+        cached.forget(ServiceNo::of(2));
+        assert_eq!(cached.bytes(), 0);
+        cached.assert_invariants();
     }
 }

@@ -5,12 +5,12 @@ use super::{
     *,
 };
 use crate::model::{
-    Agreed, AgreedChange, AgreedKey, Attributes, ClusterMetadata, HealthChecker, Instance, InstanceVerdict, NodeId,
-    Published, Verdict,
+    Attributes, ClusterMetadata, CommittedChange, CommittedKey, CommittedValue, HealthChecker, HealthStatus, Instance,
+    InstanceHealth, NodeId, Published,
 };
 
-fn verdict(healthy: bool, since: u64) -> Verdict {
-    Verdict { healthy, reason: "connect: refused".into(), since: HybridTime(since), by: NodeId(1) }
+fn status(healthy: bool, since: u64) -> HealthStatus {
+    HealthStatus { healthy, reason: "connect: refused".into(), since: HybridTime(since), by: NodeId(1) }
 }
 
 fn persistent(port: u16) -> ClientId {
@@ -24,16 +24,17 @@ fn checked(port: u16) -> Instance {
 
 impl Checked {
     fn put(&mut self, instance: Instance) {
-        let change = AgreedChange::Put(Agreed::Instance { service: key("db"), instance: Box::new(instance) });
+        let change =
+            CommittedChange::Put(CommittedValue::Instance { service: key("db"), instance: Box::new(instance) });
         self.change(|registry| registry.agree(change));
     }
 
-    /// Notes a verdict. Returns whether it counts, and whether readers see a change.
-    fn judge(&mut self, client: &ClientId, service: &str, port: u16, verdict: &Verdict) -> (bool, bool) {
+    /// Notes a health status. Returns whether it counts, and whether readers see a change.
+    fn judge(&mut self, client: &ClientId, service: &str, port: u16, status: &HealthStatus) -> (bool, bool) {
         let (service, client) = self.registry.numbers(&key(service), client).expect("both are there");
         let mut counts = false;
         let changes = self.change(|registry| {
-            counts = registry.judge_health((service, client, address(&instance(port))), verdict);
+            counts = registry.judge_health((service, client, address(&instance(port))), status);
         });
         (counts, !changes.is_empty())
     }
@@ -45,22 +46,23 @@ impl Checked {
 }
 
 #[test]
-fn the_newest_verdict_wins_over_the_registered_health() {
+fn the_newest_status_wins_over_the_registered_health() {
     let mut registry = Checked::new();
     registry.put(instance(1));
-    let empty = registry.registry.verdict_digest();
-    assert_eq!(registry.judge(&persistent(1), "db", 1, &verdict(false, 5)), (true, true));
+    let empty = registry.registry.status_digest();
+    assert_eq!(registry.judge(&persistent(1), "db", 1, &status(false, 5)), (true, true));
     assert_eq!(registry.healthy("db"), [(1, false)]);
-    assert_eq!(registry.judge(&persistent(1), "db", 1, &verdict(true, 5)), (false, false), "a repeated message");
-    assert_eq!(registry.judge(&persistent(1), "db", 1, &verdict(true, 4)), (false, false), "a late message");
-    assert_eq!(registry.judge(&persistent(1), "db", 2, &verdict(false, 9)), (false, false), "no such instance");
-    assert_eq!(registry.judge(&persistent(1), "db", 1, &verdict(false, 6)), (true, false), "nobody sees a change");
+    assert_eq!(registry.judge(&persistent(1), "db", 1, &status(true, 5)), (false, false), "a repeated message");
+    assert_eq!(registry.judge(&persistent(1), "db", 1, &status(true, 4)), (false, false), "a late message");
+    assert_eq!(registry.judge(&persistent(1), "db", 2, &status(false, 9)), (false, false), "no such instance");
+    assert_eq!(registry.judge(&persistent(1), "db", 1, &status(false, 6)), (true, false), "nobody sees a change");
     let metadata = [("a".into(), "b".into())].into_iter().collect();
     registry.put(Instance { metadata, ..instance(1) });
     assert_eq!(registry.healthy("db"), [(1, false)], "it was registered again");
-    registry
-        .change(|registry| registry.agree(AgreedChange::Gone(AgreedKey::Instance(key("db"), "10.0.0.1".into(), 1))));
-    assert_eq!(registry.registry.verdict_digest(), empty);
+    registry.change(|registry| {
+        registry.agree(CommittedChange::Gone(CommittedKey::Instance(key("db"), "10.0.0.1".into(), 1)))
+    });
+    assert_eq!(registry.registry.status_digest(), empty);
     registry.put(instance(1));
     assert_eq!(registry.healthy("db"), [(1, true)], "nobody has checked the new one");
 }
@@ -69,9 +71,10 @@ fn the_newest_verdict_wins_over_the_registered_health() {
 fn without_checks_the_registered_health_counts() {
     let mut registry = Checked::new();
     registry.put(instance(1));
-    registry.judge(&persistent(1), "db", 1, &verdict(false, 5));
+    registry.judge(&persistent(1), "db", 1, &status(false, 5));
     let metadata = ClusterMetadata { checker: HealthChecker::None, ..ClusterMetadata::default() };
-    let change = AgreedChange::Put(Agreed::Cluster { service: key("db"), cluster: "DEFAULT".into(), metadata });
+    let change =
+        CommittedChange::Put(CommittedValue::Cluster { service: key("db"), cluster: "DEFAULT".into(), metadata });
     registry.change(|registry| registry.agree(change));
     assert_eq!(registry.healthy("db"), [(1, true)]);
     registry.put(Instance { healthy: false, ..instance(1) });
@@ -79,25 +82,25 @@ fn without_checks_the_registered_health_counts() {
 }
 
 #[test]
-fn a_verdict_about_one_of_a_batch_ends_when_the_instance_does_not_ask_for_checks_any_more() {
+fn a_status_about_one_of_a_batch_ends_when_the_instance_does_not_ask_for_checks_any_more() {
     let mut registry = Checked::new();
     registry.connect("a");
     registry.register("a", "s", Published::Batch([checked(1), checked(2), instance(3)].into()));
     for port in [1, 2] {
-        assert_eq!(registry.judge(&"a".into(), "s", port, &verdict(false, 5)), (true, true));
+        assert_eq!(registry.judge(&"a".into(), "s", port, &status(false, 5)), (true, true));
     }
-    assert_eq!(registry.judge(&"a".into(), "s", 3, &verdict(false, 5)), (false, false), "nobody checks it");
+    assert_eq!(registry.judge(&"a".into(), "s", 3, &status(false, 5)), (false, false), "nobody checks it");
     registry.register("a", "s", Published::Batch([instance(1), checked(2)].into()));
     assert_eq!(registry.healthy("s"), [(1, true), (2, false)]);
-    registry.judge(&"a".into(), "s", 2, &verdict(true, 6));
+    registry.judge(&"a".into(), "s", 2, &status(true, 6));
     registry.register("a", "s", Published::Batch([instance(1), Instance { healthy: false, ..checked(2) }].into()));
     assert_eq!(registry.healthy("s"), [(1, true), (2, false)], "its client says that it does not work");
     registry.disconnect("a");
-    assert_eq!(registry.registry.verdict_digest(), 0);
+    assert_eq!(registry.registry.status_digest(), 0);
 }
 
 #[test]
-fn pages_have_each_verdict_once_and_a_copy_has_the_same_digest() {
+fn pages_have_each_status_once_and_a_copy_has_the_same_digest() {
     let mut registry = Checked::new();
     let mut copy = Checked::new();
     for both in [&mut registry, &mut copy] {
@@ -108,18 +111,18 @@ fn pages_have_each_verdict_once_and_a_copy_has_the_same_digest() {
         both.register("a", "t", one(1));
     }
     for port in 1..40 {
-        registry.judge(&persistent(port), "db", port, &verdict(false, port.into()));
+        registry.judge(&persistent(port), "db", port, &status(false, port.into()));
     }
     for port in 1..20 {
-        registry.judge(&"a".into(), "s", port, &verdict(false, port.into()));
+        registry.judge(&"a".into(), "s", port, &status(false, port.into()));
     }
     let (mut after, mut pages) = (None, 0);
     loop {
-        let (some, next) = registry.registry.verdicts(after.as_ref(), 7);
+        let (some, next) = registry.registry.statuses(after.as_ref(), 7);
         pages += 1;
         assert!(some.len() <= 7);
-        for InstanceVerdict { publication, address, verdict } in some {
-            let counts = copy.judge(&publication.client, &publication.service.name, address.port, &verdict);
+        for InstanceHealth { publication, address, status } in some {
+            let counts = copy.judge(&publication.client, &publication.service.name, address.port, &status);
             assert_eq!(counts, (true, true), "{address:?} comes once");
         }
         after = next;
@@ -128,6 +131,6 @@ fn pages_have_each_verdict_once_and_a_copy_has_the_same_digest() {
         }
     }
     assert_eq!(pages, 58_usize.div_ceil(7));
-    assert_ne!(copy.registry.verdict_digest(), 0);
-    assert_eq!(copy.registry.verdict_digest(), registry.registry.verdict_digest());
+    assert_ne!(copy.registry.status_digest(), 0);
+    assert_eq!(copy.registry.status_digest(), registry.registry.status_digest());
 }

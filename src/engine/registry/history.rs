@@ -132,12 +132,12 @@ impl History {
     }
 
     /// Some changes after one. None if the history has forgotten some of them.
-    pub(super) fn after(&self, number: u64, admits: impl Fn(&ServiceKey) -> bool) -> Option<Later> {
+    pub(super) fn after(&self, number: u64, matches: impl Fn(&ServiceKey) -> bool) -> Option<Later> {
         let forgotten = self.last - self.marks.len() as u64;
         let from = usize::try_from(number.checked_sub(forgotten)?).ok()?;
         let some = self.marks.iter().skip(from).take(limits::WATCHED_AT_ONCE);
         let read = number + some.len() as u64;
-        let changed = some.filter(|mark| admits(&mark.service));
+        let changed = some.filter(|mark| matches(&mark.service));
         let changed = changed.map(|mark| (mark.service.clone(), mark.changed.clone())).collect();
         Some(Later { changed, read, hash: (read == self.last).then_some(self.hash) })
     }
@@ -172,7 +172,7 @@ pub(super) struct Recorder {
 }
 
 impl Recorder {
-    /// A client publishes `now` instead of `before`. The view has it already. `forgotten` is the sum of the hashes of verdicts
+    /// A client publishes `now` instead of `before`. The view has it already. `forgotten` is the sum of the hashes of health statuses
     /// that ended with that.
     pub(super) fn published(
         &mut self,

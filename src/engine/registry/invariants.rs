@@ -4,7 +4,7 @@ use crate::engine::registry::{Registry, ServiceView, config_listeners::LISTENER_
 
 impl Registry {
     /// Panics when the registry contradicts itself.
-    pub fn check(&self) {
+    pub fn assert_invariants(&self) {
         let leaving =
             self.leaving.iter().filter(|(client, _)| self.client_no(&self.client(*client).id) != Some(*client));
         let found: Vec<_> = self.views.clients().collect();
@@ -23,15 +23,15 @@ impl Registry {
         assert_eq!(persistent, self.size.persistent_clients, "clients of persistent instances");
         let connected = self.clients.iter().filter(|(_, client)| !client.id.is_address()).count();
         assert_eq!(connected, self.size.connected_clients, "connected clients");
-        self.check_clients();
-        self.check_services();
-        self.check_listeners();
-        self.check_verdicts();
-        self.empty.check();
-        self.views.check(self.services.count());
+        self.assert_client_invariants();
+        self.assert_service_invariants();
+        self.assert_listener_invariants();
+        self.assert_status_invariants();
+        self.empty.assert_invariants();
+        self.views.assert_invariants(self.services.count());
     }
 
-    fn check_overrides(view: &ServiceView) {
+    fn assert_override_invariants(view: &ServiceView) {
         let Some(record) = view.record.as_ref().filter(|record| !record.overrides.is_empty()) else { return };
         let present = view.addresses();
         assert_eq!(present, record.published, "addresses are counted");
@@ -40,7 +40,7 @@ impl Registry {
         }
     }
 
-    fn check_clients(&self) {
+    fn assert_client_invariants(&self) {
         for (_, client) in self.clients.iter() {
             let activity = client.lock().clone();
             let published = activity.publishes.iter().map(|service| {
@@ -57,7 +57,7 @@ impl Registry {
         }
     }
 
-    fn check_services(&self) {
+    fn assert_service_invariants(&self) {
         let (mut instances, mut subscribers, mut listed) = (0, 0, 0);
         for (_, service) in self.services.iter() {
             let (number, view) = (service.number, service.view());
@@ -79,8 +79,8 @@ impl Registry {
             assert_eq!(recorded, view.record.is_some(), "{} is looked at for what to forget", service.key);
             let selects = !view.common_labels().is_empty();
             assert_eq!(self.selecting.contains(&number), selects, "{} is known for its selector", service.key);
-            Self::check_overrides(&view);
-            view.check_addresses();
+            Self::assert_override_invariants(&view);
+            view.assert_address_invariants();
             let counted: usize = view.publications.values().map(|publisher| publisher.instances().len()).sum();
             assert_eq!(view.instances, counted, "{} counts its instances", service.key);
             instances += view.instances;

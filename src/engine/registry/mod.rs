@@ -7,7 +7,7 @@
 //! - `publish.rs`: clients register and deregister instances, over gRPC and HTTP.
 //! - `health_status.rs`: what health checks found out about instances.
 //! - `subscribe.rs`: clients subscribe to services.
-//! - `config_listeners.rs`: clients listen to documents.
+//! - `config_listeners.rs`: clients listen to configs.
 //! - `committed.rs`: persistent instances, and what operators set. `proposals.rs` checks both before they are proposed.
 //! - `overrides.rs`: what operators set on an instance ends with its deregistration.
 //! - `lifecycle.rs`: services are added, listed and removed.
@@ -56,7 +56,7 @@ use std::{
 pub use case_insensitive::AnyCase;
 pub use change::Change;
 pub use client::{Client, ClientNo};
-pub use config_listeners::{DocumentNo, ListenedDocument};
+pub use config_listeners::{ConfigNo, ListenedConfig};
 pub use encodings::{Encoded, ListTooLongError};
 pub use health_status::Judged;
 pub use history::{RevisionError, StateHash};
@@ -73,7 +73,9 @@ use crate::{
         registry::history::Recorder,
         task::{DelayedTasks, Slots},
     },
-    model::{AgreedKey, Cause, ClientId, DocumentKey, HybridTime, Millis, RegistryError, ServiceKey, SteadyTime, Tick},
+    model::{
+        Cause, ClientId, CommittedKey, ConfigKey, HybridTime, Millis, RegistryError, ServiceKey, SteadyTime, Tick,
+    },
 };
 
 /// The limits of a registry.
@@ -94,8 +96,8 @@ pub struct RegistryLimits {
 pub enum Topic {
     /// A service.
     Service(ServiceNo),
-    /// A document.
-    Document(DocumentNo),
+    /// A config.
+    Config(ConfigNo),
 }
 
 /// How much the registry has.
@@ -113,7 +115,7 @@ pub struct RegistrySize {
     pub instances: usize,
     /// Pairs of a client and a service that it subscribes to.
     pub subscribers: usize,
-    /// Pairs of a client and a document that it listens to.
+    /// Pairs of a client and a config that it listens to.
     pub listeners: usize,
     /// Bytes of encoded lists.
     pub encoded_bytes: usize,
@@ -126,10 +128,10 @@ pub struct Registry {
     views: Arc<Views>,
     clients: Slots<Arc<Client>>,
     services: Slots<Arc<Service>>,
-    /// Documents that clients listen to.
-    documents: Slots<ListenedDocument>,
+    /// Configs that clients listen to.
+    configs: Slots<ListenedConfig>,
     /// Their numbers.
-    listened_to: BTreeMap<Arc<DocumentKey>, DocumentNo>,
+    listened_to: BTreeMap<Arc<ConfigKey>, ConfigNo>,
     /// Removed clients that had so much that some of it is still to be removed, and why they were removed.
     leaving: VecDeque<(ClientNo, Cause)>,
     /// Listed services without instances, due when lists do not show them any more.
@@ -137,11 +139,11 @@ pub struct Registry {
     /// Services with something set on them.
     recorded: BTreeSet<ServiceNo>,
     /// Overrides that have ended here, with their times, until the Raft group removes or replaces them.
-    ended_overrides: BTreeMap<AgreedKey, SteadyTime>,
+    ended_overrides: BTreeMap<CommittedKey, SteadyTime>,
     /// Services with a selector.
     selecting: BTreeSet<ServiceNo>,
     /// What health checks found out.
-    verdicts: health_status::Verdicts,
+    statuses: health_status::HealthStatuses,
     /// The last revision of a service.
     revision: HybridTime,
     recorder: Recorder,
@@ -167,14 +169,14 @@ impl Registry {
             views: Arc::new(Views::new(limits.encodings)),
             clients: Slots::default(),
             services: Slots::default(),
-            documents: Slots::default(),
+            configs: Slots::default(),
             listened_to: BTreeMap::new(),
             leaving: VecDeque::new(),
             empty: DelayedTasks::default(),
             recorded: BTreeSet::new(),
             ended_overrides: BTreeMap::new(),
             selecting: BTreeSet::new(),
-            verdicts: health_status::Verdicts::default(),
+            statuses: health_status::HealthStatuses::default(),
             revision: HybridTime::default(),
             recorder: Recorder::default(),
             trace: trace::Trace::default(),
@@ -302,7 +304,7 @@ impl Registry {
     pub fn subscribers(&self, topic: Topic, after: Option<ClientNo>, most: usize) -> Vec<ClientNo> {
         let service = match topic {
             Topic::Service(service) => service,
-            Topic::Document(document) => return self.listeners(document, after, most),
+            Topic::Config(config) => return self.listeners(config, after, most),
         };
         let start = after.map_or(Bound::Unbounded, Bound::Excluded);
         let service = self.service(service).lock();
@@ -313,7 +315,7 @@ impl Registry {
     pub fn count_subscribers(&self, topic: Topic) -> usize {
         match topic {
             Topic::Service(service) => self.service(service).lock().subscribers.len(),
-            Topic::Document(document) => self.count_listeners(document),
+            Topic::Config(config) => self.count_listeners(config),
         }
     }
 

@@ -11,7 +11,7 @@ use std::{
 
 use crate::{
     engine::registry::{ClientNo, Publisher, Registry, ServiceNo, address},
-    model::{Address, AgreedChange, AgreedKey, Amendment, ClientId, Instance, ServiceKey, SteadyTime},
+    model::{Address, Amendment, ClientId, CommittedChange, CommittedKey, Instance, ServiceKey, SteadyTime},
 };
 
 impl Registry {
@@ -36,22 +36,23 @@ impl Registry {
             let is_used =
                 view.at(address.parts()).any(|(other, _)| other.client.id == before.client.id || was_set_on(other));
             if !is_used && at.is_none_or(|at| value.at <= at) {
-                let key = AgreedKey::Override(service.clone(), address);
-                self.agree(AgreedChange::Gone(key.clone()));
+                let key = CommittedKey::Override(service.clone(), address);
+                self.agree(CommittedChange::Gone(key.clone()));
                 self.ended_overrides.insert(key, value.at);
             }
         }
     }
 
     /// The overrides that have ended here but are still in the Raft group, with their times.
-    pub fn ended_overrides(&self) -> &BTreeMap<AgreedKey, SteadyTime> {
+    pub fn ended_overrides(&self) -> &BTreeMap<CommittedKey, SteadyTime> {
         &self.ended_overrides
     }
 
     /// Completes changes of overrides that this node proposes `now`.
     pub fn stamp_amendments(&self, now: SteadyTime, service: &ServiceKey, amendments: &mut [(Address, Amendment)]) {
         for (address, amendment) in amendments {
-            amendment.ended = self.ended_overrides.get(&AgreedKey::Override(service.clone(), address.clone())).copied();
+            amendment.ended =
+                self.ended_overrides.get(&CommittedKey::Override(service.clone(), address.clone())).copied();
             amendment.at = amendment.ended.map_or(now, |ended| now.max(ended.next()));
         }
     }

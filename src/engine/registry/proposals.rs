@@ -5,7 +5,7 @@ use std::ops::Bound;
 use crate::{
     engine::registry::{Registry, ServiceNo},
     model::{
-        Address, AgreedKey, AmendedMetadata, Amendment, MetadataOperation, Millis, PersistentOperation, Proposal,
+        Address, AmendedMetadata, Amendment, CommittedKey, MetadataOperation, Millis, PersistentOperation, Proposal,
         RegistryError, ServiceKey, Tick, limits,
     },
 };
@@ -40,7 +40,7 @@ impl Registry {
             },
             MetadataOperation::Update { service, .. }
             | MetadataOperation::UpdateCluster { service, .. }
-            | MetadataOperation::Check { service, .. } => require(service).map(|_| true),
+            | MetadataOperation::HealthCheck { service, .. } => require(service).map(|_| true),
             MetadataOperation::Protect { service, threshold } => {
                 Ok(threshold.is_some() || self.listed(service).is_some())
             }
@@ -86,7 +86,7 @@ impl Registry {
 
     /// The settings that nobody needs any more, of some services after `after`. Also returns the last of these services, to go
     /// on from. None at the end.
-    pub fn forgettable(&self, now: Tick, after: Option<ServiceNo>) -> (Vec<AgreedKey>, Option<ServiceNo>) {
+    pub fn forgettable(&self, now: Tick, after: Option<ServiceNo>) -> (Vec<CommittedKey>, Option<ServiceNo>) {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         let mut keys = Vec::new();
         let mut last = None;

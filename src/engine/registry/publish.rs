@@ -94,7 +94,7 @@ impl Registry {
         if let Some(replaced) = &replaced {
             service.disappeared(self.now, &replaced.publication.content);
         }
-        let forgotten = self.verdicts.follow(&mut service, (number, client.number));
+        let forgotten = self.statuses.follow(&mut service, (number, client.number));
         service.changed(revision);
         let key = &self.services[number.slot()].key;
         self.recorder.published(key, &mut service, (replaced.as_deref(), forgotten), Some(&now));
@@ -141,7 +141,7 @@ impl Registry {
         let withdrawn = service.withdraw(client).expect("the index agrees with the client");
         let content = &withdrawn.publication.content;
         service.disappeared(self.now, content);
-        let forgotten = self.verdicts.follow(&mut service, (number, client));
+        let forgotten = self.statuses.follow(&mut service, (number, client));
         service.changed(revision);
         let key = &self.services[number.slot()].key;
         self.recorder.published(key, &mut service, (Some(&withdrawn), forgotten), None);

@@ -11,7 +11,7 @@ use crate::{
         task::steps,
     },
     model::{
-        Address, AgreedKey, ClusterMetadata, Fingerprint, HybridTime, Instance, Millis, Override, Published,
+        Address, ClusterMetadata, CommittedKey, Fingerprint, HybridTime, Instance, Millis, Override, Published,
         ServiceKey, ServiceMetadata, Tick,
     },
     wire::raft::encode,
@@ -69,14 +69,14 @@ impl Record {
     }
 
     /// The hash of one setting. Zero if it is not set.
-    pub(super) fn hash(&self, key: &AgreedKey) -> u64 {
+    pub(super) fn hash(&self, key: &CommittedKey) -> u64 {
         let encoded = match key {
-            AgreedKey::Service(_) if self.metadata != ServiceMetadata::default() => Some(encode(&self.metadata)),
-            AgreedKey::Cluster(_, cluster) => self.clusters.get(cluster).map(encode),
-            AgreedKey::Override(_, address) => {
+            CommittedKey::Service(_) if self.metadata != ServiceMetadata::default() => Some(encode(&self.metadata)),
+            CommittedKey::Cluster(_, cluster) => self.clusters.get(cluster).map(encode),
+            CommittedKey::Override(_, address) => {
                 self.overrides.get(address).and_then(|set| set.value.as_ref()).map(encode)
             }
-            AgreedKey::Drained(_, address) => {
+            CommittedKey::Drained(_, address) => {
                 self.overrides.get(address).and_then(|set| set.drained).map(|drained| encode(&drained.at))
             }
             _ => None,
@@ -97,17 +97,17 @@ impl Record {
         now: Tick,
         idle: bool,
         expiry: Millis,
-        keys: &mut Vec<AgreedKey>,
+        keys: &mut Vec<CommittedKey>,
     ) {
         let away = |set: &Overridden| set.absent.is_some_and(|since| now.since(since) >= expiry);
         for (address, set) in self.overrides.iter().filter(|(_, set)| away(set)) {
             let of = || (service.clone(), address.clone());
-            keys.extend(set.value.as_ref().map(|_| AgreedKey::Override(of().0, of().1)));
-            keys.extend(set.drained.map(|_| AgreedKey::Drained(of().0, of().1)));
+            keys.extend(set.value.as_ref().map(|_| CommittedKey::Override(of().0, of().1)));
+            keys.extend(set.drained.map(|_| CommittedKey::Drained(of().0, of().1)));
         }
         if idle {
-            keys.extend(self.clusters.keys().map(|cluster| AgreedKey::Cluster(service.clone(), cluster.clone())));
-            keys.push(AgreedKey::Service(service.clone()));
+            keys.extend(self.clusters.keys().map(|cluster| CommittedKey::Cluster(service.clone(), cluster.clone())));
+            keys.push(CommittedKey::Service(service.clone()));
         }
     }
 

@@ -8,7 +8,7 @@ use super::*;
 use crate::{
     engine::state_machine::Alone,
     model::{
-        AgreedChange, Attributes, ClusterFilter, Instance, MetadataOperation, Proposal, Publication, Published,
+        Attributes, ClusterFilter, CommittedChange, Instance, MetadataOperation, Proposal, Publication, Published,
         RegistryError, limits,
     },
 };
@@ -32,12 +32,12 @@ pub(super) fn one(port: u16) -> Published {
 pub(super) struct Checked {
     pub(super) registry: Registry,
     pub(super) now: Tick,
-    agreed: Alone,
+    machine: Alone,
 }
 
 impl Checked {
     pub(super) fn new() -> Self {
-        Self { registry: Registry::new(LIMITS), now: Tick(0), agreed: Alone::default() }
+        Self { registry: Registry::new(LIMITS), now: Tick(0), machine: Alone::default() }
     }
 
     /// Does what may be refused, and returns what it changed.
@@ -49,7 +49,7 @@ impl Checked {
         let before = self.registry.size();
         let result = change(&mut self.registry);
         let changes = self.registry.take_changes();
-        self.registry.check();
+        self.registry.assert_invariants();
         let unchanged = changes.is_empty() && self.registry.size() == before;
         assert!(result.is_ok() || unchanged, "a refused change changes nothing");
         result.map(|_| changes)
@@ -69,11 +69,11 @@ impl Checked {
         if !self.registry.judge(&proposal)? {
             return Ok(Vec::new());
         }
-        let (_, changes) = self.agreed.propose(proposal);
+        let (_, changes) = self.machine.propose(proposal);
         Ok(self.agree(changes))
     }
 
-    fn agree(&mut self, changes: Vec<AgreedChange>) -> Vec<Change> {
+    fn agree(&mut self, changes: Vec<CommittedChange>) -> Vec<Change> {
         changes.into_iter().flat_map(|change| self.change(|registry| registry.agree(change))).collect()
     }
 
@@ -82,7 +82,7 @@ impl Checked {
         self.now = self.now + millis;
         self.change(Registry::expire);
         let (keys, _) = self.registry.forgettable(self.now, None);
-        let changes = self.agreed.forget(keys);
+        let changes = self.machine.forget(keys);
         self.agree(changes);
     }
 
@@ -139,7 +139,7 @@ impl Checked {
             return "[]".into();
         };
         let encoded = self.registry.encoded(self.now, number, selection, usize::MAX).expect("of any length");
-        self.registry.check();
+        self.registry.assert_invariants();
         String::from_utf8(encoded.hosts.to_vec()).expect("JSON is UTF-8")
     }
 

@@ -22,15 +22,15 @@ impl RequiredLabels {
         self.0.iter().map(|pair| size_of_val(pair) + pair.0.len() + pair.1.len()).sum()
     }
 
-    fn admit(&self, instance: &Instance) -> bool {
+    fn matches(&self, instance: &Instance) -> bool {
         self.0.iter().all(|(label, value)| instance.metadata.get(label) == Some(value))
     }
 
     /// Removes all instances without the labels. If none that stays would be healthy, all stay.
     pub(super) fn select<T>(&self, all: &mut Vec<T>, instance: impl Fn(&T) -> &Instance) {
-        let is_usable = |one: &T| instance(one).healthy && self.admit(instance(one));
+        let is_usable = |one: &T| instance(one).healthy && self.matches(instance(one));
         if !self.0.is_empty() && all.iter().any(is_usable) {
-            all.retain(|one| self.admit(instance(one)));
+            all.retain(|one| self.matches(instance(one)));
         }
     }
 }

@@ -121,7 +121,7 @@ impl Service {
             stamp,
             // A service that nobody publishes looks like one that does not exist.
             is_stamped: true,
-            verdicts: OrdMap::new(),
+            statuses: OrdMap::new(),
             record: None,
             addresses: Addresses::default(),
             marked: 0,
@@ -171,7 +171,7 @@ pub struct ServiceView {
     /// Whether a list of this revision has that stamp. If not, the next list gets a greater one.
     is_stamped: bool,
     /// What health checks found out about its instances.
-    pub(super) verdicts: OrdMap<(ClientNo, Address), Hashed>,
+    pub(super) statuses: OrdMap<(ClientNo, Address), Hashed>,
     /// What operators set on it.
     pub(super) record: Option<Arc<Record>>,
     pub(super) addresses: Addresses,

@@ -10,8 +10,8 @@ use compact_str::CompactString;
 use crate::{
     engine::registry::{Publisher, Registry, ServiceNo, address},
     model::{
-        Address, Agreed, AgreedChange, AgreedKey, Cause, Changes, Event, EventKind, HybridTime, Instance, Override,
-        ServiceKey, Verdict, limits,
+        Address, Cause, Changes, CommittedChange, CommittedKey, CommittedValue, Event, EventKind, HealthStatus,
+        HybridTime, Instance, Override, ServiceKey, limits,
     },
 };
 
@@ -32,7 +32,7 @@ enum Traced {
         cause: Cause,
     },
     /// A health check found out that an instance works, or not.
-    Judged(Box<(Address, Verdict)>),
+    Judged(Box<(Address, HealthStatus)>),
     Set(Box<(Address, Option<Override>)>),
     Inherited(Box<(Address, Override)>),
     Drained(Box<Address>, Option<HybridTime>),
@@ -85,8 +85,14 @@ impl Trace {
     }
 
     /// The health of an instance changed, because a health check found something out.
-    pub(super) fn judged(&mut self, at: HybridTime, service: &Arc<ServiceKey>, address: &Address, verdict: &Verdict) {
-        self.add(at, service, 0, || Traced::Judged(Box::new((address.clone(), verdict.clone()))));
+    pub(super) fn judged(
+        &mut self,
+        at: HybridTime,
+        service: &Arc<ServiceKey>,
+        address: &Address,
+        status: &HealthStatus,
+    ) {
+        self.add(at, service, 0, || Traced::Judged(Box::new((address.clone(), status.clone()))));
     }
 
     /// A registration gets what was set on its address before.
@@ -139,9 +145,11 @@ impl Registry {
     }
 
     /// Notes what somebody sets on a service. Instances are noted when they are published.
-    pub(super) fn trace_agreed(&mut self, change: &AgreedChange) {
-        let is_instance =
-            matches!(change, AgreedChange::Put(Agreed::Instance { .. }) | AgreedChange::Gone(AgreedKey::Instance(..)));
+    pub(super) fn trace_committed(&mut self, change: &CommittedChange) {
+        let is_instance = matches!(
+            change,
+            CommittedChange::Put(CommittedValue::Instance { .. }) | CommittedChange::Gone(CommittedKey::Instance(..))
+        );
         let Some(service) =
             change.service().filter(|_| self.trace.is_on && !is_instance && self.trace.cause != Cause::Loaded)
         else {
@@ -149,14 +157,16 @@ impl Registry {
         };
         let (at, service) = (self.next_revision(), Arc::new(service.clone()));
         let what = || match change {
-            AgreedChange::Put(Agreed::Override { address, value, .. }) => {
+            CommittedChange::Put(CommittedValue::Override { address, value, .. }) => {
                 Traced::Set(Box::new((address.clone(), Some(value.clone()))))
             }
-            AgreedChange::Gone(AgreedKey::Override(_, address)) => Traced::Set(Box::new((address.clone(), None))),
-            AgreedChange::Put(Agreed::Drained { address, at, .. }) => {
+            CommittedChange::Gone(CommittedKey::Override(_, address)) => Traced::Set(Box::new((address.clone(), None))),
+            CommittedChange::Put(CommittedValue::Drained { address, at, .. }) => {
                 Traced::Drained(Box::new(address.clone()), Some(*at))
             }
-            AgreedChange::Gone(AgreedKey::Drained(_, address)) => Traced::Drained(Box::new(address.clone()), None),
+            CommittedChange::Gone(CommittedKey::Drained(_, address)) => {
+                Traced::Drained(Box::new(address.clone()), None)
+            }
             _ => Traced::Configured,
         };
         self.trace.add(at, &service, 0, what);
@@ -173,7 +183,7 @@ impl TraceEntry {
                 compare(before.as_deref(), now.as_deref(), &cause, |instance, kind| of(Some(address(instance)), kind));
             }
             Traced::Judged(judged) => {
-                let (address, Verdict { healthy, reason, since, by }) = *judged;
+                let (address, HealthStatus { healthy, reason, since, by }) = *judged;
                 of(Some(address), EventKind::Checked { healthy, reason, since, by });
             }
             Traced::Set(set) => {

@@ -15,7 +15,7 @@ use crate::{
         },
         task::steps,
     },
-    model::{Address, ClientId, ClusterFilter, ClusterMetadata, Instance, ServiceKey, ServiceMetadata, Verdict},
+    model::{Address, ClientId, ClusterFilter, ClusterMetadata, HealthStatus, Instance, ServiceKey, ServiceMetadata},
     wire::encode_host,
 };
 
@@ -76,13 +76,13 @@ impl ServiceView {
     }
 
     /// What health checks found out about visible instances, by their address.
-    pub fn visible_verdicts(&self) -> BTreeMap<InstanceAddress<'_>, &Verdict> {
-        if self.verdicts.is_empty() {
+    pub fn visible_statuses(&self) -> BTreeMap<InstanceAddress<'_>, &HealthStatus> {
+        if self.statuses.is_empty() {
             return BTreeMap::new();
         }
         let all = self.newest().into_iter();
         let found = |(address, (publisher, instance)): (_, (&Publisher, _))| {
-            Some((address, self.verdict(publisher.client.number, instance)?))
+            Some((address, self.status(publisher.client.number, instance)?))
         };
         all.filter_map(found).collect()
     }
@@ -109,9 +109,9 @@ impl ServiceView {
     }
 
     /// What health checks found out about the visible instance at an address.
-    pub fn verdict_at(&self, address: &Address) -> Option<&Verdict> {
+    pub fn status_at(&self, address: &Address) -> Option<&HealthStatus> {
         let (publisher, instance) = self.newest_at(address)?;
-        self.verdict(publisher.client.number, instance)
+        self.status(publisher.client.number, instance)
     }
 
     /// Within one batch the last one counts.
@@ -194,7 +194,7 @@ impl ServiceView {
     fn select(&self, selection: &Selection) -> (Vec<(&ClientId, Cow<'_, Instance>)>, bool) {
         let mut selected: Vec<(&ClientId, Cow<'_, Instance>)> = self
             .visible()
-            .filter(|(_, instance)| instance.enabled && selection.filter.admits(&instance.cluster))
+            .filter(|(_, instance)| instance.enabled && selection.filter.matches(&instance.cluster))
             .filter(|(_, instance)| instance.healthy || !selection.healthy_only)
             .collect();
         selection.labels.select(&mut selected, |(_, instance)| instance);

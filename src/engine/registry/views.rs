@@ -294,8 +294,8 @@ impl Views {
     }
 
     /// Panics unless there are `services`, all found by name and number.
-    pub(super) fn check(&self, services: usize) {
-        self.encodings.lock().check();
+    pub(super) fn assert_invariants(&self, services: usize) {
+        self.encodings.lock().assert_invariants();
         let index = self.index.read();
         assert_eq!(index.directory.len(), services, "no name without a service");
         assert_eq!(index.services.iter().flatten().count(), services, "no number without a service");

@@ -4,7 +4,7 @@ use compact_str::CompactString;
 
 use super::{directory::Directory, views::STRETCH, *};
 use crate::model::{
-    Agreed, AgreedChange, Attributes, ClusterFilter, Instance, Publication, Published, ServiceMetadata,
+    Attributes, ClusterFilter, CommittedChange, CommittedValue, Instance, Publication, Published, ServiceMetadata,
 };
 
 fn key(namespace: &str, group: &str, name: &str) -> ServiceKey {
@@ -180,8 +180,8 @@ fn a_summary_counts_what_operators_see() {
     let summary = ServiceSummary { clusters: 2, instances: 3, healthy: 2, threshold: None };
     assert_eq!(scene.view(&service).expect("listed").summary(), summary);
     let metadata = ServiceMetadata { protect_threshold: Some(0.5), ..ServiceMetadata::default() };
-    let set = Agreed::Service { service: service.clone(), ephemeral: true, metadata };
-    scene.change(|registry| registry.agree(AgreedChange::Put(set)));
+    let set = CommittedValue::Service { service: service.clone(), ephemeral: true, metadata };
+    scene.change(|registry| registry.agree(CommittedChange::Put(set)));
     assert_eq!(scene.view(&service).expect("listed").summary(), ServiceSummary { threshold: Some(0.5), ..summary });
 }
 

@@ -101,7 +101,7 @@ impl NamePart {
         matches!(self, Self::Is(_))
     }
 
-    fn admits(&self, name: &str) -> bool {
+    fn matches(&self, name: &str) -> bool {
         match self {
             Self::Is(one) => one == name,
             Self::Begins(start) => name.starts_with(start.as_str()),
@@ -132,10 +132,10 @@ impl Scope {
     }
 
     /// Whether a service is in it.
-    pub fn admits(&self, service: &ServiceKey) -> bool {
-        self.namespace.admits(&service.namespace)
-            && self.group.admits(&service.group)
-            && self.name.admits(&service.name)
+    pub fn matches(&self, service: &ServiceKey) -> bool {
+        self.namespace.matches(&service.namespace)
+            && self.group.matches(&service.group)
+            && self.name.matches(&service.name)
     }
 
     /// The only service that can be in it.
@@ -158,9 +158,9 @@ impl Scope {
 
     /// Whether services in it may come after this one, in the order of names.
     fn reaches(&self, service: &ServiceKey) -> bool {
-        self.namespace.admits(&service.namespace)
-            && (!self.namespace.is_one() || self.group.admits(&service.group))
-            && (!self.namespace.is_one() || !self.group.is_one() || self.name.admits(&service.name))
+        self.namespace.matches(&service.namespace)
+            && (!self.namespace.is_one() || self.group.matches(&service.group))
+            && (!self.namespace.is_one() || !self.group.is_one() || self.name.matches(&service.name))
     }
 }
 
@@ -231,7 +231,7 @@ impl Watcher {
         for service in shortest.into_iter().chain(behind) {
             let view = service.view();
             self.place = Place::Listing { told: Some(service.key.clone()), since };
-            if view.listed && self.scope.admits(&service.key) {
+            if view.listed && self.scope.matches(&service.key) {
                 self.ahead = self.ahead.max(view.marked);
                 instances += view.instances;
                 events.push(WatchEvent::Service(service, view));
@@ -247,7 +247,7 @@ impl Watcher {
     }
 
     fn follow(&mut self, views: &Views, since: u64) -> News {
-        let later = views.history.lock().after(since, |key| self.scope.admits(key));
+        let later = views.history.lock().after(since, |key| self.scope.matches(key));
         let Some(Later { changed, read, hash }) = later else {
             self.place = Place::Start;
             return self.next(views);

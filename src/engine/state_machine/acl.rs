@@ -5,8 +5,8 @@ use compact_str::CompactString;
 use crate::{
     engine::state_machine::apply::Edit,
     model::{
-        ADMIN_ROLE, AccessError, AccessOperation, Agreed, AgreedKey, Millis, Outcome, Permission, RegistryError,
-        RoleMember, TokenKeys, User, limits,
+        ADMIN_ROLE, AccessError, AccessOperation, CommittedKey, CommittedValue, Millis, Outcome, Permission,
+        RegistryError, RoleMember, TokenKeys, User, limits,
     },
 };
 
@@ -26,13 +26,13 @@ impl Edit<'_> {
                     return Err(AccessError::AdminExists);
                 }
                 let admin = RoleMember { role: ADMIN_ROLE.into(), user: user.name.clone() };
-                self.put(Agreed::User(user));
-                self.put(Agreed::RoleMember(admin));
+                self.put(CommittedValue::User(user));
+                self.put(CommittedValue::RoleMember(admin));
             }
             AccessOperation::SetPassword(user) => {
                 self.require_user(&user.name)?;
                 self.revoke_nacos_tokens(&user.name);
-                self.put(Agreed::User(user));
+                self.put(CommittedValue::User(user));
             }
             AccessOperation::LogOut(name, token) => {
                 let mut user = self.require_user(&name)?;
@@ -40,24 +40,24 @@ impl Edit<'_> {
                 if user.logouts.len() > limits::LOGOUTS {
                     user.logouts.pop_first();
                 }
-                self.put(Agreed::User(user));
+                self.put(CommittedValue::User(user));
             }
             AccessOperation::DeleteUser(name) => self.delete_user(name)?,
             AccessOperation::AddRole(member) => {
                 self.require_user(&member.user)?;
-                let key = AgreedKey::RoleMember(member.clone());
+                let key = CommittedKey::RoleMember(member.clone());
                 if self.state.get(&key).is_some() {
                     return Err(AccessError::RoleExists(member.role, member.user));
                 }
-                self.require_room(AgreedKey::RoleMember(RoleMember::default()))?;
-                self.put(Agreed::RoleMember(member));
+                self.require_room(CommittedKey::RoleMember(RoleMember::default()))?;
+                self.put(CommittedValue::RoleMember(member));
             }
             AccessOperation::RemoveRole(role, user) => self.remove_role(&role, user.as_deref())?,
             AccessOperation::AddPermission(permission) => self.add_permission(permission)?,
-            AccessOperation::RemovePermission(permission) => drop(self.remove(AgreedKey::Permission(permission))),
+            AccessOperation::RemovePermission(permission) => drop(self.remove(CommittedKey::Permission(permission))),
             AccessOperation::FirstKey(key) => {
-                if self.state.get(&AgreedKey::TokenKeys).is_none() {
-                    self.put(Agreed::TokenKeys(TokenKeys { current: key, ..TokenKeys::default() }));
+                if self.state.get(&CommittedKey::TokenKeys).is_none() {
+                    self.put(CommittedValue::TokenKeys(TokenKeys { current: key, ..TokenKeys::default() }));
                 }
             }
             AccessOperation::NewKey { key, now, until } => self.change_key(key, now, until),
@@ -66,11 +66,11 @@ impl Edit<'_> {
     }
 
     fn create_user(&mut self, user: User) -> Result<(), AccessError> {
-        if self.state.get(&AgreedKey::User(user.name.clone())).is_some() {
+        if self.state.get(&CommittedKey::User(user.name.clone())).is_some() {
             return Err(AccessError::UserExists(user.name));
         }
-        self.require_room(AgreedKey::User("".into()))?;
-        self.put(Agreed::User(user));
+        self.require_room(CommittedKey::User("".into()))?;
+        self.put(CommittedValue::User(user));
         Ok(())
     }
 
@@ -79,18 +79,18 @@ impl Edit<'_> {
         let members = self.members().filter(|member| member.user == name);
         let roles: Vec<RoleMember> = members.cloned().collect();
         for member in roles {
-            self.remove(AgreedKey::RoleMember(member));
+            self.remove(CommittedKey::RoleMember(member));
         }
         self.revoke_nacos_tokens(&name);
-        self.remove(AgreedKey::User(name));
+        self.remove(CommittedKey::User(name));
         Ok(())
     }
 
     fn revoke_nacos_tokens(&mut self, user: &str) {
-        if let Some(Agreed::TokenKeys(mut keys)) = self.state.get(&AgreedKey::TokenKeys)
+        if let Some(CommittedValue::TokenKeys(mut keys)) = self.state.get(&CommittedKey::TokenKeys)
             && keys.changed_users.insert(user.into())
         {
-            self.put(Agreed::TokenKeys(keys));
+            self.put(CommittedValue::TokenKeys(keys));
         }
     }
 
@@ -101,7 +101,7 @@ impl Edit<'_> {
         }
         let users: Vec<CompactString> = self.users_with(role).filter(|user| is_meant(user)).cloned().collect();
         for user in users {
-            self.remove(AgreedKey::RoleMember(RoleMember { role: role.into(), user }));
+            self.remove(CommittedKey::RoleMember(RoleMember { role: role.into(), user }));
         }
         Ok(())
     }
@@ -110,14 +110,14 @@ impl Edit<'_> {
         if self.users_with(&permission.role).next().is_none() {
             return Err(AccessError::NoRole(permission.role));
         }
-        self.require_room(AgreedKey::Permission(Permission::default()))?;
-        self.put(Agreed::Permission(permission));
+        self.require_room(CommittedKey::Permission(Permission::default()))?;
+        self.put(CommittedValue::Permission(permission));
         Ok(())
     }
 
     fn change_key(&mut self, key: Box<[u8]>, now: Millis, until: Millis) {
         let TokenKeys { mut previous, mut changed_users, .. } = TokenKeys::default();
-        if let Some(Agreed::TokenKeys(keys)) = self.state.get(&AgreedKey::TokenKeys) {
+        if let Some(CommittedValue::TokenKeys(keys)) = self.state.get(&CommittedKey::TokenKeys) {
             (previous, changed_users) = (keys.previous, keys.changed_users);
             previous.iter_mut().for_each(|(_, end)| *end = until.min(*end));
             previous.push((keys.current, until));
@@ -125,13 +125,13 @@ impl Edit<'_> {
         previous.retain(|(old, until)| *until > now && *old != key);
         let excess = previous.len().saturating_sub(limits::TOKEN_KEYS);
         previous.drain(..excess);
-        self.put(Agreed::TokenKeys(TokenKeys { current: key, previous, changed_users }));
+        self.put(CommittedValue::TokenKeys(TokenKeys { current: key, previous, changed_users }));
     }
 
     /// All pairs of role and user.
     fn members(&self) -> impl Iterator<Item = &RoleMember> {
-        self.state.keys_like(AgreedKey::RoleMember(RoleMember::default())).filter_map(|key| match key {
-            AgreedKey::RoleMember(member) => Some(member),
+        self.state.keys_like(CommittedKey::RoleMember(RoleMember::default())).filter_map(|key| match key {
+            CommittedKey::RoleMember(member) => Some(member),
             _ => None,
         })
     }
@@ -148,14 +148,14 @@ impl Edit<'_> {
     }
 
     fn require_user(&self, name: &CompactString) -> Result<User, AccessError> {
-        match self.state.get(&AgreedKey::User(name.clone())) {
-            Some(Agreed::User(user)) => Ok(user),
+        match self.state.get(&CommittedKey::User(name.clone())) {
+            Some(CommittedValue::User(user)) => Ok(user),
             _ => Err(AccessError::NoUser(name.clone())),
         }
     }
 
     /// Fails if there are too many entries of the kind that begins with `first`.
-    fn require_room(&self, first: AgreedKey) -> Result<(), AccessError> {
+    fn require_room(&self, first: CommittedKey) -> Result<(), AccessError> {
         let count = self.state.keys_like(first).count();
         if count < limits::ACCESS_ENTRIES { Ok(()) } else { Err(AccessError::TooMany(count)) }
     }
@@ -210,7 +210,7 @@ mod tests {
         assert_eq!(refused(group, AccessOperation::DeleteUser("ann".into())), None);
         // Otherwise somebody who gets the name later would have the roles, too.
         assert_eq!(refused(group, create), None);
-        assert_eq!(group.state.get(&AgreedKey::RoleMember(member("shop", "ann"))), None);
+        assert_eq!(group.state.get(&CommittedKey::RoleMember(member("shop", "ann"))), None);
     }
 
     #[test]
@@ -222,7 +222,9 @@ mod tests {
             let operation = AccessOperation::NewKey { key: [key].into(), now, until: now + 10 };
             assert_eq!(refused(group, operation), None);
         }
-        let Some(Agreed::TokenKeys(keys)) = group.state.get(&AgreedKey::TokenKeys) else { panic!("no keys") };
+        let Some(CommittedValue::TokenKeys(keys)) = group.state.get(&CommittedKey::TokenKeys) else {
+            panic!("no keys")
+        };
         let previous: Vec<(u8, Millis)> = keys.previous.iter().map(|(key, until)| (key[0], *until)).collect();
         assert_eq!((keys.current[0], previous), (5, vec![(3, 115), (4, 121)]));
     }

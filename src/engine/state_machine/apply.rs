@@ -9,9 +9,9 @@ use crate::{
         state::{Pair, PairKey, put},
     },
     model::{
-        Address, Agreed, AgreedChange, AgreedKey, Amended, Amendment, ClusterMetadata, DEFAULT_NAMESPACE, Forgotten,
-        MetadataOperation, NamespaceOperation, Outcome, PersistentOperation, Proposal, ProposalId, RegistryError,
-        ServiceKey, ServiceMetadata, limits,
+        Address, Amended, Amendment, ClusterMetadata, CommittedChange, CommittedKey, CommittedValue, DEFAULT_NAMESPACE,
+        Forgotten, MetadataOperation, NamespaceOperation, Outcome, PersistentOperation, Proposal, ProposalId,
+        RegistryError, ServiceKey, ServiceMetadata, limits,
     },
     wire::raft::encode,
 };
@@ -22,7 +22,7 @@ pub struct Applied {
     /// What came of it.
     pub outcome: Outcome,
     /// For the registry.
-    pub changes: Vec<AgreedChange>,
+    pub changes: Vec<CommittedChange>,
     /// For the disk.
     pub pairs: Vec<Pair>,
 }
@@ -44,7 +44,7 @@ impl State {
 /// A state that is being changed, and the changes so far.
 pub(super) struct Edit<'a> {
     pub(super) state: &'a mut State,
-    changes: Vec<AgreedChange>,
+    changes: Vec<CommittedChange>,
     pairs: Vec<Pair>,
 }
 
@@ -55,8 +55,8 @@ impl Edit<'_> {
             Proposal::Metadata(operation) => return self.metadata(operation),
             Proposal::Namespace(operation) => return self.namespace(operation),
             Proposal::Access(operation) => return self.access(operation),
-            Proposal::Document(operation) => return self.document(operation),
-            Proposal::Switch(switch) => self.put(Agreed::Switch(switch)),
+            Proposal::Config(operation) => return self.config(operation),
+            Proposal::Switch(switch) => self.put(CommittedValue::Switch(switch)),
             Proposal::Forget(things) => things.into_iter().for_each(|thing| self.forget(thing)),
         }
         Outcome::Done
@@ -68,24 +68,24 @@ impl Edit<'_> {
                 // It starts again.
                 let address =
                     Address { ip: instance.ip.clone(), port: instance.port, cluster: instance.cluster.clone() };
-                self.remove(AgreedKey::Drained(service.clone(), address));
-                self.put(Agreed::Instance { service, instance });
+                self.remove(CommittedKey::Drained(service.clone(), address));
+                self.put(CommittedValue::Instance { service, instance });
                 Outcome::Done
             }
             PersistentOperation::Deregister { service, ip, port } => {
-                let key = AgreedKey::Instance(service, ip.clone(), port);
-                let Some(Agreed::Instance { service, instance }) = self.state.get(&key) else {
+                let key = CommittedKey::Instance(service, ip.clone(), port);
+                let Some(CommittedValue::Instance { service, instance }) = self.state.get(&key) else {
                     return Outcome::Deregistered(false);
                 };
                 self.remove(key);
-                self.remove(AgreedKey::Override(service, Address { ip, port, cluster: instance.cluster }));
+                self.remove(CommittedKey::Override(service, Address { ip, port, cluster: instance.cluster }));
                 Outcome::Deregistered(true)
             }
             PersistentOperation::Health { service, ip, port, healthy } => {
-                let known = self.state.get(&AgreedKey::Instance(service, ip, port));
-                if let Some(Agreed::Instance { service, mut instance }) = known {
+                let known = self.state.get(&CommittedKey::Instance(service, ip, port));
+                if let Some(CommittedValue::Instance { service, mut instance }) = known {
                     instance.healthy = healthy;
-                    self.put(Agreed::Instance { service, instance });
+                    self.put(CommittedValue::Instance { service, instance });
                 }
                 Outcome::Done
             }
@@ -95,40 +95,40 @@ impl Edit<'_> {
     fn metadata(&mut self, operation: MetadataOperation) -> Outcome {
         match operation {
             MetadataOperation::Create { service, ephemeral, metadata } => {
-                if self.state.get(&AgreedKey::Service(service.clone())).is_some() {
+                if self.state.get(&CommittedKey::Service(service.clone())).is_some() {
                     return Outcome::Refused(RegistryError::ServiceExists(service));
                 }
-                self.put(Agreed::Service { service, ephemeral, metadata });
+                self.put(CommittedValue::Service { service, ephemeral, metadata });
             }
             MetadataOperation::Update { service, metadata } => {
                 let (ephemeral, _) = self.settings(&service);
-                self.put(Agreed::Service { service, ephemeral, metadata });
+                self.put(CommittedValue::Service { service, ephemeral, metadata });
             }
             MetadataOperation::Protect { service, threshold } => {
                 let (ephemeral, metadata) = self.settings(&service);
                 let metadata = ServiceMetadata { protect_threshold: threshold, ..metadata };
-                self.put(Agreed::Service { service, ephemeral, metadata });
+                self.put(CommittedValue::Service { service, ephemeral, metadata });
             }
             MetadataOperation::Remove { service } => return self.remove_service(service),
             MetadataOperation::UpdateCluster { service, cluster, metadata } => {
                 let pace = metadata.pace.or(self.cluster(&service, &cluster).pace);
-                self.put(Agreed::Cluster { service, cluster, metadata: ClusterMetadata { pace, ..metadata } });
+                self.put(CommittedValue::Cluster { service, cluster, metadata: ClusterMetadata { pace, ..metadata } });
             }
-            MetadataOperation::Check { service, cluster, metadata } => {
+            MetadataOperation::HealthCheck { service, cluster, metadata } => {
                 let labels = self.cluster(&service, &cluster).metadata;
                 let metadata = ClusterMetadata { metadata: labels, ..metadata };
-                self.put(Agreed::Cluster { service, cluster, metadata });
+                self.put(CommittedValue::Cluster { service, cluster, metadata });
             }
             MetadataOperation::Drain { service, address, at: Some(at) } => {
-                self.put(Agreed::Drained { service, address, at });
+                self.put(CommittedValue::Drained { service, address, at });
             }
             MetadataOperation::Drain { service, address, at: None } => {
-                self.remove(AgreedKey::Drained(service, address));
+                self.remove(CommittedKey::Drained(service, address));
             }
             MetadataOperation::Override { service, amendments } => {
                 for (address, amendment) in amendments {
                     if amendment.enabled == Amended::Set(true) {
-                        self.remove(AgreedKey::Drained(service.clone(), address.clone()));
+                        self.remove(CommittedKey::Drained(service.clone(), address.clone()));
                     }
                     self.amend(&service, address, &amendment);
                 }
@@ -139,37 +139,37 @@ impl Edit<'_> {
 
     /// Kind and settings of a service. Without settings the kind is that of its persistent instances.
     fn settings(&self, service: &ServiceKey) -> (bool, ServiceMetadata) {
-        match self.state.get(&AgreedKey::Service(service.clone())) {
-            Some(Agreed::Service { ephemeral, metadata, .. }) => (ephemeral, metadata),
+        match self.state.get(&CommittedKey::Service(service.clone())) {
+            Some(CommittedValue::Service { ephemeral, metadata, .. }) => (ephemeral, metadata),
             _ => (!self.has_instances(service), ServiceMetadata::default()),
         }
     }
 
     fn cluster(&self, service: &ServiceKey, cluster: &CompactString) -> ClusterMetadata {
-        match self.state.get(&AgreedKey::Cluster(service.clone(), cluster.clone())) {
-            Some(Agreed::Cluster { metadata, .. }) => metadata,
+        match self.state.get(&CommittedKey::Cluster(service.clone(), cluster.clone())) {
+            Some(CommittedValue::Cluster { metadata, .. }) => metadata,
             _ => ClusterMetadata::default(),
         }
     }
 
     fn has_instances(&self, service: &ServiceKey) -> bool {
-        self.state.keys_like(AgreedKey::Instance(service.clone(), "".into(), 0)).next().is_some()
+        self.state.keys_like(CommittedKey::Instance(service.clone(), "".into(), 0)).next().is_some()
     }
 
     fn remove_service(&mut self, service: ServiceKey) -> Outcome {
         if self.has_instances(&service) {
             return Outcome::Refused(RegistryError::NotEmpty(service));
         }
-        let clusters = self.state.keys_like(AgreedKey::Cluster(service.clone(), "".into()));
-        let overrides = self.state.keys_like(AgreedKey::Override(service.clone(), Address::default()));
-        let drained = self.state.keys_like(AgreedKey::Drained(service.clone(), Address::default()));
-        let all: Vec<AgreedKey> = clusters.chain(overrides).chain(drained).cloned().collect();
+        let clusters = self.state.keys_like(CommittedKey::Cluster(service.clone(), "".into()));
+        let overrides = self.state.keys_like(CommittedKey::Override(service.clone(), Address::default()));
+        let drained = self.state.keys_like(CommittedKey::Drained(service.clone(), Address::default()));
+        let all: Vec<CommittedKey> = clusters.chain(overrides).chain(drained).cloned().collect();
         for key in all {
             self.remove(key);
         }
-        self.remove(AgreedKey::Service(service.clone()));
+        self.remove(CommittedKey::Service(service.clone()));
         // Also if nothing was set: lists may still show the service for an instance that was removed.
-        let gone = AgreedChange::Gone(AgreedKey::Service(service));
+        let gone = CommittedChange::Gone(CommittedKey::Service(service));
         if !self.changes.contains(&gone) {
             self.changes.push(gone);
         }
@@ -177,38 +177,38 @@ impl Edit<'_> {
     }
 
     fn amend(&mut self, service: &ServiceKey, address: Address, amendment: &Amendment) {
-        let key = AgreedKey::Override(service.clone(), address.clone());
+        let key = CommittedKey::Override(service.clone(), address.clone());
         let before = match self.state.get(&key) {
-            Some(Agreed::Override { value, .. }) => Some(value),
+            Some(CommittedValue::Override { value, .. }) => Some(value),
             _ => None,
         };
         let value = amendment.amend(before);
         if value.is_empty() {
             self.remove(key);
         } else {
-            self.put(Agreed::Override { service: service.clone(), address, value });
+            self.put(CommittedValue::Override { service: service.clone(), address, value });
         }
     }
 
     fn namespace(&mut self, operation: NamespaceOperation) -> Outcome {
         match operation {
             NamespaceOperation::Create(namespace) => {
-                let key = AgreedKey::Namespace(namespace.id.clone());
+                let key = CommittedKey::Namespace(namespace.id.clone());
                 if namespace.id == DEFAULT_NAMESPACE || self.state.get(&key).is_some() {
                     return Outcome::Refused(RegistryError::NamespaceExists(namespace.id));
                 }
-                if self.state.keys_like(AgreedKey::Namespace("".into())).count() >= limits::NAMESPACES {
+                if self.state.keys_like(CommittedKey::Namespace("".into())).count() >= limits::NAMESPACES {
                     return Outcome::Refused(RegistryError::TooManyNamespaces(limits::NAMESPACES));
                 }
-                self.put(Agreed::Namespace(namespace));
+                self.put(CommittedValue::Namespace(namespace));
             }
             NamespaceOperation::Update(namespace) => {
-                if self.state.get(&AgreedKey::Namespace(namespace.id.clone())).is_some() {
-                    self.put(Agreed::Namespace(namespace));
+                if self.state.get(&CommittedKey::Namespace(namespace.id.clone())).is_some() {
+                    self.put(CommittedValue::Namespace(namespace));
                 }
             }
             NamespaceOperation::Delete(id) => {
-                self.remove(AgreedKey::Namespace(id));
+                self.remove(CommittedKey::Namespace(id));
             }
         }
         Outcome::Done
@@ -221,7 +221,7 @@ impl Edit<'_> {
         }
     }
 
-    pub(super) fn put(&mut self, thing: Agreed) {
+    pub(super) fn put(&mut self, thing: CommittedValue) {
         let (key, value) = (thing.key(), encode(&thing));
         if self.set(PairKey::Thing(key.clone()), Some(value.clone())) {
             self.changes.push(put(&key, &value, || thing));
@@ -229,10 +229,10 @@ impl Edit<'_> {
     }
 
     /// Returns whether it existed.
-    pub(super) fn remove(&mut self, key: AgreedKey) -> bool {
+    pub(super) fn remove(&mut self, key: CommittedKey) -> bool {
         let was_there = self.set(PairKey::Thing(key.clone()), None);
         if was_there {
-            self.changes.push(AgreedChange::Gone(key));
+            self.changes.push(CommittedChange::Gone(key));
         }
         was_there
     }

@@ -6,9 +6,9 @@ use proptest::prelude::*;
 use crate::{
     engine::state_machine::{Alone, State, deduplication, state::PairKey},
     model::{
-        Address, Agreed, AgreedChange, AgreedKey, Amended, AmendedMetadata, Amendment, ClusterMetadata, Forgotten,
-        Instance, MetadataOperation, Namespace, NamespaceOperation, Outcome, PersistentOperation, Proposal, ProposalId,
-        RegistryError, ServiceKey, ServiceMetadata, Switch, limits,
+        Address, Amended, AmendedMetadata, Amendment, ClusterMetadata, CommittedChange, CommittedKey, CommittedValue,
+        Forgotten, Instance, MetadataOperation, Namespace, NamespaceOperation, Outcome, PersistentOperation, Proposal,
+        ProposalId, RegistryError, ServiceKey, ServiceMetadata, Switch, limits,
     },
     wire::raft::encode,
 };
@@ -43,8 +43,8 @@ fn deregister(name: &str, port: u16) -> Proposal {
     Proposal::Instance(PersistentOperation::Deregister { service, ip, port })
 }
 
-fn named(name: &str, port: u16) -> AgreedKey {
-    AgreedKey::Instance(service(name), "10.0.0.1".into(), port)
+fn named(name: &str, port: u16) -> CommittedKey {
+    CommittedKey::Instance(service(name), "10.0.0.1".into(), port)
 }
 
 fn create(name: &str) -> Proposal {
@@ -163,7 +163,7 @@ fn a_service_with_instances_is_not_removed() {
     assert_eq!(group.propose(remove("s")).0, Outcome::Refused(RegistryError::NotEmpty(service("s"))));
     group.propose(deregister("s", 80));
     let (outcome, changes) = group.propose(remove("s"));
-    assert_eq!((outcome, changes), (Outcome::Done, vec![AgreedChange::Gone(AgreedKey::Service(service("s")))]));
+    assert_eq!((outcome, changes), (Outcome::Done, vec![CommittedChange::Gone(CommittedKey::Service(service("s")))]));
 }
 
 #[test]
@@ -179,9 +179,9 @@ fn all_that_is_set_on_a_service_goes_with_it() {
     }
     assert_eq!(group.propose(create("s")).0, Outcome::Refused(RegistryError::ServiceExists(service("s"))));
     assert_eq!(group.propose(remove("s")).1.len(), 2);
-    let left: Vec<AgreedChange> = group.state.changes().collect();
+    let left: Vec<CommittedChange> = group.state.changes().collect();
     assert!(
-        matches!(&left[..], [AgreedChange::Put(Agreed::Service { service: t, .. })] if *t == service("t")),
+        matches!(&left[..], [CommittedChange::Put(CommittedValue::Service { service: t, .. })] if *t == service("t")),
         "{left:?}"
     );
 }
@@ -197,9 +197,9 @@ fn overrides_build_on_what_was_set_before() {
     };
     amend(Amended::Set(3.0), Amended::Keep(true));
     amend(Amended::Keep(9.0), Amended::Set(false));
-    let set = group.state.get(&AgreedKey::Override(service("s"), address));
+    let set = group.state.get(&CommittedKey::Override(service("s"), address));
     assert!(
-        matches!(set, Some(Agreed::Override { value, .. }) if (value.weight, value.enabled) == (Some(3.0), Some(false)))
+        matches!(set, Some(CommittedValue::Override { value, .. }) if (value.weight, value.enabled) == (Some(3.0), Some(false)))
     );
 }
 
@@ -213,7 +213,9 @@ fn health_is_found_where_there_is_an_instance() {
     group.propose(register("s", 80));
     assert_eq!(group.propose(found(81)).1, []);
     assert_eq!(group.propose(found(80)).1.len(), 1);
-    assert!(matches!(group.state.get(&named("s", 80)), Some(Agreed::Instance { instance, .. }) if !instance.healthy));
+    assert!(
+        matches!(group.state.get(&named("s", 80)), Some(CommittedValue::Instance { instance, .. }) if !instance.healthy)
+    );
 }
 
 #[test]
@@ -226,10 +228,13 @@ fn an_id_of_a_namespace_is_taken_once_and_the_default_one_always() {
     assert_eq!(group.propose(make("dev")).0, Outcome::Done);
     assert_eq!(group.propose(make("dev")).0, exists("dev"));
     assert_eq!(group.propose(make("public")).0, exists("public"));
-    assert_eq!(group.propose(rename()).1, [AgreedChange::Put(Agreed::Namespace(namespace("dev", "second")))]);
+    assert_eq!(
+        group.propose(rename()).1,
+        [CommittedChange::Put(CommittedValue::Namespace(namespace("dev", "second")))]
+    );
     assert_eq!(group.propose(delete()).1.len(), 1);
     for number in 1..limits::NAMESPACES {
-        let one = Agreed::Namespace(namespace(&number.to_string(), ""));
+        let one = CommittedValue::Namespace(namespace(&number.to_string(), ""));
         group.state.set(PairKey::Thing(one.key()), Some(encode(&one)));
     }
     assert_eq!(group.propose(make("last")).0, Outcome::Done);
@@ -240,14 +245,14 @@ fn an_id_of_a_namespace_is_taken_once_and_the_default_one_always() {
 fn only_what_did_not_change_meanwhile_is_forgotten() {
     let mut group = Alone::default();
     group.propose(create("s"));
-    let key = AgreedKey::Service(service("s"));
+    let key = CommittedKey::Service(service("s"));
     let was = group.state.fingerprint(&key).expect("there");
     let update = MetadataOperation::Update { service: service("s"), metadata: ServiceMetadata::default() };
     group.propose(Proposal::Metadata(update));
     let forget = |was| Proposal::Forget(vec![Forgotten { key: key.clone(), was }]);
     assert_eq!(group.propose(forget(was)).1, []);
     let was = group.state.fingerprint(&key).expect("there");
-    assert_eq!(group.propose(forget(was)).1, [AgreedChange::Gone(key.clone())]);
+    assert_eq!(group.propose(forget(was)).1, [CommittedChange::Gone(key.clone())]);
 }
 
 /// Each with something to draw its id from.

@@ -1,6 +1,6 @@
 //! What all nodes agree on: the state machine of the Raft group.
 //!
-//! The state has persistent instances, settings of operators, users with their permissions, documents, and the proposals that were applied
+//! The state has persistent instances, settings of operators, users with their permissions, configs, and the proposals that were applied
 //! lately. The same log makes the same state on all nodes, down to the bytes, so one fingerprint compares them. A proposal that
 //! is repeated is applied once. Ephemeral instances and clocks play no role, because they differ between nodes.
 //!

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::{
-    engine::state_machine::{configs::FormerDocuments, deduplication::Done},
-    model::{Agreed, AgreedChange, AgreedKey, DocumentKey},
+    engine::state_machine::{configs::FormerConfigs, deduplication::Done},
+    model::{CommittedChange, CommittedKey, CommittedValue, ConfigKey},
     wire::raft::{DecodeError, decode, encode},
 };
 
@@ -19,13 +19,13 @@ pub type Pair = (Bytes, Option<Bytes>);
 /// What a pair is about.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum PairKey {
-    /// Something that is agreed on. Its value is an [`Agreed`].
-    Thing(AgreedKey),
+    /// Something that is committed. Its value is an [`CommittedValue`].
+    Thing(CommittedKey),
     /// A proposal that was applied, by its origin and its number. Its value is a [`Done`].
     Done(u128, u64),
 }
 
-/// All that is agreed on, and which proposals were applied lately.
+/// All that is committed, and which proposals were applied lately.
 #[derive(Clone, Debug, Default)]
 pub struct State {
     pub(super) pairs: OrdMap<PairKey, Bytes>,
@@ -33,7 +33,7 @@ pub struct State {
     hash: u64,
     /// How many proposals were applied so far.
     pub(super) turn: u64,
-    pub(super) former: FormerDocuments,
+    pub(super) former: FormerConfigs,
 }
 
 impl State {
@@ -47,39 +47,39 @@ impl State {
         self.pairs.len()
     }
 
-    /// Whether nothing was ever agreed on.
+    /// Whether nothing was ever committed.
     pub fn is_empty(&self) -> bool {
         self.pairs.is_empty()
     }
 
     /// The value with this key.
-    pub fn get(&self, key: &AgreedKey) -> Option<Agreed> {
+    pub fn get(&self, key: &CommittedKey) -> Option<CommittedValue> {
         self.pairs.get(&PairKey::Thing(key.clone())).map(decoded)
     }
 
     /// The fingerprint of the value with this key.
-    pub fn fingerprint(&self, key: &AgreedKey) -> Option<u64> {
+    pub fn fingerprint(&self, key: &CommittedKey) -> Option<u64> {
         self.pairs.get(&PairKey::Thing(key.clone())).map(|value| xxh3_64(value))
     }
 
-    /// How many things are agreed on.
+    /// How many things are committed.
     pub fn count(&self) -> usize {
         self.encoded_things().count()
     }
 
     /// The changes that make an empty registry equal to this state, by key.
-    pub fn changes(&self) -> impl Iterator<Item = AgreedChange> + '_ {
+    pub fn changes(&self) -> impl Iterator<Item = CommittedChange> + '_ {
         self.encoded_things().map(|(key, value)| put(key, value, || decoded(value)))
     }
 
-    /// The former versions of a document, the oldest first.
-    pub(super) fn former_documents(&self, key: &DocumentKey) -> impl DoubleEndedIterator<Item = &AgreedKey> {
-        let bound = |until| PairKey::Thing(AgreedKey::FormerDocument(key.clone(), until));
+    /// The former versions of a config, the oldest first.
+    pub(super) fn former_configs(&self, key: &ConfigKey) -> impl DoubleEndedIterator<Item = &CommittedKey> {
+        let bound = |until| PairKey::Thing(CommittedKey::FormerConfig(key.clone(), until));
         let all = self.pairs.range(bound(0)..=bound(u64::MAX));
         all.filter_map(|(key, _)| if let PairKey::Thing(key) = key { Some(key) } else { None })
     }
 
-    fn encoded_things(&self) -> impl Iterator<Item = (&AgreedKey, &Bytes)> {
+    fn encoded_things(&self) -> impl Iterator<Item = (&CommittedKey, &Bytes)> {
         self.pairs
             .iter()
             .filter_map(|(key, value)| if let PairKey::Thing(key) = key { Some((key, value)) } else { None })
@@ -94,7 +94,7 @@ impl State {
     pub fn restore(&mut self, key: &[u8], value: Option<Bytes>) -> Result<(), DecodeError> {
         let key = decode(key)?;
         match (&key, &value) {
-            (PairKey::Thing(_), Some(value)) => drop(decode::<Agreed>(value)?),
+            (PairKey::Thing(_), Some(value)) => drop(decode::<CommittedValue>(value)?),
             (PairKey::Done(..), Some(value)) => self.turn = self.turn.max(decode::<Done>(value)?.turn),
             (_, None) => {}
         }
@@ -103,17 +103,17 @@ impl State {
     }
 
     /// How `newer` differs: the changes that make this state equal to it.
-    pub fn differences(&self, newer: &Self) -> Vec<AgreedChange> {
-        let (before, after) = (|key: &AgreedKey| self.pairs.get(&PairKey::Thing(key.clone())), &newer.pairs);
+    pub fn differences(&self, newer: &Self) -> Vec<CommittedChange> {
+        let (before, after) = (|key: &CommittedKey| self.pairs.get(&PairKey::Thing(key.clone())), &newer.pairs);
         let gone = self.encoded_things().filter(|(key, _)| !after.contains_key(&PairKey::Thing((*key).clone())));
         let news = newer.encoded_things().filter(|(key, value)| before(key) != Some(*value));
         // First what is gone, because something new may need the same address.
-        let gone = gone.map(|(key, _)| AgreedChange::Gone(key.clone()));
+        let gone = gone.map(|(key, _)| CommittedChange::Gone(key.clone()));
         gone.chain(news.map(|(key, value)| put(key, value, || decoded(value)))).collect()
     }
 
     /// The keys from `first` on that are of the same kind, and of the same service if they belong to one.
-    pub(super) fn keys_like(&self, first: AgreedKey) -> impl Iterator<Item = &AgreedKey> {
+    pub(super) fn keys_like(&self, first: CommittedKey) -> impl Iterator<Item = &CommittedKey> {
         let keys = self.pairs.range(PairKey::Thing(first.clone())..).map(|(key, _)| key);
         let things = keys.map_while(|key| if let PairKey::Thing(key) = key { Some(key) } else { None });
         things.take_while(move |key| discriminant(*key) == discriminant(&first) && key.service() == first.service())
@@ -136,10 +136,12 @@ impl State {
 }
 
 /// The change that adds a thing with this key and encoded value.
-pub(super) fn put(key: &AgreedKey, value: &Bytes, thing: impl FnOnce() -> Agreed) -> AgreedChange {
+pub(super) fn put(key: &CommittedKey, value: &Bytes, thing: impl FnOnce() -> CommittedValue) -> CommittedChange {
     match key {
-        AgreedKey::Document(_) | AgreedKey::FormerDocument(..) => AgreedChange::PutDocument(key.clone(), value.clone()),
-        _ => AgreedChange::Put(thing()),
+        CommittedKey::Config(_) | CommittedKey::FormerConfig(..) => {
+            CommittedChange::PutConfig(key.clone(), value.clone())
+        }
+        _ => CommittedChange::Put(thing()),
     }
 }
 

@@ -124,7 +124,7 @@ impl<K: Ord + Copy, T: Task> DelayedTasks<K, T> {
     }
 
     /// Panics when tasks and due times disagree.
-    pub fn check(&self) {
+    pub fn assert_invariants(&self) {
         assert_eq!(self.tasks.len(), self.due.len(), "every task has one due time");
         for (key, (at, _)) in &self.tasks {
             assert!(self.due.contains(&(*at, *key)), "a task's due time is in the order");
@@ -188,7 +188,7 @@ mod tests {
                         prop_assert!(due <= at && sum.0 == expected);
                     },
                 }
-                tasks.check();
+                tasks.assert_invariants();
                 prop_assert_eq!(tasks.next_due(), model.values().map(|(due, _)| Tick(*due)).min());
             }
         }

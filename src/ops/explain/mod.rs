@@ -98,9 +98,9 @@ impl Story {
     }
 
     /// Keeps only what is about nodes and these services.
-    pub fn retain(&mut self, admits: impl Fn(&ServiceKey) -> bool) {
-        self.ends.retain(|(service, _), _| admits(service));
-        self.moments.retain(|moment| moment.service.as_ref().is_none_or(|service| admits(service)));
+    pub fn retain(&mut self, matches: impl Fn(&ServiceKey) -> bool) {
+        self.ends.retain(|(service, _), _| matches(service));
+        self.moments.retain(|moment| moment.service.as_ref().is_none_or(|service| matches(service)));
     }
 
     /// Removes what happened to nodes before anything happened to an instance or a service.
@@ -192,7 +192,7 @@ fn certainty(kind: &EventKind) -> u8 {
         Some(cause) if !cause.is_replicated() => 4,
         Some(cause) if *cause.origin().0 == Cause::Unknown => 1,
         Some(Cause::Told(_, Some(_))) => 3,
-        Some(Cause::LeaseOver(_) | Cause::Replaced | Cause::Agreed) => 2,
+        Some(Cause::LeaseOver(_) | Cause::Replaced | Cause::Committed) => 2,
         _ => 0,
     }
 }

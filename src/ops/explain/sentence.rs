@@ -175,7 +175,7 @@ impl Story {
                 "它的客户端已在另一个节点重新注册，随后离开。"
             ),
             Cause::Unknown => phrase!(language, "Its node does not know it any more.", "它所在的节点已没有它的记录。"),
-            Cause::Agreed => phrase!(
+            Cause::Committed => phrase!(
                 language,
                 "Somebody deregistered it. If that was over HTTP, `roster audit` shows who.",
                 "有人注销了它。如果是通过 HTTP，`roster audit` 可显示是谁。"
@@ -246,14 +246,14 @@ fn tell_registered(language: Language, client: &ClientId, agent: &str, home: &st
 
 fn tell_health(language: Language, healthy: bool, cause: &Cause) -> String {
     match cause.origin().0 {
-        Cause::Agreed if healthy => {
+        Cause::Committed if healthy => {
             phrase!(
                 language,
                 "Somebody set it as healthy. `roster audit` shows who.",
                 "有人将它设为健康。`roster audit` 可显示是谁。"
             )
         }
-        Cause::Agreed => {
+        Cause::Committed => {
             phrase!(
                 language,
                 "Somebody set it as unhealthy. `roster audit` shows who.",

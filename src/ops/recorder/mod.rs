@@ -28,7 +28,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// The encoded events of one write, in bytes. More are written in several steps.
 const BLOCK_BYTES: usize = 1 << 20;
 /// The most entries for which memory is kept between two writes.
-const KEPT_ENTRIES: usize = 4_096;
+const JOURNAL_ENTRIES: usize = 4_096;
 
 /// How much the recorder keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -139,7 +139,7 @@ impl FlightRecorder {
                 writer.append(now);
             }
         }
-        taken.shrink_to(KEPT_ENTRIES);
+        taken.shrink_to(JOURNAL_ENTRIES);
         writer.taken = taken;
         let lost = std::mem::take(&mut writer.lost);
         let missing = (lost > 0).then_some(EventKind::Lost(lost));

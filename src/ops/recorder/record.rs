@@ -125,11 +125,11 @@ pub(super) fn newest<'a>(bytes: &'a [u8], filter: &'a EventFilter) -> impl Itera
         }
     };
     let some: Vec<Record<'_>> = records(bytes).filter(may_match).collect();
-    some.into_iter().rev().filter_map(|record| record.decode().filter(|event| filter.admits(event)))
+    some.into_iter().rev().filter_map(|record| record.decode().filter(|event| filter.matches(event)))
 }
 
 impl EventFilter {
-    fn admits(&self, event: &Event) -> bool {
+    fn matches(&self, event: &Event) -> bool {
         let is_of_service = match (&self.service, &event.service) {
             (Some(wanted), Some(service)) => **service == *wanted,
             _ => true,

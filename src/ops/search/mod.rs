@@ -126,7 +126,7 @@ impl Search {
         }
     }
 
-    /// Finds services that `may_read` admits.
+    /// Finds services that `may_read` allows.
     pub fn find(&self, query: &Query, may_read: impl Fn(&ServiceKey) -> bool) -> Result<Page, AfterError> {
         let words = terms::words(&query.text);
         let after = query.after.as_deref().map(|after| Place::parse(after).ok_or(AfterError)).transpose()?;

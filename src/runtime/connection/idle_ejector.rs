@@ -18,7 +18,7 @@ pub struct Liveness {
 
 /// What to do with a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum IdleAction {
     /// Nothing: the client was active recently.
     Alive,
     /// Send a probe.
@@ -30,12 +30,12 @@ pub(super) enum Verdict {
 }
 
 /// Decides about a connection whose client last sent something at `last_active` and was last probed at `probed`.
-pub(super) fn judge(now: Tick, last_active: Tick, probed: Option<Tick>, times: &Liveness) -> Verdict {
+pub(super) fn judge(now: Tick, last_active: Tick, probed: Option<Tick>, times: &Liveness) -> IdleAction {
     match probed.filter(|probed| last_active < *probed) {
-        Some(probed) if now >= probed + times.probe_timeout => Verdict::Close,
-        Some(probed) => Verdict::Wait(probed + times.probe_timeout),
-        None if now.since(last_active) >= times.idle => Verdict::Probe,
-        None => Verdict::Alive,
+        Some(probed) if now >= probed + times.probe_timeout => IdleAction::Close,
+        Some(probed) => IdleAction::Wait(probed + times.probe_timeout),
+        None if now.since(last_active) >= times.idle => IdleAction::Probe,
+        None => IdleAction::Alive,
     }
 }
 
@@ -47,20 +47,20 @@ mod tests {
 
     #[test]
     fn a_silent_client_is_probed_and_then_closed() {
-        assert_eq!(judge(Tick(19_999), Tick(0), None, &TIMES), Verdict::Alive);
-        assert_eq!(judge(Tick(20_000), Tick(0), None, &TIMES), Verdict::Probe);
-        assert_eq!(judge(Tick(24_999), Tick(0), Some(Tick(20_000)), &TIMES), Verdict::Wait(Tick(25_000)));
-        assert_eq!(judge(Tick(25_000), Tick(0), Some(Tick(20_000)), &TIMES), Verdict::Close);
+        assert_eq!(judge(Tick(19_999), Tick(0), None, &TIMES), IdleAction::Alive);
+        assert_eq!(judge(Tick(20_000), Tick(0), None, &TIMES), IdleAction::Probe);
+        assert_eq!(judge(Tick(24_999), Tick(0), Some(Tick(20_000)), &TIMES), IdleAction::Wait(Tick(25_000)));
+        assert_eq!(judge(Tick(25_000), Tick(0), Some(Tick(20_000)), &TIMES), IdleAction::Close);
     }
 
     #[test]
     fn any_sign_of_life_after_the_probe_counts() {
-        assert_eq!(judge(Tick(60_000), Tick(55_000), Some(Tick(20_000)), &TIMES), Verdict::Alive);
+        assert_eq!(judge(Tick(60_000), Tick(55_000), Some(Tick(20_000)), &TIMES), IdleAction::Alive);
         assert_eq!(
             judge(Tick(25_000), Tick(20_000), Some(Tick(20_000)), &TIMES),
-            Verdict::Alive,
+            IdleAction::Alive,
             "answered in the same ms"
         );
-        assert_eq!(judge(Tick(45_000), Tick(21_000), Some(Tick(20_000)), &TIMES), Verdict::Probe, "silent again");
+        assert_eq!(judge(Tick(45_000), Tick(21_000), Some(Tick(20_000)), &TIMES), IdleAction::Probe, "silent again");
     }
 }

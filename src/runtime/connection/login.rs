@@ -14,7 +14,7 @@ pub struct ConnectionLogin {
     pub sessions: Vec<Session>,
     /// What they were not allowed to do.
     pub refused: Vec<(OperationId, Target)>,
-    /// Whether the client listens to documents.
+    /// Whether the client listens to configs.
     pub listens: bool,
     /// The rules at the first login, or at the last review. Earlier changes do not affect the connection.
     pub rules: Option<Arc<AccessRules>>,

@@ -86,7 +86,7 @@ impl Outbound {
                 let id = request_id::of_push(push.number);
                 ("NotifySubscriberRequest", wire::notify_subscriber(id, &push.info()))
             }
-            StreamPush::Document(push) => {
+            StreamPush::Config(push) => {
                 let id = request_id::of_push(push.number);
                 ("ConfigChangeNotifyRequest", wire::notify_listener(id, &push.key, &push.namespace))
             }

@@ -20,13 +20,13 @@ use crate::{
         node::{Input, NodeError, Reply},
         push::StreamPush,
     },
-    model::{Attributes, ClientId, CloseReason, DocumentKey, Millis, ServiceKey, Tick},
+    model::{Attributes, ClientId, CloseReason, ConfigKey, Millis, ServiceKey, Tick},
     runtime::{
         Runtime,
         connection::{
             BudgetError, Connection, DiscoveryReaders, Liveness, Outbound, Party, Phase, Reservation, Watches,
             budget::Budget,
-            idle_ejector::{Verdict, judge},
+            idle_ejector::{IdleAction, judge},
             request_id,
         },
         metrics::names,
@@ -89,7 +89,7 @@ pub struct Connections {
     probe_of_all: Mutex<Option<(u64, Tick)>>,
     /// Budget for requests and responses in progress on all connections.
     budget: Budget,
-    document_watches: Arc<Watches<DocumentKey>>,
+    config_watches: Arc<Watches<ConfigKey>>,
     service_watches: Arc<Watches<Arc<ServiceKey>>>,
     discovery_readers: Arc<DiscoveryReaders>,
 }
@@ -133,7 +133,7 @@ impl Connections {
             numbered: AtomicU64::new(0),
             probe_of_all: Mutex::default(),
             budget,
-            document_watches: Arc::default(),
+            config_watches: Arc::default(),
             service_watches: Arc::default(),
             discovery_readers: Arc::default(),
         })
@@ -159,9 +159,9 @@ impl Connections {
         &self.discovery_readers
     }
 
-    /// Who waits until a document changes.
-    pub fn document_watches(&self) -> &Arc<Watches<DocumentKey>> {
-        &self.document_watches
+    /// Who waits until a config changes.
+    pub fn config_watches(&self) -> &Arc<Watches<ConfigKey>> {
+        &self.config_watches
     }
 
     /// The number of connections that are set up.
@@ -221,7 +221,7 @@ impl Connections {
             Phase::Registered { .. } => return Ok(()),
             Phase::Closed(_) => return Err(SetupError::Closed),
         }
-        self.table.write().admit(connection, &self.settings.limits)?;
+        self.table.write().accept(connection, &self.settings.limits)?;
         let connected = self.runtime.handle(Input::Connect(connection.id.clone(), client.clone()));
         debug_assert!(connected.is_ok(), "the node never refuses a connect");
         connection.touch(self.runtime.clock().tick());
@@ -364,15 +364,15 @@ impl Connections {
             let last_active = Tick(connection.last_active.load(Ordering::Relaxed));
             let probed = Some(Tick(connection.probed.load(Ordering::Relaxed))).filter(|probed| *probed > Tick(0));
             match judge(now, last_active, probed, &self.settings.liveness) {
-                Verdict::Alive => {}
-                Verdict::Wait(until) => next = Some(next.map_or(until, |next| next.min(until))),
-                Verdict::Probe => {
+                IdleAction::Alive => {}
+                IdleAction::Wait(until) => next = Some(next.map_or(until, |next| next.min(until))),
+                IdleAction::Probe => {
                     connection.probed.store(now.0.max(1), Ordering::Relaxed);
                     let until = now + self.settings.liveness.probe_timeout;
                     next = Some(next.map_or(until, |next| next.min(until)));
                     self.probe(&connection, self.next_request_id());
                 }
-                Verdict::Close => {
+                IdleAction::Close => {
                     tracing::info!(connection = %connection.id, "disconnected a silent client that did not respond to a probe");
                     self.close(&connection, CloseReason::Silent);
                 }
@@ -423,7 +423,7 @@ impl Connections {
 }
 
 impl Table {
-    fn admit(&mut self, connection: &Arc<Connection>, limits: &Limits) -> Result<(), SetupError> {
+    fn accept(&mut self, connection: &Arc<Connection>, limits: &Limits) -> Result<(), SetupError> {
         if let Some(total) = limits.total.filter(|total| self.connections.len() >= *total) {
             return Err(SetupError::Total(total));
         }

@@ -30,7 +30,7 @@ use crate::{
 const PUSH_DELAY_BUCKETS: [f64; 14] = [0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0, 30.0];
 
 /// Buckets for the delay of health checks, in seconds. A node that has time begins them within milliseconds.
-const CHECK_DELAY_BUCKETS: [f64; 7] = [0.002, 0.01, 0.05, 0.1, 0.5, 1.0, 2.5];
+const PROBE_DELAY_BUCKETS: [f64; 7] = [0.002, 0.01, 0.05, 0.1, 0.5, 1.0, 2.5];
 
 /// Buckets for the duration of proposals, in seconds. SDKs give up after 3 s.
 const PROPOSAL_BUCKETS: [f64; 11] = [0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.5];
@@ -86,7 +86,7 @@ impl Metrics {
             None => {
                 let handle = PrometheusBuilder::new()
                     .set_buckets_for_metric(Matcher::Full(names::PUSH_DELAY.into()), &PUSH_DELAY_BUCKETS)?
-                    .set_buckets_for_metric(Matcher::Full(names::CHECK_DELAY.into()), &CHECK_DELAY_BUCKETS)?
+                    .set_buckets_for_metric(Matcher::Full(names::PROBE_DELAY.into()), &PROBE_DELAY_BUCKETS)?
                     .set_buckets_for_metric(Matcher::Full(names::PROPOSAL_DELAY.into()), &PROPOSAL_BUCKETS)?
                     .install_recorder()?;
                 describe();
@@ -182,13 +182,13 @@ fn publish(stats: &Stats, connections: usize) {
         (names::SERVICES, size.services),
         (names::INSTANCES, size.instances),
         (names::SUBSCRIBERS, size.subscribers),
-        (names::DOCUMENTS, stats.documents),
-        (names::DOCUMENT_BYTES, stats.document_bytes),
+        (names::CONFIGS, stats.configs),
+        (names::CONFIG_BYTES, stats.config_bytes),
         (names::LISTENERS, size.listeners),
         (names::ENCODED_BYTES, size.encoded_bytes),
         (names::PUSH_PENDING, stats.pending_pushes),
         (names::BEATING, stats.health.beating),
-        (names::CHECKED, stats.checks.instances),
+        (names::PROBED, stats.probes.instances),
         (names::LARGE_LISTS, stats.pushes.large_lists),
     ];
     for (name, value) in gauges {
@@ -207,19 +207,19 @@ fn publish(stats: &Stats, connections: usize) {
     for (result, value) in results {
         counter!(names::PUSHES, "result" => result).absolute(value);
     }
-    let checks = stats.checks;
+    let probes = stats.probes;
     let results = [
-        ("passed", checks.passed),
-        ("failed", checks.failed),
-        ("unknown", checks.unknown),
-        ("lost", checks.lost),
-        ("skipped", checks.skipped),
+        ("passed", probes.passed),
+        ("failed", probes.failed),
+        ("unknown", probes.unknown),
+        ("lost", probes.lost),
+        ("skipped", probes.skipped),
     ];
     for (result, value) in results {
-        counter!(names::CHECKS, "result" => result).absolute(value);
+        counter!(names::PROBES, "result" => result).absolute(value);
     }
-    for (to, value) in [("unhealthy", checks.unhealthy), ("healthy", checks.recovered)] {
-        counter!(names::CHECK_CHANGES, "to" => to).absolute(value);
+    for (to, value) in [("unhealthy", probes.unhealthy), ("healthy", probes.recovered)] {
+        counter!(names::PROBE_CHANGES, "to" => to).absolute(value);
     }
     for (to, value) in [("unhealthy", stats.health.unhealthy), ("removed", stats.health.removed)] {
         counter!(names::EXPIRED, "to" => to).absolute(value);

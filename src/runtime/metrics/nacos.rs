@@ -86,7 +86,7 @@ fn monitor(
         ("naming", "pushPendingTaskCount", stats.pending_pushes as f64),
         ("naming", "leaderStatus", f64::from(u8::from(leads))),
         ("core", "longConnection", connections as f64),
-        ("config", "configCount", stats.documents as f64),
+        ("config", "configCount", stats.configs as f64),
     ]
 }
 

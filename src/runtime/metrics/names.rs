@@ -27,12 +27,12 @@ pub const SUBSCRIBERS: &str = "roster_subscribers";
 pub const XDS_STREAMS: &str = "roster_xds_streams";
 /// Open watches over HTTP and gRPC, without xDS.
 pub const WATCHES: &str = "roster_watches";
-/// Documents.
-pub const DOCUMENTS: &str = "roster_documents";
-/// Memory of all documents without their former versions, in bytes.
-pub const DOCUMENT_BYTES: &str = "roster_document_bytes";
-/// Pairs of a client and a document that it listens to.
-pub const LISTENERS: &str = "roster_document_listeners";
+/// Configs.
+pub const CONFIGS: &str = "roster_configs";
+/// Memory of all configs without their former versions, in bytes.
+pub const CONFIG_BYTES: &str = "roster_config_bytes";
+/// Pairs of a client and a config that it listens to.
+pub const LISTENERS: &str = "roster_config_listeners";
 /// Size of the cache for encoded instance lists, in bytes.
 pub const ENCODED_BYTES: &str = "roster_encoded_bytes";
 /// Services whose instance list is larger than half of the message limit of one of their subscribers.
@@ -48,9 +48,9 @@ pub const PUSHES: &str = "roster_pushes_total";
 /// Time from a change to the ack of a subscriber.
 pub const PUSH_DELAY: &str = "roster_push_delay_seconds";
 /// Datagrams with pushes and acks, by `result`.
-pub const DATAGRAMS: &str = "roster_datagrams_total";
-/// DNS questions, by `result`.
-pub const DNS_QUESTIONS: &str = "roster_dns_questions_total";
+pub const UDP_PUSHES: &str = "roster_udp_pushes_total";
+/// DNS queries, by `result`.
+pub const DNS_QUERIES: &str = "roster_dns_queries_total";
 /// DNS answers without room for all records, by `transport`.
 pub const DNS_CUT: &str = "roster_dns_cut_answers_total";
 /// Unary gRPC requests, by `type` and `result`.
@@ -66,13 +66,13 @@ pub const BEATING: &str = "roster_beating_instances";
 pub const EXPIRED: &str = "roster_expired_instances_total";
 
 /// Instances that some node of the cluster checks.
-pub const CHECKED: &str = "roster_checked_instances";
+pub const PROBED: &str = "roster_probed_instances";
 /// Health checks of this node, by `result`.
-pub const CHECKS: &str = "roster_checks_total";
+pub const PROBES: &str = "roster_probes_total";
 /// How late health checks begin.
-pub const CHECK_DELAY: &str = "roster_check_delay_seconds";
+pub const PROBE_DELAY: &str = "roster_probe_delay_seconds";
 /// Changes of the health of instances by checks of this node, by the new health (`to`).
-pub const CHECK_CHANGES: &str = "roster_check_changes_total";
+pub const PROBE_CHANGES: &str = "roster_probe_changes_total";
 
 /// Whether there is a stream to another node, by its address (`peer`).
 pub const PEER_LINK: &str = "roster_peer_link";
@@ -115,7 +115,7 @@ pub const DISTRO_REPAIRED_NOTHING: &str = "roster_distro_repaired_nothing_total"
 pub const DISTRO_LEASES_OVER: &str = "roster_distro_leases_over_total";
 /// Publications of clients known by their address that this node took over.
 pub const DISTRO_CLAIMED: &str = "roster_distro_claimed_total";
-/// Expiries that `removal_brake` delayed. Each attempt counts.
+/// Expiries that `self_preservation` delayed. Each attempt counts.
 pub const HELD_BACK: &str = "roster_removals_held_back_total";
 
 /// 1 for the current part of this node in the Raft group (`part`), 0 for the others.
@@ -153,9 +153,9 @@ pub const ALL: [(&str, MetricKind, &str); 62] = [
     (SUBSCRIBERS, MetricKind::Gauge, "Subscriptions (pairs of client and service)"),
     (XDS_STREAMS, MetricKind::Gauge, "Open xDS streams"),
     (WATCHES, MetricKind::Gauge, "Open watches over HTTP and gRPC, without xDS"),
-    (DOCUMENTS, MetricKind::Gauge, "Documents"),
-    (DOCUMENT_BYTES, MetricKind::Gauge, "Memory of all documents without their former versions, in bytes"),
-    (LISTENERS, MetricKind::Gauge, "Pairs of a client and a document that it listens to"),
+    (CONFIGS, MetricKind::Gauge, "Configs"),
+    (CONFIG_BYTES, MetricKind::Gauge, "Memory of all configs without their former versions, in bytes"),
+    (LISTENERS, MetricKind::Gauge, "Pairs of a client and a config that it listens to"),
     (ENCODED_BYTES, MetricKind::Gauge, "Size of the cache for encoded instance lists, in bytes"),
     (REFUSED_MESSAGES, MetricKind::Counter, "Requests and responses refused because of a memory limit, by budget"),
     (
@@ -167,18 +167,18 @@ pub const ALL: [(&str, MetricKind, &str); 62] = [
     (PUSH_PENDING, MetricKind::Gauge, "Services and subscribers that wait for a push"),
     (PUSHES, MetricKind::Counter, "Pushes, by result"),
     (PUSH_DELAY, MetricKind::Histogram, "Seconds from a change to the acknowledgement by a subscriber"),
-    (DATAGRAMS, MetricKind::Counter, "Pushes over UDP, and unexpected acknowledgements, by result"),
-    (DNS_QUESTIONS, MetricKind::Counter, "DNS questions, by result"),
+    (UDP_PUSHES, MetricKind::Counter, "Pushes over UDP, and unexpected acknowledgements, by result"),
+    (DNS_QUERIES, MetricKind::Counter, "DNS queries, by result"),
     (DNS_CUT, MetricKind::Counter, "DNS answers without room for all records, by transport"),
     (REQUESTS, MetricKind::Counter, "Unary gRPC requests, by type and result"),
     (HTTP_REQUESTS, MetricKind::Counter, "HTTP requests, by operation, API version (generation) and class of status"),
     (CHANGES, MetricKind::Counter, "Changes of the registry, by kind"),
     (BEATING, MetricKind::Gauge, "Instances that need heartbeats"),
     (EXPIRED, MetricKind::Counter, "Instances without heartbeats that became unhealthy or were removed"),
-    (CHECKED, MetricKind::Gauge, "Instances that some node of the cluster checks"),
-    (CHECKS, MetricKind::Counter, "Health checks of this node, by result"),
-    (CHECK_DELAY, MetricKind::Histogram, "Seconds by which health checks began late"),
-    (CHECK_CHANGES, MetricKind::Counter, "Instances whose health was changed by checks of this node"),
+    (PROBED, MetricKind::Gauge, "Instances that some node of the cluster checks"),
+    (PROBES, MetricKind::Counter, "Health checks of this node, by result"),
+    (PROBE_DELAY, MetricKind::Histogram, "Seconds by which health checks began late"),
+    (PROBE_CHANGES, MetricKind::Counter, "Instances whose health was changed by checks of this node"),
     (PEER_LINK, MetricKind::Gauge, "1 while there is a stream to this node"),
     (PEER_MESSAGES, MetricKind::Counter, "Messages between nodes, by direction"),
     (PEER_BYTES, MetricKind::Counter, "Bytes of messages between nodes, by direction"),
@@ -203,7 +203,7 @@ pub const ALL: [(&str, MetricKind, &str); 62] = [
     (DISTRO_REPAIRED_NOTHING, MetricKind::Counter, "Comparisons after differing digests that found no difference"),
     (DISTRO_LEASES_OVER, MetricKind::Counter, "Publications of dead nodes removed because their lease expired"),
     (DISTRO_CLAIMED, MetricKind::Counter, "Publications of clients known by their address that this node took over"),
-    (HELD_BACK, MetricKind::Counter, "Expiries delayed by removal_brake; each attempt counts"),
+    (HELD_BACK, MetricKind::Counter, "Expiries delayed by self_preservation; each attempt counts"),
     (RAFT_PART, MetricKind::Gauge, "1 for the current part of this node in the Raft group"),
     (RAFT_LEADER, MetricKind::Gauge, "1 if this node is the Raft leader"),
     (RAFT_HAS_LEADER, MetricKind::Gauge, "1 if this node is the Raft leader or follows one"),

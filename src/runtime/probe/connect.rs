@@ -1,7 +1,7 @@
-//! Opens connections for checks.
+//! Opens connections for probes.
 //!
 //! All of them are closed with a reset. Otherwise each would occupy a local port for a minute after its end, and thousands of
-//! checks a second would use up all ports.
+//! probes a second would use up all ports.
 
 use std::{
     io,

@@ -1,4 +1,4 @@
-//! Why a check did not pass, and whose fault that is.
+//! Why a probe did not pass, and whose fault that is.
 
 use std::io;
 
@@ -9,10 +9,10 @@ use thiserror::Error;
 /// The longest reason that is kept, in bytes. Servers may send long texts.
 const REASON_BYTES: usize = 200;
 
-/// Why a check did not pass.
+/// Why a probe did not pass.
 #[derive(Debug, PartialEq, Eq, Error)]
 pub(super) enum ProbeError {
-    /// This node could not make the check.
+    /// This node could not make the probe.
     #[error("{0}")]
     Node(String),
     /// The instance does not work.

@@ -1,4 +1,4 @@
-//! HTTP checks: one GET, of which only the status counts.
+//! HTTP probes: one GET, of which only the status counts.
 
 use compact_str::format_compact;
 use http_body_util::Empty;
@@ -18,7 +18,7 @@ use crate::{model::Probe, runtime::probe::error::ProbeError};
 const ILLEGAL: &AsciiSet =
     &CONTROLS.add(b' ').add(b'"').add(b'#').add(b'<').add(b'>').add(b'`').add(b'{').add(b'}').add(b'|');
 
-/// The request of a check. `headers` are `name:value`, joined by `|`.
+/// The request of a probe. `headers` are `name:value`, joined by `|`.
 pub(super) fn request(probe: &Probe, path: &str, headers: &str) -> Result<Request<Empty<Bytes>>, ProbeError> {
     let illegal = |_| ProbeError::Node(format!("{path} is no path of a URL"));
     let encoded = utf8_percent_encode(path, ILLEGAL).to_string();

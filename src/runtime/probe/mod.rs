@@ -1,7 +1,7 @@
-//! Makes the health checks that the node gives out, and brings the results back.
+//! Makes the health probes that the node gives out, and brings the results back.
 //!
-//! `engine/health/` decides which instance is checked when, and what a result means. Here are the sockets. Their number is bounded, and
-//! each is closed as soon as its check ends. What fails on this node itself, such as a missing file descriptor, is no result.
+//! `engine/health/` decides which instance is probed when, and what a result means. Here are the sockets. Their number is bounded, and
+//! each is closed as soon as its probe ends. What fails on this node itself, such as a missing file descriptor, is no result.
 
 mod connect;
 mod error;
@@ -12,7 +12,7 @@ mod probe_test;
 mod targets;
 
 pub use http::parse_header;
-pub use targets::{CheckTargets, CheckTargetsError};
+pub use targets::{ProbeTargets, ProbeTargetsError};
 
 use std::{sync::Arc, time::Duration};
 
@@ -27,80 +27,80 @@ use tokio::{
 
 use crate::{
     engine::{
-        health::{Check, CheckId},
+        health::{ProbeId, ScheduledProbe},
         node::Input,
     },
-    model::{CheckResult, HealthChecker, Probe},
+    model::{HealthChecker, Probe, ProbeResult},
     runtime::{Runtime, metrics::names, probe::error::ProbeError},
 };
 
-/// The most checks at one time. Each has a socket, and clients need file descriptors, too.
+/// The most probes at one time. Each has a socket, and clients need file descriptors, too.
 const AT_ONCE: usize = 16_384;
 /// The most host names that are looked up at one time. Each lookup blocks a thread.
 const LOOKUPS: usize = 16;
 
-/// The checks that are running.
-pub struct Checker {
+/// The probes that are running.
+pub struct Prober {
     runtime: Arc<Runtime>,
     running: Mutex<JoinSet<()>>,
     lookups: Arc<Semaphore>,
     delay: Histogram,
-    targets: CheckTargets,
+    targets: ProbeTargets,
 }
 
-impl Checker {
-    /// Nothing is checked yet. Checks of other addresses than `targets` have no result.
-    pub fn new(runtime: Arc<Runtime>, targets: CheckTargets) -> Self {
+impl Prober {
+    /// Nothing is probed yet. Probes of other addresses than `targets` have no result.
+    pub fn new(runtime: Arc<Runtime>, targets: ProbeTargets) -> Self {
         let (running, lookups) = (Mutex::default(), Arc::new(Semaphore::new(LOOKUPS)));
-        Self { runtime, running, lookups, delay: histogram!(names::CHECK_DELAY), targets }
+        Self { runtime, running, lookups, delay: histogram!(names::PROBE_DELAY), targets }
     }
 
-    /// Begins a check. The node gets the result. All checks end when this value is dropped.
-    pub fn begin(&self, Check { id, probe, late }: Check) {
+    /// Begins a probe. The node gets the result. All probes end when this value is dropped.
+    pub fn begin(&self, ScheduledProbe { id, probe, late }: ScheduledProbe) {
         self.delay.record(late as f64 / 1_000.0);
         let mut running = self.running.lock();
         while running.try_join_next().is_some() {}
         if running.len() >= AT_ONCE {
             drop(running);
-            return report(&self.runtime, id, CheckResult::Unknown);
+            return report(&self.runtime, id, ProbeResult::Unknown);
         }
         let (runtime, targets, lookups) = (self.runtime.clone(), self.targets, self.lookups.clone());
         running.spawn(async move { report(&runtime, id, run(&probe, targets, lookups).await) });
     }
 }
 
-fn report(runtime: &Runtime, check: CheckId, result: CheckResult) {
-    let taken = runtime.handle(Input::Checked { check, result });
-    debug_assert!(taken.is_ok(), "the node never refuses `Input::Checked`");
+fn report(runtime: &Runtime, probe: ProbeId, result: ProbeResult) {
+    let taken = runtime.handle(Input::Probed { probe, result });
+    debug_assert!(taken.is_ok(), "the node never refuses `Input::Probed`");
 }
 
-/// Checks an instance once.
-async fn run(probe: &Probe, targets: CheckTargets, lookups: Arc<Semaphore>) -> CheckResult {
+/// Probes an instance once.
+async fn run(probe: &Probe, targets: ProbeTargets, lookups: Arc<Semaphore>) -> ProbeResult {
     match attempt(probe, targets, lookups).await {
-        Ok(()) => CheckResult::Passed,
-        Err(ProbeError::Instance { certain, reason }) => CheckResult::Failed { certain, reason },
+        Ok(()) => ProbeResult::Passed,
+        Err(ProbeError::Instance { certain, reason }) => ProbeResult::Failed { certain, reason },
         Err(ProbeError::Node(error)) => {
             tracing::debug!(instance = %probe.ip, port = probe.port, error, "this node could not check an instance");
-            CheckResult::Unknown
+            ProbeResult::Unknown
         }
     }
 }
 
-async fn attempt(probe: &Probe, targets: CheckTargets, lookups: Arc<Semaphore>) -> Result<(), ProbeError> {
+async fn attempt(probe: &Probe, targets: ProbeTargets, lookups: Arc<Semaphore>) -> Result<(), ProbeError> {
     let timeout = Duration::from_millis(probe.timeout);
     let deadline = Instant::now() + timeout;
     let late =
         |what: &str| ProbeError::soft(format_compact!("{what}: timeout after {}", humantime::format_duration(timeout)));
-    let refused = || ProbeError::Node("the setting check_targets does not allow this address".to_owned());
-    if targets == CheckTargets::Loopback && connect::ip(&probe.ip).is_none() {
+    let refused = || ProbeError::Node("the setting probe_targets does not allow this address".to_owned());
+    if targets == ProbeTargets::Loopback && connect::ip(&probe.ip).is_none() {
         return Err(refused());
     }
     let found = connect::addresses(&probe.ip, probe.port, lookups, deadline).await?;
     let mut addresses = found.ok_or_else(|| late("lookup"))?;
     addresses.retain(|address| targets.allows(address.ip()));
-    if addresses.is_empty() && targets == CheckTargets::Remote {
+    if addresses.is_empty() && targets == ProbeTargets::Remote {
         static WARNING: std::sync::Once = std::sync::Once::new();
-        let what = "instances at local addresses are not checked, and keep their health; see the setting check_targets";
+        let what = "instances at local addresses are not checked, and keep their health; see the setting probe_targets";
         WARNING.call_once(|| tracing::warn!(instance = %probe.ip, "{what}"));
     }
     if addresses.is_empty() {

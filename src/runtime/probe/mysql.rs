@@ -1,9 +1,9 @@
-//! MySQL checks: a login, and a query if there is one.
+//! MySQL probes: a login, and a query if there is one.
 //!
-//! A server counts connections that end without a login, and after a hundred of them it refuses the whole machine. So a check
+//! A server counts connections that end without a login, and after a hundred of them it refuses the whole machine. So a probe
 //! without a user also tries to log in. That the server refuses this login shows that it works.
 //!
-//! `mysql_common` knows the packets and the passwords. Here is only what a check needs of the conversation.
+//! `mysql_common` knows the packets and the passwords. Here is only what a probe needs of the conversation.
 
 use compact_str::format_compact;
 use mysql_common::{
@@ -28,7 +28,7 @@ const PACKETS: usize = 1_000;
 /// The most steps of a login.
 const LOGIN_STEPS: usize = 8;
 
-/// The user of checks that have none.
+/// The user of probes that have none.
 const NOBODY: &str = "roster-check";
 
 const OK: u8 = 0x00;

@@ -19,20 +19,20 @@ fn probe(ip: &str, port: u16, checker: HealthChecker) -> Probe {
     Probe { ip: ip.into(), port, checker, timeout: 10_000 }
 }
 
-async fn check(port: u16, checker: HealthChecker) -> CheckResult {
-    run(&probe("127.0.0.1", port, checker), CheckTargets::All, Arc::new(Semaphore::new(1))).await
+async fn check(port: u16, checker: HealthChecker) -> ProbeResult {
+    run(&probe("127.0.0.1", port, checker), ProbeTargets::All, Arc::new(Semaphore::new(1))).await
 }
 
 /// Checks a port where nobody answers.
-async fn check_silent(checker: HealthChecker) -> CheckResult {
+async fn check_silent(checker: HealthChecker) -> ProbeResult {
     let silent = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let port = silent.local_addr().expect("bound").port();
     let probe = Probe { timeout: 100, ..probe("127.0.0.1", port, checker) };
-    run(&probe, CheckTargets::All, Arc::new(Semaphore::new(1))).await
+    run(&probe, ProbeTargets::All, Arc::new(Semaphore::new(1))).await
 }
 
-fn failed(certain: bool, reason: &str) -> CheckResult {
-    CheckResult::Failed { certain, reason: reason.into() }
+fn failed(certain: bool, reason: &str) -> ProbeResult {
+    ProbeResult::Failed { certain, reason: reason.into() }
 }
 
 /// A server that answers each connection with these bytes, after it read something. Returns what it read.
@@ -57,11 +57,11 @@ async fn a_tcp_check_needs_somebody_who_listens() {
     let port = listener.local_addr().expect("bound").port();
     let lookups = || Arc::new(Semaphore::new(1));
     for _ in 0..20 {
-        assert_eq!(check(port, HealthChecker::Tcp).await, CheckResult::Passed);
+        assert_eq!(check(port, HealthChecker::Tcp).await, ProbeResult::Passed);
     }
     assert_eq!(
-        run(&probe("localhost", port, HealthChecker::Tcp), CheckTargets::All, lookups()).await,
-        CheckResult::Passed
+        run(&probe("localhost", port, HealthChecker::Tcp), ProbeTargets::All, lookups()).await,
+        ProbeResult::Passed
     );
     #[cfg(target_os = "linux")]
     {
@@ -71,13 +71,13 @@ async fn a_tcp_check_needs_somebody_who_listens() {
         drop(listener);
     }
     assert_eq!(check(port, HealthChecker::Tcp).await, failed(true, "connect: refused"));
-    // No DNS question can contain an empty label, so the lookup fails on this machine.
+    // No DNS query can contain an empty label, so the lookup fails on this machine.
     let unknown = Probe { timeout: 500, ..probe("no-such-host..invalid", 80, HealthChecker::Tcp) };
-    let unknown = run(&unknown, CheckTargets::All, lookups()).await;
-    assert_ne!(unknown, CheckResult::Passed);
+    let unknown = run(&unknown, ProbeTargets::All, lookups()).await;
+    assert_ne!(unknown, ProbeResult::Passed);
     assert_eq!(
-        run(&probe("a", 80, HealthChecker::Tcp), CheckTargets::All, Arc::new(Semaphore::new(0))).await,
-        CheckResult::Unknown
+        run(&probe("a", 80, HealthChecker::Tcp), ProbeTargets::All, Arc::new(Semaphore::new(0))).await,
+        ProbeResult::Unknown
     );
 }
 
@@ -89,7 +89,7 @@ async fn an_http_check_reads_the_status_only() {
         expected_response_code: 200,
     };
     let (port, served) = server(b"HTTP/1.1 200 OK\r\nContent-Length: 1000000\r\n\r\n").await;
-    assert_eq!(check(port, http("X-A: 1|Host:db.example|broken|: 2")).await, CheckResult::Passed);
+    assert_eq!(check(port, http("X-A: 1|Host:db.example|broken|: 2")).await, ProbeResult::Passed);
     let request = served.await.expect("served").to_lowercase();
     assert!(request.starts_with("get /up%20now?x=%31 http/1.1\r\n"), "{request}");
     assert!(request.contains("x-a: 1\r\n") && request.contains("host: db.example\r\n"), "{request}");
@@ -166,13 +166,13 @@ async fn a_mysql_check_logs_in_and_asks() {
         password: Some("secret".into()),
         command: Some("SELECT @@read_only".into()),
     };
-    assert_eq!(check(mysql_server(true, b"\x010").await, checker()).await, CheckResult::Passed);
+    assert_eq!(check(mysql_server(true, b"\x010").await, checker()).await, ProbeResult::Passed);
     let replica = check(mysql_server(true, b"\x011").await, checker()).await;
     assert_eq!(replica, failed(true, "MySQL: the server is read-only"));
     let refused = check(mysql_server(false, b"").await, checker()).await;
     assert_eq!(refused, failed(true, "MySQL: Access denied for user 'checker' (1045)"));
     let greeting = HealthChecker::Mysql { user: None, password: None, command: None };
-    assert_eq!(check(mysql_server(true, b"").await, greeting.clone()).await, CheckResult::Passed);
+    assert_eq!(check(mysql_server(true, b"").await, greeting.clone()).await, ProbeResult::Passed);
     assert_eq!(check_silent(greeting).await, failed(false, "MySQL: timeout after 100ms"));
 }
 
@@ -180,10 +180,10 @@ async fn a_mysql_check_logs_in_and_asks() {
 async fn a_node_for_other_machines_does_not_check_its_own() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let port = listener.local_addr().expect("bound").port();
-    let targets = CheckTargets::default_for([0, 0, 0, 0].into());
+    let targets = ProbeTargets::default_for([0, 0, 0, 0].into());
     for host in ["127.0.0.1", "localhost", "2130706433", "127.1", "0.0.0.0", "::", "[::1]", "::ffff:127.0.0.1"] {
         let result = run(&probe(host, port, HealthChecker::Tcp), targets, Arc::new(Semaphore::new(1))).await;
-        assert_eq!(result, CheckResult::Unknown, "{host}");
+        assert_eq!(result, ProbeResult::Unknown, "{host}");
     }
     let allows = |ip: &str| targets.allows(ip.parse().expect("an IP"));
     assert_eq!(["169.254.169.254", "::ffff:169.254.0.1", "fe80::1"].map(allows), [false; 3]);

@@ -1,12 +1,12 @@
-//! Which addresses a node may check. Whoever registers an instance chooses where the node connects to.
+//! Which addresses a node may probe. Whoever registers an instance chooses where the node connects to.
 
 use std::{net::IpAddr, str::FromStr};
 
 use thiserror::Error;
 
-/// The addresses that are checked.
+/// The addresses that are probed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CheckTargets {
+pub enum ProbeTargets {
     /// Only loopback addresses, and no host names.
     Loopback,
     /// All but loopback, link-local and unspecified addresses. What listens there trusts the machine of the node.
@@ -15,25 +15,25 @@ pub enum CheckTargets {
     All,
 }
 
-/// The text is no [`CheckTargets`].
+/// The text is no [`ProbeTargets`].
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("`{0}` is neither loopback, remote nor all")]
-pub struct CheckTargetsError(String);
+pub struct ProbeTargetsError(String);
 
-impl FromStr for CheckTargets {
-    type Err = CheckTargetsError;
+impl FromStr for ProbeTargets {
+    type Err = ProbeTargetsError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         match text {
             "loopback" => Ok(Self::Loopback),
             "remote" => Ok(Self::Remote),
             "all" => Ok(Self::All),
-            _ => Err(CheckTargetsError(text.to_owned())),
+            _ => Err(ProbeTargetsError(text.to_owned())),
         }
     }
 }
 
-impl CheckTargets {
+impl ProbeTargets {
     /// The default of a node that listens on `host`.
     pub fn default_for(host: IpAddr) -> Self {
         if host.is_loopback() { Self::All } else { Self::Remote }

@@ -55,7 +55,7 @@ pub(super) fn peer_files(given: GivenFiles) -> Result<Option<TlsFiles>, (&'stati
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::settings::{ConfigError, RawSettings, ServerSettings};
+    use crate::server::settings::{RawSettings, ServerSettings, SettingsError};
 
     #[test]
     fn a_directory_has_the_files_of_one_node() {
@@ -76,7 +76,7 @@ mod tests {
 
     #[test]
     fn nodes_on_different_machines_need_a_secret_or_certificates() {
-        let load = |host: &str, peers: &str, join: &str, secret: &str| -> Result<ServerSettings, ConfigError> {
+        let load = |host: &str, peers: &str, join: &str, secret: &str| -> Result<ServerSettings, SettingsError> {
             let (host, peers, join) = (host.parse().ok(), peers.parse().ok(), join.parse().ok());
             RawSettings { host, peers, join, peer_secret: secret.parse().ok(), ..RawSettings::default() }.load(None)
         };

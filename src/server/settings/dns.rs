@@ -14,7 +14,7 @@ pub(super) struct GivenDns {
     pub(super) namespaces: Vec<CompactString>,
     pub(super) zone: ZoneName,
     pub(super) ttl: DurationSetting,
-    pub(super) questions_per_ip: u32,
+    pub(super) queries_per_ip: u32,
 }
 
 impl GivenDns {
@@ -35,7 +35,7 @@ impl GivenDns {
             namespaces: self.namespaces,
             zone: self.zone,
             ttl,
-            questions_per_ip: Some(self.questions_per_ip).filter(|most| *most > 0),
+            queries_per_ip: Some(self.queries_per_ip).filter(|most| *most > 0),
         };
         Ok((self.port != 0).then_some(settings))
     }
@@ -49,14 +49,14 @@ mod tests {
 
     fn given() -> GivenDns {
         let (namespaces, ttl) = (vec!["public".into()], DurationSetting(Duration::from_secs(1)));
-        GivenDns { port: 8_853, namespaces, zone: ZoneName::default(), ttl, questions_per_ip: 0 }
+        GivenDns { port: 8_853, namespaces, zone: ZoneName::default(), ttl, queries_per_ip: 0 }
     }
 
     #[test]
     fn port_0_turns_dns_off() {
         assert!(GivenDns { port: 0, ..given() }.check().expect("legal").is_none());
         let settings = given().check().expect("legal").expect("on");
-        assert_eq!((settings.ttl, settings.questions_per_ip), (1, None));
+        assert_eq!((settings.ttl, settings.queries_per_ip), (1, None));
     }
 
     #[test]

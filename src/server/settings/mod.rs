@@ -21,7 +21,7 @@ pub use cluster::{
 };
 pub use login::login_of_commands;
 pub use raw::{LogFormat, RawSettings};
-pub use sources::ConfigError;
+pub use sources::SettingsError;
 pub use tls::{TlsMode, TlsModeError, TlsSettings};
 
 use crate::{
@@ -30,7 +30,7 @@ use crate::{
     cluster::raft,
     engine::node,
     ops::recorder::RecorderSettings,
-    runtime::{connection, probe::CheckTargets},
+    runtime::{connection, probe::ProbeTargets},
 };
 
 /// All settings of one node, checked.
@@ -53,7 +53,7 @@ pub struct ServerSettings {
     /// The registry, the pushes and the exchange with other members.
     pub node: node::NodeSettings,
     /// The addresses that health checks may connect to.
-    pub check_targets: CheckTargets,
+    pub probe_targets: ProbeTargets,
     /// Client connections.
     pub connection: connection::ConnectionSettings,
     /// The Raft group, which keeps persistent instances.

@@ -19,16 +19,16 @@ use crate::{
     },
     auth::AuthMode,
     cluster::raft,
-    engine::{configs::DocumentLimits, membership::MemberSettings, node, push, registry},
+    engine::{configs::ConfigLimits, membership::MemberSettings, node, push, registry},
     model::{DEFAULT_NAMESPACE, HostPort, Millis, limits},
     ops::recorder::RecorderSettings,
     runtime::{
         connection,
         connection::{Limits, Liveness},
-        probe::CheckTargets,
+        probe::ProbeTargets,
     },
     server::settings::{
-        ClusterSettings, ConfigError, ListSetting, OptionalSetting, PEER_OFFSET, Route, Secret, ServerSettings,
+        ClusterSettings, ListSetting, OptionalSetting, PEER_OFFSET, Route, Secret, ServerSettings, SettingsError,
         TlsMode, TlsSettings,
         certificates::{NodeFiles, peer_files},
         cluster::check_addresses,
@@ -78,7 +78,7 @@ macro_rules! settings {
 
         impl Complete {
             /// Flags have priority over `given`, and `given` over the defaults.
-            fn merge(flags: RawSettings, given: &mut Given) -> Result<Self, ConfigError> {
+            fn merge(flags: RawSettings, given: &mut Given) -> Result<Self, SettingsError> {
                 let all = Self { $($($name: given.read(stringify!($name), flags.$name)?.unwrap_or_else(|| $default),)*)* };
                 $($($(given.check(stringify!($name), &all.$name, &$range)?;)?)*)*
                 Ok(all)
@@ -161,10 +161,10 @@ settings! {
 
     [Some("Registry and pushes")]
     /// At most this percentage of a service may expire within 10s; the rest expires up to 3m later; 0 for no limit [default: 0]
-    removal_brake: u8 = 0, 0..=100;
+    self_preservation: u8 = 0, 0..=100;
     /// Addresses for health checks: loopback, remote (all but loopback and link-local ones) or all [default: all if host is a
     /// loopback address, otherwise remote]
-    check_targets: OptionalSetting<CheckTargets> = OptionalSetting(None);
+    probe_targets: OptionalSetting<ProbeTargets> = OptionalSetting(None);
     /// Remove a service from lists after it had no instances for this long [default: 1m]
     empty_service_expiry: DurationSetting = DurationSetting(Duration::from_secs(60));
     /// After a push, wait this long and send all further changes of the service as one push; Nacos waits 500ms [default: 100ms]
@@ -209,10 +209,10 @@ settings! {
     client_bytes: usize = 64 * 1024 * 1024, BYTES;
     /// Limit for the metadata of one instance, in bytes of UTF-8 (keys and values); Nacos allows 1024 characters [default: 65536]
     metadata_bytes: usize = 64 * 1024, BYTES;
-    /// Limit for the text of one document, in bytes; at most 1048576 [default: 102400]
-    document_bytes: usize = 100 * 1024, 1..=limits::DOCUMENT_BYTES;
-    /// Limit for all documents together, in bytes; former versions take up to 64 MiB more [default: 268435456]
-    document_total_bytes: usize = 256 * 1024 * 1024, BYTES;
+    /// Limit for the content of one config, in bytes; at most 1048576 [default: 102400]
+    config_bytes: usize = 100 * 1024, 1..=limits::CONFIG_BYTES;
+    /// Limit for all configs together, in bytes; former versions take up to 64 MiB more [default: 268435456]
+    config_total_bytes: usize = 256 * 1024 * 1024, BYTES;
     /// Size of the cache for encoded instance lists, in bytes [default: 67108864]
     encoded_bytes: usize = 64 * 1024 * 1024;
 
@@ -240,8 +240,8 @@ settings! {
     dns_zone: ZoneName = ZoneName::default();
     /// How long resolvers may keep a DNS answer, in whole seconds [default: 1s]
     dns_ttl: DurationSetting = DurationSetting(Duration::from_secs(1));
-    /// Limit for DNS questions over UDP from one IP address per second; more get no answer; 0 for no limit [default: 20000]
-    dns_questions_per_ip: u32 = 20_000;
+    /// Limit for DNS queries over UDP from one IP address per second; more get no answer; 0 for no limit [default: 20000]
+    dns_queries_per_ip: u32 = 20_000;
 
     [Some("Log and flight recorder")]
     /// Format of log lines [default: text]
@@ -254,7 +254,7 @@ settings! {
 
 impl RawSettings {
     /// Completes these flags from the environment, the file at `config` and the defaults, and checks the result.
-    pub fn load(self, config: Option<&Path>) -> Result<ServerSettings, ConfigError> {
+    pub fn load(self, config: Option<&Path>) -> Result<ServerSettings, SettingsError> {
         let mut given = Given::default();
         if let Some(path) = config {
             given.add_file(path)?;
@@ -389,7 +389,7 @@ impl Complete {
             namespaces: std::mem::take(&mut self.dns_namespaces.0),
             zone: self.dns_zone.clone(),
             ttl: self.dns_ttl,
-            questions_per_ip: self.dns_questions_per_ip,
+            queries_per_ip: self.dns_queries_per_ip,
         };
         given.check()
     }
@@ -424,7 +424,7 @@ impl Complete {
         let (recorder, registry, raft) = (self.recorder(), self.registry(), self.raft());
         ServerSettings {
             recorder,
-            check_targets: self.check_targets.0.unwrap_or(CheckTargets::default_for(self.host)),
+            probe_targets: self.probe_targets.0.unwrap_or(ProbeTargets::default_for(self.host)),
             cluster,
             auth: self.auth.0.unwrap_or(if self.host.is_loopback() { AuthMode::Off } else { AuthMode::On }),
             admin_password: self.admin_password.0.take(),
@@ -442,9 +442,9 @@ impl Complete {
                     skew: millis(self.clock_skew_max),
                     sync_window: millis(self.sync_window),
                 },
-                documents: DocumentLimits { one: self.document_bytes, all: self.document_total_bytes },
+                configs: ConfigLimits { one: self.config_bytes, all: self.config_total_bytes },
                 loading_limit: millis(self.loading_limit),
-                removal_brake: Some(self.removal_brake).filter(|percent| *percent > 0),
+                self_preservation: Some(self.self_preservation).filter(|percent| *percent > 0),
                 trace: recorder.is_some(),
                 push: push::PushSettings {
                     window: millis(self.push_window),

@@ -3,7 +3,7 @@
 use super::{raw::*, *};
 use crate::engine::node;
 
-fn loaded(flags: RawSettings, file: &str) -> Result<ServerSettings, ConfigError> {
+fn loaded(flags: RawSettings, file: &str) -> Result<ServerSettings, SettingsError> {
     let data = tempfile::tempdir().expect("a directory");
     let path = data.path().join("roster.toml");
     std::fs::write(&path, file).expect("written");
@@ -34,8 +34,8 @@ fn cluster_settings_are_read_from_flags_and_file() {
         ..RawSettings::default()
     };
     assert!(!format!("{flags:?}").contains("mellon"));
-    let settings = loaded(flags, "cluster = 'c'\nremoval_brake = 40\nsync_window = '0s'").expect("legal");
-    assert_eq!((settings.node.removal_brake, settings.node.member.sync_window), (Some(40), 0));
+    let settings = loaded(flags, "cluster = 'c'\nself_preservation = 40\nsync_window = '0s'").expect("legal");
+    assert_eq!((settings.node.self_preservation, settings.node.member.sync_window), (Some(40), 0));
     let cluster = settings.cluster;
     assert_eq!(text(cluster.advertise.as_slice()), ["n1:8848"]);
     assert_eq!(cluster.secret.as_ref().map(Secret::reveal), Some("mellon"));
@@ -46,7 +46,10 @@ fn cluster_settings_are_read_from_flags_and_file() {
     assert_eq!((cluster.peers, cluster.advertise), (Vec::new(), None));
     let recommended = node::NodeSettings::DEFAULT;
     assert_eq!(node.member, recommended.member);
-    assert_eq!((node.loading_limit, node.removal_brake), (recommended.loading_limit, recommended.removal_brake));
+    assert_eq!(
+        (node.loading_limit, node.self_preservation),
+        (recommended.loading_limit, recommended.self_preservation)
+    );
     assert_eq!((cluster.name.as_str(), cluster.secret), ("roster", None));
 }
 
@@ -66,7 +69,7 @@ fn a_wrong_value_is_refused_with_the_name_of_its_setting() {
         ("peer_route = 'n1=n2'", "setting `peer_route`", "`n1=n2` is no route"),
         ("peer_suspect = '500ms'", "setting `peer_suspect`", "must be longer than peer_heartbeat"),
         ("peer_heartbeat = '0s'", "setting `peer_heartbeat`", "at least 1ms"),
-        ("removal_brake = 101", "setting `removal_brake`", "at most 100"),
+        ("self_preservation = 101", "setting `self_preservation`", "at most 100"),
         ("context_path = '/a b'", "setting `context_path`", "`/a b` is not a valid path"),
         ("context_path = '/metrics'", "setting `context_path`", "always serves other pages"),
         ("cors_origins = 'ops.example.com'", "setting `cors_origins`", "`ops.example.com` is not an origin"),

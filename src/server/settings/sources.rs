@@ -13,7 +13,7 @@ const OF_COMMANDS: [&str; 5] = ["login", "server", "ca", "client_certificate", "
 /// A setting that is unknown, unreadable or not allowed.
 #[derive(Debug, Error)]
 #[error("setting `{setting}` from {origin}: {problem}")]
-pub struct ConfigError {
+pub struct SettingsError {
     /// Name of the setting in the file.
     setting: String,
     /// Which flag, variable or file the value came from.
@@ -28,7 +28,7 @@ pub struct ConfigError {
 pub(super) struct Given(BTreeMap<String, (Option<Value>, String)>);
 
 impl Given {
-    pub(super) fn add_file(&mut self, path: &Path) -> Result<(), ConfigError> {
+    pub(super) fn add_file(&mut self, path: &Path) -> Result<(), SettingsError> {
         let refused = |problem: &dyn Display| error("config", &format!("the file {}", path.display()), problem);
         let text = fs::read_to_string(path).map_err(|fault| refused(&fault))?;
         let table: Table = text.parse().map_err(|fault| refused(&fault))?;
@@ -49,7 +49,11 @@ impl Given {
     }
 
     /// The value of a setting: from its flag, or else from the environment or the file.
-    pub(super) fn read<T: DeserializeOwned>(&mut self, name: &str, flag: Option<T>) -> Result<Option<T>, ConfigError> {
+    pub(super) fn read<T: DeserializeOwned>(
+        &mut self,
+        name: &str,
+        flag: Option<T>,
+    ) -> Result<Option<T>, SettingsError> {
         if flag.is_some() {
             self.0.insert(name.to_owned(), (None, format!("the flag --{}", name.replace('_', "-"))));
             return Ok(flag);
@@ -64,7 +68,7 @@ impl Given {
         name: &str,
         value: &T,
         range: &RangeInclusive<T>,
-    ) -> Result<(), ConfigError> {
+    ) -> Result<(), SettingsError> {
         if range.contains(value) {
             return Ok(());
         }
@@ -76,7 +80,7 @@ impl Given {
         self.0.iter().find_map(|(name, (value, _))| value.is_some().then_some(name.as_str()))
     }
 
-    pub(super) fn error(&self, setting: &str, problem: &dyn Display) -> ConfigError {
+    pub(super) fn error(&self, setting: &str, problem: &dyn Display) -> SettingsError {
         error(setting, self.0.get(setting).map_or("the defaults", |(_, origin)| origin), problem)
     }
 }
@@ -87,10 +91,10 @@ fn from_environment(text: &str) -> Value {
     number.or_else(|_| text.parse()).unwrap_or_else(|_| Value::String(text.to_owned()))
 }
 
-fn error(setting: &str, origin: &str, problem: &dyn Display) -> ConfigError {
+fn error(setting: &str, origin: &str, problem: &dyn Display) -> SettingsError {
     // The TOML parser prints the wrong line with markers below it. Only its message and position are kept.
     let problem = problem.to_string();
     let lines = problem.lines().filter(|line| !line.trim().is_empty() && !line.contains(" |"));
     let problem = lines.collect::<Vec<_>>().join(": ");
-    ConfigError { setting: setting.to_owned(), origin: origin.to_owned(), problem }
+    SettingsError { setting: setting.to_owned(), origin: origin.to_owned(), problem }
 }

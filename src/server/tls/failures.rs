@@ -79,7 +79,7 @@ impl Failures {
     /// Logs the problem of a client, unless it was logged lately.
     pub(super) fn report(&self, peer: SocketAddr, problem: Problem, error: Option<&io::Error>) {
         let client = peer.ip().to_canonical();
-        if self.0.admits(client.into(), (client, problem)) {
+        if self.0.allows(client.into(), (client, problem)) {
             let error = error.map(|error| format!(" ({error})")).unwrap_or_default();
             tracing::warn!(%client, "a client cannot connect: {}{error}", problem.advice());
         }

@@ -7,8 +7,9 @@ use prost::Message as _;
 
 use crate::{
     model::{
-        Address, Attributes, Cause, ClientId, HybridTime, Incarnation, Instance, InstanceId, InstanceVerdict, NodeId,
-        Publication, PublicationId, PublicationState, Published, ServiceKey, SteadyTime, Verdict, Version, limits,
+        Address, Attributes, Cause, ClientId, HealthStatus, HybridTime, Incarnation, Instance, InstanceHealth,
+        InstanceId, NodeId, Publication, PublicationId, PublicationState, Published, ServiceKey, SteadyTime, Version,
+        limits,
     },
     proto::peer as proto,
     wire::peer::{
@@ -115,7 +116,7 @@ fn heartbeat() -> impl Strategy<Value = Heartbeat> {
     let known = prop::option::of(prop::collection::vec(known, 0..3));
     let lacks = prop::collection::vec(text().prop_map(Into::into), 0..3);
     (any::<[u64; 3]>(), phases, prop::collection::vec(node(), 0..4), regards, lacks, known, any::<Option<u64>>())
-        .prop_map(|([time, steady, wall], phase, missed, regard, lacks, known, verdicts)| Heartbeat {
+        .prop_map(|([time, steady, wall], phase, missed, regard, lacks, known, status_digest)| Heartbeat {
             time,
             steady: SteadyTime(steady),
             wall,
@@ -124,17 +125,17 @@ fn heartbeat() -> impl Strategy<Value = Heartbeat> {
             regard,
             lacks,
             known,
-            verdicts,
+            status_digest,
         })
 }
 
-fn verdict() -> impl Strategy<Value = InstanceVerdict> {
+fn status() -> impl Strategy<Value = InstanceHealth> {
     let address = (text(), any::<u16>(), text());
     (id(), address, any::<bool>(), text(), time(), node()).prop_map(
         |(publication, address, healthy, reason, since, by)| {
             let (ip, port, cluster) = (address.0.into(), address.1, address.2.into());
-            let verdict = Verdict { healthy, reason: reason.into(), since, by };
-            InstanceVerdict { publication, address: Address { ip, port, cluster }, verdict }
+            let status = HealthStatus { healthy, reason: reason.into(), since, by };
+            InstanceHealth { publication, address: Address { ip, port, cluster }, status }
         },
     )
 }
@@ -157,7 +158,7 @@ fn message() -> impl Strategy<Value = Message> {
         (time(), contents).prop_map(|(at, buckets)| Message::Contents { at, buckets }),
         prop::collection::vec((id(), prop::option::of(version())), 0..4).prop_map(|wanted| Message::Want { wanted }),
         Just(Message::LeaveTaken),
-        prop::collection::vec(verdict(), 0..3).prop_map(Message::Verdicts),
+        prop::collection::vec(status(), 0..3).prop_map(Message::HealthStatuses),
     ]
 }
 
@@ -221,7 +222,7 @@ proptest! {
         prop_assert_eq!(decode_content(Some(encode_content(&content))), Ok(content.clone()));
         let published = Publication { published: HybridTime::at(1), rank: SteadyTime(0), beating: false, content };
         let states = encode_states(&[PublicationState { publication: Some(published), ..example() }]);
-        prop_assert_eq!(decode_states(&states), Err(StatesError::Illegal(MessageError::Unminted)));
+        prop_assert_eq!(decode_states(&states), Err(StatesError::Illegal(MessageError::IdNotGenerated)));
     }
 }
 
@@ -310,7 +311,7 @@ fn version_1_reads_for_ever() {
         regard: Regard::Suspect,
         lacks: Vec::new(),
         known: None,
-        verdicts: None,
+        status_digest: None,
     };
     assert_eq!(decode(frame), Ok(Message::Heartbeat(heartbeat)));
 }

@@ -29,9 +29,9 @@ pub enum MessageError {
     /// Only the owner of a publication makes its versions.
     #[error("a version was not made by the owner of its publication")]
     Version,
-    /// What is left to be minted never leaves the node that mints it.
+    /// What is left to be generated never leaves the node that generates it.
     #[error("an instance is published without its id")]
-    Unminted,
+    IdNotGenerated,
 }
 
 /// A text of a client: none is longer than the longest message of one.

@@ -11,7 +11,7 @@ use crate::{
         Bucket, BucketContents, DIGEST_BUCKETS, Digest, Heartbeat, Known, Message, MessageError, Phase, Regard,
         decode_life, encode_life,
         error::{at_most, text},
-        health_status::{decode_verdict, encode_verdict},
+        health_status::{decode_status, encode_status},
         state::{
             decode_id, decode_node, decode_state, decode_version, encode_id, encode_node, encode_state, encode_version,
         },
@@ -47,8 +47,8 @@ pub fn encode(message: &Message) -> proto::Frame {
             Kind::Want(proto::Want { wanted: wanted.iter().map(one).collect() })
         }
         Message::LeaveTaken => Kind::LeaveTaken(proto::LeaveTaken {}),
-        Message::Verdicts(verdicts) => {
-            Kind::Verdicts(proto::Verdicts { verdicts: verdicts.iter().map(encode_verdict).collect() })
+        Message::HealthStatuses(statuses) => {
+            Kind::HealthStatuses(proto::HealthStatuses { statuses: statuses.iter().map(encode_status).collect() })
         }
     };
     proto::Frame { message: Some(kind) }
@@ -88,9 +88,9 @@ pub fn decode(frame: proto::Frame) -> Result<Message, MessageError> {
             Message::Want { wanted }
         }
         Kind::LeaveTaken(_) => Message::LeaveTaken,
-        Kind::Verdicts(told) => {
-            at_most(limits::VERDICTS, "verdicts", told.verdicts.len())?;
-            Message::Verdicts(told.verdicts.into_iter().map(decode_verdict).collect::<Result<_, _>>()?)
+        Kind::HealthStatuses(told) => {
+            at_most(limits::HEALTH_STATUSES, "health statuses", told.statuses.len())?;
+            Message::HealthStatuses(told.statuses.into_iter().map(decode_status).collect::<Result<_, _>>()?)
         }
     })
 }
@@ -115,7 +115,7 @@ fn encode_heartbeat(heartbeat: &Heartbeat) -> proto::Heartbeat {
         regard: regard.into(),
         lacks: heartbeat.lacks.iter().map(ToString::to_string).collect(),
         knowledge: heartbeat.known.as_deref().map(encode_known),
-        verdicts: heartbeat.verdicts,
+        status_digest: heartbeat.status_digest,
     }
 }
 
@@ -146,8 +146,18 @@ fn decode_heartbeat(heartbeat: &proto::Heartbeat) -> Result<Heartbeat, MessageEr
     let missed = heartbeat.missed.iter().map(|node| decode_node(*node)).collect();
     let lacks = heartbeat.lacks.iter().map(|address| text("an address", address)).collect::<Result<_, _>>()?;
     let known = heartbeat.knowledge.as_ref().map(decode_known).transpose()?;
-    let proto::Heartbeat { time, wall, verdicts, .. } = *heartbeat;
-    Ok(Heartbeat { time, steady: SteadyTime(heartbeat.steady), wall, phase, missed, regard, lacks, known, verdicts })
+    let proto::Heartbeat { time, wall, status_digest, .. } = *heartbeat;
+    Ok(Heartbeat {
+        time,
+        steady: SteadyTime(heartbeat.steady),
+        wall,
+        phase,
+        missed,
+        regard,
+        lacks,
+        known,
+        status_digest,
+    })
 }
 
 fn decode_known(known: &proto::Knowledge) -> Result<Vec<Known>, MessageError> {

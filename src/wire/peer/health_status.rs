@@ -3,26 +3,26 @@
 use std::sync::Arc;
 
 use crate::{
-    model::{Address, ClientId, HybridTime, InstanceVerdict, PublicationId, Verdict},
+    model::{Address, ClientId, HealthStatus, HybridTime, InstanceHealth, PublicationId},
     proto::peer as proto,
     wire::peer::{MessageError, decode_node, decode_service, encode_node, error::text, state::encode_id},
 };
 
-pub(super) fn encode_verdict(told: &InstanceVerdict) -> proto::Verdict {
-    let InstanceVerdict { publication, address, verdict } = told;
-    proto::Verdict {
+pub(super) fn encode_status(told: &InstanceHealth) -> proto::HealthStatus {
+    let InstanceHealth { publication, address, status } = told;
+    proto::HealthStatus {
         publication: Some(encode_id(publication)),
         ip: address.ip.as_str().into(),
         port: address.port.into(),
         cluster: address.cluster.as_str().into(),
-        healthy: verdict.healthy,
-        reason: verdict.reason.as_str().into(),
-        since: verdict.since.0,
-        by: Some(encode_node(verdict.by)),
+        healthy: status.healthy,
+        reason: status.reason.as_str().into(),
+        since: status.since.0,
+        by: Some(encode_node(status.by)),
     }
 }
 
-pub(super) fn decode_verdict(told: proto::Verdict) -> Result<InstanceVerdict, MessageError> {
+pub(super) fn decode_status(told: proto::HealthStatus) -> Result<InstanceHealth, MessageError> {
     let id = told.publication.ok_or(MessageError::Missing("the id of a publication"))?;
     if id.client.is_empty() {
         return Err(MessageError::Length("a client's id", 0));
@@ -34,9 +34,9 @@ pub(super) fn decode_verdict(told: proto::Verdict) -> Result<InstanceVerdict, Me
     let (ip, cluster) = (text("an address", &told.ip)?, text("a cluster", &told.cluster)?);
     let by = decode_node(told.by.ok_or(MessageError::Missing("a node"))?);
     let reason = text("a reason", &told.reason)?;
-    Ok(InstanceVerdict {
+    Ok(InstanceHealth {
         publication: PublicationId { client, service },
         address: Address { ip, port, cluster },
-        verdict: Verdict { healthy: told.healthy, reason, since: HybridTime(told.since), by },
+        status: HealthStatus { healthy: told.healthy, reason, since: HybridTime(told.since), by },
     })
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use compact_str::CompactString;
 
 use crate::model::{
-    HybridTime, Incarnation, InstanceVerdict, Millis, NodeId, PublicationId, PublicationState, SteadyTime, Version,
+    HybridTime, Incarnation, InstanceHealth, Millis, NodeId, PublicationId, PublicationState, SteadyTime, Version,
 };
 
 /// One message.
@@ -48,8 +48,8 @@ pub enum Message {
     },
     /// The sender took note that the receiver is about to stop.
     LeaveTaken,
-    /// What health checks found out, `limits::VERDICTS` at most.
-    Verdicts(Vec<InstanceVerdict>),
+    /// What health checks found out, `limits::HEALTH_STATUSES` at most.
+    HealthStatuses(Vec<InstanceHealth>),
 }
 
 /// A sign of life.
@@ -71,8 +71,8 @@ pub struct Heartbeat {
     pub lacks: Vec<CompactString>,
     /// What the sender knows of those that the receiver lacks; none when it is too old to tell.
     pub known: Option<Vec<Known>>,
-    /// The sum of the hashes of all verdicts that the sender knows. None if the sender is too old to have some.
-    pub verdicts: Option<u64>,
+    /// The sum of the hashes of all health statuses that the sender knows. None if the sender is too old to have some.
+    pub status_digest: Option<u64>,
 }
 
 /// A member that the receiver lacks, as the sender knows it.

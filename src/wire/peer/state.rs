@@ -89,7 +89,7 @@ pub fn encode_instance(instance: &Instance) -> proto::Instance {
         metadata: instance.metadata.iter().map(label).collect(),
         id: match &instance.id {
             InstanceId::Derived => None,
-            InstanceId::Snowflake => Some(proto::instance::Id::Minted(proto::Minted {})),
+            InstanceId::Snowflake => Some(proto::instance::Id::Generated(proto::Generated {})),
             InstanceId::Given(id) => Some(proto::instance::Id::Given(id.to_string())),
         },
     }
@@ -103,7 +103,7 @@ pub fn decode_instance(instance: proto::Instance) -> Result<Instance, MessageErr
     }
     let id = match instance.id {
         None => InstanceId::Derived,
-        Some(proto::instance::Id::Minted(_)) => InstanceId::Snowflake,
+        Some(proto::instance::Id::Generated(_)) => InstanceId::Snowflake,
         Some(proto::instance::Id::Given(id)) => {
             text("an instance's id", &id)?;
             InstanceId::Given(Box::new(id.into()))
@@ -160,7 +160,7 @@ fn encode_publication(publication: &Publication) -> proto::Publication {
 fn decode_publication(client: &ClientId, publication: proto::Publication) -> Result<Publication, MessageError> {
     let content = decode_content(publication.content)?;
     if content.instances().iter().any(|instance| instance.id == InstanceId::Snowflake) {
-        return Err(MessageError::Unminted);
+        return Err(MessageError::IdNotGenerated);
     }
     if publication.beating && !(client.is_address() && matches!(content, Published::One(_))) {
         return Err(MessageError::Beating);

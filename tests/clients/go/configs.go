@@ -10,7 +10,7 @@ import (
 	"github.com/nacos-group/nacos-sdk-go/v2/vo"
 )
 
-// digest is the MD5 of a document, or `-` if it is empty.
+// digest is the MD5 of a config, or `-` if it is empty.
 func digest(text string) string {
 	if text == "" {
 		return "-"
@@ -29,32 +29,32 @@ type editor struct {
 }
 
 func (e editor) do(words []string) (bool, error) {
-	document := vo.ConfigParam{DataId: words[1], Group: "DEFAULT_GROUP"}
+	param := vo.ConfigParam{DataId: words[1], Group: "DEFAULT_GROUP"}
 	switch words[0] {
 	case "write":
-		document.Content = decode(words[2])
-		return e.config.PublishConfig(document)
+		param.Content = decode(words[2])
+		return e.config.PublishConfig(param)
 	case "swap":
-		document.CasMd5, document.Content = words[2], decode(words[3])
-		return e.config.PublishConfig(document)
+		param.CasMd5, param.Content = words[2], decode(words[3])
+		return e.config.PublishConfig(param)
 	case "remove":
-		return e.config.DeleteConfig(document)
+		return e.config.DeleteConfig(param)
 	case "read":
-		text, err := e.config.GetConfig(document)
+		text, err := e.config.GetConfig(param)
 		if err == nil {
 			fmt.Println("TEXT", digest(text))
 		}
 		return err == nil, err
 	case "listen":
-		document.OnChange = func(_, _, id, text string) { fmt.Println("CHANGED", id, digest(text)) }
-		err := e.config.ListenConfig(document)
+		param.OnChange = func(_, _, id, text string) { fmt.Println("CHANGED", id, digest(text)) }
+		err := e.config.ListenConfig(param)
 		return err == nil, err
 	}
 	return false, fmt.Errorf("unknown command")
 }
 
-// documents runs the commands for documents.
-func documents(server string) {
+// configs runs the commands for configs.
+func configs(server string) {
 	config, err := clients.NewConfigClient(settings(server))
 	must(err)
 	fmt.Println("READY")

@@ -188,8 +188,8 @@ func query(naming naming_client.INamingClient, service string) {
 
 func main() {
 	server, role := os.Args[1], os.Args[2]
-	if role == "documents" {
-		documents(server)
+	if role == "configs" {
+		configs(server)
 		return
 	}
 	service := os.Args[3]

@@ -93,11 +93,11 @@ async function query(naming, service) {
   say('SERVICES ?');
 }
 
-async function documents(server) {
+async function configs(server) {
   const config = new NacosConfigClient({ ...settings(), serverAddr: server, cacheDir: 'cache' });
   config.on('error', error => logger.error(error));
   await config.ready();
-  // The MD5 of a document, or `-` if there is none.
+  // The MD5 of a config, or `-` if there is none.
   const digest = text => (text ? createHash('md5').update(text).digest('hex') : '-');
   const decode = word => Buffer.from(word, 'base64').toString();
   say('READY');
@@ -111,8 +111,8 @@ async function documents(server) {
 }
 
 async function main(server, role, ...words) {
-  if (role === 'documents') {
-    await documents(server);
+  if (role === 'configs') {
+    await configs(server);
     process.exit(0); // a request of the SDK waits for the next change
   }
   const naming = await connect(server);

@@ -132,7 +132,7 @@ def query(client, service):
 
 
 def digest(text):
-    """The MD5 of a document, or `-` if there is none."""
+    """The MD5 of a config, or `-` if there is none."""
     return hashlib.md5(text.encode()).hexdigest() if text else "-"
 
 
@@ -155,7 +155,7 @@ class Editor:
         return True
 
 
-def documents(client):
+def configs(client):
     say("READY")
     obey({"write", "read", "remove", "listen"}, Editor(client))
 
@@ -166,7 +166,7 @@ def main(server, role, *arguments):
     client = NacosClient(
         server, username=os.environ.get("NACOS_USERNAME"), password=os.environ.get("NACOS_PASSWORD"), logDir="logs"
     )
-    {"publish": publish, "watch": watch, "query": query, "documents": documents}[role](client, *arguments)
+    {"publish": publish, "watch": watch, "query": query, "configs": configs}[role](client, *arguments)
     os._exit(0)  # a timer that polls at this moment would start anew and keep the process alive
 
 

@@ -167,7 +167,7 @@ async def query(naming, service):
 
 
 def digest(text):
-    """The MD5 of a document, or `-` if there is none."""
+    """The MD5 of a config, or `-` if there is none."""
     return hashlib.md5(text.encode()).hexdigest() if text else "-"
 
 
@@ -183,8 +183,8 @@ class Editor:
         return await self.swap(name, "", text)
 
     async def swap(self, name, md5, text):
-        document = ConfigParam(data_id=name, group=GROUP, content=decode(text), cas_md5=md5)
-        return await self.config.publish_config(document)
+        param = ConfigParam(data_id=name, group=GROUP, content=decode(text), cas_md5=md5)
+        return await self.config.publish_config(param)
 
     async def read(self, name):
         say("TEXT", digest(await self.config.get_config(ConfigParam(data_id=name, group=GROUP))))
@@ -201,7 +201,7 @@ class Editor:
         return True
 
 
-async def documents(server):
+async def configs(server):
     config = await NacosConfigService.create_config_service(settings(server))
     say("READY")
     await obey({"write", "swap", "read", "remove", "listen"}, Editor(config))
@@ -209,8 +209,8 @@ async def documents(server):
 
 
 async def main(server, role, *words):
-    if role == "documents":
-        return await documents(server)
+    if role == "configs":
+        return await configs(server)
     naming = await NacosNamingService.create_naming_service(settings(server))
     await {"publish": publish, "keep": keep, "watch": watch, "query": query}[role](naming, *words)
     await naming.shutdown()

@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use roster::{
-    cluster::raft::{Agreement, GroupError},
+    cluster::raft::{Consensus, GroupError},
     engine::node::{Input, Reply},
     model::Proposal,
     runtime::Runtime,
@@ -16,7 +16,7 @@ use crate::{openapi::readers, support::HttpRequest};
 struct FailingGroup(GroupError);
 
 #[tonic::async_trait]
-impl Agreement for FailingGroup {
+impl Consensus for FailingGroup {
     async fn propose(&self, _: Proposal) -> Result<Reply, GroupError> {
         Err(self.0.clone())
     }
@@ -93,9 +93,9 @@ const INDEPENDENT: [&str; 18] = [
 #[test]
 fn a_node_that_is_catching_up_never_says_that_something_does_not_exist() {
     let made: OnceLock<Arc<Runtime>> = OnceLock::new();
-    let group = |runtime: &Arc<Runtime>| -> Arc<dyn Agreement> {
+    let group = |runtime: &Arc<Runtime>| -> Arc<dyn Consensus> {
         assert!(made.set(runtime.clone()).is_ok(), "one node");
-        super::simulated::instant_agreement(runtime)
+        super::simulated::instant_consensus(runtime)
     };
     on_node_of(group, |target| async {
         let (target, node) = (target, made.get().expect("made"));

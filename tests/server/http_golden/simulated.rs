@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use roster::{
-    cluster::raft::Agreement,
+    cluster::raft::Consensus,
     engine::node::Output,
     runtime::{
         Runtime,
-        probe::{CheckTargets, Checker},
+        probe::{Checker, ProbeTargets},
     },
 };
 use tokio::{runtime::Builder, task::JoinSet};
@@ -15,7 +15,7 @@ use tokio::{runtime::Builder, task::JoinSet};
 #[path = "../../support/handlers.rs"]
 mod handlers;
 
-use handlers::{Handlers, InstantAgreement};
+use handlers::{Handlers, InstantConsensus};
 
 use super::{
     case::Case,
@@ -40,28 +40,28 @@ pub fn run(cases: &[Arc<Case>]) -> Vec<Ran> {
 
 /// Starts a node in simulated time, and calls `act` with it. Blocks the thread.
 pub fn on_node<T, F: Future<Output = T>>(act: impl FnOnce(Target) -> F) -> T {
-    on_node_of(instant_agreement, act)
+    on_node_of(instant_consensus, act)
 }
 
 /// A Raft group of one node. It removes unused settings.
-pub fn instant_agreement(runtime: &Arc<Runtime>) -> Arc<dyn Agreement> {
-    let group = InstantAgreement::new(runtime.clone());
+pub fn instant_consensus(runtime: &Arc<Runtime>) -> Arc<dyn Consensus> {
+    let group = InstantConsensus::new(runtime.clone());
     tokio::spawn(group.clone().forget());
     group
 }
 
 /// The same with another Raft group.
 pub fn on_node_of<T, F: Future<Output = T>>(
-    group: impl FnOnce(&Arc<Runtime>) -> Arc<dyn Agreement>,
+    group: impl FnOnce(&Arc<Runtime>) -> Arc<dyn Consensus>,
     act: impl FnOnce(Target) -> F,
 ) -> T {
     let paused = Builder::new_current_thread().enable_all().start_paused(true).build().expect("a runtime");
     paused.block_on(async {
         let (handlers, runtime) = Handlers::start(group);
         tokio::spawn(async move {
-            let checker = Checker::new(runtime.clone(), CheckTargets::Loopback);
+            let checker = Checker::new(runtime.clone(), ProbeTargets::Loopback);
             let deliver = |output| {
-                if let Output::Check(check) = output {
+                if let Output::Probe(check) = output {
                     checker.begin(*check);
                 }
             };

@@ -1,7 +1,6 @@
 //! A node in the process of the test, and clients that can send anything.
 
 mod certificates;
-mod datagram;
 mod http;
 mod node;
 mod raw;
@@ -9,14 +8,15 @@ mod raw;
 mod service_watch;
 mod stream;
 mod transport;
+mod udp;
 
 pub use certificates::Certificates;
-pub use datagram::{Datagram, JAVA, Subscriber, member_order};
 pub use http::{HttpAnswer, HttpRequest};
 pub use node::Node;
 pub use raw::{Outcome, RawClient, payload};
 pub use service_watch::Watch;
 pub use stream::{BiStream, Message, acknowledge};
+pub use udp::{Datagram, JAVA, Subscriber, member_order};
 
 /// How long anything may take. Only failing tests wait that long.
 pub const DEADLINE: std::time::Duration = std::time::Duration::from_secs(10);

@@ -46,7 +46,7 @@ impl Node {
         let data = tempfile::tempdir().expect("a directory for the node");
         let mut raw = RawSettings { port: Some(0), data: Some(data.path().join("node")), ..RawSettings::default() };
         // Tests and recordings have instances at addresses that may exist in the network of this machine.
-        raw.check_targets = Some("loopback".parse().expect("legal"));
+        raw.probe_targets = Some("loopback".parse().expect("legal"));
         change(&mut raw);
         let mut settings = raw.load(None).expect("legal settings");
         amend(&mut settings);

@@ -126,7 +126,7 @@ impl Histories {
         }
         let (process, steps) = (self.steps[step].process, [&self.all[before].steps[..], &[step]].concat());
         let (node, outputs) = self.replay(process, &steps);
-        node.check();
+        node.assert_invariants();
         let view = node.reader().service(&service(0)).ok().flatten();
         let shown = view.and_then(|(_, view)| view.visible().next().map(|(_, instance)| instance.weight as u32));
         let sent = outputs.into_iter().filter_map(|output| self.arrival(&node, process, output)).collect();

@@ -7,7 +7,7 @@ pub fn look(world: &mut World) {
     for host in 0..world.hosts.len() {
         let Some(process) = &world.hosts[host].process else { continue };
         // A panic ends the run as a failure.
-        process.node.check();
+        process.node.assert_invariants();
         let stats = process.node.stats();
         let marks = stats.size.subscribers + world.plan.services as usize;
         if stats.pending_pushes > marks || stats.size.clients > clients {

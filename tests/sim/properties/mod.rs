@@ -1,6 +1,5 @@
 //! The properties that must always hold, one in each file. They use the facts in `oracle`, and only see what nodes show.
 
-mod checks;
 mod continuity;
 mod converged;
 mod explained;
@@ -8,6 +7,7 @@ mod ghosts;
 mod index;
 mod names;
 mod presence;
+mod probes;
 mod pushed;
 mod restored;
 mod stamps;
@@ -15,8 +15,8 @@ mod versions;
 mod watched;
 mod written;
 
-pub use checks::checked;
 pub use continuity::{closing, look as changed};
+pub use probes::probed;
 pub use stamps::dropped;
 pub use watched::Moves;
 pub use written::look as written;
@@ -67,7 +67,7 @@ impl Properties {
             index::look(world);
             properties.versions.look(world);
         }
-        checks::look(world, &views, at_end);
+        probes::look(world, &views, at_end);
         if at_end {
             converged::look(world, &views);
             explained::look(world, &views);

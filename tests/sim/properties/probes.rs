@@ -1,4 +1,4 @@
-//! Property 10: each database is checked once per interval, others take over when a node dies, and all members come to show whether
+//! Property 10: each database is probed once per interval, others take over when a node dies, and all members come to show whether
 //! it works.
 
 use crate::{
@@ -9,23 +9,23 @@ use crate::{
     world::World,
 };
 
-/// A check begins a little later if a node is busy, and the clocks of nodes differ a little.
+/// A probe begins a little later if a node is busy, and the clocks of nodes differ a little.
 const SLACK: Micros = SECOND / 2;
-/// How soon after the death of a node the others check its databases.
+/// How soon after the death of a node the others probe its databases.
 const TAKE_OVER: Micros = 10 * SECOND;
-/// The longest pause between two checks, also when a node returns: it leaves out a check that another node may have made.
+/// The longest pause between two probes, also when a node returns: it leaves out a probe that another node may have made.
 const PAUSE: Micros = 3 * INTERVAL;
 
-/// A host checks a database.
-pub fn checked(world: &mut World, host: usize, port: u16) {
+/// A host probes a database.
+pub fn probed(world: &mut World, host: usize, port: u16) {
     observe(world);
     let now = world.now;
-    let Some((before, by)) = world.databases.checked[usize::from(port - 1)].replace((now, host)) else { return };
-    // A node alone checks at once after a restart.
+    let Some((before, by)) = world.databases.probed[usize::from(port - 1)].replace((now, host)) else { return };
+    // A node alone probes at once after a restart.
     let has_forgotten = world.hosts[host].is_alone() && before < world.oracle.began[host];
     if now - before + SLACK < INTERVAL && !has_forgotten && nodes_agree(world) {
         let pause = (now - before) as f64 / SECOND as f64;
-        world.fail("checks", format!("host {host} checks database {port} {pause:.3} s after host {by}"));
+        world.fail("probes", format!("host {host} checks database {port} {pause:.3} s after host {by}"));
     }
 }
 
@@ -70,9 +70,9 @@ pub fn look(world: &mut World, views: &Views, at_end: bool) {
     observe(world);
     if nodes_agree(world) && views.serving().any(|(host, _)| world.oracle.has_majority(host, world.now)) {
         for port in 1..=DATABASES {
-            let last = world.databases.checked[usize::from(port - 1)];
+            let last = world.databases.probed[usize::from(port - 1)];
             if let Some(what) = is_forgotten(world, last) {
-                world.fail("checks", format!("database {port} {what}, last was {last:?}"));
+                world.fail("probes", format!("database {port} {what}, last was {last:?}"));
                 return;
             }
         }
@@ -82,7 +82,7 @@ pub fn look(world: &mut World, views: &Views, at_end: bool) {
     }
 }
 
-/// Whether a database should have been checked since it last was.
+/// Whether a database should have been probed since it last was.
 fn is_forgotten(world: &World, last: Option<(Micros, usize)>) -> Option<&'static str> {
     let calm_since = world.oracle.disturbed_at;
     let (at, by) = last.unwrap_or_default();
@@ -100,7 +100,7 @@ fn converged(world: &mut World, views: &Views) {
     for host in members {
         for (port, healthy) in world.hosts[host].databases() {
             if healthy != databases::works(&world.plan, port, world.now) {
-                world.fail("checks", format!("host {host} shows database {port} as healthy: {healthy}"));
+                world.fail("probes", format!("host {host} shows database {port} as healthy: {healthy}"));
             }
         }
     }

@@ -183,7 +183,7 @@ document.addEventListener("submit", async (event) => {
   if (all) return all.click();
   if (!(await send(form))) return;
   if (form.dataset.then) {
-    const names = [...new FormData(form)].filter(([name]) => ["namespace", "group", "document"].includes(name));
+    const names = [...new FormData(form)].filter(([name]) => ["namespace", "group", "dataId"].includes(name));
     location.assign(`${form.dataset.then}?${new URLSearchParams(names)}`);
   } else {
     form.reset();

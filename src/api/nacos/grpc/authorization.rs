@@ -54,10 +54,10 @@ fn operation(kind: RequestType) -> OperationId {
         RequestType::ServiceQuery => OperationId::ListInstances,
         RequestType::ServiceList => OperationId::ListServiceNames,
         RequestType::NamingFuzzyWatch => OperationId::WatchServiceNames,
-        RequestType::ConfigQuery => OperationId::GetDocument,
-        RequestType::ConfigPublish => OperationId::PublishDocument,
-        RequestType::ConfigRemove => OperationId::RemoveDocument,
-        RequestType::ConfigBatchListen => OperationId::ListenToDocuments,
+        RequestType::ConfigQuery => OperationId::GetConfig,
+        RequestType::ConfigPublish => OperationId::PublishConfig,
+        RequestType::ConfigRemove => OperationId::RemoveConfig,
+        RequestType::ConfigBatchListen => OperationId::ListenToConfigs,
         RequestType::ServerCheck
         | RequestType::HealthCheck
         | RequestType::NotImplemented(..)

@@ -1,4 +1,4 @@
-//! Requests about documents.
+//! Requests about configs.
 
 use crate::{
     api::nacos::grpc::request::Unary,
@@ -8,46 +8,46 @@ use crate::{
         acl::OperationId,
         node::{Input, NodeError},
     },
-    model::{Document, DocumentError, DocumentOperation, Proposal, RegistryError, limits},
+    model::{Config, ConfigError, ConfigOperation, Proposal, RegistryError, limits},
     runtime::{Runtime, connection::Connection},
     wire,
-    wire::{Body, DocumentRequest, Listening, RequestError},
+    wire::{Body, ConfigRequest, Listening, RequestError},
 };
 
 impl Unary {
     /// Answers a request that is authorized.
-    pub(crate) async fn document(
+    pub(crate) async fn config(
         &self,
-        request: DocumentRequest,
+        request: ConfigRequest,
         connection: &Connection,
         principal: &Principal,
     ) -> Result<Body, RequestError> {
         match request {
-            DocumentRequest::Query(key) => {
-                let ask = |runtime: &Runtime| Ok(runtime.reader().agreed_documents()?.get(&key));
-                let document = self.read(ask).await.map_err(|rejection| refused(&rejection))?;
-                wire::document(document.as_ref())
+            ConfigRequest::Query(key) => {
+                let ask = |runtime: &Runtime| Ok(runtime.reader().committed_configs()?.get(&key));
+                let config = self.read(ask).await.map_err(|rejection| refused(&rejection))?;
+                wire::config(config.as_ref())
             }
-            DocumentRequest::Publish { key, text, format, expected } => {
-                let document = Box::new(Document::new(key, &format, text, principal.author()));
-                self.change(principal, DocumentOperation::Publish { document, expected }).await
+            ConfigRequest::Publish { key, content, format, expected } => {
+                let config = Box::new(Config::new(key, &format, content, principal.author()));
+                self.change(principal, ConfigOperation::Publish { config, expected }).await
             }
-            DocumentRequest::Remove(key) => {
-                self.change(principal, DocumentOperation::Remove { key, by: principal.author() }).await
+            ConfigRequest::Remove(key) => {
+                self.change(principal, ConfigOperation::Remove { key, by: principal.author() }).await
             }
-            DocumentRequest::Listen(documents) => self.listen(documents, connection, principal).await,
-            DocumentRequest::Ignore(documents) => {
-                for some in documents.chunks(limits::LISTENED_AT_ONCE) {
-                    let documents = some.iter().map(|one| one.key.clone()).collect();
-                    self.handle(Input::Ignore { client: connection.id().clone(), documents })?;
+            ConfigRequest::Listen(configs) => self.listen(configs, connection, principal).await,
+            ConfigRequest::Ignore(configs) => {
+                for some in configs.chunks(limits::LISTENED_AT_ONCE) {
+                    let configs = some.iter().map(|one| one.key.clone()).collect();
+                    self.handle(Input::Ignore { client: connection.id().clone(), configs })?;
                 }
-                Ok(wire::changed_documents(std::iter::empty()))
+                Ok(wire::changed_configs(std::iter::empty()))
             }
         }
     }
 
-    async fn change(&self, principal: &Principal, operation: DocumentOperation) -> Result<Body, RequestError> {
-        let changed = self.propose(principal, Proposal::Document(operation)).await;
+    async fn change(&self, principal: &Principal, operation: ConfigOperation) -> Result<Body, RequestError> {
+        let changed = self.propose(principal, Proposal::Config(operation)).await;
         changed.map_err(|failure| match failure {
             GroupError::Rejected(rejection) => refused(&rejection),
             GroupError::Unavailable(_) | GroupError::Unknown(_) | GroupError::Busy => {
@@ -60,29 +60,29 @@ impl Unary {
     /// First listens and then compares, so that no change between the two is missed.
     async fn listen(
         &self,
-        mut documents: Vec<Listening>,
+        mut configs: Vec<Listening>,
         connection: &Connection,
         principal: &Principal,
     ) -> Result<Body, RequestError> {
-        // A document that the user may not read is left out, because the others must still work.
+        // A config that the user may not read is left out, because the others must still work.
         connection.login().listens = true;
-        documents.retain(|one| principal.filter(OperationId::GetDocument, &one.key).is_some());
-        for some in documents.chunks(limits::LISTENED_AT_ONCE) {
-            let documents = some.iter().map(|one| (one.key.clone(), one.namespace.clone())).collect();
-            self.handle(Input::Listen { client: connection.id().clone(), documents })?;
+        configs.retain(|one| principal.filter(OperationId::GetConfig, &one.key).is_some());
+        for some in configs.chunks(limits::LISTENED_AT_ONCE) {
+            let configs = some.iter().map(|one| (one.key.clone(), one.namespace.clone())).collect();
+            self.handle(Input::Listen { client: connection.id().clone(), configs })?;
         }
-        let known = self.read(|runtime| runtime.reader().agreed_documents()).await;
+        let known = self.read(|runtime| runtime.reader().committed_configs()).await;
         let known = known.map_err(|rejection| refused(&rejection))?;
-        Ok(wire::changed_documents(documents.iter().filter(|one| known.md5(&one.key) != one.md5)))
+        Ok(wire::changed_configs(configs.iter().filter(|one| known.md5(&one.key) != one.md5)))
     }
 }
 
-/// The error when the node refuses a request about documents.
+/// The error when the node refuses a request about configs.
 fn refused(rejection: &NodeError) -> RequestError {
     match rejection {
-        // Not 300, which means that the document does not exist. SDKs try again after this type of response.
+        // Not 300, which means that the config does not exist. SDKs try again after this type of response.
         NodeError::Recovering | NodeError::Late => RequestError::state(503, rejection.to_string()),
-        NodeError::Registry(RegistryError::Document(DocumentError::Changed(..))) => {
+        NodeError::Registry(RegistryError::Config(ConfigError::Changed(..))) => {
             RequestError::typed(409, rejection.to_string())
         }
         _ => RequestError::typed(400, rejection.to_string()),

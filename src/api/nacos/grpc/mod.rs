@@ -23,7 +23,7 @@ use tower::Service;
 use crate::{
     api::{native::watch_grpc::ServiceWatch, xds::Xds},
     auth::Authorizer,
-    cluster::raft::Agreement,
+    cluster::raft::Consensus,
     model::limits,
     ops::watch::Watches,
     proto::{
@@ -53,7 +53,7 @@ impl Grpc {
     pub fn new(
         connections: Arc<Connections>,
         metrics: Arc<Metrics>,
-        group: Arc<dyn Agreement>,
+        group: Arc<dyn Consensus>,
         authorizer: Arc<Authorizer>,
         watches: Watches,
     ) -> Self {

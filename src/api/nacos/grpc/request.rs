@@ -9,14 +9,14 @@ use tonic::{Request, Response, Status, async_trait};
 use crate::{
     api::nacos::grpc::{authorization, status},
     auth::{Authorized, Authorizer, Principal, audit::AuditEntry},
-    cluster::raft::{Agreement, GroupError},
+    cluster::raft::{Consensus, GroupError},
     engine::{
         acl::{OperationId, Protected},
         node::{Input, NodeError, Reply, Snapshot, WriteOperation},
         registry::Selection,
     },
     model::{
-        CONSISTENCY, ClusterFilter, Consistency, ConsistencyError, DocumentOperation, PersistentOperation, Proposal,
+        CONSISTENCY, ClusterFilter, ConfigOperation, Consistency, ConsistencyError, PersistentOperation, Proposal,
         Published, RegistryError, ServiceKey,
     },
     proto::{Payload, request_server},
@@ -39,7 +39,7 @@ const CATCHING_UP: Duration = Duration::from_secs(2);
 pub(crate) struct Unary {
     connections: Arc<Connections>,
     metrics: Arc<Metrics>,
-    group: Arc<dyn Agreement>,
+    group: Arc<dyn Consensus>,
     authorizer: Arc<Authorizer>,
 }
 
@@ -82,7 +82,7 @@ impl Unary {
     pub(crate) fn new(
         connections: Arc<Connections>,
         metrics: Arc<Metrics>,
-        group: Arc<dyn Agreement>,
+        group: Arc<dyn Consensus>,
         authorizer: Arc<Authorizer>,
     ) -> Self {
         Self { connections, metrics, group, authorizer }
@@ -103,7 +103,7 @@ impl Unary {
                     (RequestResult::Refused, response, refusal.list_body())
                 }
                 Shape::Typed if kind == Some(RequestType::ConfigQuery) => {
-                    (RequestResult::Refused, response, refusal.document_body())
+                    (RequestResult::Refused, response, refusal.config_body())
                 }
                 Shape::Typed => (RequestResult::Refused, response, refusal.body()),
             },
@@ -158,10 +158,10 @@ impl Unary {
     pub(crate) async fn propose(&self, principal: &Principal, proposal: Proposal) -> Result<Reply, GroupError> {
         let place = principal.begin_proposal()?;
         let (operation, request) = match &proposal {
-            Proposal::Document(DocumentOperation::Publish { document, .. }) => {
-                (OperationId::PublishDocument, json!({"md5": document.md5}))
+            Proposal::Config(ConfigOperation::Publish { config, .. }) => {
+                (OperationId::PublishConfig, json!({"md5": config.md5}))
             }
-            Proposal::Document(DocumentOperation::Remove { .. }) => (OperationId::RemoveDocument, json!({})),
+            Proposal::Config(ConfigOperation::Remove { .. }) => (OperationId::RemoveConfig, json!({})),
             Proposal::Instance(PersistentOperation::Deregister { ip, port, .. }) => {
                 (OperationId::DeregisterInstance, json!({"ip": ip, "port": port}))
             }
@@ -214,7 +214,7 @@ impl Unary {
         let client = connection.id().clone();
         match request.into_inner() {
             wire::Request::HealthCheck => Ok(wire::done()),
-            wire::Request::Document(request) => Box::pin(self.document(request, connection, principal)).await,
+            wire::Request::Config(request) => Box::pin(self.config(request, connection, principal)).await,
             wire::Request::Names(request) => Box::pin(self.watch_names(request, connection, principal)).await,
             wire::Request::NotImplemented(kind) => {
                 Err(RequestError::typed(501, format!("{} is not supported by this server", kind.name())))

@@ -9,9 +9,9 @@ use tonic::Request;
 use crate::{
     api::nacos::grpc::request::Unary,
     auth::{AuthMode, Authorizer},
-    cluster::raft::{Agreement, GroupError},
+    cluster::raft::{Consensus, GroupError},
     engine::node::{Input, Membership, NodeSettings, Reply},
-    model::{Agreed, AgreedChange, Instance, NodeId, Proposal, ServiceKey},
+    model::{CommittedChange, CommittedValue, Instance, NodeId, Proposal, ServiceKey},
     proto::request_server::Request as _,
     runtime::{
         DataDir, Runtime,
@@ -30,7 +30,7 @@ struct Divided {
 }
 
 #[tonic::async_trait]
-impl Agreement for Divided {
+impl Consensus for Divided {
     async fn propose(&self, _: Proposal) -> Result<Reply, GroupError> {
         Err(self.failure.clone())
     }
@@ -153,7 +153,7 @@ async fn only_a_reader_that_asks_for_it_waits_for_the_others() {
     assert_eq!(*client.group.caught_up.lock(), 2);
 }
 
-/// All that a client reads: nothing of it is said not to be there while agreed changes may be missing.
+/// All that a client reads: nothing of it is said not to be there while committed changes may be missing.
 #[tokio::test]
 async fn a_node_that_is_catching_up_refuses_as_one_that_starts() {
     let client = Client::of(GroupError::Busy);
@@ -161,7 +161,7 @@ async fn a_node_that_is_catching_up_refuses_as_one_that_starts() {
     let service = ServiceKey::new("", "", "store").expect("legal");
     let instance = Box::new(Instance { ip: "10.0.0.1".into(), port: 1, ..Instance::default() });
     runtime
-        .handle(Input::Agreed(vec![AgreedChange::Put(Agreed::Instance { service, instance })]))
+        .handle(Input::Committed(vec![CommittedChange::Put(CommittedValue::Instance { service, instance })]))
         .expect("never refused");
     let mut own = named("own");
     own["type"] = "registerInstance".into();

@@ -171,7 +171,7 @@ const HAS_PERMISSION: Operation = Operation {
 
 impl Call<'_> {
     fn rules(&self) -> Result<Arc<AccessRules>, NacosError> {
-        Ok(self.context.reader()?.agreed_access()?)
+        Ok(self.context.reader()?.committed_access()?)
     }
 
     /// The name of a user or a role.

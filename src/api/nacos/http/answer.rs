@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use crate::{
     api::nacos::http::{Generation, Step},
-    model::Document,
+    model::Config,
 };
 
 /// The result of a successful operation.
@@ -25,8 +25,8 @@ pub(super) enum Answer {
     Bare(Bytes),
     /// Text that no version wraps.
     Text(Cow<'static, str>),
-    /// The text of a document, without a wrapper.
-    Document(Box<Document>),
+    /// The text of a config, without a wrapper.
+    Config(Box<Config>),
 }
 
 impl Answer {
@@ -58,9 +58,9 @@ impl Answer {
             (Answer::Data(body), Generation::V1) | (Answer::Bare(body), _) => as_json(body),
             (Answer::Data(body), _) => as_json(enveloped(&body)),
             (Answer::Text(body), _) => text(body),
-            (Answer::Document(document), _) => {
-                let headers = [("Config-Type", document.format.as_str()), ("Content-MD5", &document.md5)];
-                (headers, text(document.text.into())).into_response()
+            (Answer::Config(config), _) => {
+                let headers = [("Config-Type", config.format.as_str()), ("Content-MD5", &config.md5)];
+                (headers, text(config.content.into())).into_response()
             }
         }
     }

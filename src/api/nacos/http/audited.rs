@@ -38,7 +38,7 @@ impl AuditedChange {
             };
             given.retain(|name, _| known().any(|param| param.name == name));
         }
-        if let Target::Services(place) | Target::Documents(place) = target {
+        if let Target::Services(place) | Target::Configs(place) = target {
             let Place { namespace, group, name } = place;
             for (param, value) in
                 [("namespaceId", namespace), ("groupName", group), ("serviceName", name), ("dataId", name)]
@@ -103,7 +103,7 @@ fn shown(Context { api, operation: id, .. }: &Context, params: Params) -> Value 
         _ => return Value::Null,
     };
     hide_passwords(&mut shown);
-    // The text of a document may contain passwords. Its history has the text.
+    // The text of a config may contain passwords. Its history has the text.
     if let Some(shown) = shown.as_object_mut() {
         shown.remove("content");
     }

@@ -1,4 +1,4 @@
-//! Reads, changes, lists and listens to documents (Nacos configurations).
+//! Reads, changes, lists and listens to configs (Nacos configurations).
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::{
     api::{
-        http::reads::DocumentSearch,
+        http::reads::ConfigSearch,
         nacos::http::{
             Answer, Call, Generation,
             Generation::{V1, V2, V3},
@@ -22,7 +22,7 @@ use crate::{
     },
     auth::{Authorized, Principal, TokenError},
     engine::acl::OperationId,
-    model::{Document, DocumentKey, DocumentOperation, Proposal, limits},
+    model::{Config, ConfigKey, ConfigOperation, Proposal, limits},
 };
 
 pub(super) const ROUTES: &[Route] = &[
@@ -43,25 +43,25 @@ pub(super) const ROUTES: &[Route] = &[
     Route::new(Get, "/v3/admin/cs/config/list", V3, &LIST),
 ];
 
-const ID: Param = Param::new(ParamKind::Text, "dataId", "orders.yaml", "Name of the document.").required();
+const ID: Param = Param::new(ParamKind::Text, "dataId", "orders.yaml", "Name of the config.").required();
 const GROUP: Param = Param { required: true, ..param::GROUP };
 /// Other names of these parameters in older versions of the API.
 const GROUP_V1: Param = Param { name: "group", ..GROUP };
 const NAMESPACE_V1: Param = Param { name: "tenant", ..param::NAMESPACE };
-const TEXT: Param = Param::new(ParamKind::Text, "content", "port: 80", "Text of the document.").required();
-const FORMAT: Param = Param::new(ParamKind::Text, "type", "yaml", "Format of the text.");
+const TEXT: Param = Param::new(ParamKind::Text, "content", "port: 80", "Text of the config.").required();
+const FORMAT: Param = Param::new(ParamKind::Text, "type", "yaml", "Format of the content.");
 const EXPECTED: Param = Param::new(
     ParamKind::Text,
     "casMd5",
     "",
-    "Change the document only if it does not exist, or has this MD5. Also a header.",
+    "Change the config only if it does not exist, or has this MD5. Also a header.",
 );
 const PATTERN: Param =
-    Param::new(ParamKind::Text, "dataId", "orders*", "Name of the documents. `*` stands for any text. Default: all.");
+    Param::new(ParamKind::Text, "dataId", "orders*", "Name of the configs. `*` stands for any text. Default: all.");
 const GROUP_PATTERN: Param = Param::new(ParamKind::Text, "groupName", "*", "Group, in the same way. Default: all.");
 
 const GET: Operation = Operation {
-    id: OperationId::GetDocument,
+    id: OperationId::GetConfig,
     params: &[ID, GROUP, param::NAMESPACE, param::STRONG],
     faults: &[404],
     run: |call| Ok(Answer::json(&detail(&find(call)?, call.generation))),
@@ -69,7 +69,7 @@ const GET: Operation = Operation {
 
 const GET_V2: Operation = Operation {
     params: &[ID, GROUP_V1, param::NAMESPACE, param::STRONG],
-    run: |call| Ok(Answer::json(&find(call)?.text)),
+    run: |call| Ok(Answer::json(&find(call)?.content)),
     ..GET
 };
 
@@ -82,7 +82,7 @@ const GET_V1: Operation = Operation {
             ParamKind::Text,
             "search",
             "",
-            "With `accurate` or `blur`, the response is a page of all documents whose names match, as JSON.",
+            "With `accurate` or `blur`, the response is a page of all configs whose names match, as JSON.",
         )
         .reshaping(),
         param::PAGE,
@@ -90,14 +90,14 @@ const GET_V1: Operation = Operation {
         param::STRONG,
     ],
     run: |call| match call.given("search") {
-        None => Ok(Answer::Document(Box::new(find(call)?)).into()),
+        None => Ok(Answer::Config(Box::new(find(call)?)).into()),
         Some(_) => list(call, call.required_page(1)?),
     },
     ..GET
 };
 
 const PUBLISH: Operation = Operation {
-    id: OperationId::PublishDocument,
+    id: OperationId::PublishConfig,
     params: &[ID, GROUP, param::NAMESPACE, TEXT, FORMAT, EXPECTED],
     faults: &[409, 503, 504],
     run: publish,
@@ -108,12 +108,12 @@ const PUBLISH_V2: Operation =
 const PUBLISH_V1: Operation = Operation { params: &[ID, GROUP_V1, NAMESPACE_V1, TEXT, FORMAT, EXPECTED], ..PUBLISH };
 
 const REMOVE: Operation = Operation {
-    id: OperationId::RemoveDocument,
+    id: OperationId::RemoveConfig,
     params: &[ID, GROUP, param::NAMESPACE],
     faults: &[503, 504],
     run: |call| {
-        let operation = DocumentOperation::Remove { key: key(call)?, by: call.principal.author() };
-        Ok(Step::propose_for(Proposal::Document(operation), Answer::of(&true)))
+        let operation = ConfigOperation::Remove { key: key(call)?, by: call.principal.author() };
+        Ok(Step::propose_for(Proposal::Config(operation), Answer::of(&true)))
     },
 };
 
@@ -121,30 +121,28 @@ const REMOVE_V2: Operation = Operation { params: &[ID, GROUP_V1, param::NAMESPAC
 const REMOVE_V1: Operation = Operation { params: &[ID, GROUP_V1, NAMESPACE_V1], ..REMOVE };
 
 const LIST: Operation = Operation {
-    id: OperationId::ListDocuments,
+    id: OperationId::ListConfigs,
     params: &[PATTERN, GROUP_PATTERN, param::NAMESPACE, param::PAGE, param::PAGE_SIZE],
     faults: &[],
     run: |call| list(call, call.page()?),
 };
 
 const LISTEN: Operation = Operation {
-    id: OperationId::ListenToDocuments,
-    params: &[
-        Param::new(
-            ParamKind::Text,
-            "Listening-Configs",
-            "orders.yaml\u{2}DEFAULT_GROUP\u{2}\u{1}",
-            "For each document: name, group, MD5 and optionally namespace, with the character 0x02 between them and 0x01 at \
+    id: OperationId::ListenToConfigs,
+    params: &[Param::new(
+        ParamKind::Text,
+        "Listening-Configs",
+        "orders.yaml\u{2}DEFAULT_GROUP\u{2}\u{1}",
+        "For each config: name, group, MD5 and optionally namespace, with the character 0x02 between them and 0x01 at \
              the end. The MD5 is empty if the sender has no text. The header `Long-Pulling-Timeout` says how many \
              milliseconds to wait for a change.",
-        )
-        .required(),
-    ],
+    )
+    .required()],
     faults: &[],
     run: listen,
 };
 
-/// Parameters and headers with which Nacos reads or changes something else than the document itself.
+/// Parameters and headers with which Nacos reads or changes something else than the config itself.
 const UNSUPPORTED: [&str; 11] = [
     "tag",
     "beta",
@@ -183,17 +181,17 @@ fn names<'a>(call: &Call<'a>) -> Result<[&'a str; 3], NacosError> {
     Ok([namespace, either("the group", [text("groupName"), text("group")])?, text(ID.name)])
 }
 
-/// The document that the request is for. Documents with illegal names cannot exist.
-fn key(call: &Call<'_>) -> Result<DocumentKey, NacosError> {
+/// The config that the request is for. Configs with illegal names cannot exist.
+fn key(call: &Call<'_>) -> Result<ConfigKey, NacosError> {
     let [namespace, group, id] = names(call)?;
     if id.trim().is_empty() {
         return Err(NacosError::Missing { name: ID.name, kind: "String" });
     }
-    Ok(DocumentKey::new(namespace, group, id)?)
+    Ok(ConfigKey::new(namespace, group, id)?)
 }
 
-fn find(call: &Call<'_>) -> Result<Document, NacosError> {
-    call.api.document(&call.authorize(key(call)?)?)?.ok_or_else(|| NacosError::not_found("config data not exist"))
+fn find(call: &Call<'_>) -> Result<Config, NacosError> {
+    call.api.config(&call.authorize(key(call)?)?)?.ok_or_else(|| NacosError::not_found("config data not exist"))
 }
 
 fn publish(call: &Call<'_>) -> Result<Step, NacosError> {
@@ -202,7 +200,7 @@ fn publish(call: &Call<'_>) -> Result<Step, NacosError> {
     if text.is_empty() {
         return Err(NacosError::Missing { name: TEXT.name, kind: "String" });
     }
-    let document = Box::new(Document::new(key, call.params.text(FORMAT.name), text.into(), call.principal.author()));
+    let config = Box::new(Config::new(key, call.params.text(FORMAT.name), text.into(), call.principal.author()));
     let header = call.context.head.headers.get(EXPECTED.name).map_or(&[][..], |value| value.as_bytes());
     let header = String::from_utf8_lossy(header);
     let expected = call
@@ -210,20 +208,20 @@ fn publish(call: &Call<'_>) -> Result<Step, NacosError> {
         .all(EXPECTED.name)
         .try_fold(header.trim(), |known, more| either(EXPECTED.name, [known, more.trim()]))?;
     let expected = (!expected.is_empty()).then(|| expected.into());
-    let operation = DocumentOperation::Publish { document, expected };
-    Ok(Step::propose_for(Proposal::Document(operation), Answer::of(&true)))
+    let operation = ConfigOperation::Publish { config, expected };
+    Ok(Step::propose_for(Proposal::Config(operation), Answer::of(&true)))
 }
 
-/// A document in the form of the API. Only v1 lists have texts.
-fn detail(document: &Document, generation: Generation) -> Value {
-    let Document { key, format, md5, revision, changed, text } = document;
+/// A config in the form of the API. Only v1 lists have texts.
+fn detail(config: &Config, generation: Generation) -> Value {
+    let Config { key, format, md5, revision, changed, content } = config;
     if generation == V1 {
         return json!({
             "id": revision.to_string(),
             "dataId": key.id,
             "group": key.group,
             "tenant": key.namespace,
-            "content": text,
+            "content": content,
             "md5": md5,
             "type": format,
             "appName": "",
@@ -235,7 +233,7 @@ fn detail(document: &Document, generation: Generation) -> Value {
         "namespaceId": key.namespace,
         "groupName": key.group,
         "dataId": key.id,
-        "content": text,
+        "content": content,
         "md5": md5,
         "type": format,
         "contentType": format,
@@ -248,13 +246,12 @@ fn detail(document: &Document, generation: Generation) -> Value {
 
 fn list(call: &Call<'_>, page: Page) -> Result<Step, NacosError> {
     let [namespace, group, id] = names(call)?;
-    let (count, found) =
-        call.api.documents(&call.authorize(DocumentSearch::new(namespace, group, id)?)?, page.range())?;
+    let (count, found) = call.api.configs(&call.authorize(ConfigSearch::new(namespace, group, id)?)?, page.range())?;
     let (mut bytes, mut items) = (0, Vec::new());
-    for document in found {
-        let mut item = detail(&document, call.generation);
+    for config in found {
+        let mut item = detail(&config, call.generation);
         if call.generation == V1 {
-            bytes += document.text.len();
+            bytes += config.content.len();
         } else {
             item.as_object_mut().map(|item| item.remove("content"));
         }
@@ -266,42 +263,42 @@ fn list(call: &Call<'_>, page: Page) -> Result<Step, NacosError> {
     Ok(Answer::json(&Paged::new(page, count, items)))
 }
 
-/// A document that the sender listens to.
+/// A config that the sender listens to.
 struct Listening {
-    key: Authorized<DocumentKey>,
+    key: Authorized<ConfigKey>,
     md5: CompactString,
     /// The answer repeats the namespace only if the request has it.
     namespace: Option<CompactString>,
 }
 
-/// Clients ask again at once after an error. So documents that the user may not read are just left out.
+/// Clients ask again at once after an error. So configs that the user may not read are just left out.
 fn read_listening(text: &str, principal: &Principal) -> impl Iterator<Item = Listening> {
     text.split('\u{1}').filter_map(|entry| {
         let mut words = entry.split('\u{2}');
         let (id, group, md5, namespace) = (words.next()?, words.next()?, words.next()?, words.next());
-        let key = DocumentKey::new(namespace.unwrap_or_default(), group, id).ok()?;
-        let key = principal.filter(OperationId::GetDocument, key)?;
+        let key = ConfigKey::new(namespace.unwrap_or_default(), group, id).ok()?;
+        let key = principal.filter(OperationId::GetConfig, key)?;
         Some(Listening { key, md5: md5.into(), namespace: namespace.map(CompactString::from) })
     })
 }
 
-/// Answers which documents differ from what the sender has. If none does, waits for a change.
+/// Answers which configs differ from what the sender has. If none does, waits for a change.
 fn listen(call: &Call<'_>) -> Result<Step, NacosError> {
     let given = call
         .params
         .get("Listening-Configs")
         .ok_or(NacosError::Missing { name: "Listening-Configs", kind: "String" })?;
     if !given.contains('\u{2}') {
-        return Err(NacosError::validation("Listening-Configs has no document"));
+        return Err(NacosError::validation("Listening-Configs has no config"));
     }
     let until = Instant::now() + call.context.caller.poll.unwrap_or_default().min(LONGEST_POLL);
     let (api, principal, given) = (call.context.api.clone(), call.principal.clone(), given.to_owned());
     Ok(Step::wait(async move {
-        let (mut watch, mut changed) = (api.connections.document_watches().begin(), String::new());
+        let (mut watch, mut changed) = (api.connections.config_watches().begin(), String::new());
         while changed.is_empty() {
             // The permissions may have changed during the wait.
             for one in read_listening(&given, &principal) {
-                watch.add(DocumentKey::clone(&one.key));
+                watch.add(ConfigKey::clone(&one.key));
                 changed.extend((api.md5(&one.key)? != one.md5).then(|| shown(&one)));
             }
             if changed.is_empty() {

@@ -134,12 +134,12 @@ fn raft(call: &Call<'_>) -> Result<Step, NacosError> {
         }
         unknown => return refused(format!("Not support command : {unknown}")),
     };
-    let (agreement, generation) = (call.api.group.clone(), call.generation);
+    let (consensus, generation) = (call.api.group.clone(), call.generation);
     Ok(Step::wait(async move {
         match command {
-            Command::Snapshot => agreement.snapshot().await?,
+            Command::Snapshot => consensus.snapshot().await?,
             Command::Change(change) => {
-                agreement.change_members(change).await?;
+                consensus.change_members(change).await?;
             }
         }
         Ok(if generation == V3 { Answer::of(&Value::Null) } else { Answer::bare(&rest(&Value::Null)) })

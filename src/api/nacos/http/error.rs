@@ -14,7 +14,7 @@ use crate::{
     cluster::raft::GroupError,
     engine::node::NodeError,
     model::{
-        ConsistencyError, DEFAULT_NAMESPACE, DocumentError, IdGeneratorError, InstanceError, ParamError, RegistryError,
+        ConfigError, ConsistencyError, DEFAULT_NAMESPACE, IdGeneratorError, InstanceError, ParamError, RegistryError,
     },
 };
 
@@ -252,11 +252,11 @@ impl From<NodeError> for NacosError {
             | RegistryError::LabelsTooLong(..)
             | RegistryError::TooManyLabels(_) => Self::bad_request(rejection.to_string()),
             RegistryError::ClientGone(_) | RegistryError::TooManyPatterns => Self::server_error(rejection.to_string()),
-            RegistryError::Document(DocumentError::Changed(..)) => {
+            RegistryError::Config(ConfigError::Changed(..)) => {
                 Self::Refused(StatusCode::CONFLICT, 20_005, "resource conflict", refused.to_string())
             }
-            RegistryError::Document(DocumentError::TooLong(..)) => bad(5_034, "content is over limit"),
-            RegistryError::Document(DocumentError::Full(_)) => bad(5_031, "cluster quota is over limit"),
+            RegistryError::Config(ConfigError::TooLong(..)) => bad(5_034, "content is over limit"),
+            RegistryError::Config(ConfigError::Full(_)) => bad(5_031, "cluster quota is over limit"),
             // Nacos has no code for these. In the v1 API the text is the same.
             RegistryError::Access(_) => Self::bad_request(format!("caused: {refused};")),
         }

@@ -224,7 +224,7 @@ fn list(call: &Call<'_>) -> Result<Step, NacosError> {
     if let Some((found, _)) = call.api.service(&service)? {
         found.note_read(now.tick + call.api.switches().push_cache());
     }
-    let list = match call.datagram_address()? {
+    let list = match call.udp_address()? {
         Some(from) => {
             call.principal.subscribed_over_udp(from, &service, now.tick);
             let (attributes, service, clusters) = (call.attributes(), ServiceKey::clone(&service), clusters.into());

@@ -275,7 +275,7 @@ mod tests {
             heard,
             owns: 0,
             behind: 0,
-            agreed: None,
+            verified: None,
             has_all: None,
         };
         let others = [

@@ -38,7 +38,7 @@ pub(super) fn matches(pattern: &str, text: &str) -> bool {
 }
 
 impl Search<'_> {
-    fn admits(&self, service: &ServiceKey) -> bool {
+    fn matches(&self, service: &ServiceKey) -> bool {
         matches(self.group, &service.group) && matches(self.name, &service.name)
     }
 }
@@ -50,7 +50,7 @@ impl Api {
         search: &'a Search<'_>,
     ) -> Result<impl Iterator<Item = (Arc<Service>, ServiceView)>, NodeError> {
         let named = self.services(&search.within)?;
-        let seen = named.filter(|service| search.admits(&service.key)).map(|service| {
+        let seen = named.filter(|service| search.matches(&service.key)).map(|service| {
             let view = service.view();
             (service, view)
         });

@@ -16,7 +16,7 @@ use crate::{
         service::propose,
     },
     engine::acl::OperationId,
-    model::{CheckPace, ClusterMetadata, HealthChecker, MetadataOperation, PersistentOperation, Proposal},
+    model::{ClusterMetadata, HealthChecker, MetadataOperation, PersistentOperation, ProbePace, Proposal},
     wire,
     wire::CheckerJson,
 };
@@ -125,7 +125,7 @@ fn checkers(call: &Call<'_>) -> Result<Step, NacosError> {
     let all = [HealthChecker::Tcp, http, mysql, HealthChecker::None];
     let by_type: Map<String, Value> = all
         .iter()
-        .filter_map(|checker| match json!(CheckerJson::new(checker, CheckPace::default())) {
+        .filter_map(|checker| match json!(CheckerJson::new(checker, ProbePace::default())) {
             Value::Object(mut settings) => {
                 let name = settings.remove("type")?.as_str()?.to_owned();
                 Some((name, Value::Object(settings)))

@@ -44,7 +44,7 @@ const SET: Operation = Operation {
 };
 
 fn show(call: &Call<'_>) -> Result<Step, NacosError> {
-    let switches = call.context.reader()?.agreed_switches()?;
+    let switches = call.context.reader()?.committed_switches()?;
     Ok(Answer::json(&shown(call.generation, &switches)))
 }
 

@@ -21,7 +21,7 @@ const PUSHABLE: [(&str, &str); 6] = [
 
 impl Call<'_> {
     /// The address for pushes to the caller of a list. `None` if it gets no pushes.
-    pub(super) fn datagram_address(&self) -> Result<Option<SocketAddr>, NacosError> {
+    pub(super) fn udp_address(&self) -> Result<Option<SocketAddr>, NacosError> {
         if !takes_pushes(&self.context.caller.agent, &self.api.switches()) {
             return Ok(None);
         }

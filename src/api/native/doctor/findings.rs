@@ -94,7 +94,7 @@ fn of_member(language: Language, member: &MemberDetail) -> Option<Finding> {
     })
 }
 
-/// Whether documents, persistent instances and settings can be changed.
+/// Whether configs, persistent instances and settings can be changed.
 fn of_group(language: Language, group: &Status) -> Option<Finding> {
     let Some(member) = &group.member else {
         let advice = match group.part {
@@ -113,7 +113,7 @@ fn of_group(language: Language, group: &Status) -> Option<Finding> {
         let why = &group.why;
         let problem = phrase!(
             language,
-            "this node cannot change persistent instances, documents and settings: {why}",
+            "this node cannot change persistent instances, configs and settings: {why}",
             "此节点无法修改持久实例、配置和设置：{why}"
         );
         return Some(Finding::new(true, "no_group", problem, advice));
@@ -126,7 +126,7 @@ fn of_group(language: Language, group: &Status) -> Option<Finding> {
             "no_leader",
             phrase!(
                 language,
-                "the cluster has no leader, so persistent instances, documents and settings cannot be changed",
+                "the cluster has no leader, so persistent instances, configs and settings cannot be changed",
                 "集群没有主节点，因此无法修改持久实例、配置和设置"
             ),
             phrase!(
@@ -325,8 +325,8 @@ mod tests {
 
     fn member(state: Regard, skewed: bool) -> MemberDetail {
         let peer = Peer { state, skewed, ..Peer::unheard("n2:8848".into()) };
-        let (linked, heard, owns, behind, agreed, has_all) = (true, Some(3_000), 0, 0, None, None);
-        MemberDetail { peer, linked, heard, owns, behind, agreed, has_all }
+        let (linked, heard, owns, behind, verified, has_all) = (true, Some(3_000), 0, 0, None, None);
+        MemberDetail { peer, linked, heard, owns, behind, verified, has_all }
     }
 
     #[test]

@@ -42,7 +42,7 @@ pub(super) struct Cluster {
 
 impl Cluster {
     /// Creates empty machines that will found a group together.
-    pub(super) fn new(seed: u64, founders: usize) -> Self {
+    pub(super) fn new(seed: u64, initial_members: usize) -> Self {
         let sim = Builder::new()
             .rng_seed(seed)
             .epoch(UNIX_EPOCH + EPOCH)
@@ -63,17 +63,17 @@ impl Cluster {
             seed,
             steps: 0,
         };
-        let seeds: Vec<CompactString> = (1..=founders).map(|number| address(&format!("n{number}"))).collect();
-        for _ in 0..founders {
+        let seeds: Vec<CompactString> = (1..=initial_members).map(|number| address(&format!("n{number}"))).collect();
+        for _ in 0..initial_members {
             cluster.add(seeds.clone(), true);
         }
         cluster
     }
 
-    /// Adds a machine, which founds a group with `seeds` or joins them. Returns its index.
-    pub(super) fn add(&mut self, seeds: Vec<CompactString>, founds: bool) -> usize {
+    /// Adds a machine, which bootstraps a group with `seeds` or joins them. Returns its index.
+    pub(super) fn add(&mut self, seeds: Vec<CompactString>, is_initial_member: bool) -> usize {
         let number = self.machines.len() + 1;
-        let machine = Arc::new(Mutex::new(Machine::new(number, seeds, founds)));
+        let machine = Arc::new(Mutex::new(Machine::new(number, seeds, is_initial_member)));
         let slowness = Duration::from_millis(self.chance.within(2, 15));
         machine.lock().disk.slow_down(slowness);
         self.set_clock(&machine.lock());

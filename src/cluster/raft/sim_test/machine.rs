@@ -49,7 +49,7 @@ const WAITING: usize = 64;
 pub(super) struct Machine {
     pub(super) name: String,
     pub(super) seeds: Vec<CompactString>,
-    pub(super) founds: bool,
+    pub(super) is_initial_member: bool,
     pub(super) disk: MemoryDisk,
     data: DataDirectory,
     pub(super) lives: u64,
@@ -94,11 +94,11 @@ fn clock(machine: &Machine) -> Clock {
 }
 
 impl Machine {
-    pub(super) fn new(number: usize, seeds: Vec<CompactString>, founds: bool) -> Self {
+    pub(super) fn new(number: usize, seeds: Vec<CompactString>, is_initial_member: bool) -> Self {
         Self {
             name: format!("n{number}"),
             seeds,
-            founds,
+            is_initial_member,
             disk: MemoryDisk::default(),
             data: DataDirectory::new(number as u128 + 1),
             lives: 0,
@@ -131,8 +131,12 @@ impl Machine {
 
 fn runtime(machine: &Machine) -> Arc<Runtime> {
     let peers = machine.seeds.iter().filter(|seed| **seed != address(&machine.name)).cloned().collect();
-    let membership =
-        Membership { this: NodeId(machine.data.id), address: address(&machine.name), peers, joins: !machine.founds };
+    let membership = Membership {
+        this: NodeId(machine.data.id),
+        address: address(&machine.name),
+        peers,
+        joins: !machine.is_initial_member,
+    };
     // The server would store a ceiling for its clock and raise it regularly. This one is high enough for the whole run.
     let data = TempDir::new().expect("a directory");
     let data = DataDir::open(data.path()).expect("is usable");
@@ -148,7 +152,8 @@ fn begin(machine: &mut Machine, seed: u64) -> (Arc<Group>, Arc<Peers>) {
     let settings = peer::PeerSettings { members, offset: OFFSET, ..peer::PeerSettings::default() };
     let peers = Peers::new(runtime.clone(), &settings).expect("are dialled");
     let medium = InMemory { disk: machine.disk.clone(), snapshots: machine.dir().join("snapshots") };
-    let bootstrap = Bootstrap { dir: machine.dir(), seeds: machine.seeds.clone(), founds: machine.founds };
+    let bootstrap =
+        Bootstrap { dir: machine.dir(), seeds: machine.seeds.clone(), is_initial_member: machine.is_initial_member };
     let calls = Arc::new(SimulatedCalls(peers.clone()));
     let group = Group::with(runtime, peers.clone(), calls, Arc::new(medium), bootstrap, machine.settings(seed));
     let group = group.expect("the directory is usable");

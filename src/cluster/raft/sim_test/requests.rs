@@ -6,10 +6,10 @@ use compact_str::CompactString;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::{
-    cluster::raft::{Agreement, Group, GroupError, MemberChange},
+    cluster::raft::{Consensus, Group, GroupError, MemberChange},
     engine::registry::Selection,
     model::{
-        Address, Agreed, AgreedKey, Amended, AmendedMetadata, Amendment, Instance, MetadataOperation,
+        Address, Amended, AmendedMetadata, Amendment, CommittedKey, CommittedValue, Instance, MetadataOperation,
         PersistentOperation, Proposal, ServiceKey,
     },
 };
@@ -98,15 +98,15 @@ async fn amend(group: &Group, key: u16, version: u64) -> Result<(), GroupError> 
 
 fn read(group: &Group, key: u16) -> Answer {
     let Ok(running) = group.running() else { return Answer::NotDone("no member".into()) };
-    let thing = running.shared.current().state.get(&agreed_key(key));
+    let thing = running.shared.current().state.get(&committed_key(key));
     Answer::Seen(thing.and_then(|thing| version(&thing)))
 }
 
 /// The version that a register contains.
-pub(super) fn version(thing: &Agreed) -> Option<u64> {
+pub(super) fn version(thing: &CommittedValue) -> Option<u64> {
     match thing {
-        Agreed::Instance { instance, .. } => Some(instance.weight as u64),
-        Agreed::Override { value, .. } => value.weight.map(|weight| weight as u64),
+        CommittedValue::Instance { instance, .. } => Some(instance.weight as u64),
+        CommittedValue::Override { value, .. } => value.weight.map(|weight| weight as u64),
         _ => None,
     }
 }
@@ -127,11 +127,11 @@ fn overridden(key: u16) -> Address {
     Address { ip: host(), port: key, cluster: "DEFAULT".into() }
 }
 
-fn agreed_key(key: u16) -> AgreedKey {
+fn committed_key(key: u16) -> CommittedKey {
     if key >= OVERRIDES {
-        AgreedKey::Override(service(), overridden(key))
+        CommittedKey::Override(service(), overridden(key))
     } else {
-        AgreedKey::Instance(service(), host(), key)
+        CommittedKey::Instance(service(), host(), key)
     }
 }
 

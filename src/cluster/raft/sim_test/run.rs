@@ -14,8 +14,8 @@ use super::{
     requests::{ANCHOR, Answer, Request},
 };
 
-/// How long founding the group may take.
-const FOUNDED: Duration = Duration::from_secs(10);
+/// How long bootstrapping the group may take.
+const BOOTSTRAPPED: Duration = Duration::from_secs(10);
 /// Number of faults in a run.
 const FAULTS: usize = 3;
 /// The longest time until the last callers are answered at the end.
@@ -33,8 +33,8 @@ pub(super) struct Run {
 
 /// Runs a seed. Panics if a promise is broken.
 pub(super) fn run(seed: u64) {
-    let founders = if seed.is_multiple_of(3) { 5 } else { 3 };
-    let cluster = Cluster::new(seed, founders);
+    let initial_members = if seed.is_multiple_of(3) { 5 } else { 3 };
+    let cluster = Cluster::new(seed, initial_members);
     let callers = Callers::new(cluster.trace.clone());
     let mut run = Run { cluster, callers, gone: Vec::new() };
     run.found(seed);
@@ -48,7 +48,7 @@ pub(super) fn run(seed: u64) {
 
 impl Run {
     fn found(&mut self, seed: u64) {
-        self.whole(FOUNDED);
+        self.whole(BOOTSTRAPPED);
         assert_eq!(self.cluster.ask(0, Request::Put(ANCHOR, 1)), Some(Answer::Done), "there is no fault yet");
         self.callers.set_machines(&self.cluster.machines);
         let callers = self.callers.clone();

@@ -169,7 +169,7 @@ impl LogStore {
             });
             done(result);
         };
-        #[cfg(feature = "sabotage")]
+        #[cfg(feature = "failpoints")]
         if crate::engine::failpoints::Bug::SkipSync.is_planted() {
             return flushed(Ok(()));
         }

@@ -19,7 +19,7 @@ use crate::{
     cluster::raft::types::{Command, Entry, LeaderId, LogId, TypeConfig, Vote},
     engine::state_machine::State,
     model::{
-        AgreedChange, Instance, Namespace, NamespaceOperation, PersistentOperation, Proposal, ProposalId, ServiceKey,
+        CommittedChange, Instance, Namespace, NamespaceOperation, PersistentOperation, Proposal, ProposalId, ServiceKey,
     },
     wire::raft::{decode_command, encode_command},
 };
@@ -73,10 +73,10 @@ pub(super) fn machine(store: &Store) -> StateMachine {
 
 /// Records the changes that it is told of, and the thread of the last ones.
 #[derive(Default)]
-pub(super) struct Recorder(pub(super) Mutex<Vec<AgreedChange>>, Mutex<Option<std::thread::ThreadId>>);
+pub(super) struct Recorder(pub(super) Mutex<Vec<CommittedChange>>, Mutex<Option<std::thread::ThreadId>>);
 
 impl ChangeListener for Recorder {
-    fn agreed(&self, changes: Vec<AgreedChange>) {
+    fn committed(&self, changes: Vec<CommittedChange>) {
         self.0.lock().extend(changes);
         *self.1.lock() = Some(std::thread::current().id());
     }

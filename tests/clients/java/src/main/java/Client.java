@@ -29,8 +29,8 @@ public class Client {
     public static void main(String[] args) throws Exception {
         try {
             Properties server = server(args[0]);
-            if (args[1].equals("documents")) {
-                new Documents(server).run();
+            if (args[1].equals("configs")) {
+                new Configs(server).run();
                 System.exit(0);
             }
             String service = args[2];

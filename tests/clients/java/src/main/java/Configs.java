@@ -9,17 +9,17 @@ import java.util.HexFormat;
 import java.util.Properties;
 import java.util.concurrent.Executor;
 
-/** Runs the commands for documents. */
-class Documents {
+/** Runs the commands for configs. */
+class Configs {
     static final int TIMEOUT = 5000; // milliseconds
 
     final ConfigService config;
 
-    Documents(Properties server) throws Exception {
+    Configs(Properties server) throws Exception {
         config = ConfigFactory.createConfigService(server);
     }
 
-    /** The MD5 of a document, or `-` if there is none. */
+    /** The MD5 of a config, or `-` if there is none. */
     static String digest(String text) throws NoSuchAlgorithmException {
         if (text == null || text.isEmpty()) {
             return "-";

@@ -5,4 +5,4 @@ spring:
     nacos:
       config:
         import-check:
-          enabled: false # it has the config starter, and reads no document
+          enabled: false # it has the config starter, and reads no config

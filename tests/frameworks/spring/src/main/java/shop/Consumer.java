@@ -12,7 +12,7 @@ import org.springframework.context.annotation.Import;
 import org.springframework.web.client.RestClient;
 
 /**
- * {@code Consumer HOST:PORT} calls the service through the load balancer. The name of the customer comes from the document
+ * {@code Consumer HOST:PORT} calls the service through the load balancer. The name of the customer comes from the config
  * `shop.yaml` on the server. Other settings are in consumer.yaml.
  */
 @SpringBootConfiguration
@@ -37,7 +37,7 @@ public class Consumer {
         return RestClient.builder();
     }
 
-    /** Spring makes a new one when the document changes. */
+    /** Spring makes a new one when the config changes. */
     @RefreshScope
     static class Customer {
         @Value("${shop.customer}")
