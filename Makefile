@@ -44,8 +44,7 @@ sim: ## simulate a cluster with faults: SEEDS runs, starting with seed FROM
 DURATION ?= 1h
 SEED ?= 1
 chaos: ## test a real cluster with all faults
-	cargo build --release --features load
-	target/release/roster chaos --duration $(DURATION) --seed $(SEED)
+	cargo run --release -- chaos --duration $(DURATION) --seed $(SEED)
 
 deploy: ## check the files in deploy/, and run docs/deploying.md; needs root
 	cargo build --release --features load

@@ -164,7 +164,7 @@ def run(roster, report):
         pods.await_members(3)
         pods.write("first")
         pods.read("first")
-        report("passed", "statefulset: three pods found a cluster, though names appear one by one")
+        report("passed", "statefulset: three pods bootstrap a cluster, though names appear one by one")
 
         took = []
         for number in reversed(range(pods.replicas)):

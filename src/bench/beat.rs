@@ -1,4 +1,4 @@
-//! `roster bench beat`: sends heart beats for instances that were registered over HTTP.
+//! `roster bench beat`: sends heartbeats for instances that were registered over HTTP.
 //!
 //! By default it sends them as fast as the server answers. With `--hold` each instance beats at the pace of real clients, and
 //! all instances must be healthy at the end. The instances are registered before and deregistered after the measurement.

@@ -1,4 +1,4 @@
-//! A client that registers an instance over HTTP and sends heart beats for it. If a node does not answer, it uses the next one.
+//! A client that registers an instance over HTTP and sends heartbeats for it. If a node does not answer, it uses the next one.
 
 use std::{sync::Arc, time::Duration};
 

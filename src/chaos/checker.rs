@@ -98,7 +98,7 @@ fn differ(who: &str, service: &str, shown: &[ListedInstance], truth: &[ListedIns
     )
 }
 
-/// Checks that all nodes have the same raft state. Returns the difference if not.
+/// Checks that all nodes have the same Raft state. Returns the difference if not.
 async fn one_state(nodes: &ChaosCluster) -> Option<String> {
     let mut seen = BTreeSet::new();
     for number in 0..nodes.all.len() {

@@ -1,4 +1,4 @@
-//! The nodes: processes of this program on this machine, connected by the proxy of `proxy.rs`.
+//! The nodes: processes of this binary on this machine, connected by the proxy of `proxy.rs`.
 //!
 //! They stop when this process ends.
 

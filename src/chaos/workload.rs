@@ -1,5 +1,5 @@
 //! The clients that use the cluster during the faults: clients that keep their instances, clients that register and deregister,
-//! clients with heart beats, subscribers, and callers that write persistent instances.
+//! clients with heartbeats, subscribers, and callers that write persistent instances.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -28,7 +28,7 @@ use crate::chaos::{
 /// Number of clients that keep their instances, and of the services that each has an instance in.
 const STEADY: usize = 12;
 const SERVICES: usize = 6;
-/// Number of instances with heart beats.
+/// Number of instances with heartbeats.
 const BEATING: usize = 6;
 /// Number of clients that register and deregister.
 const CHURNING: usize = 6;
@@ -273,7 +273,7 @@ async fn pause(sdk: &mut ReconnectingClient) {
     sleep(pause).await;
 }
 
-/// The address of an instance with heart beats.
+/// The address of an instance with heartbeats.
 pub fn beat_address(number: usize, service: &str) -> ServiceAndAddress {
     (service.into(), format_compact!("127.0.3.{}", number + 1), 7_000)
 }

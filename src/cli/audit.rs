@@ -14,10 +14,10 @@ use crate::{
 /// Show who changed what. Asks all nodes, because each one has the changes that were requested from it.
 #[derive(Args)]
 pub(super) struct AuditArgs {
-    /// Only changes of services whose name begins with this text.
+    /// Only changes of services with this name prefix.
     #[arg(long, default_value = "")]
     service: String,
-    /// Only changes of configs whose name begins with this text.
+    /// Only changes of configs with this name prefix.
     #[arg(long, default_value = "", conflicts_with = "service")]
     data_id: String,
     /// Only changes by this user.

@@ -22,7 +22,7 @@ use crate::{
 
 #[derive(Subcommand)]
 pub(super) enum ClusterCommand {
-    /// Show the state of all nodes, as the asked node sees them.
+    /// Show the state of all nodes, as the node at --server sees them.
     Status {
         #[command(flatten)]
         target: ApiArgs,
@@ -34,7 +34,7 @@ pub(super) enum ClusterCommand {
         #[command(flatten)]
         target: ApiArgs,
     },
-    /// Remove the asked node from the cluster. If it is the Raft leader, another node takes over. The node then stops.
+    /// Remove the node at --server from the cluster. If it is the Raft leader, another node takes over. The node then stops.
     Leave {
         #[command(flatten)]
         target: ApiArgs,
@@ -53,12 +53,12 @@ pub(super) enum ClusterCommand {
         #[command(flatten)]
         target: ApiArgs,
     },
-    /// Write a Raft snapshot on the asked node, so that it can delete old log entries.
+    /// Write a Raft snapshot on the node at --server, so that it can delete old log entries.
     Snapshot {
         #[command(flatten)]
         target: ApiArgs,
     },
-    /// Save all persistent instances and settings of the running cluster to a file.
+    /// Save all persistent data of the running cluster to a file.
     Backup {
         /// File to create.
         file: PathBuf,

@@ -32,9 +32,9 @@ pub(super) enum ConfigCommand {
     Set {
         #[command(flatten)]
         name: ConfigName,
-        /// File with the text; - for the standard input.
+        /// File with the content; - for the standard input.
         file: PathBuf,
-        /// Format of the text, such as yaml [default: the ending of the config's name]
+        /// Format of the content, such as yaml [default: the extension of the dataId]
         #[arg(long)]
         format: Option<String>,
         /// Change the config only if it has this MD5, or does not exist.
@@ -52,10 +52,10 @@ pub(super) enum ConfigCommand {
     },
     /// List the configs of a namespace.
     List {
-        /// List only configs with this name; * stands for any text.
+        /// List only configs with this name; * is a wildcard.
         #[arg(default_value = "")]
         data_id: String,
-        /// List only configs of this group; * stands for any text.
+        /// List only configs of this group; * is a wildcard.
         #[arg(long, default_value = "")]
         group: String,
         /// Namespace of the configs.
@@ -71,7 +71,7 @@ pub(super) enum ConfigCommand {
         #[command(flatten)]
         target: ApiArgs,
     },
-    /// Give a config the text of an earlier version.
+    /// Roll a config back to an earlier version.
     Restore {
         #[command(flatten)]
         name: ConfigName,

@@ -131,7 +131,7 @@ pub(super) enum RoleCommand {
 pub(super) struct PermissionArgs {
     /// Name of the role.
     role: String,
-    /// Services as namespace:group:naming/service, where * stands for any text, such as 'dev:*:*'.
+    /// Services as namespace:group:naming/service, where * is a wildcard, such as 'dev:*:*'.
     resource: String,
     /// r to read, w to change, rw for both.
     action: String,

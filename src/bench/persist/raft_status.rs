@@ -1,4 +1,4 @@
-//! Reads the raft status of the nodes: who leads, and how far snapshots and purges of the log have come.
+//! Reads the Raft status of the nodes: who leads, and how far snapshots and purges of the log have come.
 
 use std::time::{Duration, Instant};
 

@@ -131,7 +131,7 @@ impl NacosClient {
         self.send(ClientRequest { service, action: ClientAction::Subscribe(false) }).await.map(drop)
     }
 
-    /// Sets the text of a config.
+    /// Publishes a config.
     pub async fn publish_config(&self, id: &str, text: &str) -> Result<(), CallError> {
         let body =
             json!({"headers": {}, "dataId": id, "group": GROUP, "tenant": "", "content": text, "module": "config"});

@@ -114,7 +114,7 @@ impl Injector {
         self.nodes.all[node].shim.as_ref().context("no library is preloaded into the nodes")
     }
 
-    /// The raft id of a node if it is a voter.
+    /// The Raft id of a node if it is a voter.
     async fn member(&self, node: usize) -> Option<u64> {
         let cluster = self.nodes.cluster(node).await?;
         let raft = &cluster["raft"];
