@@ -12,6 +12,7 @@ use std::{
     collections::BTreeMap,
     fs::{self, File},
     io::{self, BufRead, BufReader, ErrorKind, Read, Write},
+    iter,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -133,23 +134,25 @@ impl PublicationsFile {
     }
 
     /// Appends the changes that `read` returns. They are on disk when this returns. `read` gets `true` if it must return all
-    /// publications.
-    fn store(&self, read: impl FnMut(bool) -> JournalBatch) -> Result<(), PublicationsFileError> {
+    /// publications. If it returns `None` at once, the file stays as it is.
+    fn store(&self, mut read: impl FnMut(bool) -> Option<JournalBatch>) -> Result<(), PublicationsFileError> {
         // After a failure the journal stays `None`.
         let mut open = self.journal.lock();
         let current = open.take().filter(|journal| journal.bytes <= 2 * journal.live + SMALL);
+        let Some(first) = read(current.is_none()) else { return Ok(()) };
+        let batches = iter::successors(Some(first), |batch| batch.more.then(|| read(false))?);
         let stored = match current {
-            Some(mut journal) => journal.write(false, read).map(|()| journal),
-            None => self.store_anew(read),
+            Some(mut journal) => journal.write(batches).map(|()| journal),
+            None => self.store_anew(batches),
         };
         *open = Some(stored.map_err(|cause| PublicationsFileError::Io { path: self.path.clone(), cause })?);
         Ok(())
     }
 
-    fn store_anew(&self, read: impl FnMut(bool) -> JournalBatch) -> io::Result<Journal> {
+    fn store_anew(&self, batches: impl Iterator<Item = JournalBatch>) -> io::Result<Journal> {
         let beside = durable::beside(&self.path);
         let mut journal = Journal { file: File::create(&beside)?, bytes: 0, live: 0, lengths: Vec::new() };
-        let written = journal.write(true, read).and_then(|()| durable::move_to(&beside, &self.path));
+        let written = journal.write(batches).and_then(|()| durable::move_to(&beside, &self.path));
         if written.is_err() {
             // The disk may be full. If the file cannot be removed, the next try overwrites it.
             let _ = fs::remove_file(&beside);
@@ -159,15 +162,9 @@ impl PublicationsFile {
 }
 
 impl Journal {
-    fn write(&mut self, mut all: bool, mut read: impl FnMut(bool) -> JournalBatch) -> io::Result<()> {
-        loop {
-            let some = read(all);
-            self.append(&some)?;
-            if !some.more {
-                return self.file.sync_data();
-            }
-            all = false;
-        }
+    fn write(&mut self, mut batches: impl Iterator<Item = JournalBatch>) -> io::Result<()> {
+        batches.try_for_each(|batch| self.append(&batch))?;
+        self.file.sync_data()
     }
 
     fn append(&mut self, some: &JournalBatch) -> io::Result<()> {
@@ -229,7 +226,7 @@ impl Runtime {
     /// publications of the last run were restored, because it overwrites them. Never completes.
     pub async fn write_journal(self: Arc<Self>, data: Arc<DataDir>) {
         let mut stored = None;
-        // While the node loads, the file of the last run must stay. `self` holds the sender, so this cannot fail.
+        // A loading node has nothing to store. `self` holds the sender, so this cannot fail.
         let _ = self.cluster_changes().wait_for(|cluster| cluster.phase != Phase::Loading).await;
         loop {
             // Read these before the publications, so that a change in between is stored next time.
@@ -253,8 +250,8 @@ impl Runtime {
     pub async fn store_publications_now(self: &Arc<Self>, data: &Arc<DataDir>) -> Result<(), PublicationsFileError> {
         let (runtime, data) = (self.clone(), data.clone());
         let read = move |all| match runtime.handle(Input::ReadJournal { all }) {
-            Ok(Reply::JournalBatch(some)) => some,
-            _ => JournalBatch::default(),
+            Ok(Reply::JournalBatch(some)) => Some(some),
+            _ => None,
         };
         tokio::task::spawn_blocking(move || data.entries.store(read)).await?
     }
@@ -288,9 +285,18 @@ mod tests {
     }
 
     /// A function that returns publications with these numbers. Without a port the publication is removed.
-    fn changes(at: Millis, entries: &[(u32, Option<u16>)]) -> impl FnMut(bool) -> JournalBatch {
+    fn changes(at: Millis, entries: &[(u32, Option<u16>)]) -> impl FnMut(bool) -> Option<JournalBatch> {
         let entries: Vec<_> = entries.iter().map(|(number, port)| (*number, port.map(state))).collect();
-        move |_| JournalBatch { at, entries: entries.clone(), more: false }
+        move |_| Some(JournalBatch { at, entries: entries.clone(), more: false })
+    }
+
+    #[test]
+    fn a_node_that_has_not_loaded_leaves_the_file_of_its_last_run() {
+        let dir = tempfile::tempdir().expect("a directory");
+        PublicationsFile::new(dir.path()).store(changes(7, &[(0, Some(80))])).expect("stores");
+        let restarted = PublicationsFile::new(dir.path());
+        restarted.store(|_| None).expect("stores nothing");
+        assert_eq!(restarted.load().expect("loads"), (7, vec![state(80)]));
     }
 
     fn bytes(file: &PublicationsFile) -> Vec<u8> {
@@ -354,7 +360,7 @@ mod tests {
         let read = |all| {
             anew.set(anew.get() + u32::from(all));
             at.set(at.get() + 1);
-            JournalBatch { at: at.get(), entries: vec![(0, Some(long.clone()))], more: false }
+            Some(JournalBatch { at: at.get(), entries: vec![(0, Some(long.clone()))], more: false })
         };
         let loads = |at| assert_eq!(file.load().expect("loads"), (at, vec![long.clone()]));
         let mut longest = 0;

@@ -251,17 +251,14 @@ impl Host {
         self.take(now, Input::CeilingStored(ceiling));
     }
 
-    /// Stores the changed publications. While the node loads, those of its last run stay.
+    /// Stores the changed publications.
     pub fn keep_entries(&mut self, now: Micros) {
-        let Some(process) = &mut self.process else { return };
-        if process.node.cluster().phase == Phase::Loading {
-            return;
-        }
-        let mut all = !std::mem::replace(&mut process.keeps, true);
-        if all {
-            self.disk.entries.clear();
-        }
+        let mut all = self.process.as_ref().is_some_and(|process| !process.keeps);
         while let Some(Ok(Reply::JournalBatch(some))) = self.take(now, Input::ReadJournal { all }) {
+            if all {
+                self.disk.entries.clear();
+                self.process.iter_mut().for_each(|process| process.keeps = true);
+            }
             for (number, state) in some.entries {
                 self.disk.entries.remove(&number);
                 self.disk.entries.extend(state.map(|state| (number, state)));

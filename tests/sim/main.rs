@@ -86,6 +86,14 @@ fn seeds() {
     sweep(1, SEEDS);
 }
 
+/// Seeds that once broke a promise. `docs/correctness.md` has the bugs.
+#[test]
+fn regressions() {
+    for seed in [32603, 34509, 37280, 39063, 50070] {
+        assert_eq!(run::run(&Plan::new(seed)).failure, None, "seed {seed}");
+    }
+}
+
 #[test]
 #[ignore = "run it with make sim SEEDS=1000 FROM=1"]
 fn many() {

@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// Some changes to the file of entries.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct JournalBatch {
     /// Hybrid time when they were read.
     pub at: Millis,

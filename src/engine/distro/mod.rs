@@ -43,7 +43,7 @@ use crate::{
     model::{Cause, ClientId, Incarnation, PublicationId, PublicationState, SteadyTime, Tick, Version, limits},
 };
 use handover::Detaching;
-use ownership::Lease;
+use ownership::{Lease, remaining_lease};
 use record::{Location, RecordNo, Records};
 
 /// Numbers for operators.
@@ -255,8 +255,12 @@ impl Distro {
     /// is enough to look at one.
     fn has_connection(&self, client: &ClientId, registry: &Registry) -> bool {
         let one = registry.client_no(client).and_then(|client| Some((registry.next_published(client, None)?, client)));
-        let number = one.and_then(|location| self.records.at(location));
-        number.is_some_and(|number| self.records.get(number).owner() == self.this)
+        one.is_some_and(|location| self.owns(location))
+    }
+
+    /// Whether this node owns a publication.
+    pub fn owns(&self, location: Location) -> bool {
+        self.records.at(location).is_some_and(|number| self.records.get(number).owner() == self.this)
     }
 
     /// Records a newer state. `location`: where the publication is in the registry now; none if it is gone.
@@ -266,8 +270,7 @@ impl Distro {
         if location.is_some() {
             let number = self.records.put(id, location, *version, *owner, Some(digest::fingerprint(state)));
             self.tombstones.remove(number);
-            let lease = lease(&state.attributes);
-            let lease_end = now + state.lease.map_or(lease, |left| left.min(lease));
+            let lease_end = now + remaining_lease(state);
             self.settle(now, number, members.cluster(), |_, _| Some(lease_end));
         } else {
             let tombstone = Tombstone { cause: state.ended.clone(), successor: state.successor.clone() };

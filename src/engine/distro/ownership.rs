@@ -10,7 +10,7 @@ use crate::{
         registry::Registry,
         task::Task,
     },
-    model::{Attributes, Cause, Millis, PublicationId, Tick, Version, limits},
+    model::{Attributes, Cause, Millis, PublicationId, PublicationState, Tick, Version, limits},
     wire::peer::Phase,
 };
 
@@ -33,6 +33,11 @@ pub(super) const OLD_GRAVE: Millis = limits::TOMBSTONE_MILLIS - 2 * LONGEST_LEAS
 pub fn lease(client: &Attributes) -> Millis {
     let of = |(agent, lease): (&str, Millis)| client.agent.starts_with(agent).then_some(lease);
     LEASE_BY_AGENT.into_iter().find_map(of).unwrap_or(LONGEST_LEASE_MILLIS)
+}
+
+/// What is left of the lease of a state. All of it, if it has not begun.
+pub(super) fn remaining_lease(state: &PublicationState) -> Millis {
+    lease(&state.attributes).min(state.lease.unwrap_or(Millis::MAX))
 }
 
 /// The lease of a publication without a living owner.
@@ -130,6 +135,18 @@ impl Distro {
             self.orphans.remove(number);
         } else if let Some(end) = lease(self, record) {
             self.orphans.add(number, Lease::default(), end);
+        }
+    }
+
+    /// Extends the lease of a known state to the one that its owner's node restored from its journal. Only that node knows until
+    /// when the client was connected. The others may have begun the lease earlier, when they had lost the node for a while.
+    pub fn renew_lease(&mut self, now: Tick, state: &PublicationState) {
+        let Some(number) = self.records.find(&state.id) else { return };
+        let end = now + remaining_lease(state);
+        if self.orphans.due(number).is_some_and(|due| due < end) {
+            self.orphans.remove(number);
+            self.orphans.add(number, Lease::default(), end);
+            self.records.dirty.mark(number);
         }
     }
 

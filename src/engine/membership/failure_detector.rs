@@ -195,6 +195,11 @@ impl Members {
         others.any(|member| member.may_have_news(now, self.settings.suspect.saturating_add(lease)))
     }
 
+    /// Whether this node is in touch with all members, so that it follows their clocks.
+    pub fn hears_all(&self) -> bool {
+        self.all.iter().all(|member| member.is_heard() && member.returned <= member.has_all)
+    }
+
     /// The lives of members that this node does not hear. Others may still hear them.
     pub fn missed(&self) -> impl Iterator<Item = Incarnation> {
         self.all.iter().filter(|member| member.missed_since.is_some()).filter_map(|member| member.peer.incarnation)

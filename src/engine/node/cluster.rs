@@ -11,7 +11,7 @@ use crate::{
         node::{MemberDetail, Node, NodeError, Output, Reply, Write},
     },
     model::{
-        Cause, HybridTime, Incarnation, Merged, NodeId, Now, PublicationId, PublicationState, SteadyTime, Tick,
+        Cause, HybridTime, Incarnation, Merged, Millis, NodeId, Now, PublicationId, PublicationState, SteadyTime, Tick,
         Version, limits,
     },
     wire::peer::{Message, Phase},
@@ -78,11 +78,7 @@ impl Node {
         let Some(member) = self.members.get_mut(from.node) else { return };
         match message {
             Message::Heartbeat(heartbeat) => {
-                if let Merged::NeedsCeiling(ceiling) =
-                    self.clock.lock().merge(now, heartbeat.time, limits::FOLLOWED_MILLIS)
-                {
-                    self.outputs.push(Output::Ceiling(ceiling));
-                }
+                self.follow_clock(now, heartbeat.time);
                 let differs = heartbeat.status_digest.is_some_and(|digest| digest != self.registry.status_digest());
                 self.spread.compare(now.tick, from.node, differs);
                 match heartbeat.phase {
@@ -113,6 +109,16 @@ impl Node {
         }
     }
 
+    /// Follows the hybrid clock of a member, if it is ahead.
+    fn follow_clock(&mut self, now: Now, time: Millis) {
+        let mut clock = self.clock.lock();
+        let before = clock.now(now);
+        if let Merged::NeedsCeiling(ceiling) = clock.merge(now, time, limits::FOLLOWED_MILLIS) {
+            self.outputs.push(Output::Ceiling(ceiling));
+        }
+        self.push.clock_jumped(clock.now(now) - before);
+    }
+
     /// Sends a message with the next poll. Without a stream it is dropped, because whatever matters is said again.
     fn say(&mut self, to: NodeId, message: Message) {
         if self.members.get_mut(to).is_some_and(|member| member.progress.is_linked()) {
@@ -130,6 +136,9 @@ impl Node {
             Judgement::Older => {
                 let sender = self.members.get_mut(from.node);
                 sender.into_iter().for_each(|member| self.distro.correct(now.tick, member, &state.id));
+            }
+            Judgement::Known if state.owner.node == from.node && state.lease.is_some() => {
+                self.distro.renew_lease(now.tick, state);
             }
             Judgement::Ours | Judgement::Known => {}
         }

@@ -53,16 +53,22 @@ impl Node {
         }
     }
 
-    /// Some of what this node must keep for a later life.
-    pub(super) fn journal_batch(&mut self, now: Now, all: bool) -> JournalBatch {
+    /// The next changes for the journal. `None` while this node loads, even if it is stopping: it has not replayed the journal
+    /// of its last run, so that must stay.
+    pub(super) fn journal_batch(&mut self, now: Now, all: bool) -> Option<JournalBatch> {
         let at = self.clock.lock().now(now);
-        self.distro.journal_batch((now.tick, at), all, self.members.cluster(), &self.registry)
+        let is_loaded = self.loading.is_none();
+        is_loaded.then(|| self.distro.journal_batch((now.tick, at), all, self.members.cluster(), &self.registry))
     }
 
     fn revive(&mut self, now: Now, states: &[PublicationState]) {
         for state in states {
-            if self.distro.judge(state, false, &self.registry) == Judgement::Newer {
-                self.learn(now, state);
+            match self.distro.judge(state, false, &self.registry) {
+                Judgement::Newer => self.learn(now, state),
+                Judgement::Known if state.owner.node == self.cluster().this.node => {
+                    self.distro.renew_lease(now.tick, state);
+                }
+                _ => {}
             }
             // Also what a member has told this node. That member may not have told another one that starts now.
             self.tell(now.tick, &state.id, |_| true);

@@ -280,7 +280,9 @@ impl Node {
             Input::Unaware { service, before, after } => return Ok(self.unaware(&service, before, after)),
             Input::AckedByUdp { from, push } => return Ok(self.acked_by_udp(now.tick, from, push)),
             Input::State(id) => return Ok(Reply::State(self.distro.state(now.tick, &id, &self.registry))),
-            Input::ReadJournal { all } => return Ok(Reply::JournalBatch(self.journal_batch(now, all))),
+            Input::ReadJournal { all } => {
+                return Ok(self.journal_batch(now, all).map_or(Reply::Done, Reply::JournalBatch));
+            }
             Input::Connect(client, attributes) => {
                 self.change(now, Cause::Client, |registry| registry.connect(&client, attributes));
             }

@@ -5,13 +5,14 @@ use crate::{
         node::Node,
         registry::{ClientNo, ServiceNo},
     },
-    model::{Cause, ClientId, Now, PublicationId, PublicationState, ServiceKey, Tick, Version},
+    model::{Cause, ClientId, Now, Publication, PublicationId, PublicationState, ServiceKey, Tick, Version, limits},
 };
 
 impl Node {
     /// Takes a newer state of a publication from another node.
     pub(super) fn learn(&mut self, now: Now, state: &PublicationState) {
         let PublicationId { client, service } = &state.id;
+        self.correct_ranks(now, state);
         if let Some((service, client)) = self.registry.numbers(service, client) {
             // Its owner expects its heartbeats.
             self.beats.forget(service, client);
@@ -43,6 +44,23 @@ impl Node {
         if let Some(before) = overridden {
             let (cause, at) = (Cause::Told(state.owner.node, None), Some(state.version.time));
             self.change(now, cause, |registry| registry.end_overrides(service, &before, at));
+        }
+    }
+
+    /// Keeps `state` from hiding the instances of later connections to this node. Their ranks are too low if they come from a
+    /// steady clock that this node has given up since: the others restarted without it, and began a clock of their own.
+    fn correct_ranks(&mut self, now: Now, state: &PublicationState) {
+        let key = &state.id.service;
+        let Some((service, theirs)) = self.registry.find(key).zip(state.publication.as_ref()) else { return };
+        for own in self.registry.overlapping(service, &state.id.client, theirs.content.instances()) {
+            let rank = self.steady_time(own.client.since);
+            let is_misranked = own.publication.rank <= theirs.rank && theirs.rank + limits::STEADY_SKEW_MILLIS < rank;
+            let is_connected = |client| !own.client.id.is_address() && self.distro.owns((service, client));
+            if is_misranked && self.registry.client_no(&own.client.id).is_some_and(is_connected) {
+                let published = own.publication.published.next();
+                let publication = Publication { rank, published, ..own.publication.clone() };
+                self.change(now, Cause::Heard, |registry| registry.replicate(&own.client.id, key, publication));
+            }
         }
     }
 

@@ -28,6 +28,9 @@ impl Node {
         let subscriber = Subscriber { clusters, filter, attributes };
         let (service, client) =
             self.change(now, Cause::Client, |registry| registry.subscribe(client, service, subscriber))?;
+        if !self.members.hears_all() {
+            self.push.plan_refresh(now.tick, service, client);
+        }
         Ok(self.answer(now, service, client, selection))
     }
 

@@ -20,6 +20,7 @@ mod name_log;
 mod pace;
 #[cfg(test)]
 mod push_test;
+mod refresh;
 mod retry;
 mod round;
 #[cfg(test)]
@@ -129,6 +130,7 @@ pub struct PushEngine {
     late: LateServices,
     paces: BTreeMap<Topic, Pace>,
     large: LargeLists,
+    refreshes: refresh::Refreshes,
     last_number: u64,
     counts: PushCounts,
     /// Whether operators allow pushes. Marks wait meanwhile.
@@ -150,6 +152,7 @@ impl PushEngine {
             late: LateServices::default(),
             paces: BTreeMap::new(),
             large: LargeLists::default(),
+            refreshes: Default::default(),
             last_number: 0,
             counts: PushCounts::default(),
             enabled: switches.pushes(),
@@ -176,7 +179,7 @@ impl PushEngine {
     /// When [`PushEngine::poll`] has something to do.
     pub fn next_due(&self) -> Option<Tick> {
         let marks = self.drain.map(|_| Tick(0)).or_else(|| self.marks.next_due()).filter(|_| self.enabled);
-        [marks, self.flights.next_due()].into_iter().flatten().min()
+        [marks, self.flights.next_due(), self.refreshes.next_due()].into_iter().flatten().min()
     }
 
     /// Follows a change of the registry.
@@ -261,6 +264,7 @@ impl PushEngine {
         self.land(topic, client);
         self.late.settle(topic, client, Receipt::Missed);
         self.deliveries.remove(&(topic, client));
+        self.refreshes.planned.remove((topic, client));
         self.marks.remove(Mark::Subscriber(topic, client));
     }
 
@@ -318,6 +322,7 @@ impl PushEngine {
         O: From<Push> + From<ConfigPush> + From<LargeList>,
     {
         self.time_out(now.tick);
+        self.refresh_some(now.tick);
         let mut cost = 0;
         while self.enabled && cost < limits::PUSHES_PER_POLL {
             let drain = self.drain.take();

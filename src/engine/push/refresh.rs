@@ -1,0 +1,61 @@
+//! Pushes an unchanged list again, with a later stamp.
+//!
+//! An SDK ignores a list whose stamp is below that of its last one, and acknowledges it all the same. That happens when it comes
+//! from a node whose hybrid clock is ahead, and this node has not heard that clock. Without a refresh, the subscriber would keep
+//! its old list until the service changes.
+
+use crate::{
+    engine::{
+        push::{Mark, PushEngine, pace::Burst},
+        registry::{ClientNo, ServiceNo, Topic},
+        task::DelayedTasks,
+    },
+    model::{Millis, Tick, limits},
+};
+
+/// How far an unheard clock is usually ahead at most. Each restart of a node adds up to 10 s.
+const CLOCK_LEAD_MILLIS: Millis = 30_000;
+
+/// The subscriptions that get their list again.
+#[derive(Debug, Default)]
+pub(super) struct Refreshes {
+    pub(super) planned: DelayedTasks<(Topic, ClientNo), ()>,
+    /// All subscriptions from this one on.
+    cursor: Option<(Topic, ClientNo)>,
+}
+
+impl Refreshes {
+    pub(super) fn next_due(&self) -> Option<Tick> {
+        self.cursor.map(|_| Tick(0)).or_else(|| self.planned.next_due())
+    }
+}
+
+impl PushEngine {
+    /// A client subscribed while this node did not hear all members. It gets the list again when the usual lead has passed.
+    pub fn plan_refresh(&mut self, now: Tick, service: ServiceNo, client: ClientNo) {
+        self.refreshes.planned.add((Topic::Service(service), client), (), now + CLOCK_LEAD_MILLIS);
+    }
+
+    /// The hybrid clock followed that of another node by `lead`. If that is more than usual, all lists are pushed again.
+    pub fn clock_jumped(&mut self, lead: Millis) {
+        if lead > CLOCK_LEAD_MILLIS {
+            self.refreshes.cursor = self.deliveries.keys().next().copied();
+        }
+    }
+
+    /// Marks some of the subscriptions whose refresh is due.
+    pub(super) fn refresh_some(&mut self, now: Tick) {
+        for _ in 0..limits::PUSHES_PER_POLL {
+            let next = self.refreshes.cursor.take().and_then(|cursor| {
+                let mut rest = self.deliveries.range(cursor..).map(|(key, _)| *key);
+                let next = rest.next().filter(|(topic, _)| matches!(topic, Topic::Service(_)))?;
+                self.refreshes.cursor = rest.next();
+                Some(next)
+            });
+            let Some((topic, client)) = next.or_else(|| Some(self.refreshes.planned.pop_due(now)?.0)) else { return };
+            self.land(topic, client);
+            self.deliveries.entry((topic, client)).and_modify(|delivery| delivery.forget_content());
+            self.marks.add(Mark::Subscriber(topic, client), Burst::at(now), now);
+        }
+    }
+}
