@@ -1,8 +1,9 @@
-//! Clusters of three processes with the official Rust client, while nodes are queried, killed, paused and restarted.
+//! Real processes: clusters with the official Rust client while nodes are killed, paused and restarted, single nodes, the cluster
+//! port, and power cuts.
 //!
 //! `.ci/run` also runs the slow tests:
 //!
-//! cargo build --release --features load
+//!     cargo build --release --features load
 //!     ROSTER_TEST_BINARY=target/release/roster cargo test --test cluster -- --ignored --nocapture
 
 mod any_node;
@@ -11,6 +12,8 @@ mod broken_disk;
 mod certificates;
 mod clocks;
 mod cut_off_node;
+mod deploy;
+mod dev;
 mod doctor;
 mod drain;
 mod explain;
@@ -21,7 +24,10 @@ mod loading_node;
 mod members;
 mod operators;
 mod paused_node;
+mod peer;
 mod persistent;
+mod power_cut;
+mod process;
 mod rolling_restart;
 mod size;
 mod support;

@@ -7,6 +7,7 @@ mod poller;
 mod raw;
 #[path = "../../support/roster_command.rs"]
 mod roster_command;
+mod running_node;
 mod sdk;
 #[path = "../../support/service_watch.rs"]
 mod service_watch;
@@ -19,6 +20,7 @@ pub use persistent::{WriteOutcome, delete, group, leader, put, read, same_state}
 pub use poller::Poller;
 pub use raw::RawClient;
 pub use roster_command::roster;
+pub use running_node::RunningNode;
 pub use sdk::{client, connect_to_all, instance, register, register_all, subscribe};
 use serde_json::Value;
 pub use service_watch::Watch;

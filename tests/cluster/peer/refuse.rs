@@ -7,7 +7,7 @@ use roster::{
 use tokio::net::TcpListener;
 use tonic::Code;
 
-use crate::{
+use super::{
     raw::{self, Identity, SilentMember},
     support::{Member, MemberSetup, NOBODY, bind, main_address, pair},
 };

@@ -1,10 +1,5 @@
 //! The `roster` program as a process: its output, its exit codes, and its commands against a running node.
 
-#[path = "support/roster_command.rs"]
-mod roster_command;
-#[path = "support/running_node.rs"]
-mod running_node;
-
 use std::{
     fs::File,
     io,
@@ -14,9 +9,9 @@ use std::{
     sync::mpsc::sync_channel,
 };
 
+use crate::support::RunningNode;
+use crate::support::roster;
 use roster::chaos::free_ports;
-use roster_command::roster;
-use running_node::RunningNode;
 use serde_json::Value;
 
 fn start(data: &Path) -> RunningNode {

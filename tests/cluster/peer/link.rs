@@ -16,7 +16,7 @@ use tokio::{
 use tonic::{Code, client::Grpc, codegen::http::uri::PathAndQuery};
 use tonic_prost::ProstCodec;
 
-use crate::{
+use super::{
     raw::{self, Identity, SilentMember},
     support::{DEADLINE, Member, MemberSetup, NOBODY, bind, main_address, numbered, pair},
 };

@@ -9,7 +9,7 @@ use std::{
     path::Path,
 };
 
-use crate::chance::Chance;
+use super::chance::Chance;
 
 const PAGE: usize = 4_096;
 const CREATE: u64 = 0o100;

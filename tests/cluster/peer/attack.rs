@@ -16,11 +16,11 @@ use tokio::{
     time::timeout,
 };
 
-use crate::{
+use super::{
     recorder::{Recording, record},
-    roster_command::roster,
     support::{DEADLINE, Member, MemberSetup, NOBODY, bind, main_address, numbered},
 };
+use crate::support::roster;
 
 /// It does not occur by chance.
 const SECRET: &str = "2mnhw0xYyNnA1cU5lN5Q";

@@ -7,7 +7,7 @@
 //! `ROSTER_POWER_CUTS` sets the number of cuts, and `ROSTER_POWER_CUT_SEED` the seed. The same seed repeats the operations and
 //! the cuts, but not the timing of threads.
 
-#[path = "../sim/chance.rs"]
+#[path = "../../sim/chance.rs"]
 mod chance;
 mod promises;
 mod trace;
@@ -20,7 +20,7 @@ use roster::chaos::shim;
 use tempfile::TempDir;
 use trace::Files;
 
-const SHIM: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/power_cut/shim.rs");
+const SHIM: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/power_cut/shim.rs");
 const ROOT: &str = "SHIM_ROOT";
 const SEED: &str = "ROSTER_POWER_CUT_SEED";
 const CUTS: &str = "ROSTER_POWER_CUTS";
@@ -40,7 +40,7 @@ fn written(dir: &Path, seed: u64) -> (String, Vec<u8>) {
     let (root, trace) = (dir.join("root"), dir.join("trace"));
     fs::create_dir(&root).expect("a directory");
     let done = Command::new(env::current_exe().expect("this test"))
-        .args(["--exact", "writes_until_it_is_done", "--ignored", "--nocapture"])
+        .args(["--exact", "power_cut::writes_until_it_is_done", "--ignored", "--nocapture"])
         .env("LD_PRELOAD", shim::compile(Path::new(SHIM), dir).expect("a library"))
         .env(ROOT, &root)
         .env("SHIM_TRACE", &trace)

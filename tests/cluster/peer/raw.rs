@@ -28,7 +28,7 @@ use tonic::{
     transport::{Channel, Server, server::TcpIncoming},
 };
 
-use crate::support::{DEADLINE, SECRET, bind, main_address};
+use super::support::{DEADLINE, SECRET, bind, main_address};
 
 /// What a node says about itself in the handshake.
 #[derive(Clone)]

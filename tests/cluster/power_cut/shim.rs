@@ -4,7 +4,7 @@
 //! `sync_file_range` does not count as a sync.
 
 #[macro_use]
-#[path = "../../src/chaos/shim/real.rs"]
+#[path = "../../../src/chaos/shim/real.rs"]
 mod real;
 
 use std::{

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use crate::roster_command::roster;
+use super::roster;
 
 /// How long anything may take. It usually takes milliseconds.
 const DEADLINE: Duration = Duration::from_secs(30);

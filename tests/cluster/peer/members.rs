@@ -11,7 +11,7 @@ use roster::{
 use tokio::time::timeout;
 use tonic::Code;
 
-use crate::{
+use super::{
     raw::{self, Identity, SilentMember},
     support::{Member, MemberSetup, NOBODY, bind, main_address, numbered, pair},
 };
@@ -118,7 +118,7 @@ async fn after_fast_changes_the_last_member_list_counts() {
                 }
             }
         };
-        timeout(crate::support::DEADLINE, arrives).await.expect("the stream is open again");
+        timeout(super::support::DEADLINE, arrives).await.expect("the stream is open again");
     }
 }
 

@@ -2,9 +2,6 @@
 
 #![expect(clippy::disallowed_methods, reason = "the test waits for real processes")]
 
-#[path = "support/roster_command.rs"]
-mod roster_command;
-
 use std::{
     io::{BufRead, BufReader, Read},
     net::{TcpListener, TcpStream},
@@ -17,8 +14,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+use crate::support::roster;
 use parking_lot::{Mutex, MutexGuard};
-use roster_command::roster;
 
 const DEADLINE: Duration = Duration::from_secs(60);
 

@@ -11,7 +11,7 @@ use roster::{
     },
 };
 
-use crate::{
+use super::{
     raw::{Identity, SilentMember},
     support::{DEADLINE, Member, MemberSetup, bind, pair},
 };

@@ -3,23 +3,18 @@
 //! This needs only the program. `deploy/check` checks the same files with other tools, and `deploy/namespaces` runs the
 //! documented commands.
 
-#[path = "support/roster_command.rs"]
-mod roster_command;
-#[path = "support/running_node.rs"]
-mod running_node;
-
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
     path::{Path, PathBuf},
 };
 
+use crate::support::RunningNode;
+use crate::support::roster;
 use roster::{
     runtime::metrics::names,
     server::settings::{GRPC_OFFSET, PEER_OFFSET, RawSettings},
 };
-use roster_command::roster;
-use running_node::RunningNode;
 use serde_json::Value;
 
 fn root() -> &'static Path {

@@ -32,7 +32,7 @@ use roster::{
 };
 use tokio::task::JoinHandle;
 
-use crate::chance::Chance;
+use super::chance::Chance;
 
 const LIVES: u64 = 3;
 const TURNS: u64 = 70;

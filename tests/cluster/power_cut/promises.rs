@@ -12,7 +12,7 @@ use roster::{
     wire::raft::decode_command,
 };
 
-use crate::writer::Nobody;
+use super::writer::Nobody;
 
 /// The log after some operations: the term of each entry, the last purged entry, and the term of the vote.
 #[derive(Clone, Debug, Default, PartialEq)]

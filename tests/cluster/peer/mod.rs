@@ -7,6 +7,4 @@ mod members;
 mod raw;
 mod recorder;
 mod refuse;
-#[path = "../support/roster_command.rs"]
-mod roster_command;
 mod support;
