@@ -176,8 +176,10 @@ fn functions_are_short() {
 
 #[test]
 fn http_handlers_cannot_read_without_a_proof() {
-    let handlers = ["src/api/http", "src/api/nacos/http", "src/api/native"].into_iter().flat_map(sources);
-    for (path, text) in handlers.filter(|(path, _)| !path.ends_with("reads.rs")) {
+    let handlers = ["src/api/http", "src/api/nacos/http", "src/api/native", "src/ops"].into_iter().flat_map(sources);
+    // A watch filters its stream by the permissions of each moment.
+    for (path, text) in handlers.filter(|(path, _)| !path.ends_with("ops/reads.rs") && !path.ends_with("ops/watch.rs"))
+    {
         assert!(!text.replace("context.reader()", "").contains(".reader()"), "{} must use reads.rs", path.display());
     }
 }

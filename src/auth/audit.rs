@@ -56,8 +56,7 @@ pub struct AuditEntry {
 }
 
 /// Which entries to read. Texts that are empty match everything.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
+#[derive(Clone, Debug, Default)]
 pub struct AuditFilter {
     /// A part of the target.
     pub target: CompactString,

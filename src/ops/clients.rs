@@ -1,47 +1,47 @@
-//! `GET /roster/v1/clients`: finds clients of all nodes, and says what they subscribe to.
+//! Finds clients on all nodes by address or application, with the services that they subscribe to.
 
 use std::sync::Arc;
 
-use axum::{Json, http::StatusCode};
-use serde::Serialize;
-use serde_json::{Value, json};
 use tokio::task::spawn_blocking;
 
 use crate::{
-    api::http::{Api, ApiError, bad_request, context::Context},
+    auth::Principal,
     engine::{
         acl::Visibility,
         registry::{Client, ClientDetail},
     },
     model::{Attributes, ServiceKey},
+    ops::{Gathered, Ops, OpsError},
+    proto::operator as proto,
+    wire::peer::decode_service,
 };
 
 /// The most clients that a node finds, and that a response has.
-const MOST: usize = 50;
+pub(crate) const MAX_CLIENTS: usize = 50;
 /// The most services that are named for each client.
-const NAMED: usize = 20;
+const MAX_SERVICES: usize = 20;
 
 /// Which clients to find.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct ClientQuery {
+pub(super) struct ClientQuery {
     /// Words. Each is the beginning of the IP address of the client, or a part of the name of its application.
-    pub(crate) text: String,
+    pub(super) text: String,
     /// The whole IP address. Empty for all.
-    pub(crate) ip: String,
+    pub(super) ip: String,
     /// Finds only clients of these services.
-    pub(crate) visibility: Visibility,
+    pub(super) visibility: Visibility,
 }
 
 /// A client that subscribes to services.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub(crate) struct FoundClient {
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct ClientMatch {
     /// Its id, which contains its address.
     pub(crate) client: String,
     /// The SDK with its version.
     pub(crate) agent: String,
     /// The application. May be empty.
     pub(crate) app: String,
-    /// [`NAMED`] of the services at most.
+    /// [`MAX_SERVICES`] of the services at most.
     pub(crate) services: Vec<ServiceKey>,
     /// How many services there are.
     pub(crate) count: usize,
@@ -55,32 +55,41 @@ impl ClientQuery {
     }
 }
 
-/// `GET /roster/v1/clients?text=&ip=`: finds clients by the beginning of their IP address, or by their application. Nodes that do
-/// not answer are named.
-pub(crate) async fn find(context: &Context) -> Result<Json<Value>, ApiError> {
-    let Context { api, params, .. } = context;
-    let (text, ip) = (params.text("text").to_owned(), params.text("ip").to_owned());
-    if text.trim().is_empty() && ip.is_empty() {
-        return Err(bad_request("name an IP address, or a part of the name of an application"));
+impl Ops {
+    /// The clients of all nodes, sorted by application. [`ClientQuery`] describes `text` and `ip`.
+    pub(crate) async fn find_clients(
+        self: &Arc<Self>,
+        principal: &Principal,
+        text: String,
+        ip: String,
+    ) -> Result<Gathered<ClientMatch>, OpsError> {
+        let query = ClientQuery { text: text.clone(), ip: ip.clone(), visibility: principal.visibility() };
+        let others = self.other_nodes();
+        let local = async {
+            let _turn = self.scans.turn(principal.party()).await;
+            self.local_clients(query.clone()).await
+        };
+        let remote = async {
+            let user = match &query.visibility {
+                Visibility::Nothing => return Vec::new(),
+                Visibility::User(user) => Some(user.to_string()),
+                Visibility::Everything => None,
+            };
+            let request = proto::ClientsRequest { text, ip, user };
+            others.gather(request, |mut node, request| async move { node.clients(request).await }, decode).await
+        };
+        let (own, responses) = tokio::join!(local, remote);
+        let mut all = others.merge(own?, responses);
+        all.entries.sort_by(|(_, a), (_, b)| (&a.app, &a.client).cmp(&(&b.app, &b.client)));
+        all.entries.truncate(MAX_CLIENTS);
+        Ok(all)
     }
-    let query = ClientQuery { text, ip, visibility: context.principal.visibility() };
-    let own = api.in_turn(&context.principal, api.find_clients(query.clone()));
-    let others = api.other_nodes();
-    let (own, answers) = tokio::join!(own, others.clients(&query));
-    let silent = others.silent(|peer| answers.iter().any(|(node, _)| node == peer));
-    let mut clients = api.merge(own?, answers);
-    clients.sort_by(|a, b| (&a.entry.app, &a.entry.client).cmp(&(&b.entry.app, &b.entry.client)));
-    let is_cut = clients.len() >= MOST;
-    clients.truncate(MOST);
-    Ok(Json(json!({"clients": clients, "cut": is_cut, "silentNodes": silent})))
-}
 
-impl Api {
     /// The clients of this node. It looks at each one that subscribes to something, and at no others.
-    pub(crate) async fn find_clients(self: &Arc<Self>, query: ClientQuery) -> Result<Vec<FoundClient>, ApiError> {
-        let api = self.clone();
+    pub(super) async fn local_clients(self: &Arc<Self>, query: ClientQuery) -> Result<Vec<ClientMatch>, OpsError> {
+        let ops = self.clone();
         let found = spawn_blocking(move || {
-            let (views, rules) = (api.unfiltered()?, api.authorizer.rules());
+            let (views, rules) = (ops.unfiltered()?, ops.authorizer.rules());
             let found = views.subscribers().filter_map(|client| {
                 // Some clients name their application only when they subscribe.
                 let may_match = client.attributes.app.is_empty() || query.matches(&client, &client.attributes);
@@ -95,12 +104,12 @@ impl Api {
                 let mut services = vec![ServiceKey::clone(&first)];
                 let mut count = 1;
                 for (service, _) in subscribes {
-                    if count < NAMED {
+                    if count < MAX_SERVICES {
                         services.push(ServiceKey::clone(&service));
                     }
                     count += 1;
                 }
-                Some(FoundClient {
+                Some(ClientMatch {
                     client: client.id.to_string(),
                     agent: attributes.agent.into(),
                     app: attributes.app.into(),
@@ -108,10 +117,16 @@ impl Api {
                     count,
                 })
             });
-            Ok(found.take(MOST).collect())
+            Ok(found.take(MAX_CLIENTS).collect())
         });
-        found.await.map_err(|_| {
-            ApiError(StatusCode::INTERNAL_SERVER_ERROR, "the search failed; see the log of this node".to_owned())
-        })?
+        found.await.map_err(|_| OpsError::Search)?
     }
+}
+
+fn decode(response: proto::ClientsAnswer) -> Option<Vec<ClientMatch>> {
+    let client = |proto::FoundClient { client, agent, app, services, count }| {
+        let services = services.iter().filter_map(|service| decode_service(Some(service)).ok()).collect();
+        ClientMatch { client, agent, app, services, count: count as usize }
+    };
+    Some(response.clients.into_iter().map(client).collect())
 }

@@ -1,165 +1,117 @@
-//! `POST /roster/v1/instances/drain`: takes an instance out of all lists, and waits until nobody uses it any more.
+//! Drains an instance: takes it out of all lists, and waits until no client uses it any more.
 //!
 //! Each node knows which list its subscribers have acknowledged. So the node that is asked also asks the others. Programs that
 //! read lists over HTTP or DNS acknowledge nothing. They may use a list for a fixed time.
 
 use std::{sync::Arc, time::Duration};
 
-use axum::Json;
 use compact_str::CompactString;
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use crate::{
-    api::http::{Api, ApiError, bad_request, context::Context},
-    auth::Authorized,
+    auth::{AuthError, Authorized},
     engine::{
         node::{Input, NodeError, Reply},
         registry::address,
     },
     model::{Address, HybridTime, MetadataOperation, Millis, Proposal, ServiceKey},
-    wire::peer::Regard,
+    ops::{Ops, OpsError},
+    proto::operator::{DrainAnswer, DrainRequest, Waiting},
+    wire::peer::{Regard, encode_service},
 };
 
-/// The longest time that a caller can ask a drain to take.
-pub const LONGEST: Duration = LONGEST_TIMEOUT.saturating_add(LONGEST_GRACE);
-const LONGEST_TIMEOUT: Duration = Duration::from_secs(600);
-const LONGEST_GRACE: Duration = Duration::from_secs(60);
-/// The default timeout.
-const USUAL: u64 = 60;
 /// How long a node waits for its subscribers before it answers what is left. Shorter than the timeout between nodes.
 const ROUND: Duration = Duration::from_secs(1);
-/// The default grace period: how long the drain goes on after the last acknowledgement. A client may have chosen the instance just
-/// before, and its call must still arrive.
-const GRACE: Duration = Duration::from_millis(200);
-/// Pauses between two looks at the subscribers.
+/// The first and the longest pause between two polls of the subscribers.
 const PAUSES: [Duration; 2] = [Duration::from_millis(5), Duration::from_millis(200)];
 /// Clients of a node that hangs have found another one after so many milliseconds of silence. Java and Go need the longest: three
 /// checks of 3 s, 5 s apart.
-const MOVED: Millis = 30_000;
+const FAILOVER_MILLIS: Millis = 30_000;
 /// The most clients that a response names.
-const NAMED: usize = 100;
+const MAX_LISTED: usize = 100;
+
+/// Authorizes and audits a proposal of the requester, and waits until it is applied.
+pub(crate) type Proposer<'a> = &'a (dyn Fn(Proposal) -> BoxFuture<'a, Result<Reply, AuthError>> + Sync);
+
+/// The instances to drain. There may be one with this IP and port in each cluster of the service.
+pub(crate) struct DrainTarget<'a> {
+    pub(crate) service: Authorized<ServiceKey>,
+    pub(crate) ip: &'a str,
+    pub(crate) port: u16,
+}
 
 /// An instance that is being drained.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Drain {
-    pub(crate) service: Authorized<ServiceKey>,
-    pub(crate) address: Address,
-    pub(crate) at: HybridTime,
-}
-
-/// A client that has not acknowledged a list without the instance.
-#[derive(Clone, Debug, Default, Serialize)]
-pub(crate) struct Waiting {
-    /// Its id, which contains its address.
-    pub(crate) client: String,
-    pub(crate) agent: String,
-    pub(crate) app: String,
-    /// For how many milliseconds.
-    pub(crate) millis: Millis,
-}
-
-/// Who may still use the instance, as far as one node knows.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Left {
-    /// Whether the node knows of the drain, and of no later registration.
-    pub(crate) known: bool,
-    /// Some of the clients, and how many there are.
-    pub(crate) waiting: Vec<Waiting>,
-    pub(crate) count: usize,
-    /// Milliseconds until all have read again who read a list over HTTP or DNS.
-    pub(crate) readers: Millis,
-}
-
-impl Left {
-    fn is_nothing(&self) -> bool {
-        self.known && self.count == 0 && self.readers == 0
-    }
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Asked {
-    ip: CompactString,
-    port: u16,
-    /// In seconds.
-    #[serde(default = "usual")]
-    timeout: u64,
-    grace_millis: Option<Millis>,
-    /// Shows a drained instance again.
-    #[serde(default)]
-    undo: bool,
-}
-
-fn usual() -> u64 {
-    USUAL
+pub(super) struct ActiveDrain {
+    pub(super) service: Authorized<ServiceKey>,
+    pub(super) address: Address,
+    pub(super) at: HybridTime,
 }
 
 /// The result of a drain.
-#[derive(Debug, Default, Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Drained {
-    /// Whether nobody uses the instance any more.
-    drained: bool,
-    /// Instances with this address. There may be one in each cluster of the service.
-    instances: usize,
-    /// How long it took.
-    millis: u64,
-    waiting: Vec<OnNode>,
-    waiting_count: usize,
-    /// Milliseconds until programs have read again that read lists over HTTP or DNS.
-    readers_millis: Millis,
-    /// Nodes that do not answer, or do not hide the instance yet. Their subscribers may use the instance.
-    silent_nodes: Vec<CompactString>,
+#[derive(Debug, Default)]
+pub(crate) struct DrainReport {
+    /// Whether no client uses the instances any more.
+    pub(crate) drained: bool,
+    /// Number of instances with this address.
+    pub(crate) instances: usize,
+    pub(crate) elapsed: Duration,
+    /// Some of the clients that have not acknowledged a list without the instance, with their nodes.
+    pub(crate) waiting: Vec<(CompactString, Waiting)>,
+    pub(crate) waiting_count: u64,
+    /// Milliseconds until programs that read lists over HTTP or DNS have read again.
+    pub(crate) readers_millis: Millis,
+    /// Nodes that do not respond, or do not hide the instance yet. Their subscribers may use the instance.
+    pub(crate) silent_nodes: Vec<CompactString>,
     /// Nodes that were down for a while. Their clients get new lists from other nodes.
-    down_nodes: Vec<CompactString>,
+    pub(crate) down_nodes: Vec<CompactString>,
 }
 
-#[derive(Debug, Serialize)]
-struct OnNode {
-    node: CompactString,
-    #[serde(flatten)]
-    waiting: Waiting,
+/// Whether a node knows of the drain, and none of its clients uses the instance.
+fn is_complete(progress: &DrainAnswer) -> bool {
+    progress.known && progress.count == 0 && progress.readers == 0
 }
 
-/// Drains an instance, or shows it again.
-pub(crate) async fn drain(context: &Context) -> Result<Json<Value>, ApiError> {
-    let Context { api, .. } = context;
-    let asked: Asked = context.body()?;
-    let service = context.service()?;
-    let timeout = Duration::from_secs(asked.timeout);
-    if timeout > LONGEST_TIMEOUT {
-        return Err(bad_request(format!("timeout must be at most {} seconds", LONGEST_TIMEOUT.as_secs())));
-    }
-    let grace = asked.grace_millis.map_or(GRACE, Duration::from_millis);
-    if grace > LONGEST_GRACE {
-        return Err(bad_request(format!("the grace period must be at most {} seconds", LONGEST_GRACE.as_secs())));
-    }
-    let (since, all) = (Instant::now(), api.addresses_at(&service, &asked.ip, asked.port)?);
-    if asked.undo {
-        for (address, _) in &all {
-            api.hide(context, &service, address, None).await?;
+/// Hides an instance from `at` on, or shows it again.
+fn proposal(service: &ServiceKey, address: &Address, at: Option<HybridTime>) -> Proposal {
+    Proposal::Metadata(MetadataOperation::Drain { service: service.clone(), address: address.clone(), at })
+}
+
+impl Ops {
+    /// Drains instances. After the last acknowledgement it waits for `grace`, because a client may have chosen the instance just
+    /// before, and its call must still arrive.
+    pub(crate) async fn drain(
+        &self,
+        DrainTarget { service, ip, port }: &DrainTarget<'_>,
+        timeout: Duration,
+        grace: Duration,
+        propose: Proposer<'_>,
+    ) -> Result<DrainReport, OpsError> {
+        let (start, mut drains) = (Instant::now(), Vec::new());
+        for (address, published) in self.addresses_at(service, ip, *port)? {
+            drains.push(self.begin_drain(propose, service, address, published).await?);
         }
-        return Ok(Json(json!({"drained": false, "instances": all.len()})));
+        let mut result = self.wait_for_all(propose, &mut drains, start + timeout).await?;
+        // A registration during the grace period begins a new drain, which needs its own grace period.
+        let mut before = Vec::new();
+        while result.drained && drains != before {
+            before.clone_from(&drains);
+            tokio::time::sleep(grace).await;
+            result = self.wait_for_all(propose, &mut drains, start + timeout).await?;
+        }
+        Ok(DrainReport { instances: drains.len(), elapsed: start.elapsed(), ..result })
     }
-    let mut drains = Vec::new();
-    for (address, published) in all {
-        drains.push(api.begin_drain(context, &service, address, published).await?);
-    }
-    let mut result = api.wait_for_all(context, &mut drains, since + timeout).await?;
-    // A registration during the grace period begins a new drain, which needs its own grace period.
-    let mut before = Vec::new();
-    while result.drained && drains != before {
-        before.clone_from(&drains);
-        tokio::time::sleep(grace).await;
-        result = api.wait_for_all(context, &mut drains, since + timeout).await?;
-    }
-    let result = Drained { instances: drains.len(), millis: since.elapsed().as_millis() as u64, ..result };
-    Ok(Json(serde_json::to_value(&result).map_err(bad_request)?))
-}
 
-impl Api {
+    /// Puts drained instances back into the lists. Returns their number.
+    pub(crate) async fn undrain(&self, target: &DrainTarget<'_>, propose: Proposer<'_>) -> Result<usize, OpsError> {
+        let all = self.addresses_at(&target.service, target.ip, target.port)?;
+        for (address, _) in &all {
+            propose(proposal(&target.service, address, None)).await?;
+        }
+        Ok(all.len())
+    }
+
     /// The instances with this IP and port that lists show, and when each was published.
     fn addresses_at(
         &self,
@@ -182,39 +134,27 @@ impl Api {
         Ok(all)
     }
 
-    async fn hide(
-        &self,
-        context: &Context,
-        service: &Authorized<ServiceKey>,
-        address: &Address,
-        at: Option<HybridTime>,
-    ) -> Result<(), ApiError> {
-        let operation = MetadataOperation::Drain { service: ServiceKey::clone(service), address: address.clone(), at };
-        context.propose(Proposal::Metadata(operation)).await?;
-        Ok(())
-    }
-
     async fn begin_drain(
         &self,
-        context: &Context,
+        propose: Proposer<'_>,
         service: &Authorized<ServiceKey>,
         address: Address,
         published: HybridTime,
-    ) -> Result<Drain, ApiError> {
+    ) -> Result<ActiveDrain, OpsError> {
         let known = self.service(service)?.and_then(|(_, view)| view.drained(&address));
         if let Some(known) = known.filter(|known| known.at >= published) {
             // It is hidden already. Another time would begin the wait for readers again.
-            return Ok(Drain { service: service.clone(), address, at: known.at });
+            return Ok(ActiveDrain { service: service.clone(), address, at: known.at });
         }
         // The instance may come from a node whose clock is ahead.
         let now = HybridTime::at(self.connections.runtime().time() + 1);
         let at = now.max(published);
-        self.hide(context, service, &address, Some(at)).await?;
-        Ok(Drain { service: service.clone(), address, at })
+        propose(proposal(service, &address, Some(at))).await?;
+        Ok(ActiveDrain { service: service.clone(), address, at })
     }
 
     /// When the instance was registered, if that was after `at`.
-    fn registered_after(&self, drain: &Drain, at: HybridTime) -> Result<Option<HybridTime>, NodeError> {
+    fn registered_after(&self, drain: &ActiveDrain, at: HybridTime) -> Result<Option<HybridTime>, NodeError> {
         let all = self.addresses_at(&drain.service, &drain.address.ip, drain.address.port)?;
         Ok(all
             .into_iter()
@@ -222,10 +162,15 @@ impl Api {
     }
 
     /// Waits until nobody uses any of the instances, or until `end`.
-    async fn wait_for_all(&self, context: &Context, drains: &mut [Drain], end: Instant) -> Result<Drained, ApiError> {
-        let mut result = Drained { drained: true, ..Drained::default() };
+    async fn wait_for_all(
+        &self,
+        propose: Proposer<'_>,
+        drains: &mut [ActiveDrain],
+        end: Instant,
+    ) -> Result<DrainReport, OpsError> {
+        let mut result = DrainReport { drained: true, ..DrainReport::default() };
         for drain in drains {
-            result = self.wait(context, drain, end).await?;
+            result = self.wait(propose, drain, end).await?;
             if !result.drained {
                 break;
             }
@@ -234,90 +179,101 @@ impl Api {
     }
 
     /// Waits until nobody uses the instance any more, or until `end`. Drains it again if it is registered again.
-    async fn wait(&self, context: &Context, drain: &mut Drain, end: Instant) -> Result<Drained, ApiError> {
+    async fn wait(
+        &self,
+        propose: Proposer<'_>,
+        drain: &mut ActiveDrain,
+        end: Instant,
+    ) -> Result<DrainReport, OpsError> {
         loop {
             let others = self.other_nodes();
-            let (own, answers) = tokio::join!(self.left(drain), others.drain(drain));
+            let Address { ip, port, cluster } = &drain.address;
+            let (service, ip, cluster) = (Some(encode_service(&drain.service)), ip.to_string(), cluster.to_string());
+            let request = DrainRequest { service, ip, port: u32::from(*port), cluster, at: drain.at.0 };
+            let remote = others.gather(request, |mut node, request| async move { node.drain(request).await }, Some);
+            let (own, answers) = tokio::join!(self.local_drain_progress(drain), remote);
             let own = (self.cluster().address.clone(), own?);
-            let mut result = Drained { down_nodes: others.down(), ..Drained::default() };
-            let answered = |peer: &CompactString| answers.iter().any(|(node, left)| node == peer && left.known);
-            result.silent_nodes = others.silent(answered).into_iter().chain(self.just_down()).collect();
+            let mut result = DrainReport { down_nodes: others.down(), ..DrainReport::default() };
+            let answered = |peer: &CompactString| answers.iter().any(|(node, progress)| node == peer && progress.known);
+            result.silent_nodes = others.silent(&answered).into_iter().chain(self.recently_down()).collect();
             // A node may have gone down while it was asked.
             result.silent_nodes.sort();
             result.silent_nodes.dedup();
             result.down_nodes.retain(|node| !result.silent_nodes.contains(node));
-            let mut nothing = result.silent_nodes.is_empty();
-            for (node, left) in std::iter::once(own).chain(answers) {
-                nothing &= left.is_nothing();
-                result.waiting_count += left.count;
-                result.readers_millis = result.readers_millis.max(left.readers);
-                let room = NAMED - result.waiting.len();
-                let named = left.waiting.into_iter().take(room);
-                result.waiting.extend(named.map(|waiting| OnNode { node: node.clone(), waiting }));
+            let mut complete = result.silent_nodes.is_empty();
+            for (node, progress) in std::iter::once(own).chain(answers) {
+                complete &= is_complete(&progress);
+                result.waiting_count += progress.count;
+                result.readers_millis = result.readers_millis.max(progress.readers);
+                let room = MAX_LISTED - result.waiting.len();
+                let named = progress.waiting.into_iter().take(room);
+                result.waiting.extend(named.map(|waiting| (node.clone(), waiting)));
             }
-            if nothing || Instant::now() >= end {
-                return Ok(Drained { drained: nothing, ..result });
+            if complete || Instant::now() >= end {
+                return Ok(DrainReport { drained: complete, ..result });
             }
             // Its client may have registered again, or this node had not heard of the last registration yet.
             if let Some(published) = self.registered_after(drain, drain.at)? {
-                *drain = self.begin_drain(context, &drain.service, drain.address.clone(), published).await?;
+                *drain = self.begin_drain(propose, &drain.service, drain.address.clone(), published).await?;
             }
         }
     }
 
     /// Nodes that went down lately. Their clients may still be looking for another node.
-    fn just_down(&self) -> impl Iterator<Item = CompactString> {
+    fn recently_down(&self) -> impl Iterator<Item = CompactString> {
         let members = self.connections.runtime().members().into_iter();
         let down = members.filter(|member| member.peer.state == Regard::Down);
-        down.filter(|member| member.heard.is_some_and(|ago| ago < MOVED)).map(|member| member.peer.address)
+        down.filter(|member| member.heard.is_some_and(|ago| ago < FAILOVER_MILLIS)).map(|member| member.peer.address)
     }
 
     /// Who may still use the instance, as far as this node knows. Answers at once if nobody does, and otherwise after a while.
-    pub(crate) async fn left(&self, drain: &Drain) -> Result<Left, NodeError> {
+    pub(super) async fn local_drain_progress(&self, drain: &ActiveDrain) -> Result<DrainAnswer, NodeError> {
         let (end, [mut pause, longest]) = (Instant::now() + ROUND, PAUSES);
         loop {
-            let left = self.left_now(drain)?;
-            if left.is_nothing() || Instant::now() + pause >= end {
-                return Ok(left);
+            let progress = self.drain_progress_now(drain)?;
+            if is_complete(&progress) || Instant::now() + pause >= end {
+                return Ok(progress);
             }
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(longest);
         }
     }
 
-    fn left_now(&self, drain: &Drain) -> Result<Left, NodeError> {
+    fn drain_progress_now(&self, drain: &ActiveDrain) -> Result<DrainAnswer, NodeError> {
         let runtime = self.connections.runtime();
-        let Some((service, view)) = self.service(&drain.service)? else { return Ok(Left::default()) };
+        let Some((service, view)) = self.service(&drain.service)? else { return Ok(DrainAnswer::default()) };
         let drained = view.drained(&drain.address).filter(|drained| drained.at >= drain.at);
-        let Some(drained) = drained else { return Ok(Left::default()) };
+        let Some(drained) = drained else { return Ok(DrainAnswer::default()) };
         // Then lists have the instance again, and acknowledgements prove nothing.
         if self.registered_after(drain, drained.at)?.is_some() {
-            return Ok(Left::default());
+            return Ok(DrainAnswer::default());
         }
         let now = runtime.clock().tick();
-        let mut left = Left { known: true, readers: drained.read_until.since(now), ..Left::default() };
+        let mut progress =
+            DrainAnswer { known: true, readers: drained.read_until.since(now), ..DrainAnswer::default() };
         let discovering = self.connections.discovery_readers().unaware(&service.key, drained.before);
-        left.count = discovering.len();
+        progress.count = discovering.len() as u64;
         let of_xds =
             |client: Arc<str>| Waiting { client: client.to_string(), agent: "xDS".into(), ..Waiting::default() };
-        left.waiting.extend(discovering.into_iter().take(NAMED).map(of_xds));
+        progress.waiting.extend(discovering.into_iter().take(MAX_LISTED).map(of_xds));
         let mut after = None;
         loop {
             let asked = Input::Unaware { service: ServiceKey::clone(&drain.service), before: drained.before, after };
             let Reply::Unaware(some, next) = runtime.handle(asked)? else {
                 unreachable!("the answer to this question")
             };
-            left.count += some.len();
-            let named = some.into_iter().take(NAMED - left.waiting.len()).map(|(subscription, since)| Waiting {
-                client: subscription.client.id.to_string(),
-                agent: subscription.attributes().agent.to_string(),
-                app: subscription.attributes().app.to_string(),
-                millis: since.map_or(0, |since| now.since(since)),
-            });
-            left.waiting.extend(named);
+            progress.count += some.len() as u64;
+            let named =
+                some.into_iter().take(MAX_LISTED - progress.waiting.len()).map(|(subscription, since)| Waiting {
+                    client: subscription.client.id.to_string(),
+                    agent: subscription.attributes().agent.to_string(),
+                    app: subscription.attributes().app.to_string(),
+                    millis: since.map_or(0, |since| now.since(since)),
+                });
+            progress.waiting.extend(named);
             after = next;
             if after.is_none() {
-                return Ok(left);
+                return Ok(progress);
             }
         }
     }

@@ -1,6 +1,99 @@
-//! What operators ask, independent of any protocol.
+//! What operators ask, independent of any protocol. Start at [`Ops`], which has a method for each operation.
+//!
+//! - `drain.rs` takes an instance out of traffic, and waits until no client uses it.
+//! - `doctor/` finds what is wrong with the cluster and its clients.
+//! - `explain/` tells what happened to instances, from the events in `recorder/`.
+//! - `search/`, `name_patterns.rs`, `clients.rs` and `subscribers.rs` find services and their clients. `watch.rs` streams changes.
+//! - `reads.rs` reads the registry for all of them and for the HTTP handlers. Each read takes an authorization proof.
+//!
+//! One node answers for the whole cluster: `scatter_gather.rs` asks the other nodes, and `operator_service.rs` answers there.
 
+pub(crate) mod audit;
+pub(crate) mod clients;
+pub(crate) mod connections;
+pub(crate) mod doctor;
+pub(crate) mod drain;
 pub mod explain;
+pub(crate) mod name_patterns;
+mod operator_service;
+pub(crate) mod reads;
 pub mod recorder;
+mod scatter_gather;
 pub mod search;
+pub(crate) mod subscribers;
 pub mod watch;
+
+use std::sync::Arc;
+
+use compact_str::CompactString;
+pub use operator_service::operator_service;
+use thiserror::Error;
+
+use crate::{
+    auth::{AuthError, Authorizer},
+    cluster::{peer::Peers, raft::Consensus},
+    engine::{membership::Cluster, node::NodeError},
+    ops::{recorder::FlightRecorder, search::SearchCache},
+    runtime::{
+        connection::{Connections, FairQueue},
+        metrics::Metrics,
+    },
+};
+
+/// The parts of a running node that operations use.
+pub struct Ops {
+    pub(crate) connections: Arc<Connections>,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) group: Arc<dyn Consensus>,
+    pub(crate) authorizer: Arc<Authorizer>,
+    /// `None` if the flight recorder is off.
+    recorder: Option<Arc<FlightRecorder>>,
+    search: SearchCache,
+    /// Allows one scan of all events or all clients at a time.
+    scans: FairQueue,
+}
+
+/// Why an operation failed.
+#[derive(Debug, Error)]
+pub(crate) enum OpsError {
+    #[error(transparent)]
+    Node(#[from] NodeError),
+    #[error(transparent)]
+    Auth(#[from] AuthError),
+    #[error("the flight recorder of this node is off; turn it on with the setting recorder_bytes")]
+    RecorderOff,
+    #[error("cannot read {0}: {1}")]
+    Read(&'static str, std::io::Error),
+    /// Its thread panicked.
+    #[error("the search failed; see the log of this node")]
+    Search,
+}
+
+/// A result that is merged from all nodes that responded.
+pub(crate) struct Gathered<T> {
+    /// The entries, each with the main address of its node.
+    pub(crate) entries: Vec<(CompactString, T)>,
+    /// Nodes that are not down and did not respond.
+    pub(crate) silent: Vec<CompactString>,
+    pub(crate) down: Vec<CompactString>,
+}
+
+impl Ops {
+    pub(crate) fn new(
+        connections: Arc<Connections>,
+        metrics: Arc<Metrics>,
+        peers: Arc<Peers>,
+        group: Arc<dyn Consensus>,
+        authorizer: Arc<Authorizer>,
+        recorder: Option<Arc<FlightRecorder>>,
+    ) -> Arc<Self> {
+        let (search, scans) = Default::default();
+        Arc::new(Self { connections, metrics, peers, group, authorizer, recorder, search, scans })
+    }
+
+    /// The members of the cluster.
+    pub(crate) fn cluster(&self) -> Arc<Cluster> {
+        self.connections.runtime().cluster()
+    }
+}

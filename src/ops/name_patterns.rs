@@ -6,27 +6,27 @@
 use std::sync::Arc;
 
 use crate::{
-    api::http::{Api, reads::AllServices},
     auth::Authorized,
     engine::{
         node::NodeError,
         registry::{Service, ServiceView},
     },
     model::ServiceKey,
+    ops::{Ops, reads::AllServices},
 };
 
-/// Which services are searched for.
-pub(super) struct Search<'a> {
-    pub(super) within: Authorized<AllServices>,
-    pub(super) wanted: fn(&ServiceView) -> bool,
+/// Selects services by their names.
+pub(crate) struct NamePatterns<'a> {
+    pub(crate) within: Authorized<AllServices>,
+    pub(crate) wanted: fn(&ServiceView) -> bool,
     /// Pattern for the group.
-    pub(super) group: &'a str,
+    pub(crate) group: &'a str,
     /// Pattern for the name.
-    pub(super) name: &'a str,
+    pub(crate) name: &'a str,
 }
 
 /// Whether the text contains the parts of the pattern in their order.
-pub(super) fn matches(pattern: &str, text: &str) -> bool {
+pub(crate) fn matches(pattern: &str, text: &str) -> bool {
     let mut rest = text;
     pattern.split('*').all(|part| match rest.find(part) {
         Some(at) => {
@@ -37,17 +37,17 @@ pub(super) fn matches(pattern: &str, text: &str) -> bool {
     })
 }
 
-impl Search<'_> {
+impl NamePatterns<'_> {
     fn matches(&self, service: &ServiceKey) -> bool {
         matches(self.group, &service.group) && matches(self.name, &service.name)
     }
 }
 
-impl Api {
+impl Ops {
     /// All services that match, sorted by namespace, group and name.
-    pub(super) fn search<'a>(
+    pub(crate) fn matching_services<'a>(
         &'a self,
-        search: &'a Search<'_>,
+        search: &'a NamePatterns<'_>,
     ) -> Result<impl Iterator<Item = (Arc<Service>, ServiceView)>, NodeError> {
         let named = self.services(&search.within)?;
         let seen = named.filter(|service| search.matches(&service.key)).map(|service| {

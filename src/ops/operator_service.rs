@@ -1,22 +1,11 @@
-//! Answers the requests of other nodes for operators (`other_nodes.rs`).
+//! The gRPC service on the cluster port that answers the requests of `scatter_gather.rs`, each with the data of this node.
 
-use std::sync::Arc;
+use std::{fmt::Display, sync::Arc};
 
 use bytes::Bytes;
 use tonic::{Request, Response, Status};
 
 use crate::{
-    api::{
-        http::Api,
-        nacos::http::other_nodes::{NodeConnections, Subscriber, SubscriberQuery},
-        native::{
-            clients::{ClientQuery, FoundClient},
-            doctor::Finding,
-            drain::{Drain, Left, Waiting},
-            explain::{MOST_EVENTS, Recorded},
-            service_readers::ServiceReader,
-        },
-    },
     auth::{Authorized, audit::AuditFilter},
     cluster::peer::MESSAGE_BYTES,
     engine::{
@@ -24,7 +13,15 @@ use crate::{
         registry::StateHash,
     },
     model::{Address, HybridTime, Language, ServiceKey},
-    ops::recorder::EventFilter,
+    ops::{
+        Ops,
+        clients::{ClientMatch, ClientQuery},
+        doctor::Finding,
+        drain::ActiveDrain,
+        explain::report::MAX_EVENTS,
+        recorder::EventFilter,
+        subscribers::{SubscriberQuery, SubscriberSummary},
+    },
     proto::{
         operator as proto,
         operator::operator_server::{Operator, OperatorServer},
@@ -49,18 +46,26 @@ fn fitting<T>(all: impl Iterator<Item = T>, bytes: impl Fn(&T) -> usize) -> Vec<
     all.take_while(fits).collect()
 }
 
+fn illegal(error: impl Display) -> Status {
+    Status::invalid_argument(error.to_string())
+}
+
+fn unavailable(error: impl Display) -> Status {
+    Status::unavailable(error.to_string())
+}
+
 /// Answers the requests of other nodes.
-pub struct OperatorService(Arc<Api>);
+pub struct OperatorService(Arc<Ops>);
 
 /// The gRPC service for the cluster port.
-pub fn service(api: Arc<Api>) -> OperatorServer<OperatorService> {
-    OperatorServer::new(OperatorService(api))
+pub fn operator_service(ops: Arc<Ops>) -> OperatorServer<OperatorService> {
+    OperatorServer::new(OperatorService(ops))
 }
 
 impl OperatorService {
     /// The service that another node asks about.
     fn service(&self, named: Option<&crate::proto::peer::Service>) -> Result<Authorized<ServiceKey>, Status> {
-        let service = decode_service(named).map_err(|illegal| Status::invalid_argument(illegal.to_string()))?;
+        let service = decode_service(named).map_err(illegal)?;
         let service = self.0.authorizer.node().authorize(OperationId::GetService, service);
         service.map_err(|why| Status::permission_denied(why.to_string()))
     }
@@ -73,58 +78,42 @@ impl Operator for OperatorService {
         request: Request<proto::SubscribersRequest>,
     ) -> Result<Response<proto::SubscribersAnswer>, Status> {
         let proto::SubscribersRequest { service, patterns } = request.into_inner();
-        let service =
-            decode_service(service.as_ref()).map_err(|illegal| Status::invalid_argument(illegal.to_string()))?;
-        let found = self.0.subscribers(&self.0.authorizer.node(), &SubscriberQuery { service, patterns });
-        let found = found.map_err(|rejection| Status::unavailable(rejection.to_string()))?;
+        let service = decode_service(service.as_ref()).map_err(illegal)?;
+        let found = self.0.local_subscribers(&self.0.authorizer.node(), &SubscriberQuery { service, patterns });
+        let found = found.map_err(unavailable)?;
         let total = found.len();
-        let subscribers = fitting(found.into_iter().map(Subscriber::encode), prost::Message::encoded_len);
+        let subscribers = fitting(found.into_iter().map(SubscriberSummary::encode), prost::Message::encoded_len);
         let cut = subscribers.len() < total;
         Ok(Response::new(proto::SubscribersAnswer { subscribers, cut }))
     }
 
     async fn drain(&self, request: Request<proto::DrainRequest>) -> Result<Response<proto::DrainAnswer>, Status> {
         let proto::DrainRequest { service, ip, port, cluster, at } = request.into_inner();
-        let illegal = |error: MessageError| Status::invalid_argument(error.to_string());
         let service = self.service(service.as_ref())?;
         let port = u16::try_from(port).map_err(|_| illegal(MessageError::Range("a port")))?;
         let address = Address { ip: ip.into(), port, cluster: cluster.into() };
-        let left = self.0.left(&Drain { service, address, at: HybridTime(at) }).await;
-        let Left { known, waiting, count, readers } =
-            left.map_err(|rejection| Status::unavailable(rejection.to_string()))?;
-        let waiting = waiting.into_iter().map(|Waiting { client, agent, app, millis }| proto::Waiting {
-            client,
-            agent,
-            app,
-            millis,
-        });
-        Ok(Response::new(proto::DrainAnswer { known, waiting: waiting.collect(), count: count as u64, readers }))
+        let progress = self.0.local_drain_progress(&ActiveDrain { service, address, at: HybridTime(at) }).await;
+        progress.map(Response::new).map_err(unavailable)
     }
 
     async fn explain(&self, request: Request<proto::ExplainRequest>) -> Result<Response<proto::ExplainAnswer>, Status> {
         let proto::ExplainRequest { service, ip, port, since, most } = request.into_inner();
-        let illegal = |error: MessageError| Status::invalid_argument(error.to_string());
         let service = service.map(|service| decode_service(Some(&service))).transpose().map_err(illegal)?;
         let port = port.map(u16::try_from).transpose().map_err(|_| illegal(MessageError::Range("a port")))?;
-        let most = usize::try_from(most).unwrap_or(usize::MAX).min(MOST_EVENTS);
-        let found = self.0.recorded(EventFilter { service, ip, port, since, most }).await;
-        let Recorded { node, found, .. } = found.map_err(|error| Status::unavailable(error.1))?;
+        let most = usize::try_from(most).unwrap_or(usize::MAX).min(MAX_EVENTS);
+        let found = self.0.local_events(EventFilter { service, ip, port, since, most }).await;
+        let found = found.map_err(unavailable)?;
         Ok(Response::new(proto::ExplainAnswer {
             events: found.events.iter().map(encode).collect(),
             begins: found.begins,
             cut: found.is_cut,
-            node: Some(encode_node(node)),
+            node: Some(encode_node(self.0.cluster().this.node)),
         }))
     }
 
     async fn readers(&self, request: Request<proto::ReadersRequest>) -> Result<Response<proto::ReadersAnswer>, Status> {
         let service = self.service(request.into_inner().service.as_ref())?;
-        let found = self.0.readers_of(&service).map_err(|rejection| Status::unavailable(rejection.to_string()))?;
-        let readers = found.named.into_iter().map(|ServiceReader { client, agent, app, clusters, late }| {
-            proto::ServiceReader { client, agent, app, clusters, late }
-        });
-        let (count, late) = (found.count as u64, found.late as u64);
-        Ok(Response::new(proto::ReadersAnswer { readers: readers.collect(), count, late }))
+        self.0.local_push_status(&service).map(Response::new).map_err(unavailable)
     }
 
     async fn connections(
@@ -134,20 +123,18 @@ impl Operator for OperatorService {
         if let Some(keep) = request.into_inner().keep {
             self.0.connections.reset_surplus(usize::try_from(keep).unwrap_or(usize::MAX), None);
         }
-        let NodeConnections { count, cpu, load, .. } = self.0.connected();
-        Ok(Response::new(proto::ConnectionsAnswer { count, cpu, load }))
+        Ok(Response::new(self.0.local_connections()))
     }
 
     async fn clients(&self, request: Request<proto::ClientsRequest>) -> Result<Response<proto::ClientsAnswer>, Status> {
         let proto::ClientsRequest { text, ip, user } = request.into_inner();
         let visibility = user.map_or(Visibility::Everything, |user| Visibility::User(user.into()));
-        let found = self.0.find_clients(ClientQuery { text, ip, visibility }).await;
-        let clients = found.map_err(|error| Status::unavailable(error.1))?.into_iter().map(
-            |FoundClient { client, agent, app, services, count }| {
+        let found = self.0.local_clients(ClientQuery { text, ip, visibility }).await;
+        let clients =
+            found.map_err(unavailable)?.into_iter().map(|ClientMatch { client, agent, app, services, count }| {
                 let services = services.iter().map(encode_service).collect();
                 proto::FoundClient { client, agent, app, services, count: count as u64 }
-            },
-        );
+            });
         Ok(Response::new(proto::ClientsAnswer { clients: clients.collect() }))
     }
 
@@ -160,14 +147,14 @@ impl Operator for OperatorService {
             within,
             limit: usize::try_from(limit).unwrap_or(usize::MAX),
         };
-        let found = self.0.audited(filter).await.map_err(|error| Status::unavailable(error.1))?;
+        let found = self.0.local_audit_trail(filter).await.map_err(unavailable)?;
         let entries = found.iter().filter_map(|entry| serde_json::to_vec(entry).ok().map(Bytes::from));
         Ok(Response::new(proto::AuditAnswer { entries: fitting(entries, Bytes::len) }))
     }
 
     async fn examine(&self, request: Request<proto::ExamineRequest>) -> Result<Response<proto::ExamineAnswer>, Status> {
         let language = Language::accepted(&request.into_inner().language);
-        let found = self.0.findings(language, true).await.map_err(|error| Status::unavailable(error.1))?;
+        let found = self.0.local_findings(language, true).await.map_err(unavailable)?;
         let finding = |Finding { serious, kind, problem, advice }| proto::Finding { serious, kind, problem, advice };
         Ok(Response::new(proto::ExamineAnswer { findings: found.into_iter().map(finding).collect() }))
     }

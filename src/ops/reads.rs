@@ -1,11 +1,10 @@
-//! What handlers can read of the registry. Each read takes the proof for what it returns.
+//! Reads of the registry, for operations and HTTP handlers. Each takes the authorization proof for what it returns.
 
 use std::{borrow::Borrow, ops::Range, sync::Arc};
 
 use compact_str::CompactString;
 
 use crate::{
-    api::http::Api,
     auth::Authorized,
     engine::{
         acl::{Place, Protected, Target},
@@ -13,6 +12,7 @@ use crate::{
         registry::{Selection, Service, ServiceView, StateHash, Views},
     },
     model::{ClientId, Config, ConfigKey, FormerConfig, ParamError, ServiceKey, Switches, matches_pattern},
+    ops::Ops,
     wire::List,
 };
 
@@ -49,7 +49,7 @@ impl<'a> ConfigSearch<'a> {
     }
 }
 
-impl Api {
+impl Ops {
     fn unchecked(&self) -> &Reader {
         self.connections.runtime().reader()
     }

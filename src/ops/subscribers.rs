@@ -1,98 +1,173 @@
-//! `GET /roster/v1/services/subscribers`: who subscribes to a service on all nodes, and who has its newest list.
+//! Lists the subscribers of services on all nodes, and which of them have acknowledged the newest list.
 
-use axum::Json;
 use compact_str::CompactString;
-use serde::Serialize;
-use serde_json::{Value, json};
 
 use crate::{
-    api::http::{Api, ApiError, context::Context},
-    auth::Authorized,
+    auth::{AuthError, Authorized, Principal},
     engine::{
+        acl::OperationId,
         node::{Input, NodeError, Reply},
-        registry::Subscription,
+        registry::{ServiceView, Subscription},
     },
-    model::{ClientId, HybridTime, Millis, ServiceKey},
+    model::{HybridTime, Millis, ServiceKey},
+    ops::{Gathered, Ops, name_patterns::NamePatterns, reads::AllServices},
+    proto::{
+        operator as proto,
+        operator::{ReadersAnswer, ServiceReader},
+    },
+    wire::peer::{MessageError, decode_service, encode_service},
 };
 
-/// The most subscribers that each node names.
-const NAMED: usize = 200;
+/// Limit for the subscribers in a [`PushStatus`].
+const MAX_LISTED: usize = 200;
 
-/// A client that subscribes to a service.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-pub(crate) struct ServiceReader {
-    /// Its id, which contains its address.
-    pub(crate) client: String,
-    /// The SDK with its version.
-    pub(crate) agent: String,
-    /// The application. May be empty.
-    pub(crate) app: String,
-    /// The clusters that it wants. Empty for all.
-    pub(crate) clusters: String,
-    /// For how many milliseconds it lacks the newest list. None if it has it, or polls.
-    pub(crate) late: Option<Millis>,
+/// Which subscribers of a service have its newest list.
+pub(crate) struct PushStatus {
+    /// Those without the newest list come first.
+    pub(crate) listed: Gathered<ServiceReader>,
+    /// Number of all subscribers.
+    pub(crate) count: u64,
+    /// Number of those without the newest list.
+    pub(crate) late: u64,
 }
 
-/// The subscribers of a service at one node.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct ServiceReaders {
-    /// [`NAMED`] of them at most, those without the newest list first.
-    pub(crate) named: Vec<ServiceReader>,
-    /// How many there are.
-    pub(crate) count: usize,
-    /// How many lack the newest list.
-    pub(crate) late: usize,
+/// Which subscribers are requested.
+#[derive(Clone, Debug)]
+pub(crate) struct SubscriberQuery {
+    /// The subscribers of this service.
+    pub(crate) service: ServiceKey,
+    /// If true, the subscribers of all services in the namespace whose group and name match the patterns in `service`.
+    pub(crate) patterns: bool,
 }
 
-impl ServiceReader {
-    fn new(subscription: &Subscription, late: Option<Millis>) -> Self {
-        let attributes = subscription.attributes();
+/// A subscriber, as operators see it. Clients over gRPC have no port here, so several of them may look alike.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct SubscriberSummary {
+    pub(crate) service: ServiceKey,
+    pub(crate) ip: CompactString,
+    /// 0 for clients over gRPC.
+    pub(crate) port: u16,
+    pub(crate) agent: CompactString,
+    pub(crate) app: CompactString,
+    /// The cluster filter of the subscription.
+    pub(crate) clusters: CompactString,
+}
+
+impl SubscriberSummary {
+    fn new(service: ServiceKey, subscription: &Subscription) -> Self {
+        let (client, attributes) = (&subscription.client.id, subscription.attributes());
+        let (ip, port) = client.host_port();
         Self {
-            client: subscription.client.id.to_string(),
-            agent: attributes.agent.to_string(),
-            app: attributes.app.to_string(),
-            clusters: subscription.subscriber.clusters.to_string(),
-            late,
+            service,
+            ip: ip.into(),
+            port: if client.is_address() { port } else { 0 },
+            agent: attributes.agent.clone(),
+            app: attributes.app.clone(),
+            clusters: subscription.subscriber.clusters.clone(),
         }
     }
-}
 
-#[derive(Serialize)]
-struct OnNode {
-    node: CompactString,
-    /// Whether it asks for lists now and then, and gets pushes over UDP at most. Then nobody knows which list it has.
-    polls: bool,
-    #[serde(flatten)]
-    reader: ServiceReader,
-}
-
-/// The answer for `?service=&group=&namespace=`. Nodes that do not answer are named.
-pub(crate) async fn list(context: &Context) -> Result<Json<Value>, ApiError> {
-    let Context { api, .. } = context;
-    let service = context.service()?;
-    let others = api.other_nodes();
-    let own = (api.cluster().address.clone(), api.readers_of(&service)?);
-    let answers = others.readers(&service).await;
-    let answered = |peer: &CompactString| answers.iter().any(|(node, _)| node == peer);
-    let silent = others.silent(answered);
-    let (mut count, mut late, mut subscribers) = (0, 0, Vec::new());
-    for (node, readers) in std::iter::once(own).chain(answers) {
-        count += readers.count;
-        late += readers.late;
-        subscribers.extend(readers.named.into_iter().map(|reader| {
-            let polls = ClientId::from(reader.client.as_str()).is_address();
-            OnNode { node: node.clone(), polls, reader }
-        }));
+    pub(crate) fn encode(self) -> proto::Subscriber {
+        let Self { service, ip, port, agent, app, clusters } = self;
+        proto::Subscriber {
+            service: Some(encode_service(&service)),
+            ip: ip.into(),
+            port: port.into(),
+            agent: agent.into(),
+            app: app.into(),
+            clusters: clusters.into(),
+        }
     }
-    subscribers.sort_by(|a, b| (b.reader.late, &a.reader.client).cmp(&(a.reader.late, &b.reader.client)));
-    subscribers.truncate(NAMED);
-    Ok(Json(json!({"count": count, "late": late, "subscribers": subscribers, "silentNodes": silent})))
+
+    fn decode(message: proto::Subscriber) -> Result<Self, MessageError> {
+        let proto::Subscriber { service, ip, port, agent, app, clusters } = message;
+        Ok(Self {
+            service: decode_service(service.as_ref())?,
+            ip: ip.into(),
+            port: u16::try_from(port).map_err(|_| MessageError::Range("a port"))?,
+            agent: agent.into(),
+            app: app.into(),
+            clusters: clusters.into(),
+        })
+    }
 }
 
-impl Api {
-    /// The subscribers of a service that are connected to this node.
-    pub(crate) fn readers_of(&self, service: &Authorized<ServiceKey>) -> Result<ServiceReaders, NodeError> {
-        let Some((_, view)) = self.service(service)? else { return Ok(ServiceReaders::default()) };
+fn reader(subscription: &Subscription, late: Option<Millis>) -> ServiceReader {
+    let attributes = subscription.attributes();
+    ServiceReader {
+        client: subscription.client.id.to_string(),
+        agent: attributes.agent.to_string(),
+        app: attributes.app.to_string(),
+        clusters: subscription.subscriber.clusters.to_string(),
+        late,
+    }
+}
+
+impl Ops {
+    /// The subscribers that are connected to this node.
+    pub(crate) fn local_subscribers(
+        &self,
+        principal: &Principal,
+        wanted: &SubscriberQuery,
+    ) -> Result<Vec<SubscriberSummary>, AuthError> {
+        let mut all = Vec::new();
+        let mut add = |service: &ServiceKey, view: &ServiceView| {
+            let subscriptions = view.subscriptions().into_iter();
+            all.extend(subscriptions.map(|subscription| SubscriberSummary::new(service.clone(), subscription)));
+        };
+        let ServiceKey { namespace, group, name } = &wanted.service;
+        if wanted.patterns {
+            let wanted = |view: &ServiceView| !view.subscribers.is_empty();
+            let within = principal.authorize(OperationId::ListSubscribers, AllServices(Some(namespace.clone())))?;
+            let search = NamePatterns { within, wanted, group, name };
+            self.matching_services(&search)?.for_each(|(service, view)| add(&service.key, &view));
+        } else if let Some((service, view)) =
+            self.service(&principal.authorize(OperationId::ListSubscribers, &wanted.service)?)?
+        {
+            add(&service.key, &view);
+        }
+        Ok(all)
+    }
+
+    /// The subscribers that are connected to the other nodes.
+    pub(crate) async fn remote_subscribers(&self, wanted: &SubscriberQuery) -> Vec<SubscriberSummary> {
+        let request =
+            proto::SubscribersRequest { service: Some(encode_service(&wanted.service)), patterns: wanted.patterns };
+        let (others, mut all) = (self.other_nodes(), Vec::new());
+        let responses =
+            others.gather(request, |mut node, request| async move { node.subscribers(request).await }, Some);
+        for (member, response) in responses.await {
+            if response.cut {
+                tracing::warn!(%member, "a node has too many subscribers for one response; some are missing");
+            }
+            // Subscribers that this version cannot decode are left out.
+            all.extend(response.subscribers.into_iter().filter_map(|message| SubscriberSummary::decode(message).ok()));
+        }
+        all
+    }
+
+    /// The subscribers of a service on all nodes.
+    pub(crate) async fn push_status(&self, service: &Authorized<ServiceKey>) -> Result<PushStatus, NodeError> {
+        let others = self.other_nodes();
+        let ReadersAnswer { readers, mut count, mut late } = self.local_push_status(service)?;
+        let request = proto::ReadersRequest { service: Some(encode_service(service)) };
+        let mut lists = Vec::new();
+        for (node, status) in
+            others.gather(request, |mut node, request| async move { node.readers(request).await }, Some).await
+        {
+            count += status.count;
+            late += status.late;
+            lists.push((node, status.readers));
+        }
+        let mut listed = others.merge(readers, lists);
+        listed.entries.sort_by(|(_, a), (_, b)| (b.late, &a.client).cmp(&(a.late, &b.client)));
+        listed.entries.truncate(MAX_LISTED);
+        Ok(PushStatus { listed, count, late })
+    }
+
+    /// The subscribers of a service that are connected to this node, those without the newest list first.
+    pub(super) fn local_push_status(&self, service: &Authorized<ServiceKey>) -> Result<ReadersAnswer, NodeError> {
+        let Some((_, view)) = self.service(service)? else { return Ok(ReadersAnswer::default()) };
         let runtime = self.connections.runtime();
         let (now, before) = (runtime.clock().tick(), HybridTime(view.revision.0.saturating_sub(1)));
         let (mut named, mut late, mut after) = (Vec::new(), 0, None);
@@ -102,23 +177,24 @@ impl Api {
                 unreachable!("the answer to this question")
             };
             late += some.len();
-            let lacking = some.iter().take(NAMED - named.len());
-            named.extend(lacking.map(|(subscription, since)| {
-                ServiceReader::new(subscription, Some(since.map_or(0, |since| now.since(since))))
-            }));
+            let lacking = some.iter().take(MAX_LISTED - named.len());
+            named
+                .extend(lacking.map(|(subscription, since)| {
+                    reader(subscription, Some(since.map_or(0, |since| now.since(since))))
+                }));
             after = next;
             if after.is_none() {
                 break;
             }
         }
         for subscription in view.subscribers.values() {
-            if named.len() >= NAMED {
+            if named.len() >= MAX_LISTED {
                 break;
             }
-            if !named.iter().any(|reader| reader.client == subscription.client.id.as_str()) {
-                named.push(ServiceReader::new(subscription, None));
+            if !named.iter().any(|known| known.client == subscription.client.id.as_str()) {
+                named.push(reader(subscription, None));
             }
         }
-        Ok(ServiceReaders { named, count: view.subscribers.len(), late })
+        Ok(ReadersAnswer { readers: named, count: view.subscribers.len() as u64, late: late as u64 })
     }
 }

@@ -40,7 +40,7 @@ use crate::{
     },
     engine::node::{Input, Membership},
     model::EventKind,
-    ops::recorder::FlightRecorder,
+    ops::{operator_service, recorder::FlightRecorder},
     runtime::{
         CeilingError, DataDir, DataDirError, Log, NodeIdError, Runtime, connection::Connections, metrics::Metrics,
         tls::TlsError,
@@ -184,9 +184,9 @@ impl Server {
         let (of, http) = (metrics.clone(), settings.http.clone());
         let auth = Arc::new(Authorizer::new(settings.auth, runtime.clone(), group.clone(), &settings.data)?);
         let api = Api::new(connections.clone(), of, peers.clone(), group.clone(), process, http, auth.clone());
-        let member_services = group.routes().add_service(http::operator_service(api.clone()));
+        let member_services = group.routes().add_service(operator_service(api.ops.clone()));
         let grpc = Grpc::new(connections.clone(), metrics.clone(), group.clone(), auth.clone(), api.watches().clone());
-        let router = console::router(http::router(api), auth.clone(), &settings.http);
+        let router = console::router(http::router(&api), auth.clone(), &settings.http);
         let app = Arc::new(App::new(connections.clone(), grpc, router, settings));
 
         // These tasks go on while the node closes its ports, because it still has to inform the other nodes.

@@ -6,9 +6,9 @@ use std::{
 };
 
 use axum::{
-    Json, Router,
-    extract::{Query, State},
-    http::StatusCode,
+    Router,
+    extract::State,
+    http::{StatusCode, Uri},
     routing::{post, put},
 };
 use hyper_util::{
@@ -16,12 +16,16 @@ use hyper_util::{
     server::conn::auto,
     service::TowerToHyperService,
 };
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::net::TcpListener;
 
 use crate::small_server::Mistake;
 
-type Params = Query<BTreeMap<String, String>>;
+type Params = BTreeMap<String, String>;
+
+fn params(uri: &Uri) -> Params {
+    form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes()).into_owned().collect()
+}
 
 struct Registry {
     mistake: Mistake,
@@ -63,7 +67,8 @@ impl Registry {
     }
 }
 
-async fn register(State(registry): State<Arc<Registry>>, params: Params) -> (StatusCode, &'static str) {
+async fn register(State(registry): State<Arc<Registry>>, uri: Uri) -> (StatusCode, &'static str) {
+    let params = params(&uri);
     let mut instances = registry.state.lock().unwrap();
     if registry.errs(&mut instances, Mistake::RefuseSometimes) {
         return (StatusCode::INTERNAL_SERVER_ERROR, "unlucky");
@@ -72,23 +77,26 @@ async fn register(State(registry): State<Arc<Registry>>, params: Params) -> (Sta
     (StatusCode::OK, "ok")
 }
 
-async fn deregister(State(registry): State<Arc<Registry>>, params: Params) -> &'static str {
+async fn deregister(State(registry): State<Arc<Registry>>, uri: Uri) -> &'static str {
+    let params = params(&uri);
     let mut instances = registry.state.lock().unwrap();
     instances.services.entry(params["serviceName"].clone()).or_default().remove(&address(&params));
     "ok"
 }
 
-async fn list(State(registry): State<Arc<Registry>>, params: Params) -> Json<Value> {
+async fn list(State(registry): State<Arc<Registry>>, uri: Uri) -> String {
+    let params = params(&uri);
     let mut instances = registry.state.lock().unwrap();
     let hide = registry.errs(&mut instances, Mistake::HideHostSometimes);
     let known = instances.services.get(&params["serviceName"]).into_iter().flatten();
     let shown = known.skip(usize::from(hide)).map(|(ip, port)| json!({"ip": ip, "port": port.parse::<u16>().unwrap()}));
-    Json(json!({"name": params["serviceName"], "lastRefTime": 1, "hosts": shown.collect::<Vec<_>>()}))
+    json!({"name": params["serviceName"], "lastRefTime": 1, "hosts": shown.collect::<Vec<_>>()}).to_string()
 }
 
-async fn beat(State(registry): State<Arc<Registry>>, params: Params) -> Json<Value> {
+async fn beat(State(registry): State<Arc<Registry>>, uri: Uri) -> String {
+    let params = params(&uri);
     let mut instances = registry.state.lock().unwrap();
     let forgotten = registry.errs(&mut instances, Mistake::ForgetSometimes);
     let known = instances.services.get(&params["serviceName"]).is_some_and(|all| all.contains(&address(&params)));
-    Json(json!({"clientBeatInterval": 5000, "code": if known && !forgotten { 10200 } else { 20404 }}))
+    json!({"clientBeatInterval": 5000, "code": if known && !forgotten { 10200 } else { 20404 }}).to_string()
 }

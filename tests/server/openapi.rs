@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 
 use crate::{auth, support::Node};
 
-const ANSWERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/http/nacos/examples.json");
+const ANSWERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/api/http/examples.json");
 /// In this order, one example prepares the next one.
 const METHODS: [&str; 5] = ["post", "put", "patch", "get", "delete"];
 /// Members whose values differ between runs.

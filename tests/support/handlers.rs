@@ -46,7 +46,7 @@ impl Handlers {
         let group = group(&runtime);
         let authorizer =
             Authorizer::new(settings.auth, runtime.clone(), group.clone(), &settings.data).expect("random numbers");
-        let router = http::router(Api::new(
+        let router = http::router(&Api::new(
             Connections::new(runtime.clone(), settings.connection),
             Metrics::install().expect("metrics"),
             Peers::new(runtime.clone(), &PeerSettings::default()).expect("no members"),

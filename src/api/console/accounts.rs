@@ -1,7 +1,5 @@
 //! Users with their roles, and roles with their permissions.
 
-use std::sync::Arc;
-
 use askama::Template;
 use serde::{Deserialize, de::DeserializeOwned};
 
@@ -70,13 +68,13 @@ async fn read<T: DeserializeOwned>(visit: &Visit, what: &str, page: &str, size: 
 }
 
 /// `GET /console/users?page=`
-pub(super) async fn show(visit: Arc<Visit>) -> Page {
+pub(super) async fn show(visit: &Visit) -> Page {
     let (number, size) = (visit.page_number(), PAGE_SIZE.to_string());
     let wanted = number.to_string();
     let (users, members, permissions) = tokio::join!(
-        read::<User>(&visit, "user", &wanted, &size),
-        read::<Member>(&visit, "role", "1", MOST),
-        read::<Permission>(&visit, "permission", "1", MOST),
+        read::<User>(visit, "user", &wanted, &size),
+        read::<Member>(visit, "role", "1", MOST),
+        read::<Permission>(visit, "permission", "1", MOST),
     );
     let users = users?;
     let page = UsersPage {
@@ -96,6 +94,6 @@ struct AccountPage<'a> {
 }
 
 /// `GET /console/account`: where users change their own password.
-pub(super) async fn own(visit: Arc<Visit>) -> Page {
+pub(super) async fn own(visit: &Visit) -> Page {
     Ok(AccountPage { frame: visit.frame(Section::None, visit.text.account) }.render()?)
 }

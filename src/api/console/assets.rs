@@ -4,8 +4,8 @@
 use std::{io::Write, sync::LazyLock};
 
 use axum::{
-    extract::Path,
-    http::{HeaderMap, StatusCode, header},
+    extract::Request,
+    http::{StatusCode, header},
     response::{IntoResponse, Response},
 };
 use bytes::Bytes;
@@ -54,9 +54,11 @@ impl Asset {
 }
 
 /// `GET /console/assets/{name}`.
-pub(super) async fn serve(Path(name): Path<String>, headers: HeaderMap) -> Response {
+pub(super) fn serve(request: &Request) -> Response {
     let all = Assets::get();
-    let Some(asset) = [&all.style, &all.script, &all.icon].into_iter().find(|asset| asset.name == name) else {
+    let Some(asset) =
+        [&all.style, &all.script, &all.icon].into_iter().find(|asset| asset.href() == request.uri().path())
+    else {
         return StatusCode::NOT_FOUND.into_response();
     };
     let shared = [
@@ -65,7 +67,8 @@ pub(super) async fn serve(Path(name): Path<String>, headers: HeaderMap) -> Respo
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (header::VARY, "accept-encoding"),
     ];
-    let accepted = headers.get(header::ACCEPT_ENCODING).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    let accepted =
+        request.headers().get(header::ACCEPT_ENCODING).and_then(|value| value.to_str().ok()).unwrap_or_default();
     if accepted.split(',').any(|one| one.trim() == "gzip") {
         (shared, [(header::CONTENT_ENCODING, "gzip")], asset.compressed.clone()).into_response()
     } else {

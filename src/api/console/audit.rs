@@ -1,7 +1,5 @@
 //! Who changed what.
 
-use std::sync::Arc;
-
 use askama::Template;
 use serde::Deserialize;
 use serde_json::json;
@@ -62,7 +60,7 @@ impl From<Change> for Row {
 }
 
 /// `GET /console/audit?target=&user=&operation=`
-pub(super) async fn show(visit: Arc<Visit>) -> Page {
+pub(super) async fn show(visit: &Visit) -> Page {
     let (target, user, operation) = (visit.param("target"), visit.param("user"), visit.param("operation"));
     let query = [("target", target), ("user", user), ("operation", operation), ("limit", MOST)];
     let Trail { changes, silent_nodes, down_nodes } = visit.ask("/roster/v1/access/audit", query).await?;

@@ -1,7 +1,5 @@
 //! What a change of some instances would mean, before somebody makes it.
 
-use std::sync::Arc;
-
 use askama::Template;
 
 use crate::api::console::{
@@ -52,15 +50,15 @@ struct ChangesPage<'a> {
 }
 
 /// `GET /console/service/change?namespace=&group=&service=&action=&instance=&instance=…`
-pub(super) async fn show(visit: Arc<Visit>) -> Page {
-    let (names, change) = (ServiceNames::of(&visit), Change::parse(visit.param("action")));
+pub(super) async fn show(visit: &Visit) -> Page {
+    let (names, change) = (ServiceNames::of(visit), Change::parse(visit.param("action")));
     let keys: Vec<&str> = visit.all("instance").take(MOST).collect();
     let addresses: Vec<&str> =
         keys.iter().map(|key| key.rsplit_once('/').map_or(*key, |(address, _)| address)).collect();
     let (addresses, most) = (addresses.join(","), FOUND.to_string());
     let query = names.query().into_iter().chain([("address", addresses.as_str()), ("pageSize", &most)]);
     let (found, readers) =
-        tokio::join!(visit.ask::<Instances>("/roster/v1/services/instances", query), names.subscribers(&visit));
+        tokio::join!(visit.ask::<Instances>("/roster/v1/services/instances", query), names.subscribers(visit));
     let (Instances { totals, instances, .. }, readers) = (found?, readers?);
     let chosen: Vec<Instance> = instances.into_iter().filter(|it| keys.contains(&it.key().as_str())).collect();
     let ready = totals.callable;

@@ -1,7 +1,5 @@
 //! The nodes of the cluster.
 
-use std::sync::Arc;
-
 use askama::Template;
 use serde::Deserialize;
 
@@ -120,7 +118,7 @@ struct ClusterPage<'a> {
 }
 
 /// `GET /console/cluster`
-pub(super) async fn show(visit: Arc<Visit>) -> Page {
-    let cluster = Cluster::read(&visit).await?;
+pub(super) async fn show(visit: &Visit) -> Page {
+    let cluster = Cluster::read(visit).await?;
     Ok(ClusterPage { frame: visit.frame(Section::Cluster, visit.text.cluster), cluster }.render()?)
 }

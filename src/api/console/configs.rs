@@ -1,7 +1,5 @@
 //! Configs with their versions.
 
-use std::sync::Arc;
-
 use askama::Template;
 use axum::http::StatusCode;
 use serde::Deserialize;
@@ -68,13 +66,12 @@ struct ConfigsPage<'a> {
 }
 
 /// `GET /console/configs?namespace=&name=&group=&page=`
-pub(super) async fn list(visit: Arc<Visit>) -> Page {
+pub(super) async fn list(visit: &Visit) -> Page {
     let (namespace, name, group) = (visit.namespace(), visit.param("name"), visit.param("group"));
     let pattern = |part: &str| if part.is_empty() { String::new() } else { format!("*{part}*") };
     let (names, groups) = (pattern(name), pattern(group));
     let query = [("namespace", namespace), ("dataId", names.as_str()), ("group", &groups)];
-    let (all, namespaces) =
-        tokio::join!(visit.ask::<Vec<Version>>("/roster/v1/configs", query), all_namespaces(&visit));
+    let (all, namespaces) = tokio::join!(visit.ask::<Vec<Version>>("/roster/v1/configs", query), all_namespaces(visit));
     let (all, number) = (all?, visit.page_number());
     let shared = [("namespace", visit.param("namespace")), ("name", name), ("group", group)];
     let page = ConfigsPage {
@@ -152,15 +149,15 @@ async fn text(visit: &Visit, names: [(&str, &str); 3], revision: &str) -> Result
 }
 
 /// `GET /console/config?namespace=&group=&dataId=&revision=&compare=`. Without a config it is a form for a new one.
-pub(super) async fn show(visit: Arc<Visit>) -> Page {
+pub(super) async fn show(visit: &Visit) -> Page {
     let group = Some(visit.param("group")).filter(|group| !group.is_empty()).unwrap_or(DEFAULT_GROUP);
     let (namespace, data_id, revision) = (visit.namespace(), visit.param("dataId"), visit.param("revision"));
     let names = [("namespace", namespace), ("group", group), ("dataId", data_id)];
     let (mut versions, mut shown, mut is_current, mut compared) = (Vec::new(), None, true, None);
     if !data_id.is_empty() {
         versions = visit.ask("/roster/v1/configs/versions", names).await?;
-        shown = text(&visit, names, revision).await?;
-        let current = if revision.is_empty() { None } else { text(&visit, names, "").await? };
+        shown = text(visit, names, revision).await?;
+        let current = if revision.is_empty() { None } else { text(visit, names, "").await? };
         if let (Some(shown), Some(current)) = (&shown, &current) {
             is_current = shown.revision == current.revision;
             compared = (!visit.param("compare").is_empty()).then(|| compare(&shown.content, &current.content));

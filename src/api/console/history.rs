@@ -1,7 +1,5 @@
 //! What happened to instances, and why. The texts are those of `roster explain`.
 
-use std::sync::Arc;
-
 use askama::Template;
 use serde::Deserialize;
 
@@ -152,13 +150,13 @@ pub(super) fn address_url(ip: &str) -> String {
 
 /// `GET /console/history?namespace=&group=&service=&ip=&port=`: the history of a service, of an instance, or of an address with all
 /// services on it. Without parameters it is the history of everything.
-pub(super) async fn show(visit: Arc<Visit>) -> Page {
-    let (names, ip, port) = (ServiceNames::of(&visit), visit.param("ip"), visit.param("port"));
+pub(super) async fn show(visit: &Visit) -> Page {
+    let (names, ip, port) = (ServiceNames::of(visit), visit.param("ip"), visit.param("port"));
     let query = names.query().into_iter().chain([("ip", ip), ("port", port), ("limit", ASKED)]);
     let is_address = names.service.is_empty() && !ip.is_empty();
     let clients = async {
         match is_address {
-            true => Clients::find(&visit, [("ip", ip)]).await.map(Some),
+            true => Clients::find(visit, [("ip", ip)]).await.map(Some),
             false => Ok(None),
         }
     };

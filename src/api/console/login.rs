@@ -4,14 +4,11 @@ use std::sync::Arc;
 
 use askama::Template;
 use axum::{
-    Form,
-    body::Body,
-    extract::State,
-    http::{Extensions, HeaderMap, Request, StatusCode, Uri, header},
+    body::{Body, to_bytes},
+    http::{HeaderMap, Request, StatusCode, header, request::Parts},
     response::{Html, IntoResponse, Redirect, Response},
 };
-use serde::Deserialize;
-use tower::ServiceExt;
+use serde_json::Value;
 
 use crate::{
     api::{
@@ -33,14 +30,8 @@ struct LoginPage<'a> {
     error: &'a str,
 }
 
-/// What the form of the login page sends.
-#[derive(Deserialize)]
-pub(super) struct Entered {
-    username: String,
-    password: String,
-    #[serde(default)]
-    to: String,
-}
+/// Limit for the form of the login page, in bytes.
+const FORM_BYTES: usize = 16 * 1024;
 
 fn shown(status: StatusCode, page: &LoginPage<'_>) -> Response {
     match page.render() {
@@ -56,24 +47,22 @@ fn inside(to: &str) -> &str {
 }
 
 /// `GET /console/login?to=`
-pub(super) async fn show(State(console): State<Arc<Console>>, uri: Uri, headers: HeaderMap) -> Response {
-    let params = params(&uri);
+pub(super) fn show(console: &Console, request: &Request<Body>) -> Response {
+    let params = params(request.uri());
     let to = params.iter().find(|(name, _)| name == "to").map_or("", |(_, to)| to.as_str());
     if console.authorizer.mode() == AuthMode::Off {
         return Redirect::to(inside(to)).into_response();
     }
-    let text = Texts::for_browser(&headers);
+    let text = Texts::for_browser(request.headers());
     shown(StatusCode::OK, &LoginPage { text, assets: Assets::get(), to: inside(to), user: "", error: "" })
 }
 
 /// `POST /console/login`: asks the API for a token, and keeps it in a cookie.
-pub(super) async fn log_in(
-    State(console): State<Arc<Console>>,
-    extensions: Extensions,
-    uri: Uri,
-    headers: HeaderMap,
-    Form(Entered { username, password, to }): Form<Entered>,
-) -> Response {
+pub(super) async fn log_in(console: Arc<Console>, request: Request<Body>) -> Response {
+    let (Parts { uri, headers, extensions, .. }, body) = request.into_parts();
+    let Ok(form) = to_bytes(body, FORM_BYTES).await else { return StatusCode::PAYLOAD_TOO_LARGE.into_response() };
+    let [username, password, to] = ["username", "password", "to"]
+        .map(|field| form_urlencoded::parse(&form).find(|(name, _)| name == field).unwrap_or_default().1.into_owned());
     let text = Texts::for_browser(&headers);
     let again = |status, error: &str| {
         shown(status, &LoginPage { text, assets: Assets::get(), to: inside(&to), user: &username, error })
@@ -87,17 +76,11 @@ pub(super) async fn log_in(
     let mut request =
         request.body(Body::from(form.trim_start_matches('?').to_owned())).expect("a request with plain headers");
     request.extensions_mut().insert(ClientAddress(ClientAddress::of(&extensions)));
-    let answer = console.api.clone().oneshot(request).await.unwrap_or_else(|never| match never {});
-    let status = answer.status();
-    let body = axum::body::to_bytes(answer.into_body(), usize::MAX).await.unwrap_or_default();
-    #[derive(Deserialize)]
-    #[serde(rename_all = "camelCase")]
-    struct Login {
-        access_token: String,
-    }
-    match serde_json::from_slice::<Login>(&body) {
-        Ok(login) if status.is_success() => {
-            let cookie = session(&login.access_token, LIFETIME, &headers);
+    let (status, body) = console.call(request).await;
+    let login: Value = serde_json::from_slice(&body.unwrap_or_default()).unwrap_or_default();
+    match login["accessToken"].as_str() {
+        Some(token) if status.is_success() => {
+            let cookie = session(token, LIFETIME, &headers);
             ([(header::SET_COOKIE, cookie)], Redirect::to(inside(&to))).into_response()
         }
         _ if status.is_server_error() => again(status, text.login_unavailable),
@@ -106,19 +89,14 @@ pub(super) async fn log_in(
 }
 
 /// `POST /console/logout`: ends the token on all nodes. The cookie is removed even if that fails.
-pub(super) async fn log_out(
-    State(console): State<Arc<Console>>,
-    extensions: Extensions,
-    uri: Uri,
-    headers: HeaderMap,
-) -> Response {
+pub(super) async fn log_out(console: Arc<Console>, request: Request<Body>) -> Response {
+    let (Parts { uri, headers, extensions, .. }, _) = request.into_parts();
     if !is_from_own_page(&uri, &headers) {
         return StatusCode::FORBIDDEN.into_response();
     }
     let request = Request::post("/roster/v1/access/logout").extension(ClientAddress(ClientAddress::of(&extensions)));
     let request = request.header("accesstoken", session_token(&headers).unwrap_or_default()).body(Body::empty());
-    let answer = console.api.clone().oneshot(request.expect("the token comes from a header")).await;
-    let status = answer.unwrap_or_else(|never| match never {}).status();
+    let (status, _) = console.call(request.expect("the token comes from a header")).await;
     let (cookie, text) = ([(header::SET_COOKIE, session("", 0, &headers))], Texts::for_browser(&headers));
     if status.is_server_error() {
         let page = LoginPage { text, assets: Assets::get(), to: ROOT, user: "", error: text.logout_failed };

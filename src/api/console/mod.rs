@@ -23,29 +23,31 @@ mod services;
 mod texts;
 mod visit;
 
-use std::{sync::Arc, time::Duration};
+use std::{future::ready, sync::Arc, time::Duration};
 
 use axum::{
     Router,
-    extract::{DefaultBodyLimit, Request, State},
+    body::{Bytes, to_bytes},
+    extract::Request,
     http::{HeaderValue, StatusCode, header},
-    middleware::{self, Next},
-    response::Response,
-    routing::{get, post},
+    response::{IntoResponse, Response},
 };
+use futures_util::future::BoxFuture;
+use tower::ServiceExt;
 
 use crate::{
     api::{
-        console::visit::page,
-        http::{HttpSettings, in_time},
+        console::visit::{Page, Visit},
+        http::{
+            BoxHandler, HttpSettings, in_time,
+            route::Method::{Get, Post},
+        },
     },
     auth::Authorizer,
 };
 
 /// Where the pages are.
 const ROOT: &str = "/console/";
-/// Limit for the form of the login page, in bytes.
-const FORM_BYTES: usize = 16 * 1024;
 /// Pages load nothing from other hosts, run only the script of the console, and cannot be shown inside other pages.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
                       form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
@@ -59,41 +61,68 @@ pub(crate) struct Console {
     context: String,
 }
 
-/// Adds the console to the public API. The root and the context path show its first page.
-pub fn router(api: Router, authorizer: Arc<Authorizer>, settings: &HttpSettings) -> Router {
-    let context = &settings.context;
-    let console = Arc::new(Console { api: api.clone(), authorizer, context: context.prefix().to_owned() });
-    let first = context.and_root().flat_map(|prefix| ["/", "/index.html"].map(|path| format!("{prefix}{path}")));
-    let pages = first
-        .fold(Router::new(), |pages, path| pages.route(&path, page(overview::show)))
-        .route(ROOT, page(overview::show))
-        .route("/console/services", page(services::show))
-        .route("/console/service", page(service::show))
-        .route("/console/service/change", page(changes::show))
-        .route("/console/history", page(history::show))
-        .route("/console/configs", page(configs::list))
-        .route("/console/config", page(configs::show))
-        .route("/console/problems", page(problems::show))
-        .route("/console/cluster", page(cluster::show))
-        .route("/console/namespaces", page(namespaces::show))
-        .route("/console/users", page(accounts::show))
-        .route("/console/account", page(accounts::own))
-        .route("/console/audit", page(audit::show))
-        .route("/console/login", get(login::show).post(login::log_in))
-        .route("/console/logout", post(login::log_out))
-        .with_state(console)
-        .layer(DefaultBodyLimit::max(FORM_BYTES))
-        .layer(middleware::from_fn_with_state(settings.timeout, protected))
-        .route("/console/assets/{name}", get(assets::serve));
-    let without_slash = [context.prefix(), "/console"].into_iter().filter(|path| !path.is_empty());
-    without_slash.fold(api.merge(pages), |all, path| {
-        let location = format!("{path}/");
-        all.route(path, get(|| async { (StatusCode::FOUND, [(header::LOCATION, location)]) }))
-    })
+/// Renders a page.
+type Renderer = for<'a> fn(&'a Visit) -> BoxFuture<'a, Page>;
+
+const OVERVIEW: Renderer = |visit| Box::pin(overview::show(visit));
+
+const PAGES: [(&str, Renderer); 13] = [
+    (ROOT, OVERVIEW),
+    ("/console/services", |visit| Box::pin(services::show(visit))),
+    ("/console/service", |visit| Box::pin(service::show(visit))),
+    ("/console/service/change", |visit| Box::pin(changes::show(visit))),
+    ("/console/history", |visit| Box::pin(history::show(visit))),
+    ("/console/configs", |visit| Box::pin(configs::list(visit))),
+    ("/console/config", |visit| Box::pin(configs::show(visit))),
+    ("/console/problems", |visit| Box::pin(problems::show(visit))),
+    ("/console/cluster", |visit| Box::pin(cluster::show(visit))),
+    ("/console/namespaces", |visit| Box::pin(namespaces::show(visit))),
+    ("/console/users", |visit| Box::pin(accounts::show(visit))),
+    ("/console/account", |visit| Box::pin(accounts::own(visit))),
+    ("/console/audit", |visit| Box::pin(audit::show(visit))),
+];
+
+impl Console {
+    /// Sends a request to the API in this process.
+    async fn call(&self, request: Request) -> (StatusCode, Result<Bytes, axum::Error>) {
+        let Ok(response) = self.api.clone().oneshot(request).await;
+        (response.status(), to_bytes(response.into_body(), usize::MAX).await)
+    }
 }
 
-async fn protected(State(timeout): State<Duration>, request: Request, next: Next) -> Response {
-    let mut response = in_time(timeout, next.run(request)).await;
+/// Adds the console to the public API. The root and the context path show its first page.
+pub fn router(mut router: Router, authorizer: Arc<Authorizer>, settings: &HttpSettings) -> Router {
+    let (context, timeout) = (&settings.context, settings.timeout);
+    let console = Arc::new(Console { api: router.clone(), authorizer, context: context.prefix().to_owned() });
+    let handler = |respond: Box<dyn Fn(Arc<Console>, Request) -> BoxFuture<'static, Response> + Send + Sync>| {
+        let console = console.clone();
+        BoxHandler::new(move |request| Box::pin(protected(timeout, respond(console.clone(), request))))
+    };
+    let page = |render| handler(Box::new(move |console, request| Box::pin(visit::serve(console, request, render))));
+    for (path, render) in PAGES {
+        router = page(render).mount(router, Get, path);
+    }
+    for path in context.and_root().flat_map(|prefix| ["/", "/index.html"].map(|path| format!("{prefix}{path}"))) {
+        router = page(OVERVIEW).mount(router, Get, &path);
+    }
+    for path in [context.prefix(), "/console"].into_iter().filter(|path| !path.is_empty()) {
+        let redirect = (StatusCode::FOUND, [(header::LOCATION, format!("{path}/"))]);
+        router = BoxHandler::new(move |_| Box::pin(ready(redirect.clone().into_response()))).mount(router, Get, path);
+    }
+    for (method, path, handler) in [
+        (Get, "/console/login", handler(Box::new(|console, request| Box::pin(ready(login::show(&console, &request)))))),
+        (Post, "/console/login", handler(Box::new(|console, request| Box::pin(login::log_in(console, request))))),
+        (Post, "/console/logout", handler(Box::new(|console, request| Box::pin(login::log_out(console, request))))),
+        (Get, "/console/assets/{name}", BoxHandler::new(|request| Box::pin(ready(assets::serve(&request))))),
+    ] {
+        router = handler.mount(router, method, path);
+    }
+    router.with_state(())
+}
+
+/// Adds the timeout and the security headers.
+async fn protected(timeout: Duration, response: BoxFuture<'static, Response>) -> Response {
+    let mut response = in_time(timeout, response).await;
     for (name, value) in [
         (header::CONTENT_SECURITY_POLICY, POLICY),
         (header::REFERRER_POLICY, "same-origin"),

@@ -1,7 +1,5 @@
 //! Namespaces.
 
-use std::sync::Arc;
-
 use askama::Template;
 use serde::Deserialize;
 
@@ -46,7 +44,7 @@ struct NamespacesPage<'a> {
 }
 
 /// `GET /console/namespaces`
-pub(super) async fn show(visit: Arc<Visit>) -> Page {
-    let all = all_namespaces(&visit).await?;
+pub(super) async fn show(visit: &Visit) -> Page {
+    let all = all_namespaces(visit).await?;
     Ok(NamespacesPage { frame: visit.frame(Section::Namespaces, visit.text.namespaces), all }.render()?)
 }

@@ -1,7 +1,5 @@
 //! The first page: whether the cluster works, how much it has, and what happened last.
 
-use std::sync::Arc;
-
 use askama::Template;
 
 use crate::api::console::{
@@ -24,7 +22,7 @@ struct OverviewPage<'a> {
 }
 
 /// `GET /console/`
-pub(super) async fn show(visit: Arc<Visit>) -> Page {
+pub(super) async fn show(visit: &Visit) -> Page {
     let problems = async {
         match visit.is_admin {
             true => visit.ask::<Examined>("/roster/v1/doctor", [("here", "true"), ("recorded", "false")]).await,
@@ -32,7 +30,7 @@ pub(super) async fn show(visit: Arc<Visit>) -> Page {
         }
     };
     let (cluster, failing, problems, history) =
-        tokio::join!(Cluster::read(&visit), Found::failing(&visit), problems, History::latest(&visit, []));
+        tokio::join!(Cluster::read(visit), Found::failing(visit), problems, History::latest(visit, []));
     let page = OverviewPage {
         frame: visit.frame(Section::Overview, visit.text.overview),
         cluster: cluster?,

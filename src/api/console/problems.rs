@@ -1,7 +1,5 @@
 //! What is wrong with the cluster and its clients, and what to do. The texts are those of `roster doctor`.
 
-use std::sync::Arc;
-
 use askama::Template;
 use serde::Deserialize;
 
@@ -33,7 +31,7 @@ struct ProblemsPage<'a> {
 }
 
 /// `GET /console/problems`. It does not change by itself, because all nodes look for problems.
-pub(super) async fn show(visit: Arc<Visit>) -> Page {
+pub(super) async fn show(visit: &Visit) -> Page {
     let Examined { findings } = visit.ask("/roster/v1/doctor", []).await?;
     Ok(ProblemsPage { frame: visit.frame(Section::Problems, visit.text.problems), findings }.render()?)
 }

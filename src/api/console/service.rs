@@ -1,6 +1,6 @@
 //! One service: its instances, its subscribers, and what happened.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::collections::BTreeMap;
 
 use askama::Template;
 use serde::Deserialize;
@@ -198,15 +198,15 @@ struct ServicePage<'a> {
 }
 
 /// `GET /console/service?namespace=&group=&service=&address=&page=`
-pub(super) async fn show(visit: Arc<Visit>) -> Page {
-    let (names, address) = (ServiceNames::of(&visit), visit.param("address"));
+pub(super) async fn show(visit: &Visit) -> Page {
+    let (names, address) = (ServiceNames::of(visit), visit.param("address"));
     let (number, size) = (visit.page_number(), PAGE_SIZE.to_string());
     let wanted = number.to_string();
     let query = names.query().into_iter().chain([("address", address), ("pageNo", &wanted), ("pageSize", &size)]);
     let (all, readers, history) = tokio::join!(
         visit.ask::<Instances>("/roster/v1/services/instances", query),
-        names.subscribers(&visit),
-        History::latest(&visit, names.query())
+        names.subscribers(visit),
+        History::latest(visit, names.query())
     );
     let all = match all {
         // It is gone, but people want to know why.

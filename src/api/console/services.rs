@@ -1,9 +1,6 @@
 //! The list of services, and the search by name, address, metadata and subscriber.
 
-use std::{
-    net::{IpAddr, SocketAddr},
-    sync::Arc,
-};
+use std::net::{IpAddr, SocketAddr};
 
 use askama::Template;
 use serde::Deserialize;
@@ -106,7 +103,7 @@ struct ServicesPage<'a> {
 }
 
 /// `GET /console/services?namespace=&text=&failing=&after=`
-pub(super) async fn show(visit: Arc<Visit>) -> Page {
+pub(super) async fn show(visit: &Visit) -> Page {
     let (namespace, words) = (visit.namespace(), visit.param("text"));
     // It may begin or end with a space.
     let after = visit.all("after").next().unwrap_or_default();
@@ -116,11 +113,11 @@ pub(super) async fn show(visit: Arc<Visit>) -> Page {
     let clients = async {
         match words.is_empty() || !after.is_empty() {
             true => Ok(None),
-            false => Clients::find(&visit, [("text", words)]).await.map(Some),
+            false => Clients::find(visit, [("text", words)]).await.map(Some),
         }
     };
     let found = visit.ask::<Found>("/roster/v1/services/search", asked);
-    let (found, clients, namespaces) = tokio::join!(found, clients, all_namespaces(&visit));
+    let (found, clients, namespaces) = tokio::join!(found, clients, all_namespaces(visit));
     let found = found?;
     let page = |after: &str| url("/console/services", query.into_iter().chain([("after", after)]));
     let page = ServicesPage {

@@ -4,21 +4,19 @@ use std::sync::Arc;
 
 use askama::Template;
 use axum::{
-    body::{Body, to_bytes},
-    extract::FromRequestParts,
+    body::Body,
     http::{HeaderMap, HeaderName, HeaderValue, Request, StatusCode, Uri, header, request::Parts},
     response::{Html, IntoResponse, Redirect, Response},
-    routing::{MethodRouter, get},
 };
 use compact_str::CompactString;
-use serde::{Deserialize, de::DeserializeOwned};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
 use thiserror::Error;
-use tower::ServiceExt;
 
 use crate::{
     api::{
         console::{
-            Console,
+            Console, Renderer,
             frame::{Frame, Section, url},
             texts::{LANGUAGE_COOKIE, Texts},
         },
@@ -63,12 +61,6 @@ impl From<askama::Error> for PageError {
 /// A page, or why it cannot be shown.
 pub(super) type Page = Result<String, PageError>;
 
-/// The response of the Nacos API.
-#[derive(Deserialize)]
-pub(super) struct Wrapped<T> {
-    pub(super) data: T,
-}
-
 /// A request for a page by somebody who may use the console.
 pub(super) struct Visit {
     pub(super) console: Arc<Console>,
@@ -88,17 +80,16 @@ pub(super) fn params(uri: &Uri) -> Vec<(String, String)> {
     form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes()).into_owned().collect()
 }
 
-impl FromRequestParts<Arc<Console>> for Visit {
-    type Rejection = Response;
-
-    async fn from_request_parts(parts: &mut Parts, console: &Arc<Console>) -> Result<Self, Response> {
+impl Visit {
+    /// Authenticates the visitor. The error is a redirect or a refusal.
+    fn new(console: &Arc<Console>, parts: &Parts) -> Result<Self, Box<Response>> {
         let mut params = params(&parts.uri);
         if let Some(chosen) = params.extract_if(.., |(name, _)| name == "language").last() {
             // The cookie remembers it, so the URL can be shared.
             let target = url(parts.uri.path(), params.iter().map(|(name, value)| (name.as_str(), value.as_str())));
             let cookie =
                 format!("{LANGUAGE_COOKIE}={}; Path=/; Max-Age=31536000; SameSite=Lax", Texts::of(&chosen.1).code);
-            return Err(([(header::SET_COOKIE, cookie)], Redirect::to(&target)).into_response());
+            return Err(([(header::SET_COOKIE, cookie)], Redirect::to(&target)).into_response().into());
         }
         let token = session_token(&parts.headers);
         let login = token.map_or(Credentials::None, Credentials::Token);
@@ -135,9 +126,7 @@ impl FromRequestParts<Arc<Console>> for Visit {
             principal,
         })
     }
-}
 
-impl Visit {
     /// The parameter `name` of the page, trimmed. Empty if it is missing.
     pub(super) fn param(&self, name: &str) -> &str {
         self.params.iter().find(|(key, _)| key == name).map_or("", |(_, value)| value.trim())
@@ -164,27 +153,29 @@ impl Visit {
         path: &str,
         query: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Result<T, PageError> {
-        let mut request =
-            Request::get(url(path, query)).body(Body::empty()).map_err(|error| PageError::Page(error.to_string()))?;
-        *request.headers_mut() = self.headers.clone();
-        request.extensions_mut().insert(ClientAddress(self.principal.address()));
-        let response = self.console.api.clone().oneshot(request).await.unwrap_or_else(|never| match never {});
-        let status = response.status();
-        let broken = |error: &dyn std::fmt::Display| PageError::Page(format!("{path}: {error}"));
-        let body = to_bytes(response.into_body(), usize::MAX).await.map_err(|error| broken(&error))?;
-        if !status.is_success() {
-            return Err(PageError::Api { status, message: message(&body) });
-        }
-        serde_json::from_slice(&body).map_err(|error| broken(&error))
+        T::deserialize(&self.get(url(path, query)).await?).map_err(|error| broken(path, &error))
     }
 
-    /// Like [`Visit::ask`], for operations of the Nacos API.
+    /// Like [`Visit::ask`], for operations of the Nacos API, which wrap their data.
     pub(super) async fn ask_nacos<'a, T: DeserializeOwned>(
         &self,
         path: &str,
         query: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Result<T, PageError> {
-        self.ask::<Wrapped<T>>(path, query).await.map(|answer| answer.data)
+        T::deserialize(&self.get(url(path, query)).await?["data"]).map_err(|error| broken(path, &error))
+    }
+
+    /// Parses into a `Value`, so that the JSON parser is not compiled again for each type of response.
+    async fn get(&self, url: String) -> Result<Value, PageError> {
+        let mut request = Request::get(&url).body(Body::empty()).map_err(|error| broken(&url, &error))?;
+        *request.headers_mut() = self.headers.clone();
+        request.extensions_mut().insert(ClientAddress(self.principal.address()));
+        let (status, body) = self.console.call(request).await;
+        let body = body.map_err(|error| broken(&url, &error))?;
+        if !status.is_success() {
+            return Err(PageError::Api { status, message: message(&body) });
+        }
+        serde_json::from_slice(&body).map_err(|error| broken(&url, &error))
     }
 
     /// The parts that all pages have.
@@ -193,19 +184,15 @@ impl Visit {
     }
 }
 
-/// The message in an error of the API. Some operations answer plain text.
+fn broken(path: &str, error: &dyn std::fmt::Display) -> PageError {
+    PageError::Page(format!("{path}: {error}"))
+}
+
+/// The message in an error of the API. The Nacos API has it in `data`, and some operations answer plain text.
 fn message(body: &[u8]) -> String {
-    #[derive(Deserialize)]
-    struct Fault {
-        message: String,
-        /// The API of Nacos has the reason here, if it is a text.
-        data: Option<serde_json::Value>,
-    }
-    match serde_json::from_slice::<Fault>(body) {
-        Ok(Fault { data: Some(serde_json::Value::String(reason)), .. }) => reason,
-        Ok(Fault { message, .. }) => message,
-        Err(_) => String::from_utf8_lossy(body).into_owned(),
-    }
+    let error: Value = serde_json::from_slice(body).unwrap_or_default();
+    let message = error["data"].as_str().or(error["message"].as_str());
+    message.map_or_else(|| String::from_utf8_lossy(body).into_owned(), str::to_owned)
 }
 
 #[derive(Template)]
@@ -215,29 +202,22 @@ struct ErrorPage<'a> {
     message: &'a str,
 }
 
-/// A route for a page.
-pub(super) fn page<F, R>(render: F) -> MethodRouter<Arc<Console>>
-where
-    F: Fn(Arc<Visit>) -> R + Clone + Send + Sync + 'static,
-    R: Future<Output = Page> + Send,
-{
-    get(move |visit: Visit| {
-        let (visit, render) = (Arc::new(visit), render.clone());
-        async move {
-            let error = match render(visit.clone()).await {
-                Ok(page) => return (axum::Extension(visit.principal.party()), Html(page)).into_response(),
-                Err(error) => error,
-            };
-            let (status, title) = match error {
-                PageError::Api { status: StatusCode::FORBIDDEN, .. } => {
-                    (StatusCode::FORBIDDEN, visit.text.no_permission)
-                }
-                PageError::Api { status: StatusCode::NOT_FOUND, .. } => (StatusCode::NOT_FOUND, visit.text.not_found),
-                PageError::Api { status, .. } => (status, visit.text.failed),
-                PageError::Page(_) => (StatusCode::INTERNAL_SERVER_ERROR, visit.text.failed),
-            };
-            let shown = ErrorPage { frame: visit.frame(Section::None, title), message: &error.to_string() }.render();
-            (status, Html(shown.unwrap_or_else(|error| error.to_string()))).into_response()
-        }
-    })
+/// Answers a request for a page.
+pub(super) async fn serve(console: Arc<Console>, request: Request<Body>, render: Renderer) -> Response {
+    let visit = match Visit::new(&console, &request.into_parts().0) {
+        Ok(visit) => visit,
+        Err(response) => return *response,
+    };
+    let error = match render(&visit).await {
+        Ok(page) => return (axum::Extension(visit.principal.party()), Html(page)).into_response(),
+        Err(error) => error,
+    };
+    let (status, title) = match error {
+        PageError::Api { status: StatusCode::FORBIDDEN, .. } => (StatusCode::FORBIDDEN, visit.text.no_permission),
+        PageError::Api { status: StatusCode::NOT_FOUND, .. } => (StatusCode::NOT_FOUND, visit.text.not_found),
+        PageError::Api { status, .. } => (status, visit.text.failed),
+        PageError::Page(_) => (StatusCode::INTERNAL_SERVER_ERROR, visit.text.failed),
+    };
+    let shown = ErrorPage { frame: visit.frame(Section::None, title), message: &error.to_string() }.render();
+    (status, Html(shown.unwrap_or_else(|error| error.to_string()))).into_response()
 }

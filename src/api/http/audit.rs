@@ -1,12 +1,12 @@
 //! Writes changes by people and tools to the audit trail.
 
-use axum::http::{Request, StatusCode};
+use axum::http::StatusCode;
 use serde_json::Value;
 
 use crate::{
     api::{
-        http::{caller::Caller, context::Context, params::Params},
-        nacos::http::{Answer, Call, Generation, Step, routes},
+        http::{context::Context, params::Params, router::routes},
+        nacos::http::read_as_node,
     },
     auth::audit::{AuditEntry, differences},
     engine::acl::{Place, Target},
@@ -31,11 +31,7 @@ impl AuditedChange {
         let (mut request, mut params) = (context.params.without_secrets(), Params::default());
         hide_passwords(&mut request);
         if let Some(given) = request.as_object_mut().filter(|given| given.len() > PARAMETERS) {
-            let known = || {
-                routes()
-                    .filter(|route| route.operation.id == context.operation)
-                    .flat_map(|route| route.operation.params)
-            };
+            let known = || routes().filter(|route| route.operation == context.operation).flat_map(|route| route.params);
             given.retain(|name, _| known().any(|param| param.name == name));
         }
         if let Target::Services(place) | Target::Configs(place) = target {
@@ -90,18 +86,9 @@ impl AuditedChange {
 }
 
 /// What the operation that shows the changed thing answers now. Null if there is no such operation, or nothing to show.
-fn shown(Context { api, operation: id, .. }: &Context, params: Params) -> Value {
-    let shown_by =
-        |generation| routes().find(|route| Some(route.operation.id) == id.shown_by() && route.generation == generation);
-    let Some(route) = [Generation::V3, Generation::V2, Generation::V1].into_iter().find_map(shown_by) else {
-        return Value::Null;
-    };
-    let head = (Request::new(()).into_parts().0, Caller::default());
-    let context = Context::new(api.clone(), route.operation.id, head, params, api.authorizer.node());
-    let mut shown: Value = match (route.operation.run)(&Call::new(&context, route)) {
-        Ok(Step::Answer(Answer::Data(body) | Answer::Bare(body))) => serde_json::from_slice(&body).unwrap_or_default(),
-        _ => return Value::Null,
-    };
+fn shown(Context { api, operation, .. }: &Context, params: Params) -> Value {
+    let body = operation.shown_by().and_then(|shown_by| read_as_node(api, shown_by, params));
+    let mut shown: Value = body.and_then(|body| serde_json::from_slice(&body).ok()).unwrap_or_default();
     hide_passwords(&mut shown);
     // The text of a config may contain passwords. Its history has the text.
     if let Some(shown) = shown.as_object_mut() {

@@ -18,12 +18,14 @@ use parking_lot::Mutex;
 use crate::{
     api::{
         http::{
-            Api, BODY_BYTES, caller,
+            Api, BODY_BYTES,
+            audit::AuditedChange,
+            caller,
             caller::{Caller, ClientAddress},
             params::{BodyFormat, Params, ParamsError},
             status_of,
         },
-        nacos::{http, http::AuditedChange},
+        nacos::http,
     },
     auth::{AuthError, AuthMode, Authorized, Credentials, Principal},
     engine::{

@@ -1,58 +1,55 @@
-//! The HTTP API: the Nacos API (`nacos/`), Roster's own API (`native/`), probes and metrics.
+//! What all HTTP routes share. The main port and the gRPC port both serve the whole HTTP API.
 //!
-//! Handlers write through `context.rs` and read through `reads.rs`. The main port and the gRPC port both serve the whole API.
+//! `route.rs` describes a route, and `router.rs` serves the route tables of the Nacos API, of Roster's own API and of `pages.rs`.
+//! Handlers authorize and write through `context.rs`, and read through `ops/reads.rs`.
 
+mod audit;
 pub(crate) mod browser;
 pub(crate) mod caller;
 pub(crate) mod context;
 pub(crate) mod context_path;
 pub(crate) mod cors;
-pub(crate) mod pages;
+pub(crate) mod openapi;
+mod pages;
 pub(crate) mod params;
 pub(crate) mod process;
-pub(crate) mod reads;
+pub(crate) mod route;
+mod router;
 
 use std::{
+    ops::Deref,
     sync::{Arc, OnceLock},
     time::Duration,
 };
 
 use axum::{
-    Json, Router,
     body::Bytes,
-    extract::{Request, State},
-    http::{Method, StatusCode, Uri},
-    middleware::{self, Next},
+    http::{HeaderValue, StatusCode, header::CONTENT_TYPE},
     response::{IntoResponse, Response},
-    routing::{MethodRouter, get},
 };
 use compact_str::CompactString;
-use serde_json::json;
+use serde_json::{Value, json};
 
-pub use super::nacos::http::operator_service;
 pub use browser::{BrowserRules, is_from_own_page};
 pub use caller::{ClientAddress, SESSION_COOKIE, session_token};
 pub use context_path::{ContextPath, ContextPathError};
 pub use cors::{Origin, OriginError, cors};
 pub use process::Process;
+pub(crate) use router::BoxHandler;
+pub use router::router;
 
 use crate::{
-    api::native::search::SearchIndex,
-    auth::{AuthError, Authorized, Authorizer, PasswordError, Principal},
+    auth::{AuthError, Authorized, Authorizer, PasswordError},
     cluster::{
         peer::{FORWARD_DEADLINE, Forwarded, Peers},
         raft::{Consensus, GroupError, OPERATION_TIMEOUT},
     },
-    engine::{
-        acl::{Need, OperationId},
-        membership::Cluster,
-        node::{Input, NodeError, Reply},
-    },
+    engine::node::{Input, NodeError, Reply},
     model::{Consistency, limits},
-    ops::watch::Watches,
+    ops::{Ops, OpsError, watch::Watches},
     runtime::{
         connection::{BudgetError, Connections, FairQueue},
-        metrics::{HttpCounter, Metrics, UNKNOWN},
+        metrics::Metrics,
     },
     wire::peer::Phase,
 };
@@ -62,8 +59,6 @@ pub const BODY_BYTES: usize = 1024 * 1024;
 /// Timeout for operations on the cluster. It is longer than [`OPERATION_TIMEOUT`], so that the caller gets the error of the
 /// operation.
 pub const OPERATION: Duration = OPERATION_TIMEOUT.saturating_add(Duration::from_secs(5));
-/// Metrics label for paths that do not belong to a version of the Nacos API.
-pub(super) const NO_GENERATION: &str = "none";
 
 /// The error while the node is loading, in the words of Nacos.
 pub(super) const STARTING: &str = "server is STARTING now, please try again later!";
@@ -81,23 +76,24 @@ pub struct HttpSettings {
     pub timeout: Duration,
 }
 
-/// The parts of the node that the handlers use.
+/// The state of the HTTP API. Handlers reach the node through it, because it dereferences to [`Ops`].
 pub struct Api {
-    pub(super) connections: Arc<Connections>,
-    pub(super) metrics: Arc<Metrics>,
-    pub(super) peers: Arc<Peers>,
+    pub(crate) ops: Arc<Ops>,
     pub(super) process: Process,
-    pub(super) group: Arc<dyn Consensus>,
     pub(super) settings: HttpSettings,
-    pub(super) authorizer: Arc<Authorizer>,
     pub(super) watches: Watches,
-    pub(super) search: SearchIndex,
     /// For one page of a list at a time.
     pub(super) pages: FairQueue,
-    /// For one scan of all events or all clients at a time.
-    pub(super) scans: FairQueue,
     /// The OpenAPI description, created by the first request for it.
     pub(super) description: OnceLock<Bytes>,
+}
+
+impl Deref for Api {
+    type Target = Arc<Ops>;
+
+    fn deref(&self) -> &Arc<Ops> {
+        &self.ops
+    }
 }
 
 impl Api {
@@ -113,16 +109,10 @@ impl Api {
     ) -> Arc<Self> {
         Arc::new(Self {
             watches: Watches::new(connections.clone(), group.clone(), authorizer.clone()),
-            search: SearchIndex::default(),
-            connections,
-            metrics,
-            peers,
+            ops: Ops::new(connections, metrics, peers, group, authorizer, process.recorder.clone()),
             process,
-            group,
             settings,
-            authorizer,
             pages: FairQueue::default(),
-            scans: FairQueue::default(),
             description: OnceLock::new(),
         })
     }
@@ -130,11 +120,6 @@ impl Api {
     /// The watches of services, over all protocols.
     pub fn watches(&self) -> &Watches {
         &self.watches
-    }
-
-    /// The members of the cluster.
-    pub(super) fn cluster(&self) -> Arc<Cluster> {
-        self.connections.runtime().cluster()
     }
 
     /// Whether the node can take clients: it runs, has loaded, has caught up with the Raft group, and has an admin.
@@ -188,12 +173,6 @@ impl Api {
         runtime.handle(Input::Forwarded { expires, write })
     }
 
-    /// Runs a scan when it is the turn of the sender.
-    pub(super) async fn in_turn<T>(&self, principal: &Principal, scan: impl Future<Output = T>) -> T {
-        let _turn = self.scans.turn(principal.party()).await;
-        scan.await
-    }
-
     /// Waits until this node may answer a read with the requested consistency.
     pub(super) async fn catch_up(&self, consistency: Consistency) -> Result<(), GroupError> {
         match consistency {
@@ -203,57 +182,37 @@ impl Api {
     }
 }
 
-/// All routes of the HTTP API. Each request is counted in the metrics.
-pub fn router(api: Arc<Api>) -> Router {
-    let metrics = &api.metrics;
-    let context = &api.settings.context;
-    let numbers = beside(
-        metrics,
-        "metrics",
-        "",
-        [("/metrics", OperationId::GetMetricsPage, get(crate::api::native::naming::metrics))],
-    );
-    let nobody = |answer: fn(&Api, &Method, &Uri) -> Response| {
-        let counter = metrics.http("unknown", NO_GENERATION, UNKNOWN);
-        move |State(api): State<Arc<Api>>, request: Request| async move {
-            match crate::api::nacos::http::refusal(&api, &request) {
-                Some(refused) => refused,
-                None => {
-                    let answer = answer(&api, request.method(), request.uri());
-                    count(&counter, request.method(), std::future::ready(answer)).await
-                }
-            }
-        }
-    };
-    let mut router = crate::api::nacos::http::router(&api).merge(crate::api::native::router(&api)).merge(numbers);
-    for prefix in context.and_root() {
-        router = router.merge(beside(metrics, "page", prefix, pages::routes()));
-    }
-    router
-        .fallback(nobody(crate::api::nacos::http::unknown))
-        .method_not_allowed_fallback(nobody(crate::api::nacos::http::unknown_method))
-        .with_state(api)
-}
-
-/// Routes below `prefix` that need no login and read no parameters. Their requests are counted as `kind`.
-pub(super) fn beside(
-    metrics: &Metrics,
-    kind: &'static str,
-    prefix: &str,
-    routes: impl IntoIterator<Item = (&'static str, OperationId, MethodRouter<Arc<Api>>)>,
-) -> Router<Arc<Api>> {
-    routes.into_iter().fold(Router::new(), |router, (path, operation, served)| {
-        assert_eq!(operation.need(), Need::Nothing, "{path} checks no permission");
-        let counter = metrics.http(kind, NO_GENERATION, path);
-        let counted = middleware::from_fn_with_state(counter, counted);
-        router.merge(Router::new().route(&format!("{prefix}{path}"), served).route_layer(counted))
-    })
-}
-
 /// The response, or status 408 if it takes longer than `limit`.
 pub async fn in_time(limit: Duration, answer: impl Future<Output = Response>) -> Response {
-    let late = "the request took too long; if it changes something, the change may still happen";
-    tokio::time::timeout(limit, answer).await.unwrap_or_else(|_| (StatusCode::REQUEST_TIMEOUT, late).into_response())
+    tokio::time::timeout(limit, answer).await.unwrap_or_else(|_| timed_out())
+}
+
+fn timed_out() -> Response {
+    let text = "the request took too long; if it changes something, the change may still happen";
+    (StatusCode::REQUEST_TIMEOUT, text).into_response()
+}
+
+/// A response with a JSON body.
+pub(super) fn json_response(body: &Value) -> Response {
+    json_bytes(serde_json::to_vec(body).expect("the keys of a JSON value are strings").into())
+}
+
+/// A response with a body that is JSON already.
+pub(super) fn json_bytes(body: Bytes) -> Response {
+    let mut response = Response::new(body.into());
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    response
+}
+
+/// The status of a failed Raft operation, in responses and in the audit trail.
+pub(super) fn group_status(error: &GroupError) -> StatusCode {
+    match error {
+        GroupError::Rejected(NodeError::Registry(_) | NodeError::TooLong(_)) => StatusCode::CONFLICT,
+        GroupError::Rejected(NodeError::Recovering | NodeError::Late)
+        | GroupError::Unavailable(_)
+        | GroupError::Busy => StatusCode::SERVICE_UNAVAILABLE,
+        GroupError::Unknown(_) => StatusCode::GATEWAY_TIMEOUT,
+    }
 }
 
 /// The status of a refusal.
@@ -265,25 +224,48 @@ pub(super) fn status_of(why: &AuthError) -> StatusCode {
     }
 }
 
-/// Counts a request to a route that is not in the table of Nacos operations.
-pub(super) async fn counted(State(counter): State<HttpCounter>, request: Request, next: Next) -> Response {
-    let method = request.method().clone();
-    count(&counter, &method, next.run(request)).await
-}
-
-pub(super) async fn count(counter: &HttpCounter, method: &Method, answer: impl Future<Output = Response>) -> Response {
-    let counting = counter.begin(method.as_str());
-    let response = answer.await;
-    counting.answered(response.status().as_u16());
-    response
-}
+/// The result of a handler of Roster's own API.
+pub(crate) type ApiResult = Result<Response, ApiError>;
 
 /// An error of Roster's own API: the status, and a message for people.
-pub(super) struct ApiError(pub(super) StatusCode, pub(super) String);
+pub(crate) struct ApiError(pub(super) StatusCode, pub(super) String);
 
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
-        (self.0, Json(json!({"code": self.0.as_u16(), "message": self.1}))).into_response()
+        (self.0, json_response(&json!({"code": self.0.as_u16(), "message": self.1}))).into_response()
+    }
+}
+
+impl From<GroupError> for ApiError {
+    fn from(error: GroupError) -> Self {
+        Self(group_status(&error), error.to_string())
+    }
+}
+
+impl From<NodeError> for ApiError {
+    fn from(error: NodeError) -> Self {
+        GroupError::Rejected(error).into()
+    }
+}
+
+impl From<AuthError> for ApiError {
+    fn from(error: AuthError) -> Self {
+        match error {
+            AuthError::Group(error) => error.into(),
+            AuthError::Node(error) => error.into(),
+            error => Self(status_of(&error), error.to_string()),
+        }
+    }
+}
+
+impl From<OpsError> for ApiError {
+    fn from(error: OpsError) -> Self {
+        match error {
+            OpsError::Node(error) => error.into(),
+            OpsError::Auth(error) => error.into(),
+            OpsError::RecorderOff => Self::not_found(error.to_string()),
+            OpsError::Read(..) | OpsError::Search => Self(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
+        }
     }
 }
 

@@ -6,19 +6,19 @@
 
 use std::{collections::BTreeMap, sync::LazyLock};
 
-use axum::{http::header::CONTENT_TYPE, response::IntoResponse};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use crate::{
     api::{
-        http::context::Context,
-        nacos::http::{
-            Generation, Route,
-            operation::{Method, Param, ParamKind},
-            routes,
+        http::{
+            ApiResult,
+            context::Context,
+            json_bytes,
+            route::{Method, Param, ParamKind, Route, RouteHandler},
+            router::routes,
         },
-        native,
+        nacos::http::Generation,
     },
     engine::acl::OperationId,
 };
@@ -36,20 +36,23 @@ static EXAMPLES: LazyLock<BTreeMap<String, Example>> = LazyLock::new(|| {
 });
 
 /// `GET /roster/v1/openapi.json`.
-pub(crate) async fn serve(context: &Context) -> impl IntoResponse + use<> {
+pub(crate) async fn serve(context: &Context) -> ApiResult {
     let Context { api, .. } = context;
     let description = api.description.get_or_init(|| description(api.settings.context.prefix()).to_string().into());
-    ([(CONTENT_TYPE, "application/json")], description.clone())
+    Ok(json_bytes(description.clone()))
 }
 
 fn description(prefix: &str) -> Value {
     let mut paths = Map::new();
     for route in routes() {
-        let path = paths.entry(format!("{prefix}{}", route.path)).or_insert_with(|| json!({}));
-        path[method(route.method)] = operation(route);
-    }
-    for route in native::ROUTES {
-        paths.entry(route.path).or_insert_with(|| json!({}))[method(route.method)] = native_operation(route);
+        let (path, operation) = match route.handler {
+            RouteHandler::Nacos(generation, operation) => {
+                (format!("{prefix}{}", route.path), nacos_operation(route, generation, operation.faults))
+            }
+            RouteHandler::Native(_) => (route.path.to_owned(), native_operation(route)),
+            RouteHandler::Public(_) => continue,
+        };
+        paths.entry(path).or_insert_with(|| json!({}))[method(route.method)] = operation;
     }
     json!({
         "openapi": "3.1.0",
@@ -98,12 +101,12 @@ fn common(id: OperationId, path: &str, tag: &str, params: &[Value], responses: &
     })
 }
 
-fn operation(route: &Route) -> Value {
-    let params: Vec<Value> = params(route).map(|param| parameter(route.path, param)).collect();
-    common(route.operation.id, route.path, &tag(route), &params, &responses(route))
+fn nacos_operation(route: &Route, generation: Generation, faults: &[u16]) -> Value {
+    let params: Vec<Value> = params(route, generation).map(|param| parameter(route.path, param)).collect();
+    common(route.operation, route.path, &tag(route, generation), &params, &responses(route, generation, faults))
 }
 
-fn native_operation(route: &native::Route) -> Value {
+fn native_operation(route: &Route) -> Value {
     let error = json!({"type": "object", "required": ["message"], "properties": {"message": {"type": "string"}}});
     let responses = json!({
         "200": {"description": "Done.", "content": {route.content_type: {}}},
@@ -128,14 +131,13 @@ fn native_operation(route: &native::Route) -> Value {
 }
 
 /// The parameters of the operation in the API version of this route.
-fn params(route: &Route) -> impl Iterator<Item = &'static Param> {
-    let generation = route.generation;
-    route.operation.params.iter().filter(move |param| param.only.is_empty() || param.only.contains(&generation))
+fn params(route: &Route, generation: Generation) -> impl Iterator<Item = &'static Param> {
+    route.params.iter().filter(move |param| param.only.is_empty() || param.only.contains(&generation))
 }
 
 /// The tag of a route: its API version, and for v3 also the part of the API, such as `v3/admin`.
-fn tag(route: &Route) -> String {
-    let parts = if route.generation == Generation::V3 { 2 } else { 1 };
+fn tag(route: &Route, generation: Generation) -> String {
+    let parts = if generation == Generation::V3 { 2 } else { 1 };
     route.path.trim_start_matches('/').split('/').take(parts).collect::<Vec<_>>().join("/")
 }
 
@@ -165,12 +167,12 @@ fn read(example: &str) -> Value {
     serde_json::from_str(example).expect("examples of numbers and booleans read")
 }
 
-fn responses(route: &Route) -> Value {
+fn responses(route: &Route, generation: Generation, faults: &[u16]) -> Value {
     let mut responses = Map::new();
     let key = format!("{} /nacos{}", method(route.method).to_uppercase(), route.path);
     let done = match EXAMPLES.get(&key) {
         Some(example) => {
-            let varies = params(route).any(|param| param.reshapes);
+            let varies = params(route, generation).any(|param| param.reshapes);
             let schema = if varies { json!({}) } else { shape(&example.body) };
             let body = json!({"schema": schema, "example": example.body});
             // With other parameters, a text may become JSON.
@@ -181,9 +183,9 @@ fn responses(route: &Route) -> Value {
         None => json!({"description": "Done."}),
     };
     responses.insert("200".into(), done);
-    let refused = if route.operation.params.is_empty() { &[][..] } else { &[400][..] };
-    for status in refused.iter().chain(route.operation.faults) {
-        responses.insert(status.to_string(), refusal(route.generation));
+    let refused = if route.params.is_empty() { &[][..] } else { &[400][..] };
+    for status in refused.iter().chain(faults) {
+        responses.insert(status.to_string(), refusal(generation));
     }
     Value::Object(responses)
 }

@@ -1,45 +1,72 @@
-//! Pages outside the naming API: the actuator of Spring Boot, the list of servers, and the refusal of the
-//! configuration API.
-
-use std::sync::Arc;
+//! Pages that need no login: the metrics, the actuator of Spring Boot, the list of servers, and the refusal of the parts of the
+//! configuration API that Roster does not have.
 
 use axum::{
-    Json,
-    extract::State,
+    extract::Request,
     http::{
-        HeaderMap, StatusCode, Uri,
+        StatusCode,
         header::{CONTENT_TYPE, HOST},
     },
     response::{IntoResponse, Response},
-    routing::{MethodRouter, any, get},
 };
 use serde_json::{Value, json};
 
 use crate::{
-    api::{http::Api, native::naming},
-    engine::{acl::OperationId, membership::Cluster},
+    api::http::{
+        Api, json_response,
+        route::{
+            Method::{Any, Get},
+            Route,
+            RouteHandler::Public,
+        },
+    },
+    cluster::raft,
+    engine::{acl::OperationId, membership::Cluster, node::Stats},
 };
 
-/// Pages that are served below the context path and at the root.
-pub(crate) fn routes() -> [(&'static str, OperationId, MethodRouter<Arc<Api>>); 6] {
-    [
-        ("/serverlist", OperationId::ListServers, get(servers)),
-        ("/actuator", OperationId::GetDescription, get(actuator)),
-        ("/actuator/health", OperationId::IsReady, get(health)),
-        ("/actuator/prometheus", OperationId::GetMetricsPage, get(naming::metrics_as_nacos)),
-        ("/v3/console/cs/{*any}", OperationId::GetServerState, any(no_configurations)),
-        ("/v3/admin/cs/{*any}", OperationId::GetServerState, any(no_configurations)),
-    ]
+/// This page is only served at the root. The others are also served below the context path.
+pub(super) const METRICS: &str = "/metrics";
+
+pub(super) const ROUTES: &[Route] = &[
+    Route::new(Get, METRICS, OperationId::GetMetricsPage, Public(metrics)),
+    Route::new(Get, "/serverlist", OperationId::ListServers, Public(servers)),
+    Route::new(Get, "/actuator", OperationId::GetDescription, Public(actuator)),
+    Route::new(Get, "/actuator/health", OperationId::IsReady, Public(health)),
+    Route::new(Get, "/actuator/prometheus", OperationId::GetMetricsPage, Public(metrics_as_nacos)),
+    Route::new(Any, "/v3/console/cs/{*any}", OperationId::GetServerState, Public(no_configurations)),
+    Route::new(Any, "/v3/admin/cs/{*any}", OperationId::GetServerState, Public(no_configurations)),
+];
+
+/// `GET /metrics`, for Prometheus.
+fn metrics(api: &Api, _: &Request) -> Response {
+    prometheus_text(own_metrics(api, &api.connections.runtime().stats(), &api.group.status()))
+}
+
+/// `GET /actuator/prometheus`: the same metrics, and those of a Nacos server.
+fn metrics_as_nacos(api: &Api, _: &Request) -> Response {
+    let (stats, group) = (api.connections.runtime().stats(), api.group.status());
+    let leads = group.member.as_ref().is_some_and(|member| member.role == "leader");
+    let as_nacos = api.metrics.render_as_nacos(&stats, api.connections.len(), leads);
+    prometheus_text(own_metrics(api, &stats, &group) + &as_nacos)
+}
+
+fn own_metrics(api: &Api, stats: &Stats, group: &raft::Status) -> String {
+    raft::publish_metrics(group);
+    api.metrics.render(stats, &api.cluster(), api.connections.len())
+}
+
+fn prometheus_text(text: String) -> Response {
+    ([(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text).into_response()
 }
 
 /// The main addresses of all nodes, one per line. Clients can use it to find the nodes.
-async fn servers(State(api): State<Arc<Api>>) -> String {
-    api.addresses().into_iter().map(|address| format!("{address}\n")).collect()
+fn servers(api: &Api, _: &Request) -> Response {
+    api.addresses().into_iter().map(|address| format!("{address}\n")).collect::<String>().into_response()
 }
 
-async fn actuator(asked: Uri, headers: HeaderMap) -> Response {
-    let host = headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
-    let here = format!("http://{host}{}", asked.path());
+fn actuator(_: &Api, request: &Request) -> Response {
+    let host = request.headers().get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
+    let here = format!("http://{host}{}", request.uri().path());
     let link = |path: &str, templated: bool| json!({"href": format!("{here}{path}"), "templated": templated});
     as_actuator(&json!({"_links": {
         "self": link("", false),
@@ -49,7 +76,7 @@ async fn actuator(asked: Uri, headers: HeaderMap) -> Response {
     }}))
 }
 
-async fn health(State(api): State<Arc<Api>>) -> Response {
+fn health(api: &Api, _: &Request) -> Response {
     let (status, word) =
         if api.is_ready() { (StatusCode::OK, "UP") } else { (StatusCode::SERVICE_UNAVAILABLE, "OUT_OF_SERVICE") };
     (status, as_actuator(&health_of(word, &api.cluster()))).into_response()
@@ -70,10 +97,10 @@ fn as_actuator(body: &Value) -> Response {
     ([(CONTENT_TYPE, "application/vnd.spring-boot.actuator.v3+json")], body.to_string()).into_response()
 }
 
-async fn no_configurations() -> Response {
+fn no_configurations(_: &Api, _: &Request) -> Response {
     let data = "Current functionMode is `naming`, config module is disabled";
     let body = json!({"code": 40_001, "message": "API function disabled.", "data": data});
-    (StatusCode::NOT_IMPLEMENTED, Json(body)).into_response()
+    (StatusCode::NOT_IMPLEMENTED, json_response(&body)).into_response()
 }
 
 #[cfg(test)]

@@ -113,6 +113,22 @@ impl Params {
             .ok_or_else(|| ApiError(StatusCode::BAD_REQUEST, format!("Required parameter '{name}' is not present.")))
     }
 
+    /// The value of a boolean parameter of Roster's own API.
+    pub(crate) fn flag(&self, name: &str, default: bool) -> Result<bool, ApiError> {
+        match self.text(name) {
+            "" => Ok(default),
+            text => text.parse().map_err(|_| bad_request(format!("{name} must be true or false, not '{text}'"))),
+        }
+    }
+
+    /// The value of a numeric parameter of Roster's own API. `None` if it is missing or empty.
+    pub(crate) fn number<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, ApiError> {
+        match self.text(name) {
+            "" => Ok(None),
+            text => text.parse().map(Some).map_err(|_| bad_request(format!("{name} must be a number"))),
+        }
+    }
+
     /// Adds a parameter. A value that the request has for this name has priority.
     pub(crate) fn add(&mut self, name: CompactString, value: CompactString) {
         self.pairs.push((name, value));

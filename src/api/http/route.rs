@@ -1,113 +1,64 @@
-//! The description of an operation: its name, its parameters and its function. Routes, handlers and the OpenAPI description are
-//! all derived from it.
+//! The description of an HTTP route: method, path, operation, parameters and handler. The router and the OpenAPI description
+//! are derived from it.
 
-use std::{pin::Pin, time::Duration};
+use std::time::Duration;
 
-use axum::routing::MethodFilter;
+use axum::{extract::Request, response::Response, routing::MethodFilter};
+use futures_util::future::BoxFuture;
 
 use crate::{
-    api::nacos::http::{Answer, Call, Generation, NacosError},
-    engine::{
-        acl::OperationId,
-        node::{Input, Reply},
+    api::{
+        http::{Api, ApiResult, context::Context},
+        nacos::http::{Generation, Operation},
     },
-    model::Proposal,
+    engine::acl::OperationId,
 };
 
-/// What is left to do after an operation has read its parameters.
-pub(super) enum Step {
-    /// Nothing: this is the result.
-    Answer(Answer),
-    /// Change what a client publishes. The node that is responsible for the client does this.
-    Write(Box<Input>, Then),
-    /// Propose a change to the Raft group.
-    Propose(Box<Proposal>, Then),
-    /// Wait for the responses of other nodes.
-    Wait(Pin<Box<dyn Future<Output = Result<Answer, NacosError>> + Send>>),
-}
-
-/// Converts the reply of the node to the result.
-pub(super) type Then = Box<dyn FnOnce(Reply) -> Result<Answer, NacosError> + Send>;
-
-impl Step {
-    /// A change of what a client publishes, with the response `ok`.
-    pub(super) fn write(input: Input) -> Self {
-        Self::Write(Box::new(input), Box::new(|_| Ok(Answer::Done)))
-    }
-
-    /// A result that depends on other nodes.
-    pub(super) fn wait(answer: impl Future<Output = Result<Answer, NacosError>> + Send + 'static) -> Self {
-        Self::Wait(Box::pin(answer))
-    }
-
-    /// A proposal with the response `ok`.
-    pub(super) fn propose(proposal: Proposal) -> Self {
-        Self::propose_for(proposal, Answer::Done)
-    }
-
-    /// A proposal with another response.
-    pub(super) fn propose_for(proposal: Proposal, answer: Answer) -> Self {
-        Self::Propose(Box::new(proposal), Box::new(|_| Ok(answer)))
-    }
-}
-
-impl From<Answer> for Step {
-    fn from(answer: Answer) -> Self {
-        Self::Answer(answer)
-    }
-}
-
-/// An operation. All API versions that have it share this description. Parameters may be limited to some versions.
-pub(super) struct Operation {
-    /// Its entry in the table of all operations.
-    pub(super) id: OperationId,
-    /// The parameters, in the order in which they are checked.
-    pub(super) params: &'static [Param],
-    /// HTTP statuses of errors, in addition to 400 for wrong parameters. For the OpenAPI description.
-    pub(super) faults: &'static [u16],
-    /// The function that handles a request.
-    pub(super) run: fn(&Call<'_>) -> Result<Step, NacosError>,
-}
-
-impl Operation {
-    /// Whether the response is a page of a list.
-    pub(super) fn is_paged(&self) -> bool {
-        self.params.iter().any(|param| param.name == "pageSize")
-    }
-}
-
-/// The path of an operation, below the context path.
-pub(super) struct Route {
-    pub(super) method: Method,
-    pub(super) path: &'static str,
-    pub(super) generation: Generation,
-    pub(super) operation: &'static Operation,
+/// An operation at its path.
+pub(crate) struct Route {
+    pub(crate) method: Method,
+    /// Paths of the Nacos API are below the context path.
+    pub(crate) path: &'static str,
+    pub(crate) operation: OperationId,
+    pub(crate) params: &'static [Param],
+    pub(crate) handler: RouteHandler,
     /// How long it may take, if that is longer than the usual timeout.
-    pub(super) timeout: Duration,
+    pub(crate) timeout: Duration,
+    /// Roster's own API: the media type of the response.
+    pub(crate) content_type: &'static str,
+    /// Roster's own API: whether it is served while the node is loading. For the Nacos API, its `guard.rs` decides.
+    pub(crate) while_loading: bool,
+}
+
+/// The function that answers a route.
+#[derive(Clone, Copy)]
+pub(crate) enum RouteHandler {
+    /// An operation in a version of the Nacos API.
+    Nacos(Generation, &'static Operation),
+    /// An operation of Roster's own API.
+    Native(for<'a> fn(&'a Context) -> BoxFuture<'a, ApiResult>),
+    /// A page that needs no login and has no parameters.
+    Public(fn(&Api, &Request) -> Response),
 }
 
 impl Route {
-    pub(super) const fn new(
+    /// A route without parameters and with the usual timeout.
+    pub(crate) const fn new(method: Method, path: &'static str, operation: OperationId, handler: RouteHandler) -> Self {
+        let (timeout, content_type) = (Duration::ZERO, "application/json");
+        Self { method, path, operation, params: &[], handler, timeout, content_type, while_loading: false }
+    }
+
+    /// A route of the Nacos API.
+    pub(crate) const fn nacos(
         method: Method,
         path: &'static str,
-        generation: Generation,
+        version: Generation,
         operation: &'static Operation,
     ) -> Self {
-        Self { method, path, generation, operation, timeout: Duration::ZERO }
-    }
-
-    /// Whether this path belongs to the console. Such paths are also served at the root.
-    pub(super) fn is_of_console(&self) -> bool {
-        ["/v1/console/", "/v2/console/", "/v3/console/", "/v1/auth/", "/v3/auth/"]
-            .iter()
-            .any(|start| self.path.starts_with(start))
-    }
-}
-
-impl Route {
-    /// Whether ids and names of namespaces are checked with the rules of Nacos' parameter filter.
-    pub(super) fn is_checked(&self) -> bool {
-        !self.path.starts_with("/v3/admin/core/")
+        Self {
+            params: operation.params,
+            ..Self::new(method, path, operation.id, RouteHandler::Nacos(version, operation))
+        }
     }
 }
 

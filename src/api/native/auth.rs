@@ -1,24 +1,20 @@
 //! Roster's own operations on access: refusals, the audit trail, passwords, logouts, and the key for tokens.
 
-use axum::{Json, extract::Query, http::StatusCode};
+use axum::http::StatusCode;
 use base64::{Engine, prelude::BASE64_STANDARD};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::{
-    api::http::{Api, ApiError, bad_request, context::Context},
-    auth::{
-        AuthError, Authorizer, KEY_BYTES,
-        audit::{AuditEntry, AuditFilter},
-        check_new_password,
-    },
+    api::http::{ApiError, ApiResult, bad_request, context::Context, json_response},
+    auth::{AuthError, Authorizer, KEY_BYTES, audit::AuditFilter, check_new_password},
     engine::acl::{Session, Target},
     model::{AccessOperation, Proposal},
 };
 
 /// `GET /roster/v1/access/refusals`: lists which requests were refused lately, the newest first. With `auth = observe`, these are
 /// the requests that would have been refused.
-pub(crate) async fn refusals(context: &Context) -> Json<Value> {
+pub(crate) async fn refusals(context: &Context) -> ApiResult {
     let Context { api, .. } = context;
     let refusals = api.authorizer.refusals().into_iter().map(|refusal| {
         json!({
@@ -30,33 +26,24 @@ pub(crate) async fn refusals(context: &Context) -> Json<Value> {
             "last": refusal.last,
         })
     });
-    Json(refusals.collect())
+    Ok(json_response(&refusals.collect()))
 }
 
 /// `GET /roster/v1/access/audit?target=&user=&operation=&within=&limit=`: lists changes that people and tools made, the newest
 /// first. Each node has the changes that were requested from it, so this asks all nodes. Those that do not answer are named.
-pub(crate) async fn changes(context: &Context) -> Result<Json<Value>, ApiError> {
-    let Context { api, .. } = context;
-    let Query(filter) =
-        Query::<AuditFilter>::try_from_uri(&context.head.uri).map_err(|error| bad_request(error.body_text()))?;
-    let others = api.other_nodes();
-    let (own, answers) = tokio::join!(api.audited(filter.clone()), others.audit(&filter));
-    let silent = others.silent(|peer| answers.iter().any(|(node, _)| node == peer));
-    let down = others.down();
-    let mut changes = api.merge(own?, answers);
-    changes.sort_by_key(|change| std::cmp::Reverse(change.entry.at));
-    changes.truncate(filter.limit());
-    Ok(Json(json!({"changes": changes, "silentNodes": silent, "downNodes": down})))
-}
-
-impl Api {
-    /// What the audit trail of this node has.
-    pub(crate) async fn audited(&self, filter: AuditFilter) -> Result<Vec<AuditEntry>, ApiError> {
-        let found = self.authorizer.audit.read(self.connections.runtime().clock().now().wall, filter).await;
-        found.map_err(|error| {
-            ApiError(StatusCode::INTERNAL_SERVER_ERROR, format!("cannot read the audit trail: {error}"))
-        })
-    }
+pub(crate) async fn changes(context: &Context) -> ApiResult {
+    let Context { api, params, .. } = context;
+    let [target, user, operation] = ["target", "user", "operation"].map(|name| params.text(name).into());
+    let (within, limit) = (params.number("within")?.unwrap_or(0), params.number("limit")?.unwrap_or(0));
+    let found = api.audit_trail(AuditFilter { target, user, operation, within, limit }).await?;
+    let changes = found.entries.iter().map(|(node, entry)| {
+        let mut change = json!(entry);
+        change["node"] = node.as_str().into();
+        change
+    });
+    Ok(json_response(
+        &json!({"changes": changes.collect::<Value>(), "silentNodes": found.silent, "downNodes": found.down}),
+    ))
 }
 
 #[derive(Deserialize)]
@@ -69,7 +56,7 @@ struct NewKey {
 
 /// `POST /roster/v1/access/key`: signs tokens with another key from now on, either a random one or the given one. With the key
 /// of a Nacos cluster, the tokens of that cluster are valid here. Old tokens stay valid unless `revoke` is true.
-pub(crate) async fn change_key(context: &Context) -> Result<Json<Value>, ApiError> {
+pub(crate) async fn change_key(context: &Context) -> ApiResult {
     let Context { api, .. } = context;
     let asked: NewKey = context.body()?;
     let key = match asked.key {
@@ -91,7 +78,7 @@ pub(crate) async fn change_key(context: &Context) -> Result<Json<Value>, ApiErro
         return Err(bad_request("this key is in use; to revoke its tokens, set another one"));
     }
     context.propose(Proposal::Access(api.authorizer.new_key(key, asked.revoke))).await?;
-    Ok(Json(json!({"changed": true})))
+    Ok(json_response(&json!({"changed": true})))
 }
 
 #[derive(Deserialize)]
@@ -104,7 +91,7 @@ struct NewPassword {
 }
 
 /// `POST /roster/v1/access/password`: sets the password of a user, which ends all its logins. Users must know their old one.
-pub(crate) async fn set_password(context: &Context) -> Result<Json<Value>, ApiError> {
+pub(crate) async fn set_password(context: &Context) -> ApiResult {
     let Context { api, principal, .. } = context;
     let NewPassword { user, password, old_password } = context.body()?;
     context.authorize(Target::Account(user.as_str().into()))?;
@@ -119,14 +106,14 @@ pub(crate) async fn set_password(context: &Context) -> Result<Json<Value>, ApiEr
     }
     let user = api.authorizer.user_with(&user, &password, principal).await.map_err(AuthError::from)?;
     context.propose(Proposal::Access(AccessOperation::SetPassword(user))).await?;
-    Ok(Json(json!({"changed": true})))
+    Ok(json_response(&json!({"changed": true})))
 }
 
 /// `POST /roster/v1/access/logout`: ends the token of the request.
-pub(crate) async fn log_out(context: &Context) -> Result<Json<Value>, ApiError> {
+pub(crate) async fn log_out(context: &Context) -> ApiResult {
     let Some(Session { user, token: Some((token, _)), .. }) = context.principal.session() else {
         return Err(ApiError(StatusCode::CONFLICT, "this request was not authorized by a token".into()));
     };
     context.propose(Proposal::Access(AccessOperation::LogOut(user.clone(), *token))).await?;
-    Ok(Json(json!({"loggedOut": true})))
+    Ok(json_response(&json!({"loggedOut": true})))
 }

@@ -1,16 +1,15 @@
 //! `/roster/v1/cluster/…`: operations on the members of the cluster, snapshots and backups.
 
 use axum::{
-    Json,
     body::Body,
     http::{StatusCode, header},
-    response::{IntoResponse, Response},
+    response::IntoResponse,
 };
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::{
-    api::http::{Api, ApiError, bad_request, context::Context},
+    api::http::{Api, ApiError, ApiResult, bad_request, context::Context, json_response},
     cluster::raft::{GroupError, KnownMember, MemberChange, MemberStatus, Status},
     model::HostPort,
 };
@@ -107,7 +106,7 @@ fn address(text: &str) -> Result<String, ApiError> {
 }
 
 /// `POST /roster/v1/cluster/members` with `{"address": "host:port"}`: adds the new node at this address to the cluster.
-pub(crate) async fn join(context: &Context) -> Result<Json<Value>, ApiError> {
+pub(crate) async fn join(context: &Context) -> ApiResult {
     let Context { api, .. } = context;
     let named: AddressBody = context.body()?;
     let joining = address(&named.address.unwrap_or_default())?;
@@ -115,20 +114,20 @@ pub(crate) async fn join(context: &Context) -> Result<Json<Value>, ApiError> {
 }
 
 /// `DELETE /roster/v1/cluster/members?address=host:port`: removes a node from the cluster.
-pub(crate) async fn remove(context: &Context) -> Result<Json<Value>, ApiError> {
+pub(crate) async fn remove(context: &Context) -> ApiResult {
     let Context { api, params, .. } = context;
     change(api, MemberChange::Remove(address(params.required("address")?)?)).await
 }
 
 /// `POST /roster/v1/cluster/leader` with `{"address": "host:port"}`, or `{}` for any node: makes another node the Raft leader.
-pub(crate) async fn transfer(context: &Context) -> Result<Json<Value>, ApiError> {
+pub(crate) async fn transfer(context: &Context) -> ApiResult {
     let Context { api, .. } = context;
     let named: AddressBody = context.body()?;
     let to = named.address.as_deref().map(address).transpose()?;
     change(api, MemberChange::Transfer(to)).await
 }
 
-async fn change(api: &Api, change: MemberChange) -> Result<Json<Value>, ApiError> {
+async fn change(api: &Api, change: MemberChange) -> ApiResult {
     let id = api.group.change_members(change).await.map_err(|failure| match failure {
         // The text of the error itself is about persistent instances.
         GroupError::Unavailable(why) => {
@@ -136,18 +135,18 @@ async fn change(api: &Api, change: MemberChange) -> Result<Json<Value>, ApiError
         }
         other => other.into(),
     })?;
-    Ok(Json(json!({"id": id})))
+    Ok(json_response(&json!({"id": id})))
 }
 
 /// `POST /roster/v1/cluster/snapshot`: writes a Raft snapshot on this node.
-pub(crate) async fn snapshot(context: &Context) -> Result<Json<Value>, ApiError> {
+pub(crate) async fn snapshot(context: &Context) -> ApiResult {
     let Context { api, .. } = context;
     api.group.snapshot().await?;
-    Ok(Json(json!({"begun": true})))
+    Ok(json_response(&json!({"begun": true})))
 }
 
 /// `GET /roster/v1/cluster/backup`: returns the applied Raft state of this node as a snapshot file.
-pub(crate) async fn backup(context: &Context) -> Result<Response, ApiError> {
+pub(crate) async fn backup(context: &Context) -> ApiResult {
     let Context { api, .. } = context;
     let failed = |error: std::io::Error| ApiError(StatusCode::INTERNAL_SERVER_ERROR, error.to_string());
     let file = tokio::fs::File::from_std(api.group.backup().await.map_err(no_backup)?);

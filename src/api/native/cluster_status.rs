@@ -1,13 +1,13 @@
 //! `GET /roster/v1/cluster`: the members of the cluster, as this node sees them.
 
-use axum::{
-    Json,
-    response::{IntoResponse, Response},
-};
 use serde::Serialize;
+use serde_json::json;
 
 use crate::{
-    api::{http::context::Context, native::cluster_admin},
+    api::{
+        http::{ApiResult, context::Context, json_response},
+        native::cluster_admin,
+    },
     cluster::raft::Status,
     engine::{
         membership::{Cluster, Peer},
@@ -111,16 +111,14 @@ fn shown(cluster: &Cluster, members: Vec<MemberDetail>, raft: Status) -> Cluster
     }
 }
 
-pub(crate) async fn show(context: &Context) -> Response {
+pub(crate) async fn show(context: &Context) -> ApiResult {
     let Context { api, .. } = context;
     let members = api.connections.runtime().members();
-    Json(shown(&api.cluster(), members, api.group.status())).into_response()
+    Ok(json_response(&json!(shown(&api.cluster(), members, api.group.status()))))
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
     use crate::model::NodeId;
 

@@ -1,14 +1,14 @@
 //! Configs in Roster's own API, which the command line uses: also their former versions.
 
-use axum::Json;
 use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::{
-    api::http::{Api, ApiError, bad_request, context::Context, reads::ConfigSearch},
+    api::http::{Api, ApiError, ApiResult, bad_request, context::Context, json_response},
     auth::Authorized,
     model::{ChangedBy, Config, ConfigKey, ConfigOperation, FormerConfig, Proposal},
+    ops::reads::ConfigSearch,
 };
 
 /// A version of a config, without its content.
@@ -64,35 +64,32 @@ fn find(api: &Api, key: &Authorized<ConfigKey>, revision: Option<u64>) -> Result
 
 /// `GET /roster/v1/configs?namespace=&group=&dataId=`: lists configs. `*` in a name stands for any text, and an empty name
 /// for all.
-pub(crate) async fn list(context: &Context) -> Result<Json<Value>, ApiError> {
+pub(crate) async fn list(context: &Context) -> ApiResult {
     let Context { api, params, .. } = context;
     let search = ConfigSearch::new(params.text("namespace"), params.text("group"), params.text("dataId"));
     let (_, found) = api.configs(&context.authorize(search.map_err(bad_request)?)?, 0..usize::MAX)?;
-    Ok(Json(found.map(|config| json!(Version::from(&config))).collect()))
+    Ok(json_response(&found.map(|config| json!(Version::from(&config))).collect()))
 }
 
 /// `GET /roster/v1/configs/content?namespace=&group=&dataId=&revision=`: returns a config, or a version of it.
-pub(crate) async fn get(context: &Context) -> Result<Json<Value>, ApiError> {
+pub(crate) async fn get(context: &Context) -> ApiResult {
     let Context { api, params, .. } = context;
-    let revision = match params.text("revision") {
-        "" => None,
-        given => Some(given.parse().map_err(|_| bad_request("revision is not a number"))?),
-    };
+    let revision = params.number("revision")?;
     let config = find(api, &context.config()?, revision)?;
     let mut shown = json!(Version::from(&config));
     shown["content"] = config.content.into();
-    Ok(Json(shown))
+    Ok(json_response(&shown))
 }
 
 /// `GET /roster/v1/configs/versions?namespace=&group=&dataId=`: lists the versions of a config, the newest first.
-pub(crate) async fn history(context: &Context) -> Result<Json<Value>, ApiError> {
+pub(crate) async fn history(context: &Context) -> ApiResult {
     let Context { api, .. } = context;
     let key = context.config()?;
     let all = api.versions(&key)?;
     let shown = all.iter().map(|FormerConfig { config, ended, removed }| {
         json!(Version { removed: removed.then_some(ended), ..Version::from(config) })
     });
-    Ok(Json(shown.collect()))
+    Ok(json_response(&shown.collect()))
 }
 
 /// A change of a config.
@@ -108,7 +105,7 @@ struct Change {
 }
 
 /// `POST /roster/v1/configs/content`: sets the content of a config, if it has the MD5 `expectedMd5` or does not exist.
-pub(crate) async fn publish(context: &Context) -> Result<Json<Value>, ApiError> {
+pub(crate) async fn publish(context: &Context) -> ApiResult {
     let change: Change = context.body()?;
     let key = context.config()?;
     let content =
@@ -116,11 +113,11 @@ pub(crate) async fn publish(context: &Context) -> Result<Json<Value>, ApiError> 
     let config = Box::new(Config::new(ConfigKey::clone(&key), &change.format, content, context.principal.author()));
     let md5 = config.md5.clone();
     context.propose(Proposal::Config(ConfigOperation::Publish { config, expected: change.expected_md5 })).await?;
-    Ok(Json(json!({"published": key.to_string(), "md5": md5})))
+    Ok(json_response(&json!({"published": key.to_string(), "md5": md5})))
 }
 
 /// `POST /roster/v1/configs/restore`: gives a config the content that it had at `revision`. It may be removed meanwhile.
-pub(crate) async fn restore(context: &Context) -> Result<Json<Value>, ApiError> {
+pub(crate) async fn restore(context: &Context) -> ApiResult {
     let Context { api, .. } = context;
     let change: Change = context.body()?;
     let key = context.config()?;
@@ -128,16 +125,16 @@ pub(crate) async fn restore(context: &Context) -> Result<Json<Value>, ApiError> 
     let former = find(api, &key, Some(revision))?;
     let config = Box::new(Config { changed: context.principal.author(), ..former });
     context.propose(Proposal::Config(ConfigOperation::Publish { config, expected: None })).await?;
-    Ok(Json(json!({"restored": key.to_string(), "revision": revision})))
+    Ok(json_response(&json!({"restored": key.to_string(), "revision": revision})))
 }
 
 /// `DELETE /roster/v1/configs/content?namespace=&group=&dataId=`: removes a config. Its versions stay.
-pub(crate) async fn remove(context: &Context) -> Result<Json<Value>, ApiError> {
+pub(crate) async fn remove(context: &Context) -> ApiResult {
     let Context { api, .. } = context;
     let key = context.config()?;
     let existed = api.config(&key)?.is_some();
     context
         .propose(Proposal::Config(ConfigOperation::Remove { key: key.into_inner(), by: context.principal.author() }))
         .await?;
-    Ok(Json(json!({"removed": existed})))
+    Ok(json_response(&json!({"removed": existed})))
 }

@@ -3,114 +3,63 @@
 //! A POST has its parameters in a JSON object, and other requests have them in the query. Each has one spelling. A request with a
 //! parameter that its operation does not have is refused, so nothing is ignored in silence.
 
-pub(crate) mod auth;
-pub(crate) mod clients;
-pub(crate) mod cluster_admin;
-pub(crate) mod cluster_status;
-pub(crate) mod configs;
-pub(crate) mod doctor;
-pub(crate) mod drain;
-pub(crate) mod explain;
-pub(crate) mod naming;
-pub(crate) mod probes;
+mod auth;
+mod cluster_admin;
+mod cluster_status;
+mod configs;
+mod diagnostics;
+mod drain;
+mod naming;
+mod probes;
 mod routes;
-pub(crate) mod search;
-pub(crate) mod service_instances;
-pub(crate) mod service_readers;
+mod search;
+mod service_instances;
 pub(crate) mod watch_grpc;
-pub(crate) mod watch_sse;
+mod watch_sse;
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::collections::BTreeSet;
 
-use axum::{
-    Router,
-    extract::{Request, State},
-    http::StatusCode,
-    response::{IntoResponse, Response},
-    routing::on,
-};
-use futures_util::future::BoxFuture;
+use axum::http::StatusCode;
 pub(super) use routes::ROUTES;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
 use crate::{
-    api::{
-        http::{
-            Api, ApiError, NO_GENERATION, STARTING, bad_request, context::Context, count, in_time, params::BodyFormat,
-            status_of,
-        },
-        nacos::http::operation::{Method, Param},
+    api::http::{
+        Api, ApiError, STARTING, bad_request,
+        context::Context,
+        route::{Method, Route},
     },
-    auth::{AuthError, Authorized},
-    engine::acl::OperationId,
+    auth::Authorized,
     model::{ConfigKey, Language, ServiceKey},
     wire::peer::Phase,
 };
 
-/// An operation at its path.
-pub(super) struct Route {
-    pub(super) method: Method,
-    pub(super) path: &'static str,
-    pub(super) operation: OperationId,
-    pub(super) params: &'static [Param],
-    /// The media type of the response.
-    pub(super) content_type: &'static str,
-    /// How long it may take, if that is longer than the usual timeout.
-    timeout: Duration,
-    /// Whether it is served while the lists of the node are incomplete.
-    while_loading: bool,
-    handler: for<'a> fn(&'a Context) -> BoxFuture<'a, Response>,
+/// Refuses most routes while the lists of the node are incomplete.
+pub(super) fn refuse_while_loading(api: &Api, route: &Route) -> Result<(), ApiError> {
+    if !route.while_loading && api.cluster().phase == Phase::Loading {
+        return Err(ApiError(StatusCode::SERVICE_UNAVAILABLE, STARTING.to_owned()));
+    }
+    Ok(())
 }
 
-/// The router for all operations. Each request is counted.
-pub(super) fn router(api: &Api) -> Router<Arc<Api>> {
-    ROUTES.iter().fold(Router::new(), |router, route| {
-        let counter = api.metrics.http("native", NO_GENERATION, route.path);
-        let timeout = api.settings.timeout.max(route.timeout);
-        let handler = move |State(api): State<Arc<Api>>, request: Request| async move {
-            count(&counter, &request.method().clone(), in_time(timeout, route.answer(api, request))).await
-        };
-        router.route(route.path, on(route.method.filter(), handler))
-    })
-}
-
-impl Route {
-    async fn answer(&self, api: Arc<Api>, request: Request) -> Response {
-        if !self.while_loading && api.cluster().phase == Phase::Loading {
-            return ApiError(StatusCode::SERVICE_UNAVAILABLE, STARTING.to_owned()).into_response();
+/// Refuses parameters that are unknown, in the wrong place, or repeated.
+pub(super) fn check_names(context: &Context, route: &Route) -> Result<(), ApiError> {
+    let body = context.members()?.into_iter().flat_map(Map::keys);
+    let in_query = context.params.names().filter(|name| *name != "accessToken").map(|name| (name, false));
+    let (has_body, mut seen) = (route.method == Method::Post, BTreeSet::new());
+    for (name, is_in_body) in in_query.chain(body.map(|name| (name.as_str(), true))) {
+        if !route.params.iter().any(|param| param.name == name) {
+            let known: Vec<&str> = route.params.iter().map(|param| param.name).collect();
+            return Err(bad_request(format!("unknown parameter `{name}`; this operation has [{}]", known.join(", "))));
+        } else if is_in_body != has_body {
+            let place = if has_body { "JSON body" } else { "query" };
+            return Err(bad_request(format!("the parameter `{name}` belongs in the {place}")));
+        } else if !seen.insert(name) {
+            return Err(bad_request(format!("the parameter `{name}` is given twice")));
         }
-        let context = match Context::open(api, self.operation, request, Some(BodyFormat::Json)).await {
-            Ok(context) => context,
-            Err(refusal) => return refusal,
-        };
-        let response = match self.check_names(&context) {
-            Ok(()) => (self.handler)(&context).await,
-            Err(error) => error.into_response(),
-        };
-        context.close(response).await
     }
-
-    fn check_names(&self, context: &Context) -> Result<(), ApiError> {
-        let body = context.members()?.into_iter().flat_map(Map::keys);
-        let in_query = context.params.names().filter(|name| *name != "accessToken").map(|name| (name, false));
-        let (has_body, mut seen) = (self.method == Method::Post, BTreeSet::new());
-        for (name, is_in_body) in in_query.chain(body.map(|name| (name.as_str(), true))) {
-            if !self.params.iter().any(|param| param.name == name) {
-                let known: Vec<&str> = self.params.iter().map(|param| param.name).collect();
-                return Err(bad_request(format!(
-                    "unknown parameter `{name}`; this operation has [{}]",
-                    known.join(", ")
-                )));
-            } else if is_in_body != has_body {
-                let place = if has_body { "JSON body" } else { "query" };
-                return Err(bad_request(format!("the parameter `{name}` belongs in the {place}")));
-            } else if !seen.insert(name) {
-                return Err(bad_request(format!("the parameter `{name}` is given twice")));
-            }
-        }
-        Ok(())
-    }
+    Ok(())
 }
 
 impl Context {
@@ -134,10 +83,15 @@ impl Context {
         if names[2].trim().is_empty() { Err(bad_request(format!("Param '{name}' is blank"))) } else { Ok(names) }
     }
 
-    /// The service that the request is for.
-    pub(super) fn service(&self) -> Result<Authorized<ServiceKey>, ApiError> {
+    /// The service of a write. [`Context::write`] and [`Context::propose`] authorize it.
+    pub(super) fn service_key(&self) -> Result<ServiceKey, ApiError> {
         let [namespace, group, name] = self.names("service")?;
-        Ok(self.authorize(ServiceKey::new(namespace, group, name).map_err(bad_request)?)?)
+        ServiceKey::new(namespace, group, name).map_err(bad_request)
+    }
+
+    /// The service of a read.
+    pub(super) fn service(&self) -> Result<Authorized<ServiceKey>, ApiError> {
+        Ok(self.authorize(self.service_key()?)?)
     }
 
     /// The config that the request is for.
@@ -149,15 +103,5 @@ impl Context {
     /// The language for sentences.
     pub(super) fn language(&self) -> Language {
         Language::accepted(self.header("Accept-Language"))
-    }
-}
-
-impl From<AuthError> for ApiError {
-    fn from(why: AuthError) -> Self {
-        match why {
-            AuthError::Group(failure) => failure.into(),
-            AuthError::Node(rejection) => rejection.into(),
-            why => Self(status_of(&why), why.to_string()),
-        }
     }
 }

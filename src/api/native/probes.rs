@@ -1,12 +1,12 @@
 //! Health checks in Roster's own API, which the command line uses: the check of a cluster, and why instances are unhealthy.
 
-use axum::{Json, body::Bytes};
+use axum::body::Bytes;
 use compact_str::CompactString;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::{
-    api::http::{ApiError, bad_request, context::Context},
+    api::http::{ApiError, ApiResult, bad_request, context::Context, json_response},
     engine::registry::ServiceView,
     model::{
         ClusterMetadata, DEFAULT_CLUSTER, HealthChecker, MetadataOperation, Param, Proposal, check_param, check_port,
@@ -34,7 +34,7 @@ pub(crate) fn cluster_name(given: &str) -> Result<CompactString, ApiError> {
 }
 
 /// `GET /roster/v1/services/check?service=&group=&namespace=&cluster=`: shows the health check of a cluster.
-pub(crate) async fn show(context: &Context) -> Result<Json<Value>, ApiError> {
+pub(crate) async fn show(context: &Context) -> ApiResult {
     let Context { api, params, .. } = context;
     let (service, cluster) = (context.service()?, cluster_name(params.text("cluster"))?);
     let found = api.service(&service)?.filter(|(_, view)| view.listed);
@@ -45,13 +45,13 @@ pub(crate) async fn show(context: &Context) -> Result<Json<Value>, ApiError> {
         checker.remove("pwd");
     }
     let port = (!use_instance_port).then_some(check_port);
-    Ok(Json(json!({"cluster": cluster, "checker": shown, "port": port})))
+    Ok(json_response(&json!({"cluster": cluster, "checker": shown, "port": port})))
 }
 
 /// `POST /roster/v1/services/check`: replaces the health check of a cluster. What is left out gets its default.
-pub(crate) async fn change(context: &Context) -> Result<Json<Value>, ApiError> {
+pub(crate) async fn change(context: &Context) -> ApiResult {
     let asked: Change = context.body()?;
-    let service = context.service()?.into_inner();
+    let service = context.service_key()?;
     let cluster = cluster_name(asked.cluster.as_deref().unwrap_or_default())?;
     let known = ["TCP", "HTTP", "MYSQL", "NONE"];
     if !asked.checker["type"].as_str().is_some_and(|kind| known.contains(&kind)) {
@@ -77,7 +77,7 @@ pub(crate) async fn change(context: &Context) -> Result<Json<Value>, ApiError> {
         ..ClusterMetadata::default()
     };
     context.propose(Proposal::Metadata(MetadataOperation::HealthCheck { service, cluster, metadata })).await?;
-    Ok(Json(json!({"changed": true})))
+    Ok(json_response(&json!({"changed": true})))
 }
 
 /// Adds what checks found out to the instances of a list, where they found out something.

@@ -1,24 +1,19 @@
 //! The operations of Roster's own API, with their parameters.
 
-use std::time::Duration;
-
-use axum::response::IntoResponse;
-
 use crate::{
     api::{
-        http::OPERATION,
-        nacos::http::{
-            openapi,
-            operation::{
+        http::{
+            OPERATION, openapi,
+            route::{
                 Method, Param,
                 ParamKind::{Boolean, Integer, Json, Number, Text},
-                param,
+                Route, RouteHandler, param,
                 param::{ENABLED, EPHEMERAL, HEALTHY, HEALTHY_ONLY, IP, PAGE, PAGE_SIZE, PORT, STRONG, WEIGHT},
             },
         },
         native::{
-            Route, auth, clients, cluster_admin, cluster_status, configs, doctor, drain, explain, naming, probes,
-            search, service_instances, service_readers, watch_sse,
+            auth, cluster_admin, cluster_status, configs, diagnostics, drain, naming, probes, search,
+            service_instances, watch_sse,
         },
     },
     cluster::raft::OPERATION_TIMEOUT,
@@ -70,16 +65,16 @@ const REVOKE: Param = Param::new(Boolean, "revoke", "false", "End all tokens of 
 macro_rules! routes {
     ($($method:ident $path:literal $id:ident $handler:path, $params:expr $(, $field:ident: $value:expr)*;)*) => {
         /// All operations.
-        pub(crate) const ROUTES: &[Route] = &[$(Route { $($field: $value,)* ..Route {
-            method: Method::$method,
-            path: concat!("/roster/v1", $path),
-            operation: OperationId::$id,
+        pub(crate) const ROUTES: &[Route] = &[$(Route {
             params: &$params,
-            content_type: "application/json",
-            timeout: Duration::ZERO,
-            while_loading: false,
-            handler: |context| Box::pin(async { $handler(context).await.into_response() }),
-        } }),*];
+            $($field: $value,)*
+            ..Route::new(
+                Method::$method,
+                concat!("/roster/v1", $path),
+                OperationId::$id,
+                RouteHandler::Native(|context| Box::pin($handler(context))),
+            )
+        }),*];
     };
 }
 
@@ -89,9 +84,9 @@ routes! {
     Post "/services/protection" ProtectService naming::protect, [NAMESPACE, GROUP, SERVICE, THRESHOLD];
     Get "/services/check" GetHealthCheck probes::show, [NAMESPACE, GROUP, SERVICE, CLUSTER];
     Post "/services/check" SetHealthCheck probes::change, [NAMESPACE, GROUP, SERVICE, CLUSTER, CHECKER, CHECK_PORT];
-    Get "/services/instances" ListCatalogInstances service_instances::list,
+    Get "/services/instances" ListAllInstances service_instances::list,
         [NAMESPACE, GROUP, SERVICE, ADDRESSES, PAGE, PAGE_SIZE];
-    Get "/services/subscribers" ListSubscribingClients service_readers::list, [NAMESPACE, GROUP, SERVICE];
+    Get "/services/subscribers" ListSubscribingClients diagnostics::subscribers, [NAMESPACE, GROUP, SERVICE];
     Get "/instances" ListInstances naming::instances, [NAMESPACE, GROUP, SERVICE, CLUSTERS, HEALTHY_ONLY, STRONG];
     Post "/instances" RegisterInstance naming::register,
         [NAMESPACE, GROUP, SERVICE, IP, PORT, CLUSTER, WEIGHT, HEALTHY, ENABLED, EPHEMERAL, METADATA];
@@ -99,8 +94,8 @@ routes! {
     Post "/instances/drain" DrainInstance drain::drain, [NAMESPACE, GROUP, SERVICE, IP, PORT, TIMEOUT, GRACE, UNDO],
         timeout: drain::LONGEST.saturating_add(OPERATION_TIMEOUT);
     Get "/watch" WatchServices watch_sse::watch, [NAMESPACE, GROUP, ANY_SERVICE, SINCE], content_type: "text/event-stream";
-    Get "/explain" Explain explain::explain, [NAMESPACE, GROUP, ANY_SERVICE, ANY_IP, ANY_PORT, WITHIN, LIMIT];
-    Get "/clients" FindClients clients::find, [WORDS, ANY_IP];
+    Get "/explain" Explain diagnostics::explain, [NAMESPACE, GROUP, ANY_SERVICE, ANY_IP, ANY_PORT, WITHIN, LIMIT];
+    Get "/clients" FindClients diagnostics::clients, [WORDS, ANY_IP];
 
     Get "/configs" ListConfigs configs::list, [NAMESPACE, GROUP, PATTERN];
     Get "/configs/content" GetConfig configs::get, [NAMESPACE, GROUP, DATA_ID, REVISION];
@@ -116,7 +111,7 @@ routes! {
     Post "/cluster/snapshot" WriteSnapshot cluster_admin::snapshot, [], while_loading: true, timeout: OPERATION;
     Get "/cluster/backup" DownloadBackup cluster_admin::backup, [], while_loading: true, timeout: OPERATION,
         content_type: "application/octet-stream";
-    Get "/doctor" Examine doctor::examine, [HERE, RECORDED], while_loading: true;
+    Get "/doctor" Examine diagnostics::doctor, [HERE, RECORDED], while_loading: true;
 
     Get "/access/refusals" ListRefusals auth::refusals, [], while_loading: true;
     Get "/access/audit" ListChanges auth::changes, [TARGET, USER, KIND, WITHIN, LIMIT], while_loading: true;

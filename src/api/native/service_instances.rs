@@ -3,13 +3,12 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use axum::Json;
 use compact_str::CompactString;
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::{
-    api::http::{Api, ApiError, bad_request, context::Context, params::Params},
+    api::http::{Api, ApiError, ApiResult, bad_request, context::Context, json_response, params::Params},
     engine::{
         membership::Cluster,
         node::{Input, NodeError, Reply},
@@ -81,7 +80,7 @@ fn number(params: &Params, name: &str, default: usize) -> Result<usize, ApiError
 
 /// The answer for `?service=&group=&namespace=&address=&pageNo=&pageSize=`. With `address`, only instances whose `ip:port` contains
 /// it are listed, or one of several texts between commas. The totals are those of all instances.
-pub(crate) async fn list(context: &Context) -> Result<Json<Value>, ApiError> {
+pub(crate) async fn list(context: &Context) -> ApiResult {
     let Context { api, params, .. } = context;
     let service = context.service()?;
     let wanted: Vec<&str> = params.text("address").split(',').map(str::trim).filter(|part| !part.is_empty()).collect();
@@ -111,7 +110,7 @@ pub(crate) async fn list(context: &Context) -> Result<Json<Value>, ApiError> {
     let (cluster, owners) = (api.cluster(), api.owners(&service, &listed)?);
     let shown: Vec<Shown<'_>> = listed.iter().map(|it| shown(&service, &view, &cluster, &owners, it)).collect();
     let detail = view.detail();
-    Ok(Json(json!({
+    Ok(json_response(&json!({
         "namespace": service.namespace,
         "group": service.group,
         "service": service.name,

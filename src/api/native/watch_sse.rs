@@ -4,14 +4,14 @@ use std::convert::Infallible;
 
 use axum::{
     http::StatusCode,
-    response::{IntoResponse, Response, Sse, sse::Event},
+    response::{IntoResponse, Sse, sse::Event},
 };
 use futures_util::stream;
 use serde::Serialize;
 use serde_json::json;
 
 use crate::{
-    api::http::{ApiError, bad_request, context::Context},
+    api::http::{ApiError, ApiResult, bad_request, context::Context},
     engine::registry::Scope,
     model::{Address, Millis, ServiceKey},
     ops::watch::{Known, ServiceUpdate, Update, WatchError, WatchedInstance},
@@ -119,7 +119,7 @@ fn event(update: &Update) -> Event {
 }
 
 /// `GET /roster/v1/watch?namespace=&group=&service=&revision=`: sends services as server-sent events, and then their changes.
-pub(crate) async fn watch(context: &Context) -> Result<Response, ApiError> {
+pub(crate) async fn watch(context: &Context) -> ApiResult {
     let Context { api, params, .. } = context;
     let names = [params.text("namespace"), params.text("group"), params.text("service")];
     let scope = Scope::parse(names[0], names[1], names[2]).map_err(bad_request)?;

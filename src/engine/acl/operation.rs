@@ -130,7 +130,7 @@ operations! {
     GetInstance "getInstance" Read(Service);
     /// Lists the instances of a service that clients can use.
     ListInstances "listInstances" Read(Service);
-    /// Lists all instances of a service, including disabled ones.
+    /// Lists all instances of a service, including disabled ones. Some paths do this in pages.
     ListAllInstances "listAllInstances" Read(Service);
     /// Sends a heartbeat of an instance.
     BeatInstance "beatInstance" Write(Service);
@@ -169,12 +169,6 @@ operations! {
     Greet "greet" Nothing;
     /// Lists the services of a namespace, with their instances or the number of them.
     ListServices "listServices" Read(Namespace);
-    /// Returns the settings of a service and of its clusters.
-    GetCatalogService "getCatalogService" Read(Service);
-    /// Lists the instances of a service in pages, including disabled ones.
-    ListCatalogInstances "listCatalogInstances" Read(Service);
-    /// Lists the instances of a service in pages, including disabled ones.
-    ListConsoleInstances "listConsoleInstances" Read(Service);
     /// Lists the addresses of a service, and whether each is healthy.
     ListStatuses "listStatuses" Read(Service);
     /// Lists the names of all services, by namespace.
@@ -197,19 +191,13 @@ operations! {
     GetResponsibleNode "getResponsibleNode" Login;
     /// Lists all instances as Prometheus targets.
     ListTargets "listTargets" Read(Everything);
-    /// Lists the instances of a namespace as Prometheus targets.
+    /// Lists the instances of a namespace, or of its services with one name, as Prometheus targets.
     ListTargetsOfNamespace "listTargetsOfNamespace" Read(Namespace);
-    /// Lists the instances of the services with this name in all groups as Prometheus targets.
-    ListTargetsOfService "listTargetsOfService" Read(Namespace);
-    /// Lists all namespaces, the default one first.
+    /// Lists all namespaces, the default one first. The v1 API can also return one, or check whether an id exists.
     ListNamespaces "listNamespaces" Login;
-    /// Lists all namespaces, returns one, or checks whether an id exists.
-    ListNamespacesOrOne "listNamespacesOrOne" Login;
     /// Returns one namespace.
     GetNamespace "getNamespace" Login;
-    /// Returns the number of namespaces with this id: 1 or 0.
-    CountNamespace "countNamespace" Login;
-    /// Returns whether a namespace with this id exists.
+    /// Returns whether a namespace with this id exists, as a boolean or as 1 or 0.
     ExistsNamespace "existsNamespace" Login;
     /// Creates a namespace.
     CreateNamespace "createNamespace" Admin, Audited GetNamespace;
@@ -241,14 +229,10 @@ operations! {
     CommandRaft "commandRaft" Admin, Audited;
     /// Lists the id generators. There are none.
     ListIdGenerators "listIdGenerators" Login;
-    /// Sets the log level, in a JSON body or a form.
-    SetCoreLogLevel "setCoreLogLevel" Admin, Audited;
     /// Returns this node.
     GetNode "getNode" Login;
     /// Returns the state of this node.
     GetNodeState "getNodeState" Login;
-    /// Lists the nodes of the cluster.
-    SearchNodes "searchNodes" Login;
     /// Lists the nodes of the cluster.
     ListNodes "listNodes" Login;
     /// Lists the addresses of all nodes.

@@ -1,11 +1,8 @@
-//! What is wrong, as far as one node can see, and what to do.
+//! The diagnostics that one node runs, each with its advice.
 
 use std::{sync::Arc, time::Duration};
 
-use serde::Serialize;
-
 use crate::{
-    api::http::{Api, ApiError},
     auth::Refusal,
     cluster::raft::Status,
     engine::{
@@ -15,6 +12,7 @@ use crate::{
     },
     model::{DEFAULT_GROUP, DEFAULT_NAMESPACE, Language, Millis, ServiceKey, limits, phrase},
     ops::{
+        Ops, OpsError,
         recorder::Flapping,
         search::{Query, Search},
     },
@@ -31,7 +29,7 @@ const LATELY: Millis = 3_600_000;
 const NAMED: usize = 20;
 
 /// Something that is wrong.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Finding {
     /// Whether something does not work now. Otherwise it may fail later.
     pub(crate) serious: bool,
@@ -281,13 +279,13 @@ fn of_certificate(language: Language, now: Duration, users: &str, expires: Durat
     })
 }
 
-impl Api {
+impl Ops {
     /// What this node finds, the serious things first. `recorded`: also in the events of the last hour.
-    pub(crate) async fn findings(
+    pub(crate) async fn local_findings(
         self: &Arc<Self>,
         language: Language,
         recorded: bool,
-    ) -> Result<Vec<Finding>, ApiError> {
+    ) -> Result<Vec<Finding>, OpsError> {
         let node = self.authorizer.node();
         let runtime = self.connections.runtime();
         let time = runtime.clock().now().wall;
@@ -298,7 +296,7 @@ impl Api {
         let now = Duration::from_millis(time);
         let certificates = self.metrics.certificate_expiries();
         all.extend(certificates.iter().filter_map(|(users, expires)| of_certificate(language, now, users, *expires)));
-        let of_services = self.search.search(self, &node, false, move |search, views| {
+        let of_services = self.with_index(&node, false, move |search, views| {
             let mut awaited = views.awaited();
             let empty = search.empty().take(limits::FOUND).filter_map(|name| views.find(name));
             awaited.extend(empty.filter(|service| !service.view().subscribers.is_empty()));
@@ -308,7 +306,7 @@ impl Api {
             of_failing(language, search).into_iter().chain(awaited).chain(long).collect::<Vec<_>>()
         });
         all.extend(of_services.await?);
-        if let Some(recorder) = self.process.recorder.as_ref().filter(|_| recorded) {
+        if let Some(recorder) = self.recorder.as_ref().filter(|_| recorded) {
             let flapping = recorder.flapping(runtime.time().saturating_sub(LATELY), NAMED).await;
             // The log of the node says it if the recorder fails.
             all.extend(flapping.unwrap_or_default().into_iter().map(|instance| of_flapping(language, instance)));

@@ -1,67 +1,71 @@
-//! `GET /roster/v1/doctor`: what is wrong with the cluster and its clients, and what to do.
+//! `roster doctor`: what is wrong with the cluster and its clients, and what to do.
+//!
+//! Each node runs the diagnostics in `findings.rs`. This file merges their results, and adds what only a comparison of nodes shows.
 
 mod findings;
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use axum::Json;
 use compact_str::CompactString;
-use serde::Serialize;
-use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 pub(crate) use self::findings::Finding;
 use crate::{
-    api::{
-        http::{Api, ApiError, context::Context},
-        nacos::http::{OnNode, OtherNodes},
-        native::naming::flag,
-    },
     engine::registry::StateHash,
     model::{Language, phrase},
+    ops::{Ops, OpsError, scatter_gather::OtherNodes},
+    proto::operator as proto,
 };
 
-/// Nodes that still have other lists after this time, and whose lists did not change meanwhile, will not agree by themselves.
-const AGREE: Duration = Duration::from_secs(12);
-/// How often it looks meanwhile.
-const LOOK: Duration = Duration::from_secs(1);
+/// Nodes that still have other lists after this time, and whose lists did not change meanwhile, will not converge by themselves.
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(12);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A finding, and the nodes that have it.
-#[derive(Serialize)]
-struct Found {
-    #[serde(flatten)]
-    finding: Finding,
-    /// Main addresses. Empty if only a comparison of nodes shows it.
-    nodes: Vec<CompactString>,
+/// The findings of several nodes.
+pub(crate) struct Diagnosis {
+    /// Serious ones first, each with the nodes that have it. These are none if only a comparison of nodes shows it.
+    pub(crate) findings: Vec<(Finding, Vec<CompactString>)>,
+    /// Main addresses of the nodes that responded.
+    pub(crate) nodes: Vec<CompactString>,
 }
 
-/// `GET /roster/v1/doctor?here=&recorded=`: asks all nodes. `here=true`: only says what this node finds. `recorded=false`: this node
-/// does not look at the events of the last hour. If nodes have different lists, the
-/// response takes a while, because changes may be on their way.
-pub(crate) async fn examine(context: &Context) -> Result<Json<Value>, ApiError> {
-    let Context { api, params, .. } = context;
-    let language = context.language();
-    let recorded = flag(params, "recorded", true)?;
-    let others = if flag(params, "here", false)? { None } else { Some(api.other_nodes()) };
-    let of_others = async {
-        match &others {
-            Some(others) => tokio::join!(others.examine(language), divergence(language, api, others)),
-            None => (Vec::new(), None),
+impl Ops {
+    /// Examines all nodes, or only this one. Without `recorded`, this node skips the events of the last hour. If nodes have
+    /// different lists, this takes a while, because changes may be in flight.
+    pub(crate) async fn diagnose(
+        self: &Arc<Self>,
+        language: Language,
+        local_only: bool,
+        recorded: bool,
+    ) -> Result<Diagnosis, OpsError> {
+        let others = self.other_nodes();
+        let remote = async {
+            if local_only {
+                return (Vec::new(), None);
+            }
+            let request = proto::ExamineRequest { language: language.code().to_owned() };
+            let findings =
+                others.gather(request, |mut node, request| async move { node.examine(request).await }, decode);
+            tokio::join!(findings, divergence(language, self, &others))
+        };
+        let (own, (responses, different)) = tokio::join!(self.local_findings(language, recorded), remote);
+        let mut nodes = vec![self.cluster().address.clone()];
+        nodes.extend(responses.iter().map(|(node, _)| node.clone()));
+        let (merged, mut all) = (others.merge(own?, responses), BTreeMap::<Finding, Vec<CompactString>>::new());
+        for (node, finding) in merged.entries {
+            all.entry(finding).or_default().push(node);
         }
-    };
-    let (own, (answers, different)) = tokio::join!(api.findings(language, recorded), of_others);
-    let silent = others.map(|others| others.silent(|peer| answers.iter().any(|(node, _)| node == peer)));
-    let own_address = api.cluster().address.clone();
-    let nodes: Vec<CompactString> = [own_address].into_iter().chain(answers.iter().map(|it| it.0.clone())).collect();
-    let mut all = BTreeMap::<Finding, Vec<CompactString>>::new();
-    for OnNode { node, entry } in api.merge(own?, answers) {
-        all.entry(entry).or_default().push(node);
+        let silent = merged.silent.iter().filter(|_| !local_only).map(|node| of_silent(language, node));
+        all.extend(silent.chain(different).map(|finding| (finding, Vec::new())));
+        let (mut findings, minor): (Vec<_>, Vec<_>) = all.into_iter().partition(|(finding, _)| finding.serious);
+        findings.extend(minor);
+        Ok(Diagnosis { findings, nodes })
     }
-    let silent = silent.into_iter().flatten().map(|node| of_silent(language, &node));
-    all.extend(silent.chain(different).map(|finding| (finding, Vec::new())));
-    let mut all: Vec<Found> = all.into_iter().map(|(finding, nodes)| Found { finding, nodes }).collect();
-    all.sort_by_key(|found| !found.finding.serious);
-    Ok(Json(json!({"findings": all, "nodes": nodes})))
+}
+
+fn decode(response: proto::ExamineAnswer) -> Option<Vec<Finding>> {
+    let finding = |proto::Finding { serious, kind, problem, advice }| Finding { serious, kind, problem, advice };
+    Some(response.findings.into_iter().map(finding).collect())
 }
 
 fn of_silent(language: Language, node: &str) -> Finding {
@@ -74,12 +78,12 @@ fn of_silent(language: Language, node: &str) -> Finding {
 }
 
 /// Whether nodes have different lists, and these do not change for a while.
-async fn divergence(language: Language, api: &Api, others: &OtherNodes) -> Option<Finding> {
+async fn divergence(language: Language, ops: &Ops, others: &OtherNodes) -> Option<Finding> {
     let begin = Instant::now();
-    let before = states(api, others).await;
-    while before.len() > 1 && begin.elapsed() < AGREE {
-        sleep(LOOK).await;
-        if states(api, others).await != before {
+    let before = states(ops, others).await;
+    while before.len() > 1 && begin.elapsed() < CONVERGENCE_TIMEOUT {
+        sleep(POLL_INTERVAL).await;
+        if states(ops, others).await != before {
             return None;
         }
     }
@@ -87,10 +91,15 @@ async fn divergence(language: Language, api: &Api, others: &OtherNodes) -> Optio
 }
 
 /// The nodes with each state of all lists.
-async fn states(api: &Api, others: &OtherNodes) -> BTreeMap<StateHash, Vec<CompactString>> {
-    let own = (api.cluster().address.clone(), api.state_hash());
+async fn states(ops: &Ops, others: &OtherNodes) -> BTreeMap<StateHash, Vec<CompactString>> {
+    let own = (ops.cluster().address.clone(), ops.state_hash());
     let mut states = BTreeMap::<_, Vec<_>>::new();
-    for (node, state) in others.states().await.into_iter().chain([own]) {
+    let remote = others.gather(
+        proto::StateRequest {},
+        |mut node, request| async move { node.state(request).await },
+        |response| Some(StateHash(response.hash)),
+    );
+    for (node, state) in remote.await.into_iter().chain([own]) {
         states.entry(state).or_default().push(node);
     }
     states.values_mut().for_each(|nodes| nodes.sort());

@@ -6,6 +6,7 @@
 mod acks;
 mod answer;
 mod end;
+pub(crate) mod report;
 mod sentence;
 #[cfg(test)]
 mod story_test;

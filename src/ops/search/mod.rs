@@ -3,6 +3,7 @@
 //! Only people search, so a registration should not pay for it. A [`Search`] is a watcher of all services, with an index of its own. It reads
 //! what changed when somebody searches, and can be dropped at any time.
 
+mod cache;
 mod index;
 #[cfg(test)]
 mod search_test;
@@ -10,6 +11,7 @@ mod terms;
 
 use std::sync::Arc;
 
+pub(super) use cache::SearchCache;
 use compact_str::CompactString;
 use thiserror::Error;
 

@@ -7,7 +7,10 @@ use tokio::time::{Instant, timeout};
 use tonic::{Request, Response, Status, async_trait};
 
 use crate::{
-    api::nacos::grpc::{authorization, status},
+    api::{
+        http::group_status,
+        nacos::grpc::{authorization, status},
+    },
     auth::{Authorized, Authorizer, Principal, audit::AuditEntry},
     cluster::raft::{Consensus, GroupError},
     engine::{
@@ -172,12 +175,7 @@ impl Unary {
         let (group, trail) = (self.group.clone(), self.authorizer.audit.clone());
         let audited = tokio::spawn(async move {
             let (_place, result) = (place, group.propose(proposal).await);
-            let status = match &result {
-                Ok(_) => 200,
-                Err(GroupError::Rejected(_)) => 409,
-                Err(GroupError::Unavailable(_) | GroupError::Busy) => 503,
-                Err(GroupError::Unknown(_)) => 504,
-            };
+            let status = result.as_ref().map_or_else(|error| group_status(error).as_u16(), |_| 200);
             trail.write(vec![AuditEntry { status, ..entry }]).await;
             result
         });

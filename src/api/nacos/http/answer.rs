@@ -11,7 +11,10 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::{
-    api::nacos::http::{Generation, Step},
+    api::{
+        http::json_bytes,
+        nacos::http::{Generation, Step},
+    },
     model::Config,
 };
 
@@ -54,9 +57,9 @@ impl Answer {
     pub(super) fn render(self, generation: Generation) -> Response {
         match (self, generation) {
             (Answer::Done, Generation::V1) => text("ok".into()),
-            (Answer::Done, _) => as_json(enveloped(br#""ok""#)),
-            (Answer::Data(body), Generation::V1) | (Answer::Bare(body), _) => as_json(body),
-            (Answer::Data(body), _) => as_json(enveloped(&body)),
+            (Answer::Done, _) => json_bytes(enveloped(br#""ok""#)),
+            (Answer::Data(body), Generation::V1) | (Answer::Bare(body), _) => json_bytes(body),
+            (Answer::Data(body), _) => json_bytes(enveloped(&body)),
             (Answer::Text(body), _) => text(body),
             (Answer::Config(config), _) => {
                 let headers = [("Config-Type", config.format.as_str()), ("Content-MD5", &config.md5)];
@@ -82,8 +85,4 @@ fn enveloped(data: &[u8]) -> Bytes {
 
 fn text(body: Cow<'static, str>) -> Response {
     ([(CONTENT_TYPE, "text/plain;charset=UTF-8")], body).into_response()
-}
-
-fn as_json(body: Bytes) -> Response {
-    ([(CONTENT_TYPE, "application/json")], body).into_response()
 }

@@ -23,7 +23,7 @@ use crate::{
 };
 
 pub(super) const ROUTES: &[Route] =
-    &[Route::new(Put, "/v1/ns/instance/beat", V1, &BEAT), Route::new(Put, "/v2/ns/instance/beat", V2, &BEAT)];
+    &[Route::nacos(Put, "/v1/ns/instance/beat", V1, &BEAT), Route::nacos(Put, "/v2/ns/instance/beat", V2, &BEAT)];
 
 const BEAT_BODY: Param = Param::new(
     ParamKind::Json,

@@ -25,7 +25,7 @@ pub(super) struct Call<'a> {
     pub(super) generation: Generation,
     /// Whether the operation changes nothing.
     reads: bool,
-    /// See [`Route::is_checked`].
+    /// Whether ids and names of namespaces are checked with the rules of Nacos' parameter filter.
     pub(super) is_checked: bool,
     /// Who sent the request.
     pub(super) principal: &'a Principal,
@@ -33,10 +33,10 @@ pub(super) struct Call<'a> {
 
 impl<'a> Call<'a> {
     /// The request to `route`.
-    pub(super) fn new(context: &'a Context, route: &Route) -> Self {
+    pub(super) fn new(context: &'a Context, route: &Route, generation: Generation) -> Self {
         let Context { api, params, principal, .. } = context;
-        let (generation, reads) = (route.generation, route.method.reads());
-        Self { api, context, params, generation, reads, is_checked: route.is_checked(), principal }
+        let (reads, is_checked) = (route.method.reads(), !route.path.starts_with("/v3/admin/core/"));
+        Self { api, context, params, generation, reads, is_checked, principal }
     }
 
     /// Limit for the metadata of one instance, in bytes.

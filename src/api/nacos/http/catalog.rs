@@ -9,39 +9,37 @@ use serde::Serialize;
 use serde_json::json;
 
 use crate::{
-    api::{
-        http::reads::AllServices,
-        nacos::http::{
-            Answer, Call,
-            Generation::{V1, V2, V3},
-            NacosError, Route, Step, instance,
-            instance::{ONE_CLUSTER, Publisher},
-            operation::{
-                Method::{Any, Get},
-                Operation, Param, ParamKind,
-                param::{CLUSTER, GROUP, HEALTHY_ONLY, NAMESPACE, PAGE, PAGE_SIZE, SERVICE, STRONG},
-            },
-            page::{Page, Paged},
-            search::Search,
+    api::nacos::http::{
+        Answer, Call,
+        Generation::{V1, V2, V3},
+        NacosError, Route, Step, instance,
+        instance::{ONE_CLUSTER, Publisher},
+        operation::{
+            Method::{Any, Get},
+            Operation, Param, ParamKind,
+            param::{CLUSTER, GROUP, HEALTHY_ONLY, NAMESPACE, PAGE, PAGE_SIZE, SERVICE, STRONG},
         },
+        page::{Page, Paged},
     },
     engine::{
         acl::OperationId,
         registry::{Service, ServiceDetail, ServiceSummary, ServiceView},
     },
     model::{ClusterMetadata, Instance, ServiceKey},
+    ops::name_patterns::NamePatterns,
+    ops::reads::AllServices,
     wire,
     wire::{MetadataJson, SelectorJson},
 };
 
 pub(super) const ROUTES: &[Route] = &[
-    Route::new(Get, "/v1/ns/catalog/services", V1, &SERVICES),
-    Route::new(Get, "/v3/admin/ns/service/list", V3, &SERVICES),
-    Route::new(Get, "/v3/console/ns/service/list", V3, &SERVICES),
-    Route::new(Get, "/v1/ns/catalog/service", V1, &CATALOG_SERVICE),
-    Route::new(Get, "/v1/ns/catalog/instances", V1, &CATALOG_INSTANCES),
-    Route::new(Any, "/v2/ns/catalog/instances", V2, &CATALOG_INSTANCES),
-    Route::new(Any, "/v3/console/ns/instance/list", V3, &CONSOLE_INSTANCES),
+    Route::nacos(Get, "/v1/ns/catalog/services", V1, &SERVICES),
+    Route::nacos(Get, "/v3/admin/ns/service/list", V3, &SERVICES),
+    Route::nacos(Get, "/v3/console/ns/service/list", V3, &SERVICES),
+    Route::nacos(Get, "/v1/ns/catalog/service", V1, &CATALOG_SERVICE),
+    Route::nacos(Get, "/v1/ns/catalog/instances", V1, &CATALOG_INSTANCES),
+    Route::nacos(Any, "/v2/ns/catalog/instances", V2, &CATALOG_INSTANCES),
+    Route::nacos(Any, "/v3/console/ns/instance/list", V3, &CONSOLE_INSTANCES),
 ];
 
 const NAME_PATTERN: Param = Param::new(
@@ -85,12 +83,8 @@ const SERVICES: Operation = Operation {
     run: services,
 };
 
-const CATALOG_SERVICE: Operation = Operation {
-    id: OperationId::GetCatalogService,
-    params: &[SERVICE, NAMESPACE, GROUP],
-    faults: &[404],
-    run: service,
-};
+const CATALOG_SERVICE: Operation =
+    Operation { id: OperationId::GetService, params: &[SERVICE, NAMESPACE, GROUP], faults: &[404], run: service };
 
 const ENABLED_ONLY: Param =
     Param::new(ParamKind::Boolean, "enabledOnly", "true", "`true` for enabled instances, `false` for disabled ones.");
@@ -98,7 +92,7 @@ const HEALTHY_IS: Param =
     Param { example: "true", about: "`true` for healthy instances, `false` for unhealthy ones.", ..HEALTHY_ONLY };
 
 const CATALOG_INSTANCES: Operation = Operation {
-    id: OperationId::ListCatalogInstances,
+    id: OperationId::ListAllInstances,
     params: &[
         SERVICE,
         CLUSTER.required().only(&[V1]),
@@ -115,7 +109,7 @@ const CATALOG_INSTANCES: Operation = Operation {
 };
 
 const CONSOLE_INSTANCES: Operation = Operation {
-    id: OperationId::ListConsoleInstances,
+    id: OperationId::ListAllInstances,
     params: &[SERVICE, NAMESPACE, GROUP, ONE_CLUSTER, HEALTHY_ONLY, PAGE, PAGE_SIZE, STRONG],
     faults: &[404, 503],
     run: console_instances,
@@ -126,14 +120,14 @@ fn services(call: &Call<'_>) -> Result<Step, NacosError> {
     // In the v1 API numbers below 1 mean 1.
     let page = if v1 { call.required_page(1)? } else { call.page()? };
     let filled = call.read_flag(if v1 { HIDE_EMPTY.name } else { HIDE_EMPTY_3.name })?;
-    let search = Search {
+    let search = NamePatterns {
         within: call.authorize(AllServices(Some(call.group()?.namespace)))?,
         wanted: if filled { |view| view.instances > 0 } else { |view| view.listed },
         group: call.params.text(GROUP_PATTERN.name).trim(),
         name: call.params.text(NAME_PATTERN.name).trim(),
     };
     let (mut count, mut found) = (0, Vec::new());
-    for service in call.api.search(&search)? {
+    for service in call.api.matching_services(&search)? {
         if page.range().contains(&count) {
             found.push(service);
         }

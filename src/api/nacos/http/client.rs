@@ -3,40 +3,38 @@
 use serde_json::{Value, json};
 
 use crate::{
-    api::{
-        http::reads::AllServices,
-        nacos::http::{
-            Answer, Call,
-            Generation::{V1, V2, V3},
-            NacosError, Route, Step,
-            operation::{
-                Method::Get,
-                Operation, Param, ParamKind,
-                param::{EPHEMERAL, GROUP, IP, NAMESPACE, PORT, SERVICE},
-            },
+    api::nacos::http::{
+        Answer, Call,
+        Generation::{V1, V2, V3},
+        NacosError, Route, Step,
+        operation::{
+            Method::Get,
+            Operation, Param, ParamKind,
+            param::{EPHEMERAL, GROUP, IP, NAMESPACE, PORT, SERVICE},
         },
     },
     engine::{acl::OperationId, registry::ClientDetail},
     model::{Attributes, ClientId, Instance, Millis, ServiceKey},
+    ops::reads::AllServices,
 };
 
 pub(super) const ROUTES: &[Route] = &[
-    Route::new(Get, "/v2/ns/client/list", V2, &CLIENTS),
-    Route::new(Get, "/v3/admin/ns/client/list", V3, &CLIENTS),
-    Route::new(Get, "/v2/ns/client", V2, &CLIENT),
-    Route::new(Get, "/v3/admin/ns/client", V3, &CLIENT),
-    Route::new(Get, "/v2/ns/client/publish/list", V2, &PUBLISHED),
-    Route::new(Get, "/v3/admin/ns/client/publish/list", V3, &PUBLISHED),
-    Route::new(Get, "/v2/ns/client/subscribe/list", V2, &SUBSCRIBED),
-    Route::new(Get, "/v3/admin/ns/client/subscribe/list", V3, &SUBSCRIBED),
-    Route::new(Get, "/v2/ns/client/service/publisher/list", V2, &PUBLISHERS),
-    Route::new(Get, "/v3/admin/ns/client/service/publisher/list", V3, &PUBLISHERS),
-    Route::new(Get, "/v2/ns/client/service/subscriber/list", V2, &SUBSCRIBERS),
-    Route::new(Get, "/v3/admin/ns/client/service/subscriber/list", V3, &SUBSCRIBERS),
-    Route::new(Get, "/v1/ns/operator/distro/client", V1, &RESPONSIBLE),
-    Route::new(Get, "/v1/ns/ops/distro/client", V1, &RESPONSIBLE),
-    Route::new(Get, "/v2/ns/client/distro", V2, &RESPONSIBLE),
-    Route::new(Get, "/v3/admin/ns/client/distro", V3, &RESPONSIBLE),
+    Route::nacos(Get, "/v2/ns/client/list", V2, &CLIENTS),
+    Route::nacos(Get, "/v3/admin/ns/client/list", V3, &CLIENTS),
+    Route::nacos(Get, "/v2/ns/client", V2, &CLIENT),
+    Route::nacos(Get, "/v3/admin/ns/client", V3, &CLIENT),
+    Route::nacos(Get, "/v2/ns/client/publish/list", V2, &PUBLISHED),
+    Route::nacos(Get, "/v3/admin/ns/client/publish/list", V3, &PUBLISHED),
+    Route::nacos(Get, "/v2/ns/client/subscribe/list", V2, &SUBSCRIBED),
+    Route::nacos(Get, "/v3/admin/ns/client/subscribe/list", V3, &SUBSCRIBED),
+    Route::nacos(Get, "/v2/ns/client/service/publisher/list", V2, &PUBLISHERS),
+    Route::nacos(Get, "/v3/admin/ns/client/service/publisher/list", V3, &PUBLISHERS),
+    Route::nacos(Get, "/v2/ns/client/service/subscriber/list", V2, &SUBSCRIBERS),
+    Route::nacos(Get, "/v3/admin/ns/client/service/subscriber/list", V3, &SUBSCRIBERS),
+    Route::nacos(Get, "/v1/ns/operator/distro/client", V1, &RESPONSIBLE),
+    Route::nacos(Get, "/v1/ns/ops/distro/client", V1, &RESPONSIBLE),
+    Route::nacos(Get, "/v2/ns/client/distro", V2, &RESPONSIBLE),
+    Route::nacos(Get, "/v3/admin/ns/client/distro", V3, &RESPONSIBLE),
 ];
 
 const CLIENT_ID: Param =

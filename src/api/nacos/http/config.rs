@@ -7,40 +7,38 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep_until};
 
 use crate::{
-    api::{
-        http::reads::ConfigSearch,
-        nacos::http::{
-            Answer, Call, Generation,
-            Generation::{V1, V2, V3},
-            NacosError, Route, Step,
-            operation::{
-                Method::{Delete, Get, Post},
-                Operation, Param, ParamKind, param,
-            },
-            page::{Page, Paged},
+    api::nacos::http::{
+        Answer, Call, Generation,
+        Generation::{V1, V2, V3},
+        NacosError, Route, Step,
+        operation::{
+            Method::{Delete, Get, Post},
+            Operation, Param, ParamKind, param,
         },
+        page::{Page, Paged},
     },
     auth::{Authorized, Principal, TokenError},
     engine::acl::OperationId,
     model::{Config, ConfigKey, ConfigOperation, Proposal, limits},
+    ops::reads::ConfigSearch,
 };
 
 pub(super) const ROUTES: &[Route] = &[
-    Route::new(Get, "/v1/cs/configs", V1, &GET_V1),
-    Route::new(Post, "/v1/cs/configs", V1, &PUBLISH_V1),
-    Route::new(Delete, "/v1/cs/configs", V1, &REMOVE_V1),
+    Route::nacos(Get, "/v1/cs/configs", V1, &GET_V1),
+    Route::nacos(Post, "/v1/cs/configs", V1, &PUBLISH_V1),
+    Route::nacos(Delete, "/v1/cs/configs", V1, &REMOVE_V1),
     Route {
         timeout: LONGEST_POLL.saturating_add(Duration::from_secs(5)),
-        ..Route::new(Post, "/v1/cs/configs/listener", V1, &LISTEN)
+        ..Route::nacos(Post, "/v1/cs/configs/listener", V1, &LISTEN)
     },
-    Route::new(Get, "/v2/cs/config", V2, &GET_V2),
-    Route::new(Post, "/v2/cs/config", V2, &PUBLISH_V2),
-    Route::new(Delete, "/v2/cs/config", V2, &REMOVE_V2),
-    Route::new(Get, "/v3/client/cs/config", V3, &GET),
-    Route::new(Get, "/v3/admin/cs/config", V3, &GET),
-    Route::new(Post, "/v3/admin/cs/config", V3, &PUBLISH),
-    Route::new(Delete, "/v3/admin/cs/config", V3, &REMOVE),
-    Route::new(Get, "/v3/admin/cs/config/list", V3, &LIST),
+    Route::nacos(Get, "/v2/cs/config", V2, &GET_V2),
+    Route::nacos(Post, "/v2/cs/config", V2, &PUBLISH_V2),
+    Route::nacos(Delete, "/v2/cs/config", V2, &REMOVE_V2),
+    Route::nacos(Get, "/v3/client/cs/config", V3, &GET),
+    Route::nacos(Get, "/v3/admin/cs/config", V3, &GET),
+    Route::nacos(Post, "/v3/admin/cs/config", V3, &PUBLISH),
+    Route::nacos(Delete, "/v3/admin/cs/config", V3, &REMOVE),
+    Route::nacos(Get, "/v3/admin/cs/config/list", V3, &LIST),
 ];
 
 const ID: Param = Param::new(ParamKind::Text, "dataId", "orders.yaml", "Name of the config.").required();

@@ -21,15 +21,15 @@ use crate::{
 };
 
 pub(super) const ROUTES: &[Route] = &[
-    Route::new(Post, "/v1/core/ops/raft", V1, &RAFT),
-    Route::new(Get, "/v1/core/ops/idInfo", V1, &IDS),
-    Route::new(Put, "/v1/core/ops/log", V1, &LOG),
-    Route::new(Post, "/v2/core/ops/raft", V2, &RAFT),
-    Route::new(Get, "/v2/core/ops/ids", V2, &IDS),
-    Route::new(Put, "/v2/core/ops/log", V2, &LOG),
-    Route::new(Post, "/v3/admin/core/ops/raft", V3, &RAFT),
-    Route::new(Get, "/v3/admin/core/ops/ids", V3, &IDS),
-    Route::new(Put, "/v3/admin/core/ops/log", V3, &LOG),
+    Route::nacos(Post, "/v1/core/ops/raft", V1, &RAFT),
+    Route::nacos(Get, "/v1/core/ops/idInfo", V1, &IDS),
+    Route::nacos(Put, "/v1/core/ops/log", V1, &LOG),
+    Route::nacos(Post, "/v2/core/ops/raft", V2, &RAFT),
+    Route::nacos(Get, "/v2/core/ops/ids", V2, &IDS),
+    Route::nacos(Put, "/v2/core/ops/log", V2, &LOG),
+    Route::nacos(Post, "/v3/admin/core/ops/raft", V3, &RAFT),
+    Route::nacos(Get, "/v3/admin/core/ops/ids", V3, &IDS),
+    Route::nacos(Put, "/v3/admin/core/ops/log", V3, &LOG),
 ];
 
 const RAFT: Operation = Operation {
@@ -62,7 +62,7 @@ const RAFT: Operation = Operation {
 const IDS: Operation = Operation { id: OperationId::ListIdGenerators, params: &[], faults: &[], run: ids };
 
 const LOG: Operation = Operation {
-    id: OperationId::SetCoreLogLevel,
+    id: OperationId::SetLogLevel,
     params: &[
         Param::new(ParamKind::Text, "logName", "core", "`core`, or `roster` for all loggers.").required(),
         Param::new(ParamKind::Text, "logLevel", "INFO", "`ERROR`, `WARN`, `INFO`, `DEBUG`, `TRACE` or `OFF`.")

@@ -1,7 +1,6 @@
 //! The errors of operations, and their responses in each version of the API.
 
 use axum::{
-    Json,
     http::StatusCode,
     response::{IntoResponse, Response},
 };
@@ -9,7 +8,10 @@ use compact_str::CompactString;
 use serde_json::json;
 
 use crate::{
-    api::{http::STARTING, nacos::http::Generation},
+    api::{
+        http::{STARTING, group_status, json_response},
+        nacos::http::Generation,
+    },
     auth::AuthError,
     cluster::raft::GroupError,
     engine::node::NodeError,
@@ -179,7 +181,7 @@ impl NacosError {
             }
             NacosError::Refused(status, _, _, why) if v1 => text(status, why),
             NacosError::Refused(status, code, message, why) => enveloped(status, code, message, Some(&why)),
-            NacosError::IllegalNamespace(_) | NacosError::NamespaceExists(_) if v1 => Json(false).into_response(),
+            NacosError::IllegalNamespace(_) | NacosError::NamespaceExists(_) if v1 => json_response(&false.into()),
             NacosError::IllegalNamespace(why) => illegal_namespace(&why),
             NacosError::NamespaceExists(id) if generation == Generation::V2 => {
                 illegal_namespace(&format!("the namespaceId is existed, namespaceId: {id}"))
@@ -221,12 +223,10 @@ impl From<IdGeneratorError> for NacosError {
 
 impl From<GroupError> for NacosError {
     fn from(failure: GroupError) -> Self {
-        let status = match failure {
-            GroupError::Rejected(rejection) => return rejection.into(),
-            GroupError::Unavailable(_) | GroupError::Busy => StatusCode::SERVICE_UNAVAILABLE,
-            GroupError::Unknown(_) => StatusCode::GATEWAY_TIMEOUT,
-        };
-        Self::Refused(status, 30_000, "server error", failure.to_string())
+        match failure {
+            GroupError::Rejected(rejection) => rejection.into(),
+            _ => Self::Refused(group_status(&failure), 30_000, "server error", failure.to_string()),
+        }
     }
 }
 
@@ -277,5 +277,5 @@ fn text(status: StatusCode, body: String) -> Response {
 }
 
 fn enveloped(status: StatusCode, code: u32, message: &str, data: Option<&str>) -> Response {
-    (status, Json(json!({"code": code, "message": message, "data": data}))).into_response()
+    (status, json_response(&json!({"code": code, "message": message, "data": data}))).into_response()
 }

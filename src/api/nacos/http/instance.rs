@@ -30,22 +30,22 @@ use crate::{
 };
 
 pub(super) const ROUTES: &[Route] = &[
-    Route::new(Post, "/v1/ns/instance", V1, &REGISTER),
-    Route::new(Delete, "/v1/ns/instance", V1, &DEREGISTER),
-    Route::new(Get, "/v1/ns/instance", V1, &DETAIL),
-    Route::new(Get, "/v1/ns/instance/list", V1, &LIST),
-    Route::new(Post, "/v2/ns/instance", V2, &REGISTER),
-    Route::new(Delete, "/v2/ns/instance", V2, &DEREGISTER),
-    Route::new(Get, "/v2/ns/instance", V2, &DETAIL),
-    Route::new(Get, "/v2/ns/instance/list", V2, &LIST),
-    Route::new(Post, "/v3/client/ns/instance", V3, &beat::REGISTER_OR_BEAT),
-    Route::new(Delete, "/v3/client/ns/instance", V3, &DEREGISTER),
-    Route::new(Get, "/v3/client/ns/instance/list", V3, &LIST),
-    Route::new(Post, "/v3/admin/ns/instance", V3, &REGISTER),
-    Route::new(Delete, "/v3/admin/ns/instance", V3, &DEREGISTER),
-    Route::new(Delete, "/v3/console/ns/instance", V3, &CONSOLE_DEREGISTER),
-    Route::new(Get, "/v3/admin/ns/instance", V3, &DETAIL),
-    Route::new(Get, "/v3/admin/ns/instance/list", V3, &LIST_ALL),
+    Route::nacos(Post, "/v1/ns/instance", V1, &REGISTER),
+    Route::nacos(Delete, "/v1/ns/instance", V1, &DEREGISTER),
+    Route::nacos(Get, "/v1/ns/instance", V1, &DETAIL),
+    Route::nacos(Get, "/v1/ns/instance/list", V1, &LIST),
+    Route::nacos(Post, "/v2/ns/instance", V2, &REGISTER),
+    Route::nacos(Delete, "/v2/ns/instance", V2, &DEREGISTER),
+    Route::nacos(Get, "/v2/ns/instance", V2, &DETAIL),
+    Route::nacos(Get, "/v2/ns/instance/list", V2, &LIST),
+    Route::nacos(Post, "/v3/client/ns/instance", V3, &beat::REGISTER_OR_BEAT),
+    Route::nacos(Delete, "/v3/client/ns/instance", V3, &DEREGISTER),
+    Route::nacos(Get, "/v3/client/ns/instance/list", V3, &LIST),
+    Route::nacos(Post, "/v3/admin/ns/instance", V3, &REGISTER),
+    Route::nacos(Delete, "/v3/admin/ns/instance", V3, &DEREGISTER),
+    Route::nacos(Delete, "/v3/console/ns/instance", V3, &CONSOLE_DEREGISTER),
+    Route::nacos(Get, "/v3/admin/ns/instance", V3, &DETAIL),
+    Route::nacos(Get, "/v3/admin/ns/instance/list", V3, &LIST_ALL),
 ];
 
 const REGISTER: Operation = Operation {

@@ -24,19 +24,19 @@ use crate::{
 };
 
 pub(super) const ROUTES: &[Route] = &[
-    Route::new(Put, "/v1/ns/instance", V1, &REPLACE),
-    Route::new(Put, "/v2/ns/instance", V2, &REPLACE),
-    Route::new(Put, "/v3/admin/ns/instance", V3, &REPLACE),
-    Route::new(Put, "/v3/console/ns/instance", V3, &CONSOLE_REPLACE),
-    Route::new(Patch, "/v1/ns/instance", V1, &AMEND),
-    Route::new(Patch, "/v2/ns/instance", V2, &AMEND),
-    Route::new(Put, "/v3/admin/ns/instance/partial", V3, &AMEND),
-    Route::new(Put, "/v1/ns/instance/metadata/batch", V1, &MERGE),
-    Route::new(Put, "/v2/ns/instance/metadata/batch", V2, &MERGE),
-    Route::new(Put, "/v3/admin/ns/instance/metadata/batch", V3, &MERGE),
-    Route::new(Delete, "/v1/ns/instance/metadata/batch", V1, &REMOVE),
-    Route::new(Delete, "/v2/ns/instance/metadata/batch", V2, &REMOVE),
-    Route::new(Delete, "/v3/admin/ns/instance/metadata/batch", V3, &REMOVE),
+    Route::nacos(Put, "/v1/ns/instance", V1, &REPLACE),
+    Route::nacos(Put, "/v2/ns/instance", V2, &REPLACE),
+    Route::nacos(Put, "/v3/admin/ns/instance", V3, &REPLACE),
+    Route::nacos(Put, "/v3/console/ns/instance", V3, &CONSOLE_REPLACE),
+    Route::nacos(Patch, "/v1/ns/instance", V1, &AMEND),
+    Route::nacos(Patch, "/v2/ns/instance", V2, &AMEND),
+    Route::nacos(Put, "/v3/admin/ns/instance/partial", V3, &AMEND),
+    Route::nacos(Put, "/v1/ns/instance/metadata/batch", V1, &MERGE),
+    Route::nacos(Put, "/v2/ns/instance/metadata/batch", V2, &MERGE),
+    Route::nacos(Put, "/v3/admin/ns/instance/metadata/batch", V3, &MERGE),
+    Route::nacos(Delete, "/v1/ns/instance/metadata/batch", V1, &REMOVE),
+    Route::nacos(Delete, "/v2/ns/instance/metadata/batch", V2, &REMOVE),
+    Route::nacos(Delete, "/v3/admin/ns/instance/metadata/batch", V3, &REMOVE),
 ];
 
 const REPLACE: Operation = Operation {

@@ -5,24 +5,22 @@ use std::collections::BTreeMap;
 use serde_json::json;
 
 use crate::{
-    api::{
-        http::reads::AllServices,
-        nacos::http::{
-            Answer, Call,
-            Generation::{V1, V2},
-            NacosError, Route, Step,
-            operation::{Method::Get, Operation, Param, ParamKind, param::NAMESPACE},
-            search::{Search, matches},
-        },
+    api::nacos::http::{
+        Answer, Call,
+        Generation::{V1, V2},
+        NacosError, Route, Step,
+        operation::{Method::Get, Operation, Param, ParamKind, param::NAMESPACE},
     },
     engine::acl::OperationId,
     model::ServiceKey,
+    ops::name_patterns::{NamePatterns, matches},
+    ops::reads::AllServices,
 };
 
 pub(super) const ROUTES: &[Route] = &[
-    Route::new(Get, "/v1/ns/instance/statuses", V1, &STATUSES),
-    Route::new(Get, "/v2/ns/instance/statuses/{key}", V2, &STATUSES),
-    Route::new(Get, "/v1/ns/service/names", V1, &NAMES),
+    Route::nacos(Get, "/v1/ns/instance/statuses", V1, &STATUSES),
+    Route::nacos(Get, "/v2/ns/instance/statuses/{key}", V2, &STATUSES),
+    Route::nacos(Get, "/v1/ns/service/names", V1, &NAMES),
 ];
 
 const STATUSES: Operation = Operation {
@@ -64,10 +62,14 @@ fn names(call: &Call<'_>) -> Result<Step, NacosError> {
     let pattern = call.params.text("expr").trim();
     let mut names = BTreeMap::new();
     names.extend(namespace.clone().map(|namespace| (namespace, Vec::new())));
-    let search =
-        Search { within: call.authorize(AllServices(namespace))?, wanted: |view| view.listed, group: "", name: "" };
+    let search = NamePatterns {
+        within: call.authorize(AllServices(namespace))?,
+        wanted: |view| view.listed,
+        group: "",
+        name: "",
+    };
     let mut count = 0;
-    for (service, _) in call.api.search(&search)? {
+    for (service, _) in call.api.matching_services(&search)? {
         let grouped = service.key.grouped().to_string();
         if matches(pattern, &grouped) {
             names.entry(service.key.namespace.clone()).or_default().push(grouped);

@@ -1,5 +1,6 @@
 //! Moves connected clients between nodes.
 
+use compact_str::CompactString;
 use serde_json::{Map, Value, json};
 
 use crate::{
@@ -11,23 +12,23 @@ use crate::{
             Method::{Get, Post},
             Operation, Param, ParamKind,
         },
-        other_nodes::NodeConnections,
     },
     engine::acl::OperationId,
     model::ClientId,
+    proto::operator::ConnectionsAnswer,
 };
 
 pub(super) const ROUTES: &[Route] = &[
-    Route::new(Get, "/v2/core/loader/current", V2, &CURRENT),
-    Route::new(Get, "/v2/core/loader/cluster", V2, &CLUSTER),
-    Route::new(Get, "/v2/core/loader/reloadCurrent", V2, &RELOAD),
-    Route::new(Get, "/v2/core/loader/reloadClient", V2, &RELOAD_ONE),
-    Route::new(Get, "/v2/core/loader/smartReloadCluster", V2, &BALANCE),
-    Route::new(Get, "/v3/admin/core/loader/current", V3, &CURRENT),
-    Route::new(Get, "/v3/admin/core/loader/cluster", V3, &CLUSTER),
-    Route::new(Post, "/v3/admin/core/loader/reloadCurrent", V3, &RELOAD),
-    Route::new(Post, "/v3/admin/core/loader/reloadClient", V3, &RELOAD_ONE),
-    Route::new(Post, "/v3/admin/core/loader/smartReloadCluster", V3, &BALANCE),
+    Route::nacos(Get, "/v2/core/loader/current", V2, &CURRENT),
+    Route::nacos(Get, "/v2/core/loader/cluster", V2, &CLUSTER),
+    Route::nacos(Get, "/v2/core/loader/reloadCurrent", V2, &RELOAD),
+    Route::nacos(Get, "/v2/core/loader/reloadClient", V2, &RELOAD_ONE),
+    Route::nacos(Get, "/v2/core/loader/smartReloadCluster", V2, &BALANCE),
+    Route::nacos(Get, "/v3/admin/core/loader/current", V3, &CURRENT),
+    Route::nacos(Get, "/v3/admin/core/loader/cluster", V3, &CLUSTER),
+    Route::nacos(Post, "/v3/admin/core/loader/reloadCurrent", V3, &RELOAD),
+    Route::nacos(Post, "/v3/admin/core/loader/reloadClient", V3, &RELOAD_ONE),
+    Route::nacos(Post, "/v3/admin/core/loader/smartReloadCluster", V3, &BALANCE),
 ];
 
 const TARGET: Param = Param::new(
@@ -90,27 +91,23 @@ fn done(generation: Generation) -> Answer {
 }
 
 fn cluster(call: &Call<'_>) -> Result<Step, NacosError> {
-    let (here, others, generation) = (call.api.connected(), call.api.other_nodes(), call.generation);
-    Ok(Step::wait(async move {
-        let mut nodes = others.connected(None).await;
-        nodes.push(here);
-        nodes.sort_by(|one, other| one.address.cmp(&other.address));
-        Ok(bare_in_v2(generation, &summed_up(&nodes, 1 + others.len())))
-    }))
+    let (ops, generation) = (call.api.ops.clone(), call.generation);
+    let members = 1 + ops.cluster().peers.len();
+    Ok(Step::wait(async move { Ok(bare_in_v2(generation, &summed_up(&ops.connection_counts().await, members))) }))
 }
 
 /// The totals of the nodes that responded. `members` is the number of all nodes.
-fn summed_up(nodes: &[NodeConnections], members: usize) -> Value {
-    let node = |node: &NodeConnections| {
+fn summed_up(nodes: &[(CompactString, ConnectionsAnswer)], members: usize) -> Value {
+    let node = |(address, node): &(CompactString, ConnectionsAnswer)| {
         json!({
-            "address": node.address,
+            "address": address,
             "sdkConCount": node.count,
             "conCount": node.count,
             "load": node.load,
             "cpu": node.cpu,
         })
     };
-    let counts = || nodes.iter().map(|node| node.count);
+    let counts = || nodes.iter().map(|(_, node)| node.count);
     let total: u64 = counts().sum();
     let average = total / nodes.len() as u64;
     json!({
@@ -139,26 +136,15 @@ fn reload_one(call: &Call<'_>) -> Result<Step, NacosError> {
     Ok(done(call.generation).into())
 }
 
-/// Moves nothing unless all nodes report their connections. If a node is silent, its clients may be connecting to this node
-/// right now.
 fn balance(call: &Call<'_>) -> Result<Step, NacosError> {
     // The maintainer SDK uses the second name.
     let factor = ["loaderFactor", "loaderFactorStr"].into_iter().find_map(|name| call.given(name));
     let factor = factor.map(NacosError::parsed::<f64>).transpose()?.unwrap_or(0.1);
-    let (api, generation) = (call.api, call.generation);
-    let (here, others, connections) = (api.connected().count, api.other_nodes(), api.connections.clone());
+    let (ops, generation) = (call.api.ops.clone(), call.generation);
     Ok(Step::wait(async move {
-        let counts = others.connected(None).await;
-        if counts.len() < others.alive().count() {
+        if !ops.balance_connections(factor).await {
             let text = "not all nodes say how many connections they have; nothing was changed, try again later";
             return Err(NacosError::unavailable(text.to_owned()));
-        }
-        let total = here + counts.iter().map(|node| node.count).sum::<u64>();
-        let average = total as f64 / (1 + counts.len()) as f64;
-        let most = (average * (1.0 + factor.max(0.0))).ceil();
-        if others.len() > 0 {
-            others.connected(Some(most as u64)).await;
-            connections.reset_surplus(most as usize, None);
         }
         Ok(done(generation))
     }))

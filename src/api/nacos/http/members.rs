@@ -22,24 +22,24 @@ use crate::{
 };
 
 pub(super) const ROUTES: &[Route] = &[
-    Route::new(Get, "/v1/core/cluster/self", V1, &SELF),
-    Route::new(Get, "/v1/core/cluster/nodes", V1, &SEARCH),
-    Route::new(Get, "/v1/core/cluster/simple/nodes", V1, &ADDRESSES),
-    Route::new(Get, "/v1/core/cluster/health", V1, &HEALTH),
-    Route::new(Post, "/v1/core/cluster/switch/lookup", V1, &LOOKUP),
-    Route::new(Post, "/v1/core/cluster/server/leave", V1, &LEAVE),
-    Route::new(Get, "/v2/core/cluster/node/self", V2, &SELF),
-    Route::new(Get, "/v2/core/cluster/node/self/health", V2, &HEALTH),
-    Route::new(Get, "/v2/core/cluster/node/list", V2, &LIST),
-    Route::new(Put, "/v2/core/cluster/node/list", V2, &UPDATE),
-    Route::new(Put, "/v2/core/cluster/lookup", V2, &LOOKUP),
-    Route::new(Delete, "/v2/core/cluster/nodes", V2, &LEAVE),
-    Route::new(Get, "/v3/admin/core/cluster/node/self", V3, &SELF),
-    Route::new(Get, "/v3/admin/core/cluster/node/self/health", V3, &HEALTH),
-    Route::new(Get, "/v3/admin/core/cluster/node/list", V3, &LIST),
-    Route::new(Put, "/v3/admin/core/cluster/node/list", V3, &UPDATE),
-    Route::new(Put, "/v3/admin/core/cluster/lookup", V3, &LOOKUP),
-    Route::new(Get, "/v3/console/core/cluster/nodes", V3, &SEARCH),
+    Route::nacos(Get, "/v1/core/cluster/self", V1, &SELF),
+    Route::nacos(Get, "/v1/core/cluster/nodes", V1, &SEARCH),
+    Route::nacos(Get, "/v1/core/cluster/simple/nodes", V1, &ADDRESSES),
+    Route::nacos(Get, "/v1/core/cluster/health", V1, &HEALTH),
+    Route::nacos(Post, "/v1/core/cluster/switch/lookup", V1, &LOOKUP),
+    Route::nacos(Post, "/v1/core/cluster/server/leave", V1, &LEAVE),
+    Route::nacos(Get, "/v2/core/cluster/node/self", V2, &SELF),
+    Route::nacos(Get, "/v2/core/cluster/node/self/health", V2, &HEALTH),
+    Route::nacos(Get, "/v2/core/cluster/node/list", V2, &LIST),
+    Route::nacos(Put, "/v2/core/cluster/node/list", V2, &UPDATE),
+    Route::nacos(Put, "/v2/core/cluster/lookup", V2, &LOOKUP),
+    Route::nacos(Delete, "/v2/core/cluster/nodes", V2, &LEAVE),
+    Route::nacos(Get, "/v3/admin/core/cluster/node/self", V3, &SELF),
+    Route::nacos(Get, "/v3/admin/core/cluster/node/self/health", V3, &HEALTH),
+    Route::nacos(Get, "/v3/admin/core/cluster/node/list", V3, &LIST),
+    Route::nacos(Put, "/v3/admin/core/cluster/node/list", V3, &UPDATE),
+    Route::nacos(Put, "/v3/admin/core/cluster/lookup", V3, &LOOKUP),
+    Route::nacos(Get, "/v3/console/core/cluster/nodes", V3, &SEARCH),
 ];
 
 const SELF: Operation = Operation { id: OperationId::GetNode, params: &[], faults: &[], run: this };
@@ -47,7 +47,7 @@ const SELF: Operation = Operation { id: OperationId::GetNode, params: &[], fault
 const HEALTH: Operation = Operation { id: OperationId::GetNodeState, params: &[], faults: &[], run: health };
 
 const SEARCH: Operation = Operation {
-    id: OperationId::SearchNodes,
+    id: OperationId::ListNodes,
     params: &[Param::new(ParamKind::Text, "keyword", "127.0.0.1", "Only nodes whose address contains this.")],
     faults: &[],
     run: search,

@@ -6,7 +6,6 @@
 
 mod accounts;
 mod answer;
-mod audited;
 mod beat;
 mod call;
 mod catalog;
@@ -24,13 +23,9 @@ mod members;
 mod metadata;
 mod namespace;
 mod naming_ops;
-pub(crate) mod openapi;
-pub(crate) mod operation;
-mod operator;
-mod other_nodes;
+mod operation;
 mod page;
 mod prometheus;
-mod search;
 mod server_state;
 mod service;
 mod service_cluster;
@@ -41,27 +36,30 @@ mod udp_subscription;
 use std::sync::Arc;
 
 use axum::{
-    Json, Router,
-    extract::{Request, State},
-    http::{Method, StatusCode, Uri},
+    body::Bytes,
+    http::{Method, Request, StatusCode, Uri},
     response::{IntoResponse, Response},
-    routing::on,
 };
 use serde_json::json;
 
 use crate::{
-    api::http::{Api, ContextPath, HttpSettings, context::Context, count, in_time, params::BodyFormat},
+    api::http::{
+        Api, ContextPath, HttpSettings,
+        caller::Caller,
+        context::Context,
+        json_response,
+        params::Params,
+        route::{Route, RouteHandler},
+    },
     engine::acl::OperationId,
     model::CONSISTENCY,
 };
 use answer::Answer;
-pub(crate) use audited::AuditedChange;
 use call::Call;
 use error::NacosError;
 pub(crate) use guard::refusal;
-use operation::{Route, Step};
-pub use operator::service as operator_service;
-pub(crate) use other_nodes::{OnNode, OtherNodes};
+pub(crate) use operation::Operation;
+use operation::Step;
 
 /// A version of the Nacos API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,13 +96,13 @@ const AREAS: [&[Route]; 19] = [
 ];
 
 /// The routes of all operations.
-fn routes() -> impl Iterator<Item = &'static Route> {
+pub(crate) fn routes() -> impl Iterator<Item = &'static Route> {
     AREAS.into_iter().flatten()
 }
 
 impl Generation {
     /// The name in metrics.
-    fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Generation::V1 => "v1",
             Generation::V2 => "v2",
@@ -115,68 +113,65 @@ impl Generation {
 
 /// The path prefixes of a route. Nacos serves its console on another port without a context path, so console paths are also
 /// served at the root.
-fn prefixes<'a>(route: &Route, context: &'a ContextPath) -> Vec<&'a str> {
-    if route.is_of_console() { context.and_root().collect() } else { vec![context.prefix()] }
+pub(crate) fn prefixes<'a>(route: &Route, context: &'a ContextPath) -> Vec<&'a str> {
+    let console = ["/v1/console/", "/v2/console/", "/v3/console/", "/v1/auth/", "/v3/auth/"];
+    if console.iter().any(|start| route.path.starts_with(start)) {
+        context.and_root().collect()
+    } else {
+        vec![context.prefix()]
+    }
 }
 
-/// The router for all operations. Each request is counted.
-pub(crate) fn router(api: &Api) -> Router<Arc<Api>> {
-    let HttpSettings { prometheus_discovery, context, .. } = &api.settings;
-    let is_served = |route: &&Route| *prometheus_discovery || !route.path.starts_with(prometheus::ROOT);
-    routes().filter(is_served).fold(Router::new(), |router, route| {
-        let counter = api.metrics.http(route.operation.id.name(), route.generation.name(), route.path);
-        let timeout = api.settings.timeout.max(route.timeout);
-        let handler = move |State(api): State<Arc<Api>>, request: Request| {
-            let counter = counter.clone();
-            async move {
-                match refusal(&api, &request) {
-                    Some(refused) => refused,
-                    None => {
-                        let method = request.method().clone();
-                        count(&counter, &method, in_time(timeout, answer(api, request, route))).await
-                    }
-                }
-            }
-        };
-        // Full paths are faster than a nested router, which splits and joins the path of each request.
-        prefixes(route, context).into_iter().fold(router, |router, prefix| {
-            let path = format!("{prefix}{}", route.path);
-            // The v3 API does not accept a slash at the end.
-            let router = match route.generation {
-                Generation::V3 => router,
-                _ => router.route(&format!("{path}/"), on(route.method.filter(), handler.clone())),
-            };
-            router.route(&path, on(route.method.filter(), handler.clone()))
-        })
-    })
+/// Whether the settings allow a route.
+pub(crate) fn is_enabled(route: &Route, settings: &HttpSettings) -> bool {
+    settings.prometheus_discovery || !route.path.starts_with(prometheus::ROOT)
 }
 
-async fn answer(api: Arc<Api>, request: Request, route: &Route) -> Response {
-    let format = BodyFormat::of(request.headers());
-    let context = match Context::open(api, route.operation.id, request, format).await {
-        Ok(context) => context,
-        Err(refusal) => return refusal,
-    };
-    let response = match perform(&context, route).await {
-        Ok(answer) => answer.render(route.generation),
+/// Runs an operation, and encodes its result for this version of the API.
+pub(crate) async fn respond(
+    context: &Context,
+    route: &Route,
+    generation: Generation,
+    operation: &Operation,
+) -> Response {
+    match perform(Call::new(context, route, generation), operation).await {
+        Ok(answer) => answer.render(generation),
         Err(NacosError::Forbidden(why)) if context.operation != OperationId::Login => context.refusal(&why),
-        Err(fault) => fault.render(route.generation),
-    };
-    context.close(response).await
+        Err(fault) => fault.render(generation),
+    }
 }
 
-async fn perform(context: &Context, route: &Route) -> Result<Answer, NacosError> {
-    let Context { api, params, principal, .. } = context;
-    let call = Call::new(context, route);
-    if route.operation.params.iter().any(|param| param.name == CONSISTENCY) {
+/// The JSON that a read operation returns to the node itself, in the newest version of the API that has it.
+pub(crate) fn read_as_node(api: &Arc<Api>, id: OperationId, params: Params) -> Option<Bytes> {
+    let in_version = |wanted| {
+        routes().find_map(|route| match route.handler {
+            RouteHandler::Nacos(version, operation) if version == wanted && operation.id == id => {
+                Some((route, version, operation))
+            }
+            _ => None,
+        })
+    };
+    let (route, version, operation) =
+        [Generation::V3, Generation::V2, Generation::V1].into_iter().find_map(in_version)?;
+    let head = (Request::new(()).into_parts().0, Caller::default());
+    let context = Context::new(api.clone(), id, head, params, api.authorizer.node());
+    match (operation.run)(&Call::new(&context, route, version)) {
+        Ok(Step::Answer(Answer::Data(body) | Answer::Bare(body))) => Some(body),
+        _ => None,
+    }
+}
+
+async fn perform(call: Call<'_>, operation: &Operation) -> Result<Answer, NacosError> {
+    let Call { api, context, params, principal, .. } = call;
+    if operation.params.iter().any(|param| param.name == CONSISTENCY) {
         api.catch_up(params.text(CONSISTENCY).parse()?).await?;
     }
     // A page can have thousands of entries. If many callers ask for such pages at once, other requests get their turn in between.
-    let turn = match route.operation.is_paged() {
+    let turn = match operation.is_paged() {
         true => Some(Box::pin(api.pages.turn(principal.party())).await),
         false => None,
     };
-    let step = (route.operation.run)(&call)?;
+    let step = (operation.run)(&call)?;
     drop(turn);
     match step {
         Step::Answer(answer) => Ok(answer),
@@ -222,5 +217,5 @@ fn no_such_api(method: &Method, uri: &Uri) -> Response {
 pub(crate) fn error_object(status: StatusCode, uri: &Uri, message: &str) -> Response {
     let error = status.canonical_reason().unwrap_or_default();
     let body = json!({"status": status.as_u16(), "error": error, "message": message, "path": uri.path()});
-    (status, Json(body)).into_response()
+    (status, json_response(&body)).into_response()
 }

@@ -21,27 +21,27 @@ use crate::{
 };
 
 pub(super) const ROUTES: &[Route] = &[
-    Route::new(Get, "/v1/console/namespaces", V1, &LIST_OR_ONE),
-    Route::new(Post, "/v1/console/namespaces", V1, &CREATE_V1),
-    Route::new(Put, "/v1/console/namespaces", V1, &UPDATE_V1),
-    Route::new(Delete, "/v1/console/namespaces", V1, &DELETE),
-    Route::new(Get, "/v2/console/namespace/list", V2, &LIST),
-    Route::new(Get, "/v2/console/namespace", V2, &DETAIL),
-    Route::new(Post, "/v2/console/namespace", V2, &CREATE),
-    Route::new(Put, "/v2/console/namespace", V2, &UPDATE),
-    Route::new(Delete, "/v2/console/namespace", V2, &DELETE),
-    Route::new(Get, "/v3/admin/core/namespace/list", V3, &LIST),
-    Route::new(Get, "/v3/admin/core/namespace/check", V3, &COUNT),
-    Route::new(Get, "/v3/admin/core/namespace", V3, &DETAIL),
-    Route::new(Post, "/v3/admin/core/namespace", V3, &CREATE),
-    Route::new(Put, "/v3/admin/core/namespace", V3, &UPDATE),
-    Route::new(Delete, "/v3/admin/core/namespace", V3, &DELETE),
-    Route::new(Get, "/v3/console/core/namespace/list", V3, &LIST),
-    Route::new(Get, "/v3/console/core/namespace/exist", V3, &EXISTS),
-    Route::new(Get, "/v3/console/core/namespace", V3, &DETAIL),
-    Route::new(Post, "/v3/console/core/namespace", V3, &CONSOLE_CREATE),
-    Route::new(Put, "/v3/console/core/namespace", V3, &UPDATE),
-    Route::new(Delete, "/v3/console/core/namespace", V3, &DELETE),
+    Route::nacos(Get, "/v1/console/namespaces", V1, &LIST_OR_ONE),
+    Route::nacos(Post, "/v1/console/namespaces", V1, &CREATE_V1),
+    Route::nacos(Put, "/v1/console/namespaces", V1, &UPDATE_V1),
+    Route::nacos(Delete, "/v1/console/namespaces", V1, &DELETE),
+    Route::nacos(Get, "/v2/console/namespace/list", V2, &LIST),
+    Route::nacos(Get, "/v2/console/namespace", V2, &DETAIL),
+    Route::nacos(Post, "/v2/console/namespace", V2, &CREATE),
+    Route::nacos(Put, "/v2/console/namespace", V2, &UPDATE),
+    Route::nacos(Delete, "/v2/console/namespace", V2, &DELETE),
+    Route::nacos(Get, "/v3/admin/core/namespace/list", V3, &LIST),
+    Route::nacos(Get, "/v3/admin/core/namespace/check", V3, &COUNT),
+    Route::nacos(Get, "/v3/admin/core/namespace", V3, &DETAIL),
+    Route::nacos(Post, "/v3/admin/core/namespace", V3, &CREATE),
+    Route::nacos(Put, "/v3/admin/core/namespace", V3, &UPDATE),
+    Route::nacos(Delete, "/v3/admin/core/namespace", V3, &DELETE),
+    Route::nacos(Get, "/v3/console/core/namespace/list", V3, &LIST),
+    Route::nacos(Get, "/v3/console/core/namespace/exist", V3, &EXISTS),
+    Route::nacos(Get, "/v3/console/core/namespace", V3, &DETAIL),
+    Route::nacos(Post, "/v3/console/core/namespace", V3, &CONSOLE_CREATE),
+    Route::nacos(Put, "/v3/console/core/namespace", V3, &UPDATE),
+    Route::nacos(Delete, "/v3/console/core/namespace", V3, &DELETE),
 ];
 
 const ID: Param = Param::new(ParamKind::Text, "namespaceId", "dev", "Id of the namespace.").required();
@@ -58,7 +58,7 @@ const NAME_V1: Param = Param { name: "namespaceShowName", ..NAME };
 const LIST: Operation = Operation { id: OperationId::ListNamespaces, params: &[], faults: &[], run: list };
 
 const LIST_OR_ONE: Operation = Operation {
-    id: OperationId::ListNamespacesOrOne,
+    id: OperationId::ListNamespaces,
     params: &[
         Param::new(ParamKind::Text, "show", "all", "With `all`, the response is the namespace `namespaceId`.")
             .reshaping(),
@@ -79,7 +79,7 @@ const DETAIL: Operation =
     Operation { id: OperationId::GetNamespace, params: &[ID], faults: &[404], run: |call| detail(call) };
 
 const COUNT: Operation = Operation {
-    id: OperationId::CountNamespace,
+    id: OperationId::ExistsNamespace,
     params: &[ID],
     faults: &[],
     run: |call| Ok(Answer::json(&json!(u8::from(call.exists(ID.name)?)))),

@@ -17,18 +17,18 @@ use crate::{
 };
 
 pub(super) const ROUTES: &[Route] = &[
-    Route::new(Get, "/v1/ns/operator/metrics", V1, &METRICS),
-    Route::new(Get, "/v1/ns/ops/metrics", V1, &METRICS),
-    Route::new(Get, "/v2/ns/operator/metrics", V2, &METRICS),
-    Route::new(Get, "/v2/ns/ops/metrics", V2, &METRICS),
-    Route::new(Get, "/v3/admin/ns/ops/metrics", V3, &METRICS),
-    Route::new(Get, "/v1/ns/operator/push/state", V1, &PUSHES),
-    Route::new(Get, "/v1/ns/ops/push/state", V1, &PUSHES),
-    Route::new(Put, "/v1/ns/operator/log", V1, &LOG),
-    Route::new(Put, "/v1/ns/ops/log", V1, &LOG),
-    Route::new(Put, "/v2/ns/operator/log", V2, &LOG),
-    Route::new(Put, "/v2/ns/ops/log", V2, &LOG),
-    Route::new(Put, "/v3/admin/ns/ops/log", V3, &LOG),
+    Route::nacos(Get, "/v1/ns/operator/metrics", V1, &METRICS),
+    Route::nacos(Get, "/v1/ns/ops/metrics", V1, &METRICS),
+    Route::nacos(Get, "/v2/ns/operator/metrics", V2, &METRICS),
+    Route::nacos(Get, "/v2/ns/ops/metrics", V2, &METRICS),
+    Route::nacos(Get, "/v3/admin/ns/ops/metrics", V3, &METRICS),
+    Route::nacos(Get, "/v1/ns/operator/push/state", V1, &PUSHES),
+    Route::nacos(Get, "/v1/ns/ops/push/state", V1, &PUSHES),
+    Route::nacos(Put, "/v1/ns/operator/log", V1, &LOG),
+    Route::nacos(Put, "/v1/ns/ops/log", V1, &LOG),
+    Route::nacos(Put, "/v2/ns/operator/log", V2, &LOG),
+    Route::nacos(Put, "/v2/ns/ops/log", V2, &LOG),
+    Route::nacos(Put, "/v3/admin/ns/ops/log", V3, &LOG),
 ];
 
 const METRICS: Operation = Operation {

@@ -6,31 +6,29 @@ use compact_str::CompactString;
 use serde::Serialize;
 
 use crate::{
-    api::{
-        http::reads::AllServices,
-        nacos::http::{
-            Answer, Call,
-            Generation::V1,
-            NacosError, Route, Step,
-            operation::{
-                Method::Get,
-                Operation, Param,
-                param::{NAMESPACE, SERVICE},
-            },
-            search::Search,
+    api::nacos::http::{
+        Answer, Call,
+        Generation::V1,
+        NacosError, Route, Step,
+        operation::{
+            Method::Get,
+            Operation, Param,
+            param::{NAMESPACE, SERVICE},
         },
     },
     engine::acl::OperationId,
     model::{Instance, ServiceKey},
+    ops::name_patterns::NamePatterns,
+    ops::reads::AllServices,
 };
 
 /// The common prefix of these paths.
 pub(super) const ROOT: &str = "/prometheus";
 
 pub(super) const ROUTES: &[Route] = &[
-    Route::new(Get, ROOT, V1, &TARGETS),
-    Route::new(Get, "/prometheus/namespaceId/{namespaceId}", V1, &TARGETS_OF_NAMESPACE),
-    Route::new(Get, "/prometheus/namespaceId/{namespaceId}/service/{serviceName}", V1, &TARGETS_OF_SERVICE),
+    Route::nacos(Get, ROOT, V1, &TARGETS),
+    Route::nacos(Get, "/prometheus/namespaceId/{namespaceId}", V1, &TARGETS_OF_NAMESPACE),
+    Route::nacos(Get, "/prometheus/namespaceId/{namespaceId}/service/{serviceName}", V1, &TARGETS_OF_SERVICE),
 ];
 
 const TARGETS: Operation =
@@ -44,7 +42,7 @@ const TARGETS_OF_NAMESPACE: Operation = Operation {
 };
 
 const TARGETS_OF_SERVICE: Operation = Operation {
-    id: OperationId::ListTargetsOfService,
+    id: OperationId::ListTargetsOfNamespace,
     params: &[NAMESPACE.required(), Param { about: "Name of the service, without its group.", ..SERVICE }],
     faults: &[],
     run: |call| targets(call, Some(namespace(call)?), Some(call.params.text(SERVICE.name))),
@@ -128,13 +126,15 @@ fn namespace(call: &Call<'_>) -> Result<CompactString, NacosError> {
 /// The instances of the chosen services as targets, including unhealthy and disabled ones.
 fn targets(call: &Call<'_>, namespace: Option<CompactString>, name: Option<&str>) -> Result<Step, NacosError> {
     let mut targets = Vec::new();
-    let search = Search {
+    let search = NamePatterns {
         within: call.authorize(AllServices(namespace))?,
         wanted: |view| view.instances > 0,
         group: "",
         name: "",
     };
-    for (_, view) in call.api.search(&search)?.filter(|(service, _)| name.is_none_or(|name| service.key.name == name)) {
+    for (_, view) in
+        call.api.matching_services(&search)?.filter(|(service, _)| name.is_none_or(|name| service.key.name == name))
+    {
         targets.extend(view.visible().map(|(_, instance)| Target::new(&instance)));
     }
     Ok(Answer::json(&targets))

@@ -15,23 +15,23 @@ use crate::{
 };
 
 pub(super) const ROUTES: &[Route] = &[
-    Route::new(Get, "/v1/console/server/state", V1, &STATE),
-    Route::new(Get, "/v1/console/server/announcement", V1, &ANNOUNCEMENT),
-    Route::new(Get, "/v1/console/server/guide", V1, &GUIDE),
-    Route::new(Get, "/v1/console/health/liveness", V1, &LIVENESS),
-    Route::new(Get, "/v1/console/health/readiness", V1, &READINESS),
-    Route::new(Get, "/v2/console/health/liveness", V2, &LIVENESS),
-    Route::new(Get, "/v2/console/health/readiness", V2, &READINESS),
-    Route::new(Get, "/v3/admin/core/state", V3, &STATE),
-    Route::new(Get, "/v3/admin/core/state/liveness", V3, &LIVENESS),
-    Route::new(Get, "/v3/admin/core/state/readiness", V3, &READINESS),
+    Route::nacos(Get, "/v1/console/server/state", V1, &STATE),
+    Route::nacos(Get, "/v1/console/server/announcement", V1, &ANNOUNCEMENT),
+    Route::nacos(Get, "/v1/console/server/guide", V1, &GUIDE),
+    Route::nacos(Get, "/v1/console/health/liveness", V1, &LIVENESS),
+    Route::nacos(Get, "/v1/console/health/readiness", V1, &READINESS),
+    Route::nacos(Get, "/v2/console/health/liveness", V2, &LIVENESS),
+    Route::nacos(Get, "/v2/console/health/readiness", V2, &READINESS),
+    Route::nacos(Get, "/v3/admin/core/state", V3, &STATE),
+    Route::nacos(Get, "/v3/admin/core/state/liveness", V3, &LIVENESS),
+    Route::nacos(Get, "/v3/admin/core/state/readiness", V3, &READINESS),
     // The maintainer SDK uses this path.
-    Route::new(Get, "/v3/admin/core/ops/readiness", V3, &READINESS),
-    Route::new(Get, "/v3/console/server/state", V3, &CONSOLE_STATE),
-    Route::new(Get, "/v3/console/server/announcement", V3, &ANNOUNCEMENT),
-    Route::new(Get, "/v3/console/server/guide", V3, &GUIDE),
-    Route::new(Get, "/v3/console/health/liveness", V3, &LIVENESS),
-    Route::new(Get, "/v3/console/health/readiness", V3, &READINESS),
+    Route::nacos(Get, "/v3/admin/core/ops/readiness", V3, &READINESS),
+    Route::nacos(Get, "/v3/console/server/state", V3, &CONSOLE_STATE),
+    Route::nacos(Get, "/v3/console/server/announcement", V3, &ANNOUNCEMENT),
+    Route::nacos(Get, "/v3/console/server/guide", V3, &GUIDE),
+    Route::nacos(Get, "/v3/console/health/liveness", V3, &LIVENESS),
+    Route::nacos(Get, "/v3/console/health/readiness", V3, &READINESS),
 ];
 
 const STATE: Operation =

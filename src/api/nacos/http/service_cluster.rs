@@ -22,17 +22,17 @@ use crate::{
 };
 
 pub(super) const ROUTES: &[Route] = &[
-    Route::new(Put, "/v1/ns/cluster", V1, &UPDATE),
-    Route::new(Put, "/v3/admin/ns/cluster", V3, &UPDATE),
-    Route::new(Put, "/v3/console/ns/service/cluster", V3, &UPDATE),
-    Route::new(Put, "/v1/ns/health", V1, &FIND),
-    Route::new(Put, "/v1/ns/health/instance", V1, &FIND),
-    Route::new(Put, "/v2/ns/health", V2, &FIND),
-    Route::new(Put, "/v2/ns/health/instance", V2, &FIND),
-    Route::new(Put, "/v3/admin/ns/health/instance", V3, &FIND),
-    Route::new(Get, "/v1/ns/health/checkers", V1, &CHECKERS),
-    Route::new(Get, "/v3/admin/ns/health/checkers", V3, &CHECKERS),
-    Route::new(Any, "/v1/ns/health/server", V1, &GREETING),
+    Route::nacos(Put, "/v1/ns/cluster", V1, &UPDATE),
+    Route::nacos(Put, "/v3/admin/ns/cluster", V3, &UPDATE),
+    Route::nacos(Put, "/v3/console/ns/service/cluster", V3, &UPDATE),
+    Route::nacos(Put, "/v1/ns/health", V1, &FIND),
+    Route::nacos(Put, "/v1/ns/health/instance", V1, &FIND),
+    Route::nacos(Put, "/v2/ns/health", V2, &FIND),
+    Route::nacos(Put, "/v2/ns/health/instance", V2, &FIND),
+    Route::nacos(Put, "/v3/admin/ns/health/instance", V3, &FIND),
+    Route::nacos(Get, "/v1/ns/health/checkers", V1, &CHECKERS),
+    Route::nacos(Get, "/v3/admin/ns/health/checkers", V3, &CHECKERS),
+    Route::nacos(Any, "/v1/ns/health/server", V1, &GREETING),
 ];
 
 const CHECK_PORT: Param =

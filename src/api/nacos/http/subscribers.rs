@@ -3,28 +3,28 @@
 use serde::Serialize;
 
 use crate::{
-    api::{
-        http::reads::AllServices,
-        nacos::http::{
-            Answer, Call, Generation,
-            Generation::{V1, V3},
-            NacosError, Route, Step,
-            operation::{
-                Method::Get,
-                Operation, Param, ParamKind,
-                param::{GROUP, NAMESPACE, PAGE, PAGE_SIZE, SERVICE},
-            },
-            other_nodes::{Subscriber, SubscriberQuery},
-            page::{Page, Paged},
+    api::nacos::http::{
+        Answer, Call, Generation,
+        Generation::{V1, V3},
+        NacosError, Route, Step,
+        operation::{
+            Method::Get,
+            Operation, Param, ParamKind,
+            param::{GROUP, NAMESPACE, PAGE, PAGE_SIZE, SERVICE},
         },
+        page::{Page, Paged},
     },
     engine::acl::OperationId,
+    ops::{
+        reads::AllServices,
+        subscribers::{SubscriberQuery, SubscriberSummary},
+    },
 };
 
 pub(super) const ROUTES: &[Route] = &[
-    Route::new(Get, "/v1/ns/service/subscribers", V1, &SUBSCRIBERS),
-    Route::new(Get, "/v3/admin/ns/service/subscribers", V3, &SUBSCRIBERS),
-    Route::new(Get, "/v3/console/ns/service/subscribers", V3, &SUBSCRIBERS),
+    Route::nacos(Get, "/v1/ns/service/subscribers", V1, &SUBSCRIBERS),
+    Route::nacos(Get, "/v3/admin/ns/service/subscribers", V3, &SUBSCRIBERS),
+    Route::nacos(Get, "/v3/console/ns/service/subscribers", V3, &SUBSCRIBERS),
 ];
 
 const AGGREGATION: Param = Param::new(
@@ -57,18 +57,18 @@ fn subscribers(call: &Call<'_>) -> Result<Step, NacosError> {
         call.page()?
     };
     let of_all_nodes = call.given(AGGREGATION.name).is_none() || call.read_flag(AGGREGATION.name)?;
-    let mut all = call.api.subscribers(call.principal, &wanted)?;
-    let others = call.api.other_nodes();
-    if !of_all_nodes || others.len() == 0 {
+    let mut all = call.api.local_subscribers(call.principal, &wanted)?;
+    if !of_all_nodes {
         return Ok(shown(generation, page, all).into());
     }
+    let ops = call.api.ops.clone();
     Ok(Step::wait(async move {
-        all.extend(others.subscribers(&wanted).await);
+        all.extend(ops.remote_subscribers(&wanted).await);
         Ok(shown(generation, page, all))
     }))
 }
 
-fn shown(generation: Generation, page: Page, mut all: Vec<Subscriber>) -> Answer {
+fn shown(generation: Generation, page: Page, mut all: Vec<SubscriberSummary>) -> Answer {
     if generation != V1 {
         // The cluster filter is not part of this response.
         all.iter_mut().for_each(|one| one.clusters.clear());
@@ -97,8 +97,8 @@ struct SubscriberV3<'a> {
 }
 
 impl<'a> SubscriberV3<'a> {
-    fn new(subscriber: &'a Subscriber) -> Self {
-        let Subscriber { service, ip, port, agent, app, clusters: _ } = subscriber;
+    fn new(subscriber: &'a SubscriberSummary) -> Self {
+        let SubscriberSummary { service, ip, port, agent, app, clusters: _ } = subscriber;
         Self {
             namespace_id: &service.namespace,
             group_name: &service.group,
@@ -132,8 +132,8 @@ struct SubscriberV1<'a> {
 }
 
 impl<'a> SubscriberV1<'a> {
-    fn new(subscriber: &'a Subscriber) -> Self {
-        let Subscriber { service, ip, port, agent, app, clusters } = subscriber;
+    fn new(subscriber: &'a SubscriberSummary) -> Self {
+        let SubscriberSummary { service, ip, port, agent, app, clusters } = subscriber;
         Self {
             // The v1 API shows only the IP address of clients over gRPC.
             addr_str: if *port == 0 { ip.to_string() } else { format!("{ip}:{port}") },

@@ -18,16 +18,16 @@ use crate::{
 };
 
 pub(super) const ROUTES: &[Route] = &[
-    Route::new(Get, "/v1/ns/operator/switches", V1, &SHOW),
-    Route::new(Get, "/v1/ns/ops/switches", V1, &SHOW),
-    Route::new(Put, "/v1/ns/operator/switches", V1, &SET),
-    Route::new(Put, "/v1/ns/ops/switches", V1, &SET),
-    Route::new(Get, "/v2/ns/operator/switches", V2, &SHOW),
-    Route::new(Get, "/v2/ns/ops/switches", V2, &SHOW),
-    Route::new(Put, "/v2/ns/operator/switches", V2, &SET),
-    Route::new(Put, "/v2/ns/ops/switches", V2, &SET),
-    Route::new(Get, "/v3/admin/ns/ops/switches", V3, &SHOW),
-    Route::new(Put, "/v3/admin/ns/ops/switches", V3, &SET),
+    Route::nacos(Get, "/v1/ns/operator/switches", V1, &SHOW),
+    Route::nacos(Get, "/v1/ns/ops/switches", V1, &SHOW),
+    Route::nacos(Put, "/v1/ns/operator/switches", V1, &SET),
+    Route::nacos(Put, "/v1/ns/ops/switches", V1, &SET),
+    Route::nacos(Get, "/v2/ns/operator/switches", V2, &SHOW),
+    Route::nacos(Get, "/v2/ns/ops/switches", V2, &SHOW),
+    Route::nacos(Put, "/v2/ns/operator/switches", V2, &SET),
+    Route::nacos(Put, "/v2/ns/ops/switches", V2, &SET),
+    Route::nacos(Get, "/v3/admin/ns/ops/switches", V3, &SHOW),
+    Route::nacos(Put, "/v3/admin/ns/ops/switches", V3, &SET),
 ];
 
 const SHOW: Operation = Operation { id: OperationId::GetSwitches, params: &[], faults: &[], run: show };

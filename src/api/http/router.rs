@@ -1,0 +1,154 @@
+//! Builds the router from the route tables, and takes a request through the steps that all routes share.
+
+use std::sync::Arc;
+
+use axum::{
+    Router,
+    extract::Request,
+    handler::Handler,
+    http::{Method as HttpMethod, Uri},
+    response::{IntoResponse, Response},
+    routing::{any, on},
+};
+use futures_util::future::BoxFuture;
+use tokio::time::timeout;
+
+use crate::{
+    api::{
+        http::{
+            Api,
+            context::Context,
+            pages,
+            params::BodyFormat,
+            route::{Method, Route, RouteHandler},
+            timed_out,
+        },
+        nacos::{http as nacos, http::Generation},
+        native,
+    },
+    engine::acl::Need,
+    runtime::metrics::UNKNOWN,
+};
+
+/// Metrics label for paths that do not belong to a version of the Nacos API.
+const NO_GENERATION: &str = "none";
+
+/// The only handler type that axum gets. Its generic machinery would be compiled again for each other one.
+#[derive(Clone)]
+pub(crate) struct BoxHandler(Arc<dyn Fn(Request) -> BoxFuture<'static, Response> + Send + Sync>);
+
+impl BoxHandler {
+    pub(crate) fn new(handler: impl Fn(Request) -> BoxFuture<'static, Response> + Send + Sync + 'static) -> Self {
+        Self(Arc::new(handler))
+    }
+
+    /// Adds the handler to a router.
+    pub(crate) fn mount(&self, router: Router, method: Method, path: &str) -> Router {
+        router.route(path, on(method.filter(), self.clone()))
+    }
+}
+
+impl Handler<(), ()> for BoxHandler {
+    type Future = BoxFuture<'static, Response>;
+
+    fn call(self, request: Request, (): ()) -> Self::Future {
+        self.0(request)
+    }
+}
+
+/// All routes of the HTTP API.
+pub(super) fn routes() -> impl Iterator<Item = &'static Route> {
+    nacos::routes().chain(native::ROUTES).chain(pages::ROUTES)
+}
+
+/// The router of the HTTP API. Each request is counted in the metrics.
+pub fn router(api: &Arc<Api>) -> Router {
+    let (mut router, context) = (Router::new(), &api.settings.context);
+    for route in routes().filter(|route| nacos::is_enabled(route, &api.settings)) {
+        let (name, generation, prefixes) = match route.handler {
+            RouteHandler::Nacos(version, _) => {
+                (route.operation.name(), version.name(), nacos::prefixes(route, context))
+            }
+            RouteHandler::Native(_) => ("native", NO_GENERATION, vec![""]),
+            RouteHandler::Public(_) if route.path == pages::METRICS => ("metrics", NO_GENERATION, vec![""]),
+            RouteHandler::Public(_) => ("page", NO_GENERATION, context.and_root().collect()),
+        };
+        let is_public = matches!(route.handler, RouteHandler::Public(_));
+        assert!(!is_public || route.operation.need() == Need::Nothing, "{} checks no permission", route.path);
+        let handler = handler(api, route, name, generation);
+        // Full paths are faster than a nested router, which splits and joins the path of each request.
+        for path in prefixes.into_iter().map(|prefix| format!("{prefix}{}", route.path)) {
+            // Only these versions accept a slash at the end.
+            if let RouteHandler::Nacos(Generation::V1 | Generation::V2, _) = route.handler {
+                router = handler.mount(router, route.method, &format!("{path}/"));
+            }
+            router = match route.method {
+                Method::Any if is_public => router.route(&path, any(handler.clone())),
+                method => handler.mount(router, method, &path),
+            };
+        }
+    }
+    // Without `with_state`, axum would turn the handler into a service for each request.
+    router
+        .fallback(fallback(api, nacos::unknown))
+        .method_not_allowed_fallback(fallback(api, nacos::unknown_method))
+        .with_state(())
+}
+
+fn handler(api: &Arc<Api>, route: &'static Route, name: &'static str, generation: &'static str) -> BoxHandler {
+    let (api, counter) = (api.clone(), api.metrics.http(name, generation, route.path));
+    let limit = api.settings.timeout.max(route.timeout);
+    BoxHandler::new(move |request| {
+        let (api, counter) = (api.clone(), counter.clone());
+        Box::pin(async move {
+            if let RouteHandler::Nacos(..) = route.handler
+                && let Some(refusal) = nacos::refusal(&api, &request)
+            {
+                return refusal;
+            }
+            let counting = counter.begin(request.method().as_str());
+            let response = timeout(limit, serve(api, route, request)).await.unwrap_or_else(|_| timed_out());
+            counting.answered(response.status().as_u16());
+            response
+        })
+    })
+}
+
+/// Authenticates a request, reads its parameters, runs its handler, and writes the audit trail.
+async fn serve(api: Arc<Api>, route: &'static Route, request: Request) -> Response {
+    let format = match route.handler {
+        RouteHandler::Public(page) => return page(&api, &request),
+        RouteHandler::Nacos(..) => BodyFormat::of(request.headers()),
+        RouteHandler::Native(_) => match native::refuse_while_loading(&api, route) {
+            Ok(()) => Some(BodyFormat::Json),
+            Err(error) => return error.into_response(),
+        },
+    };
+    let context = match Context::open(api, route.operation, request, format).await {
+        Ok(context) => context,
+        Err(refusal) => return refusal,
+    };
+    let response = match route.handler {
+        RouteHandler::Nacos(generation, operation) => nacos::respond(&context, route, generation, operation).await,
+        RouteHandler::Native(run) => match native::check_names(&context, route) {
+            Ok(()) => run(&context).await.into_response(),
+            Err(error) => error.into_response(),
+        },
+        RouteHandler::Public(_) => unreachable!("answered above"),
+    };
+    context.close(response).await
+}
+
+/// The handler for requests that match no route.
+fn fallback(api: &Arc<Api>, respond: fn(&Api, &HttpMethod, &Uri) -> Response) -> BoxHandler {
+    let (api, counter) = (api.clone(), api.metrics.http("unknown", NO_GENERATION, UNKNOWN));
+    BoxHandler::new(move |request| {
+        let response = nacos::refusal(&api, &request).unwrap_or_else(|| {
+            let counting = counter.begin(request.method().as_str());
+            let response = respond(&api, request.method(), request.uri());
+            counting.answered(response.status().as_u16());
+            response
+        });
+        Box::pin(std::future::ready(response))
+    })
+}

@@ -1,0 +1,75 @@
+//! The description of a Nacos operation, and the steps that its function returns.
+
+use std::pin::Pin;
+
+pub(super) use crate::api::http::route::{Method, Param, ParamKind, param};
+use crate::{
+    api::nacos::http::{Answer, Call, NacosError},
+    engine::{
+        acl::OperationId,
+        node::{Input, Reply},
+    },
+    model::Proposal,
+};
+
+/// What is left to do after an operation has read its parameters.
+pub(super) enum Step {
+    /// Nothing: this is the result.
+    Answer(Answer),
+    /// Change what a client publishes. The node that is responsible for the client does this.
+    Write(Box<Input>, Then),
+    /// Propose a change to the Raft group.
+    Propose(Box<Proposal>, Then),
+    /// Wait for the responses of other nodes.
+    Wait(Pin<Box<dyn Future<Output = Result<Answer, NacosError>> + Send>>),
+}
+
+/// Converts the reply of the node to the result.
+pub(super) type Then = Box<dyn FnOnce(Reply) -> Result<Answer, NacosError> + Send>;
+
+impl Step {
+    /// A change of what a client publishes, with the response `ok`.
+    pub(super) fn write(input: Input) -> Self {
+        Self::Write(Box::new(input), Box::new(|_| Ok(Answer::Done)))
+    }
+
+    /// A result that depends on other nodes.
+    pub(super) fn wait(answer: impl Future<Output = Result<Answer, NacosError>> + Send + 'static) -> Self {
+        Self::Wait(Box::pin(answer))
+    }
+
+    /// A proposal with the response `ok`.
+    pub(super) fn propose(proposal: Proposal) -> Self {
+        Self::propose_for(proposal, Answer::Done)
+    }
+
+    /// A proposal with another response.
+    pub(super) fn propose_for(proposal: Proposal, answer: Answer) -> Self {
+        Self::Propose(Box::new(proposal), Box::new(|_| Ok(answer)))
+    }
+}
+
+impl From<Answer> for Step {
+    fn from(answer: Answer) -> Self {
+        Self::Answer(answer)
+    }
+}
+
+/// An operation. All API versions that have it share this description. Parameters may be limited to some versions.
+pub(crate) struct Operation {
+    /// Its entry in the table of all operations.
+    pub(crate) id: OperationId,
+    /// The parameters, in the order in which they are checked.
+    pub(crate) params: &'static [Param],
+    /// HTTP statuses of errors, in addition to 400 for wrong parameters. For the OpenAPI description.
+    pub(crate) faults: &'static [u16],
+    /// The function that handles a request.
+    pub(super) run: fn(&Call<'_>) -> Result<Step, NacosError>,
+}
+
+impl Operation {
+    /// Whether the response is a page of a list.
+    pub(super) fn is_paged(&self) -> bool {
+        self.params.iter().any(|param| param.name == "pageSize")
+    }
+}

@@ -1,0 +1,64 @@
+//! `POST /roster/v1/instances/drain`: drains an instance, or puts it back into the lists.
+
+use std::time::Duration;
+
+use compact_str::CompactString;
+use futures_util::FutureExt;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::{
+    api::http::{ApiResult, bad_request, context::Context, json_response},
+    model::Millis,
+    ops::drain::DrainTarget,
+    proto::operator::Waiting,
+};
+
+/// The longest time that a caller can ask a drain to take.
+pub(super) const LONGEST: Duration = MAX_TIMEOUT.saturating_add(MAX_GRACE);
+const MAX_TIMEOUT: Duration = Duration::from_secs(600);
+const MAX_GRACE: Duration = Duration::from_secs(60);
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct DrainBody {
+    ip: CompactString,
+    port: u16,
+    /// In seconds.
+    timeout: Option<u64>,
+    grace_millis: Option<Millis>,
+    #[serde(default)]
+    undo: bool,
+}
+
+pub(crate) async fn drain(context: &Context) -> ApiResult {
+    let DrainBody { ip, port, timeout, grace_millis, undo } = context.body()?;
+    let target = DrainTarget { service: context.service()?, ip: &ip, port };
+    let (timeout, grace) =
+        (Duration::from_secs(timeout.unwrap_or(60)), Duration::from_millis(grace_millis.unwrap_or(200)));
+    if timeout > MAX_TIMEOUT {
+        return Err(bad_request(format!("timeout must be at most {} seconds", MAX_TIMEOUT.as_secs())));
+    }
+    if grace > MAX_GRACE {
+        return Err(bad_request(format!("the grace period must be at most {} seconds", MAX_GRACE.as_secs())));
+    }
+    let propose = |proposal| context.propose(proposal).boxed();
+    if undo {
+        let instances = context.api.undrain(&target, &propose).await?;
+        return Ok(json_response(&json!({"drained": false, "instances": instances})));
+    }
+    let report = context.api.drain(&target, timeout, grace, &propose).await?;
+    let waiting = report.waiting.iter().map(|(node, Waiting { client, agent, app, millis })| {
+        json!({"node": node, "client": client, "agent": agent, "app": app, "millis": millis})
+    });
+    Ok(json_response(&json!({
+        "drained": report.drained,
+        "instances": report.instances,
+        "millis": report.elapsed.as_millis() as u64,
+        "waiting": waiting.collect::<Value>(),
+        "waitingCount": report.waiting_count,
+        "readersMillis": report.readers_millis,
+        "silentNodes": report.silent_nodes,
+        "downNodes": report.down_nodes,
+    })))
+}

@@ -1,0 +1,74 @@
+//! Keeps the search index while it is in use, and runs searches on it one at a time.
+
+use std::{any::Any, sync::Arc, time::Duration};
+
+use parking_lot::Mutex;
+use tokio::{
+    task::{AbortHandle, spawn_blocking},
+    time::sleep,
+};
+
+use crate::{
+    auth::Principal,
+    engine::registry::Views,
+    ops::{Ops, OpsError, search::Search},
+    runtime::connection::FairQueue,
+};
+
+/// An index that is unused for this time is dropped. The next search builds it again.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// The index between searches.
+#[derive(Default)]
+pub(crate) struct SearchCache {
+    /// None before the first search, after a pause, and during a search.
+    idle: Arc<Mutex<Option<Search>>>,
+    /// The task that drops the index later.
+    eviction: Mutex<Option<AbortHandle>>,
+    queue: FairQueue,
+}
+
+/// A search whose result type is erased, so that spawning is compiled only once.
+type ErasedSearch = Box<dyn FnOnce(&Search, &Views) -> Box<dyn Any + Send> + Send>;
+
+impl Ops {
+    /// Updates the index and runs a search, on a thread that may block. The first search reads all services, and the first one for
+    /// words reads them again. The search must leave out what the principal may not read.
+    pub(crate) async fn with_index<T: Send + 'static>(
+        self: &Arc<Self>,
+        principal: &Principal,
+        for_words: bool,
+        run: impl FnOnce(&Search, &Views) -> T + Send + 'static,
+    ) -> Result<T, OpsError> {
+        let result = self.run_search(principal, for_words, Box::new(|search, views| Box::new(run(search, views))));
+        Ok(*result.await?.downcast().expect("the type that `run` returns"))
+    }
+
+    async fn run_search(
+        self: &Arc<Self>,
+        principal: &Principal,
+        for_words: bool,
+        run: ErasedSearch,
+    ) -> Result<Box<dyn Any + Send>, OpsError> {
+        let turn = self.search.queue.turn(principal.party()).await;
+        let idle = self.search.idle.lock().take().filter(|search| search.has_texts || !for_words);
+        let (ops, mut search) = (self.clone(), idle.unwrap_or_else(|| Search::new(for_words)));
+        // The turn lasts as long as the work, even if nobody waits for the result any more.
+        let result = spawn_blocking(move || {
+            let (_turn, views) = (turn, ops.unfiltered()?);
+            search.follow(views);
+            let result = run(&search, views);
+            *ops.search.idle.lock() = Some(search);
+            Ok(result)
+        });
+        let idle = self.search.idle.clone();
+        let eviction = tokio::spawn(async move {
+            sleep(IDLE_TIMEOUT).await;
+            idle.lock().take();
+        });
+        if let Some(earlier) = self.search.eviction.lock().replace(eviction.abort_handle()) {
+            earlier.abort();
+        }
+        result.await.map_err(|_| OpsError::Search)?
+    }
+}
