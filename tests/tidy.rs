@@ -228,7 +228,9 @@ fn paths_in_the_documentation_exist() {
         ["docs", "docs/decisions"].into_iter().flat_map(|dir| fs::read_dir(root.join(dir)).expect("a directory"));
     let pages = pages.map(|entry| entry.expect("an entry").path()).filter(|path| path.is_file());
     let mut missing = Vec::new();
-    for page in pages.chain(["ARCHITECTURE.md", "CONTRIBUTING.md", "README.md"].map(|page| root.join(page))) {
+    for page in
+        pages.chain(["ARCHITECTURE.md", "CONTRIBUTING.md", "README.md", "README.zh-CN.md"].map(|page| root.join(page)))
+    {
         let text = fs::read_to_string(&page).expect("a text");
         let exists = |path: &str| {
             let module = root.join(path);
