@@ -123,9 +123,9 @@ async fn check(session: &BenchSession, args: &ProbeWorkload, port: u16) -> Resul
     own.phase("checking", 0);
     time::sleep(args.settle).await;
     let mut caller = HttpCaller::new(&own, 0);
-    let (meter, before) = (own.meter()?, ProbeCounts::read(&mut caller).await?);
+    let (meter, before) = (own.meter()?, ProbeTotals::read(&mut caller).await?);
     time::sleep(args.duration).await;
-    let (usage, after) = (meter.read(), ProbeCounts::read(&mut caller).await?);
+    let (usage, after) = (meter.read(), ProbeTotals::read(&mut caller).await?);
     let checks = after.passed - before.passed;
     let mut run = RunResult::new(&own.target.name, checks, &usage, &own.tally).headed("Roster".to_owned());
     run.figure("cpu_us_per_probe", per(usage.cpu.unwrap_or_default().as_secs_f64() * 1e6, checks as f64));
@@ -153,12 +153,12 @@ fn address(number: usize) -> Ipv4Addr {
 }
 
 /// Results of checks since the start of the node.
-struct ProbeCounts {
+struct ProbeTotals {
     passed: u64,
     other: u64,
 }
 
-impl ProbeCounts {
+impl ProbeTotals {
     async fn read(caller: &mut HttpCaller) -> Result<Self> {
         let page = caller.call(message::metrics()).await?;
         let page = std::str::from_utf8(&page)?;

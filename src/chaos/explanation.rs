@@ -23,7 +23,7 @@ const AFTER: usize = 2;
 /// The response of `/roster/v1/explain`.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(rename_all(deserialize = "camelCase"))]
-pub struct Explanation {
+pub struct IncidentExplanation {
     answer: Vec<String>,
     events: Vec<ExplainedEvent>,
     silent_nodes: Vec<String>,
@@ -41,7 +41,7 @@ struct ExplainedEvent {
     nodes: Vec<String>,
 }
 
-impl Explanation {
+impl IncidentExplanation {
     /// The answer, and what happened to the instance around a time. Of several updates in a row only the last is told.
     pub fn lines(&self, at: f64) -> Vec<String> {
         let mut events: Vec<&ExplainedEvent> = self.events.iter().filter(|event| event.ip.is_some()).collect();
@@ -93,11 +93,11 @@ async fn explain(nodes: Arc<ChaosCluster>, journal: Arc<RunJournal>, incident: u
 }
 
 /// Returns the response with the names and times that the rest of the report uses.
-async fn ask(nodes: &ChaosCluster, journal: &RunJournal, main: &str, target: &str) -> Option<Explanation> {
+async fn ask(nodes: &ChaosCluster, journal: &RunJournal, main: &str, target: &str) -> Option<IncidentExplanation> {
     let text = nodes.http.get(main, target).await?.to_string();
     let text =
         nodes.all.iter().fold(text, |text, node| text.replace(&node.advertised, &format!("node {}", node.number + 1)));
-    let mut told: Explanation = serde_json::from_str(&text).ok()?;
+    let mut told: IncidentExplanation = serde_json::from_str(&text).ok()?;
     for event in &mut told.events {
         event.at = journal.seconds_at(event.at);
         event.nodes.sort_unstable();
@@ -119,7 +119,7 @@ mod tests {
         };
         let events: Vec<_> = (0..40).map(event).collect();
         let told = json!({"answer": ["It is missing."], "events": events, "silentNodes": ["node 2"]});
-        let told: Explanation = serde_json::from_value(told).expect("a response");
+        let told: IncidentExplanation = serde_json::from_value(told).expect("a response");
         let lines = [
             "It is missing.",
             "9.0 s: changed [node 1]",

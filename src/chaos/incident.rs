@@ -7,7 +7,7 @@ use std::{collections::BTreeSet, time::Duration};
 use serde::Serialize;
 
 use super::{
-    explanation::Explanation,
+    explanation::IncidentExplanation,
     journal::{InjectedFault, Promise},
     push_checker::ServiceAndAddress,
     schedule::ScheduledFault,
@@ -51,7 +51,7 @@ pub struct Incident {
     /// That of the first violation.
     #[serde(skip)]
     pub sighting: Option<Sighting>,
-    pub explanation: Option<Explanation>,
+    pub explanation: Option<IncidentExplanation>,
 }
 
 /// Adds a violation to its incident, which may be a new one.

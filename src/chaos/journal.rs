@@ -8,10 +8,10 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use super::{
-    explanation::Explanation,
+    explanation::IncidentExplanation,
     fault::{TargetedFault, name},
     incident::{self, Incident, Sighting, Violation},
-    progress::Progress,
+    progress::ProgressDisplay,
 };
 
 /// The promises that a cluster must keep. The report prints their descriptions.
@@ -82,11 +82,11 @@ pub struct RunRecords {
 pub struct RunJournal {
     began: Instant,
     records: Mutex<RunRecords>,
-    pub progress: Progress,
+    pub progress: ProgressDisplay,
 }
 
 impl RunJournal {
-    pub fn begin(progress: Progress) -> Self {
+    pub fn begin(progress: ProgressDisplay) -> Self {
         Self { began: Instant::now(), records: Mutex::default(), progress }
     }
 
@@ -135,7 +135,7 @@ impl RunJournal {
         self.records.lock().incidents.get(number).cloned()
     }
 
-    pub fn explained(&self, incident: usize, explanation: Explanation) {
+    pub fn explained(&self, incident: usize, explanation: IncidentExplanation) {
         self.records.lock().incidents[incident].explanation = Some(explanation);
     }
 

@@ -61,7 +61,7 @@ use self::{
     journal::{Promise, RunJournal},
     nodes::ChaosCluster,
     platform::Platform,
-    progress::Progress,
+    progress::ProgressDisplay,
     report::{ChaosReport, FAILED, PASSED, RunStatistics},
     sample::Sampler,
     schedule::ScheduledFault,
@@ -158,7 +158,7 @@ async fn break_cluster(
         nodes.ready(number).await?;
     }
     nodes.leader().await?;
-    let journal = Arc::new(RunJournal::begin(Progress::new(planned)));
+    let journal = Arc::new(RunJournal::begin(ProgressDisplay::new(planned)));
     let mut load = ChaosWorkload::begin(&nodes, &journal, args.seed).await?;
     let end = CancellationToken::new();
     let sampler = Sampler {

@@ -13,13 +13,13 @@ const WIDTH: usize = 30;
 /// Moves to the start of the line and erases it.
 const ERASE: &str = "\r\x1b[K";
 
-pub struct Progress {
+pub struct ProgressDisplay {
     planned: Duration,
     /// [`ERASE`] on a terminal. None elsewhere.
     erase: Option<&'static str>,
 }
 
-impl Progress {
+impl ProgressDisplay {
     pub fn new(planned: Duration) -> Self {
         Self { planned, erase: io::stderr().is_terminal().then_some(ERASE) }
     }
