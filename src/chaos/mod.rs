@@ -103,6 +103,11 @@ pub struct ChaosArgs {
 }
 
 impl ChaosArgs {
+    /// The time until the last fault, if none is late.
+    fn planned(&self) -> Duration {
+        WARM_UP + self.schedule.iter().map(|one| one.at + RECOVERY).max().unwrap_or(self.duration)
+    }
+
     /// The kinds of faults that were asked for by name.
     fn requested(&self) -> Vec<FaultKind> {
         let mut kinds = self.faults.clone();
@@ -133,6 +138,8 @@ pub async fn run(args: ChaosArgs) -> Result<ExitCode> {
     let platform = Platform::test(&data.canonicalize()?);
     let (kinds, skipped) = platform.select(args.requested()).inspect_err(|_| drop(fs::remove_dir_all(temporary)))?;
     skipped.iter().for_each(|what| say(format_args!("skipped: {what}")));
+    let seconds = args.planned().as_secs() + 10;
+    say(format_args!("starting {} nodes and their clients; this takes about {seconds} s", args.nodes));
     let report = break_cluster(&args, &platform, &kinds, skipped).await?;
     report.print(args.json)?;
     report.write(&dir)?;
@@ -151,14 +158,10 @@ async fn break_cluster(
     kinds: &[FaultKind],
     skipped: Vec<String>,
 ) -> Result<ChaosReport> {
-    let planned = WARM_UP + args.schedule.iter().map(|one| one.at + RECOVERY).max().unwrap_or(args.duration);
-    say(format_args!("starting {} nodes and their clients; this takes about {} s", args.nodes, planned.as_secs() + 10));
     let nodes = Arc::new(ChaosCluster::start(args.nodes.into(), platform).await?);
-    for number in 0..nodes.all.len() {
-        nodes.ready(number).await?;
-    }
+    nodes.all_ready().await?;
     nodes.leader().await?;
-    let journal = Arc::new(RunJournal::begin(ProgressDisplay::new(planned)));
+    let journal = Arc::new(RunJournal::begin(ProgressDisplay::new(args.planned())));
     let mut load = ChaosWorkload::begin(&nodes, &journal, args.seed).await?;
     let end = CancellationToken::new();
     let sampler = Sampler {
@@ -174,9 +177,7 @@ async fn break_cluster(
     load.shared.steady.lock().is_known = true;
     let outcome = async {
         inject_all(args, kinds, &nodes, &journal, &load).await?;
-        for number in 0..nodes.all.len() {
-            nodes.ready(number).await?;
-        }
+        nodes.all_ready().await?;
         journal.progress.line(journal.seconds(), format_args!("all faults are repaired; checking"));
         let (truth, held) = load.quiet().await?;
         let converged = checker::converge(&nodes, &load.watches, &truth, &journal).await;

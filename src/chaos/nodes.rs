@@ -104,6 +104,13 @@ impl ChaosCluster {
         Ok(())
     }
 
+    pub async fn all_ready(&self) -> Result<()> {
+        for number in 0..self.all.len() {
+            self.ready(number).await?;
+        }
+        Ok(())
+    }
+
     pub async fn is_ready(&self, number: usize) -> bool {
         self.http.get(&self.all[number].main, "/v2/console/health/readiness").await.is_some()
     }
