@@ -124,10 +124,17 @@ pub(crate) struct Param {
     pub(crate) reshapes: bool,
 }
 
+/// Defines a constructor for each type of parameter.
+macro_rules! constructors {
+    ($($function:ident: $kind:ident),*) => {
+        $(pub(crate) const fn $function(name: &'static str, example: &'static str, about: &'static str) -> Self {
+            Self { name, kind: ParamKind::$kind, required: false, about, example, only: &[], reshapes: false }
+        })*
+    };
+}
+
 impl Param {
-    pub(crate) const fn new(kind: ParamKind, name: &'static str, example: &'static str, about: &'static str) -> Self {
-        Self { name, kind, required: false, about, example, only: &[], reshapes: false }
-    }
+    constructors!(text: Text, integer: Integer, number: Number, boolean: Boolean, json: Json);
 
     /// Makes the parameter required.
     pub(crate) const fn required(self) -> Self {
@@ -147,47 +154,30 @@ impl Param {
 
 /// Parameters that several operations share.
 pub(crate) mod param {
-    use super::{Param, ParamKind};
+    use super::Param;
     use crate::model::CONSISTENCY;
 
-    pub(crate) const NAMESPACE: Param =
-        Param::new(ParamKind::Text, "namespaceId", "public", "Namespace. Default: `public`.");
-    pub(crate) const GROUP: Param =
-        Param::new(ParamKind::Text, "groupName", "DEFAULT_GROUP", "Group. Default: `DEFAULT_GROUP`.");
+    pub(crate) const NAMESPACE: Param = Param::text("namespaceId", "public", "Namespace. Default: `public`.");
+    pub(crate) const GROUP: Param = Param::text("groupName", "DEFAULT_GROUP", "Group. Default: `DEFAULT_GROUP`.");
     pub(crate) const SERVICE: Param =
-        Param::new(ParamKind::Text, "serviceName", "orders", "Name of the service, or `group@@name`.").required();
-    pub(crate) const IP: Param =
-        Param::new(ParamKind::Text, "ip", "10.0.0.1", "IP address or host name of the instance.").required();
-    pub(crate) const PORT: Param =
-        Param::new(ParamKind::Integer, "port", "8080", "Port of the instance, 0 to 65535.").required();
-    pub(crate) const CLUSTER: Param = Param::new(ParamKind::Text, "clusterName", "DEFAULT", "Cluster of the instance.");
-    pub(crate) const WEIGHT: Param =
-        Param::new(ParamKind::Number, "weight", "1.0", "Weight for load balancing, 0 to 10000.");
-    pub(crate) const HEALTHY: Param =
-        Param::new(ParamKind::Boolean, "healthy", "true", "Whether the instance is healthy.");
-    pub(crate) const ENABLED: Param =
-        Param::new(ParamKind::Boolean, "enabled", "true", "Whether clients see the instance.");
-    pub(crate) const EPHEMERAL: Param = Param::new(
-        ParamKind::Boolean,
-        "ephemeral",
-        "true",
-        "`true` for an ephemeral, `false` for a persistent instance.",
-    );
-    pub(crate) const METADATA: Param = Param::new(
-        ParamKind::Text,
-        "metadata",
-        "{\"zone\":\"a\"}",
-        "Metadata: a flat JSON object, or pairs `k=v,k2=v2`.",
-    );
-    pub(crate) const PAGE: Param = Param::new(ParamKind::Integer, "pageNo", "1", "Page number, from 1.");
-    pub(crate) const PAGE_SIZE: Param = Param::new(ParamKind::Integer, "pageSize", "10", "Entries per page.");
-    pub(crate) const STRONG: Param = Param::new(
-        ParamKind::Text,
+        Param::text("serviceName", "orders", "Name of the service, or `group@@name`.").required();
+    pub(crate) const IP: Param = Param::text("ip", "10.0.0.1", "IP address or host name of the instance.").required();
+    pub(crate) const PORT: Param = Param::integer("port", "8080", "Port of the instance, 0 to 65535.").required();
+    pub(crate) const CLUSTER: Param = Param::text("clusterName", "DEFAULT", "Cluster of the instance.");
+    pub(crate) const WEIGHT: Param = Param::number("weight", "1.0", "Weight for load balancing, 0 to 10000.");
+    pub(crate) const HEALTHY: Param = Param::boolean("healthy", "true", "Whether the instance is healthy.");
+    pub(crate) const ENABLED: Param = Param::boolean("enabled", "true", "Whether clients see the instance.");
+    pub(crate) const EPHEMERAL: Param =
+        Param::boolean("ephemeral", "true", "`true` for an ephemeral, `false` for a persistent instance.");
+    pub(crate) const METADATA: Param =
+        Param::text("metadata", "{\"zone\":\"a\"}", "Metadata: a flat JSON object, or pairs `k=v,k2=v2`.");
+    pub(crate) const PAGE: Param = Param::integer("pageNo", "1", "Page number, from 1.");
+    pub(crate) const PAGE_SIZE: Param = Param::integer("pageSize", "10", "Entries per page.");
+    pub(crate) const STRONG: Param = Param::text(
         CONSISTENCY,
         "strong",
         "With `strong`, the response contains all changes of persistent instances that any node acknowledged before the \
          request. It fails if there is no majority of nodes.",
     );
-    pub(crate) const HEALTHY_ONLY: Param =
-        Param::new(ParamKind::Boolean, "healthyOnly", "false", "Leave out unhealthy instances.");
+    pub(crate) const HEALTHY_ONLY: Param = Param::boolean("healthyOnly", "false", "Leave out unhealthy instances.");
 }

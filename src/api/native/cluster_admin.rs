@@ -5,95 +5,14 @@ use axum::{
     http::{StatusCode, header},
     response::IntoResponse,
 };
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::json;
 
 use crate::{
     api::http::{Api, ApiError, ApiResult, bad_request, context::Context, json_response},
-    cluster::raft::{GroupError, KnownMember, MemberChange, MemberStatus, Status},
+    cluster::raft::{GroupError, MemberChange},
     model::HostPort,
 };
-
-/// State of the Raft group, which keeps persistent instances.
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct RaftGroupBody {
-    part: &'static str,
-    #[serde(skip_serializing_if = "String::is_empty")]
-    why: String,
-    #[serde(flatten)]
-    member: Option<RaftMember>,
-}
-
-/// State of this node as a member of the Raft group. `last` to `purged` are log indexes, null for none.
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-struct RaftMember {
-    group: String,
-    id: u64,
-    role: &'static str,
-    term: u64,
-    leader: Option<String>,
-    /// Milliseconds since a majority last followed this leader. Null if this node is not the leader.
-    quorum_ago: Option<u64>,
-    /// Milliseconds since this node last heard from the leader that it follows. Null if it never did.
-    leader_ago: Option<u64>,
-    last: Option<u64>,
-    committed: Option<u64>,
-    applied: Option<u64>,
-    snapshot: Option<u64>,
-    purged: Option<u64>,
-    /// Hash of the applied state. Nodes with the same `applied` index have the same hash.
-    hash: String,
-    pairs: usize,
-    voters: Vec<Voter>,
-}
-
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Voter {
-    id: u64,
-    address: String,
-    node: String,
-    votes: bool,
-    /// The log index up to which this member has the log. Only the leader knows it.
-    matched: Option<u64>,
-}
-
-impl From<Status> for RaftGroupBody {
-    fn from(status: Status) -> Self {
-        Self { part: status.part, why: status.why, member: status.member.map(RaftMember::from) }
-    }
-}
-
-impl From<MemberStatus> for RaftMember {
-    fn from(status: MemberStatus) -> Self {
-        Self {
-            group: format!("{:032x}", status.group),
-            id: status.id,
-            role: status.role,
-            term: status.term,
-            leader: status.leader,
-            quorum_ago: status.quorum_ago,
-            leader_ago: status.leader_ago,
-            last: status.last,
-            committed: status.committed,
-            applied: status.applied,
-            snapshot: status.snapshot,
-            purged: status.purged,
-            hash: format!("{:016x}", status.hash),
-            pairs: status.pairs,
-            voters: status.members.into_iter().map(Voter::from).collect(),
-        }
-    }
-}
-
-impl From<KnownMember> for Voter {
-    fn from(one: KnownMember) -> Self {
-        let KnownMember { id, address, node, votes, matched } = one;
-        Self { id, address, node: node.to_string(), votes, matched }
-    }
-}
 
 #[derive(Deserialize)]
 struct AddressBody {

@@ -1,68 +1,17 @@
 //! `GET /roster/v1/cluster`: the members of the cluster, as this node sees them.
 
-use serde::Serialize;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::{
-    api::{
-        http::{ApiResult, context::Context, json_response},
-        native::cluster_admin,
-    },
-    cluster::raft::Status,
+    api::http::{ApiResult, context::Context, json_response},
+    cluster::raft::{KnownMember, Status},
     engine::{
         membership::{Cluster, Peer},
         node::MemberDetail,
     },
-    model::{Incarnation, Millis},
+    model::Incarnation,
     wire::peer::{Phase, Regard},
 };
-
-/// Body of the response.
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-struct ClusterBody {
-    /// The node that answers.
-    node: ThisNode,
-    /// The other nodes, sorted by address.
-    members: Vec<Member>,
-    /// State of the Raft group.
-    raft: cluster_admin::RaftGroupBody,
-}
-
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-struct ThisNode {
-    id: String,
-    since: Millis,
-    address: String,
-    phase: &'static str,
-}
-
-/// Another node. `heard`, `verified` and `has_all` are milliseconds ago, null for never.
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Member {
-    address: String,
-    /// Null if this node never heard from it.
-    id: Option<String>,
-    /// Hybrid time of its last start.
-    since: Option<Millis>,
-    state: &'static str,
-    phase: &'static str,
-    /// Whether its clock differs from the clock of this node by more than `clock_skew_max`.
-    skewed: bool,
-    /// Whether this node has a stream to it.
-    linked: bool,
-    heard: Option<Millis>,
-    /// Number of clients that it owns, as far as this node knows.
-    owns: usize,
-    /// Number of clients whose newest state it has not received from this node yet.
-    behind: usize,
-    /// When it last reported that it has everything that this node owns.
-    verified: Option<Millis>,
-    /// When this node last found that it has everything that the member owns.
-    has_all: Option<Millis>,
-}
 
 fn phase_name(phase: Phase) -> &'static str {
     match phase {
@@ -80,41 +29,67 @@ fn state_name(state: Regard) -> &'static str {
     }
 }
 
-impl From<MemberDetail> for Member {
-    fn from(detail: MemberDetail) -> Self {
-        let MemberDetail { peer, linked, heard, owns, behind, verified, has_all } = detail;
-        let Peer { told: _, address, incarnation, state, phase, skewed } = peer;
-        Self {
-            address: address.into(),
-            id: incarnation.map(|life| life.node.to_string()),
-            since: incarnation.map(|life| life.since),
-            state: state_name(state),
-            phase: phase_name(phase),
-            skewed,
-            linked,
-            heard,
-            owns,
-            behind,
-            verified,
-            has_all,
-        }
-    }
+/// Another node. [`MemberDetail`] describes the members.
+fn member(detail: MemberDetail) -> Value {
+    let Peer { address, incarnation, state, phase, skewed, .. } = detail.peer;
+    json!({
+        "address": address,
+        "id": incarnation.map(|life| life.node.to_string()),
+        "since": incarnation.map(|life| life.since),
+        "state": state_name(state),
+        "phase": phase_name(phase),
+        "skewed": skewed,
+        "linked": detail.linked,
+        "heard": detail.heard,
+        "owns": detail.owns,
+        "behind": detail.behind,
+        "verified": detail.verified,
+        "hasAll": detail.has_all,
+    })
 }
 
-fn shown(cluster: &Cluster, members: Vec<MemberDetail>, raft: Status) -> ClusterBody {
-    let Incarnation { node, since } = cluster.this;
-    let address = cluster.address.to_string();
-    ClusterBody {
-        node: ThisNode { id: node.to_string(), since, address, phase: phase_name(cluster.phase) },
-        members: members.into_iter().map(Member::from).collect(),
-        raft: raft.into(),
+/// The Raft group. Most members are missing while this node is not part of it.
+fn raft_group(Status { part, why, member }: Status) -> Value {
+    let voter = |KnownMember { id, address, node, votes, matched }| json!({"id": id, "address": address, "node": node.to_string(), "votes": votes, "matched": matched});
+    let mut group = member.map_or(json!({}), |status| {
+        json!({
+            "group": format!("{:032x}", status.group),
+            "id": status.id,
+            "role": status.role,
+            "term": status.term,
+            "leader": status.leader,
+            "quorumAgo": status.quorum_ago,
+            "leaderAgo": status.leader_ago,
+            "last": status.last,
+            "committed": status.committed,
+            "applied": status.applied,
+            "snapshot": status.snapshot,
+            "purged": status.purged,
+            "hash": format!("{:016x}", status.hash),
+            "pairs": status.pairs,
+            "voters": status.members.into_iter().map(voter).collect::<Value>(),
+        })
+    });
+    group["part"] = part.into();
+    if !why.is_empty() {
+        group["why"] = why.into();
     }
+    group
+}
+
+fn shown(cluster: &Cluster, members: Vec<MemberDetail>, raft: Status) -> Value {
+    let Incarnation { node, since } = cluster.this;
+    json!({
+        "node": {"id": node.to_string(), "since": since, "address": cluster.address, "phase": phase_name(cluster.phase)},
+        "members": members.into_iter().map(member).collect::<Value>(),
+        "raft": raft_group(raft),
+    })
 }
 
 pub(crate) async fn show(context: &Context) -> ApiResult {
     let Context { api, .. } = context;
     let members = api.connections.runtime().members();
-    Ok(json_response(&json!(shown(&api.cluster(), members, api.group.status()))))
+    Ok(json_response(&shown(&api.cluster(), members, api.group.status())))
 }
 
 #[cfg(test)]
@@ -145,7 +120,6 @@ mod tests {
             has_all: None,
         };
         let shown = shown(&cluster, vec![detail(heard, Some(5)), detail(never, None)], Status::default());
-        let shown = serde_json::to_value(shown).expect("JSON");
         let id = |last: char| format!("{}{last}", "0".repeat(31));
         assert_eq!(shown["node"], json!({"id": id('1'), "since": 7, "address": "n1:1", "phase": "loading"}));
         assert_eq!(

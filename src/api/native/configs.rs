@@ -1,54 +1,30 @@
 //! Configs in Roster's own API, which the command line uses: also their former versions.
 
 use compact_str::CompactString;
-use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde::Deserialize;
+use serde_json::{Value, json};
 
 use crate::{
     api::http::{Api, ApiError, ApiResult, bad_request, context::Context, json_response},
     auth::Authorized,
-    model::{ChangedBy, Config, ConfigKey, ConfigOperation, FormerConfig, Proposal},
+    model::{Config, ConfigKey, ConfigOperation, FormerConfig, Proposal},
     ops::reads::ConfigSearch,
 };
 
 /// A version of a config, without its content.
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Version<'a> {
-    namespace: &'a str,
-    group: &'a str,
-    data_id: &'a str,
-    format: &'a str,
-    md5: &'a str,
-    revision: u64,
-    /// Length of the text in bytes.
-    bytes: usize,
-    /// Milliseconds since 1970.
-    changed_at: u64,
-    user: &'a str,
-    address: &'a str,
-    /// The change that removed the config. Only the last version of a removed config has it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    removed: Option<&'a ChangedBy>,
-}
-
-impl<'a> From<&'a Config> for Version<'a> {
-    fn from(config: &'a Config) -> Self {
-        let Config { key, format, md5, revision, changed, content } = config;
-        Self {
-            namespace: &key.namespace,
-            group: &key.group,
-            data_id: &key.id,
-            format,
-            md5,
-            revision: *revision,
-            bytes: content.len(),
-            changed_at: changed.at,
-            user: &changed.user,
-            address: &changed.address,
-            removed: None,
-        }
-    }
+fn version(Config { key, format, md5, revision, changed, content }: &Config) -> Value {
+    json!({
+        "namespace": key.namespace,
+        "group": key.group,
+        "dataId": key.id,
+        "format": format,
+        "md5": md5,
+        "revision": revision,
+        "bytes": content.len(),
+        "changedAt": changed.at,
+        "user": changed.user,
+        "address": changed.address,
+    })
 }
 
 fn find(api: &Api, key: &Authorized<ConfigKey>, revision: Option<u64>) -> Result<Config, ApiError> {
@@ -68,7 +44,7 @@ pub(crate) async fn list(context: &Context) -> ApiResult {
     let Context { api, params, .. } = context;
     let search = ConfigSearch::new(params.text("namespace"), params.text("group"), params.text("dataId"));
     let (_, found) = api.configs(&context.authorize(search.map_err(bad_request)?)?, 0..usize::MAX)?;
-    Ok(json_response(&found.map(|config| json!(Version::from(&config))).collect()))
+    Ok(json_response(&found.map(|config| version(&config)).collect()))
 }
 
 /// `GET /roster/v1/configs/content?namespace=&group=&dataId=&revision=`: returns a config, or a version of it.
@@ -76,7 +52,7 @@ pub(crate) async fn get(context: &Context) -> ApiResult {
     let Context { api, params, .. } = context;
     let revision = params.number("revision")?;
     let config = find(api, &context.config()?, revision)?;
-    let mut shown = json!(Version::from(&config));
+    let mut shown = version(&config);
     shown["content"] = config.content.into();
     Ok(json_response(&shown))
 }
@@ -87,7 +63,11 @@ pub(crate) async fn history(context: &Context) -> ApiResult {
     let key = context.config()?;
     let all = api.versions(&key)?;
     let shown = all.iter().map(|FormerConfig { config, ended, removed }| {
-        json!(Version { removed: removed.then_some(ended), ..Version::from(config) })
+        let mut shown = version(config);
+        if *removed {
+            shown["removed"] = json!(ended);
+        }
+        shown
     });
     Ok(json_response(&shown.collect()))
 }

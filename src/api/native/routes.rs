@@ -5,9 +5,7 @@ use crate::{
         http::{
             OPERATION, openapi,
             route::{
-                Method, Param,
-                ParamKind::{Boolean, Integer, Json, Number, Text},
-                Route, RouteHandler, param,
+                Method, Param, Route, RouteHandler, param,
                 param::{ENABLED, EPHEMERAL, HEALTHY, HEALTHY_ONLY, IP, PAGE, PAGE_SIZE, PORT, STRONG, WEIGHT},
             },
         },
@@ -22,44 +20,44 @@ use crate::{
 
 const NAMESPACE: Param = Param { name: "namespace", ..param::NAMESPACE };
 const GROUP: Param = Param { name: "group", ..param::GROUP };
-const ANY_SERVICE: Param = Param::new(Text, "service", "orders", "Name of the service, without its group.");
+const ANY_SERVICE: Param = Param::text("service", "orders", "Name of the service, without its group.");
 const SERVICE: Param = ANY_SERVICE.required();
 const CLUSTER: Param = Param { name: "cluster", ..param::CLUSTER };
-const CLUSTERS: Param = Param::new(Text, "clusters", "DEFAULT", "Only these clusters, separated by commas.");
-const METADATA: Param = Param::new(Json, "metadata", r#"{"zone":"a"}"#, "An object of strings.");
+const CLUSTERS: Param = Param::text("clusters", "DEFAULT", "Only these clusters, separated by commas.");
+const METADATA: Param = Param::json("metadata", r#"{"zone":"a"}"#, "An object of strings.");
 const ANY_IP: Param = Param { required: false, about: "Only this IP address.", ..IP };
 const ANY_PORT: Param = Param { required: false, about: "Only this port.", ..PORT };
-const ADDRESSES: Param = Param::new(Text, "address", "10.0.", "Parts of `ip:port` to look for, separated by commas.");
-const THRESHOLD: Param = Param::new(Number, "threshold", "0.5", "0 to 1. Without it, the service is not protected.");
-const CHECKER: Param = Param::new(Json, "checker", r#"{"type":"NONE"}"#, "As `healthChecker` of Nacos.").required();
+const ADDRESSES: Param = Param::text("address", "10.0.", "Parts of `ip:port` to look for, separated by commas.");
+const THRESHOLD: Param = Param::number("threshold", "0.5", "0 to 1. Without it, the service is not protected.");
+const CHECKER: Param = Param::json("checker", r#"{"type":"NONE"}"#, "As `healthChecker` of Nacos.").required();
 const CHECK_PORT: Param = Param { about: "The port to check. Default: that of the instance.", ..ANY_PORT };
-const TIMEOUT: Param = Param::new(Integer, "timeout", "1", "Seconds to wait, 600 at most. Default: 60.");
-const GRACE: Param = Param::new(Integer, "graceMillis", "200", "Time for calls that are on their way.");
-const UNDO: Param = Param::new(Boolean, "undo", "false", "Show a drained instance again.");
-const WORDS: Param = Param::new(Text, "text", "10.0.", "Beginnings of words.");
-const FAILING: Param = Param::new(Boolean, "failing", "false", "Only services that lack usable instances.");
-const AFTER: Param = Param::new(Text, "after", "", "The value `next` of the page before.");
-const SIZE: Param = Param::new(Integer, "size", "50", "Entries per page.");
-const SINCE: Param = Param::new(Text, "revision", "", "The last revision that the caller got, or `now`.");
-const WITHIN: Param = Param::new(Integer, "within", "3600000", "Milliseconds until now.");
-const LIMIT: Param = Param::new(Integer, "limit", "100", "The most entries.");
-const DATA_ID: Param = Param::new(Text, "dataId", "orders.yaml", "Name of the config.").required();
-const PATTERN: Param = Param::new(Text, "dataId", "orders*", "`*` stands for any text, here and in `group`.");
-const REVISION: Param = Param::new(Integer, "revision", "1", "A version of the config.");
-const CONTENT: Param = Param::new(Text, "content", "port: 80", "Content of the config.").required();
-const FORMAT: Param = Param::new(Text, "format", "yaml", "Format of the text.");
-const EXPECTED: Param = Param::new(Text, "expectedMd5", "", "Only if the config does not exist, or has this MD5.");
-const NODE: Param = Param::new(Text, "address", "127.0.0.1:1", "Main address of a node.");
-const HERE: Param = Param::new(Boolean, "here", "true", "Ask no other nodes.");
-const RECORDED: Param = Param::new(Boolean, "recorded", "true", "Also look at the events of the last hour.");
-const USER: Param = Param::new(Text, "user", "bob", "Name of a user.");
-const TARGET: Param = Param::new(Text, "target", "orders", "A part of what was changed.");
-const KIND: Param = Param::new(Text, "operation", "updateService", "Name of an operation.");
-const PASSWORD: Param = Param::new(Text, "password", "a new password", "At least 8 characters.").required();
-const OLD_PASSWORD: Param = Param::new(Text, "oldPassword", "a password", "Required for the caller's own account.");
+const TIMEOUT: Param = Param::integer("timeout", "1", "Seconds to wait, 600 at most. Default: 60.");
+const GRACE: Param = Param::integer("graceMillis", "200", "Time for calls that are on their way.");
+const UNDO: Param = Param::boolean("undo", "false", "Show a drained instance again.");
+const WORDS: Param = Param::text("text", "10.0.", "Beginnings of words.");
+const FAILING: Param = Param::boolean("failing", "false", "Only services that lack usable instances.");
+const AFTER: Param = Param::text("after", "", "The value `next` of the page before.");
+const SIZE: Param = Param::integer("size", "50", "Entries per page.");
+const SINCE: Param = Param::text("revision", "", "The last revision that the caller got, or `now`.");
+const WITHIN: Param = Param::integer("within", "3600000", "Milliseconds until now.");
+const LIMIT: Param = Param::integer("limit", "100", "The most entries.");
+const DATA_ID: Param = Param::text("dataId", "orders.yaml", "Name of the config.").required();
+const PATTERN: Param = Param::text("dataId", "orders*", "`*` stands for any text, here and in `group`.");
+const REVISION: Param = Param::integer("revision", "1", "A version of the config.");
+const CONTENT: Param = Param::text("content", "port: 80", "Content of the config.").required();
+const FORMAT: Param = Param::text("format", "yaml", "Format of the text.");
+const EXPECTED: Param = Param::text("expectedMd5", "", "Only if the config does not exist, or has this MD5.");
+const NODE: Param = Param::text("address", "127.0.0.1:1", "Main address of a node.");
+const HERE: Param = Param::boolean("here", "true", "Ask no other nodes.");
+const RECORDED: Param = Param::boolean("recorded", "true", "Also look at the events of the last hour.");
+const USER: Param = Param::text("user", "bob", "Name of a user.");
+const TARGET: Param = Param::text("target", "orders", "A part of what was changed.");
+const KIND: Param = Param::text("operation", "updateService", "Name of an operation.");
+const PASSWORD: Param = Param::text("password", "a new password", "At least 8 characters.").required();
+const OLD_PASSWORD: Param = Param::text("oldPassword", "a password", "Required for the caller's own account.");
 const KEY: Param =
-    Param::new(Text, "key", "VGhpcyBpcyBvbmx5IGFuIGV4YW1wbGUsIGRvIG5vdCB1c2UgaXQu", "In Base64. Default: random.");
-const REVOKE: Param = Param::new(Boolean, "revoke", "false", "End all tokens of earlier keys at once.");
+    Param::text("key", "VGhpcyBpcyBvbmx5IGFuIGV4YW1wbGUsIGRvIG5vdCB1c2UgaXQu", "In Base64. Default: random.");
+const REVOKE: Param = Param::boolean("revoke", "false", "End all tokens of earlier keys at once.");
 
 /// Each entry: method, path, operation, handler, parameters, and what else differs from most routes.
 macro_rules! routes {

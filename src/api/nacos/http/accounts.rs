@@ -11,7 +11,7 @@ use crate::{
         NacosError, Route, Step,
         operation::{
             Method::{Delete, Get, Post, Put},
-            Operation, Param, ParamKind,
+            Operation, Param,
         },
         page::Paged,
     },
@@ -61,98 +61,61 @@ pub(super) const ROUTES: &[Route] = &[
     Route::nacos(Get, "/v3/auth/permission", V3, &HAS_PERMISSION),
 ];
 
-const USER: Param = Param::new(ParamKind::Text, "username", "ann", "Name of the user.");
+const USER: Param = Param::text("username", "ann", "Name of the user.");
 const MEMBER: Param = Param { example: "bob", ..USER };
-const PASSWORD: Param = Param::new(ParamKind::Text, "password", "a password", "Password, 1 to 72 bytes.");
+const PASSWORD: Param = Param::text("password", "a password", "Password, 1 to 72 bytes.");
 /// The response has no data if there is an admin already.
 const FIRST_PASSWORD: Param = PASSWORD.reshaping();
-const NEW_PASSWORD: Param = Param::new(ParamKind::Text, "newPassword", "a password", "Password, 1 to 72 bytes.");
-const ROLE: Param = Param::new(ParamKind::Text, "role", "shop", "Name of the role.");
+const NEW_PASSWORD: Param = Param::text("newPassword", "a password", "Password, 1 to 72 bytes.");
+const ROLE: Param = Param::text("role", "shop", "Name of the role.");
 const NEW_ROLE: Param = Param { example: "testers", ..ROLE };
-const RESOURCE: Param = Param::new(
-    ParamKind::Text,
-    "resource",
-    "public:*:*",
-    "Services: `namespace:group:naming/service`, where `*` stands for any text.",
-);
-const ACTION: Param = Param::new(ParamKind::Text, "action", "rw", "`r` for reading, `w` for changing, `rw` for both.");
-const SEARCH: Param = Param::new(
-    ParamKind::Text,
-    "search",
-    "accurate",
-    "`accurate` for equal names, `blur` for names that contain the text.",
-);
-const PAGE: Param = Param::new(ParamKind::Integer, "pageNo", "1", "Page number, from 1.").required();
-const PAGE_SIZE: Param = Param::new(ParamKind::Integer, "pageSize", "10", "Entries per page.").required();
+const RESOURCE: Param =
+    Param::text("resource", "public:*:*", "Services: `namespace:group:naming/service`, where `*` stands for any text.");
+const ACTION: Param = Param::text("action", "rw", "`r` for reading, `w` for changing, `rw` for both.");
+const SEARCH: Param =
+    Param::text("search", "accurate", "`accurate` for equal names, `blur` for names that contain the text.");
+const PAGE: Param = Param::integer("pageNo", "1", "Page number, from 1.").required();
+const PAGE_SIZE: Param = Param::integer("pageSize", "10", "Entries per page.").required();
 /// The errors of a change that all nodes must agree on.
 const CHANGE: &[u16] = &[403, 503, 504];
 
-const LOGIN: Operation = Operation {
-    id: OperationId::Login,
-    params: &[USER.required(), PASSWORD.required()],
-    faults: &[403, 503],
-    run: login,
-};
-const CREATE_USER: Operation = Operation {
-    id: OperationId::CreateUser,
-    params: &[USER.required(), PASSWORD.required()],
-    faults: CHANGE,
-    run: create_user,
-};
-const SET_PASSWORD: Operation = Operation {
-    id: OperationId::SetPassword,
-    params: &[USER.required(), NEW_PASSWORD.required()],
-    faults: CHANGE,
-    run: set_password,
-};
+const LOGIN: Operation =
+    Operation::new(OperationId::Login, login).params(&[USER.required(), PASSWORD.required()]).faults(&[403, 503]);
+const CREATE_USER: Operation =
+    Operation::new(OperationId::CreateUser, create_user).params(&[USER.required(), PASSWORD.required()]).faults(CHANGE);
+const SET_PASSWORD: Operation = Operation::new(OperationId::SetPassword, set_password)
+    .params(&[USER.required(), NEW_PASSWORD.required()])
+    .faults(CHANGE);
 const DELETE_USER: Operation =
-    Operation { id: OperationId::DeleteUser, params: &[USER.required()], faults: CHANGE, run: delete_user };
-const USERS: Operation = Operation {
-    id: OperationId::ListUsers,
-    params: &[SEARCH, USER, PAGE, PAGE_SIZE],
-    faults: &[403],
-    run: |call| list(call, users(call)?, &["username"]),
-};
-const USER_NAMES: Operation = Operation {
-    id: OperationId::ListUsers,
-    params: &[USER.required()],
-    faults: &[403],
-    run: |call| names(call, &users(call)?, "username"),
-};
+    Operation::new(OperationId::DeleteUser, delete_user).params(&[USER.required()]).faults(CHANGE);
+const USERS: Operation = Operation::new(OperationId::ListUsers, |call| list(call, users(call)?, &["username"]))
+    .params(&[SEARCH, USER, PAGE, PAGE_SIZE])
+    .faults(&[403]);
+const USER_NAMES: Operation = Operation::new(OperationId::ListUsers, |call| names(call, &users(call)?, "username"))
+    .params(&[USER.required()])
+    .faults(&[403]);
 const FIRST_ADMIN: Operation =
-    Operation { id: OperationId::CreateFirstAdmin, params: &[FIRST_PASSWORD], faults: CHANGE, run: create_first_admin };
-const ADD_ROLE: Operation = Operation {
-    id: OperationId::AddRole,
-    params: &[NEW_ROLE.required(), MEMBER.required()],
-    faults: CHANGE,
-    run: add_role,
-};
+    Operation::new(OperationId::CreateFirstAdmin, create_first_admin).params(&[FIRST_PASSWORD]).faults(CHANGE);
+const ADD_ROLE: Operation =
+    Operation::new(OperationId::AddRole, add_role).params(&[NEW_ROLE.required(), MEMBER.required()]).faults(CHANGE);
 const REMOVE_ROLE: Operation =
-    Operation { id: OperationId::RemoveRole, params: &[NEW_ROLE.required(), MEMBER], faults: CHANGE, run: remove_role };
-const ROLES: Operation = Operation {
-    id: OperationId::ListRoles,
-    params: &[SEARCH, ROLE, USER, PAGE, PAGE_SIZE],
-    faults: &[403],
-    run: |call| list(call, roles(call)?, &["role", "username"]),
-};
-const ROLE_NAMES: Operation = Operation {
-    id: OperationId::ListRoles,
-    params: &[ROLE.required()],
-    faults: &[403],
-    run: |call| names(call, &roles(call)?, "role"),
-};
-const ADD_PERMISSION: Operation = Operation {
-    id: OperationId::AddPermission,
-    params: &[ROLE.required(), RESOURCE.required(), ACTION.required()],
-    faults: CHANGE,
-    run: |call| change_permission(call, AccessOperation::AddPermission, "add permission ok!"),
-};
-const REMOVE_PERMISSION: Operation = Operation {
-    id: OperationId::RemovePermission,
-    params: &[ROLE.required(), RESOURCE.required(), ACTION.required()],
-    faults: CHANGE,
-    run: |call| change_permission(call, AccessOperation::RemovePermission, "delete permission ok!"),
-};
+    Operation::new(OperationId::RemoveRole, remove_role).params(&[NEW_ROLE.required(), MEMBER]).faults(CHANGE);
+const ROLES: Operation = Operation::new(OperationId::ListRoles, |call| list(call, roles(call)?, &["role", "username"]))
+    .params(&[SEARCH, ROLE, USER, PAGE, PAGE_SIZE])
+    .faults(&[403]);
+const ROLE_NAMES: Operation = Operation::new(OperationId::ListRoles, |call| names(call, &roles(call)?, "role"))
+    .params(&[ROLE.required()])
+    .faults(&[403]);
+const ADD_PERMISSION: Operation = Operation::new(OperationId::AddPermission, |call| {
+    change_permission(call, AccessOperation::AddPermission, "add permission ok!")
+})
+.params(&[ROLE.required(), RESOURCE.required(), ACTION.required()])
+.faults(CHANGE);
+const REMOVE_PERMISSION: Operation = Operation::new(OperationId::RemovePermission, |call| {
+    change_permission(call, AccessOperation::RemovePermission, "delete permission ok!")
+})
+.params(&[ROLE.required(), RESOURCE.required(), ACTION.required()])
+.faults(CHANGE);
 const PERMISSIONS: Operation = Operation {
     id: OperationId::ListPermissions,
     params: &[SEARCH.reshaping(), ROLE, PAGE, PAGE_SIZE],
@@ -162,12 +125,9 @@ const PERMISSIONS: Operation = Operation {
         _ => list(call, permissions(call)?, &["role"]),
     },
 };
-const HAS_PERMISSION: Operation = Operation {
-    id: OperationId::HasPermission,
-    params: &[ROLE.required(), RESOURCE.required(), ACTION.required()],
-    faults: &[403],
-    run: has_permission,
-};
+const HAS_PERMISSION: Operation = Operation::new(OperationId::HasPermission, has_permission)
+    .params(&[ROLE.required(), RESOURCE.required(), ACTION.required()])
+    .faults(&[403]);
 
 impl Call<'_> {
     fn rules(&self) -> Result<Arc<AccessRules>, NacosError> {

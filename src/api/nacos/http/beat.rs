@@ -9,7 +9,7 @@ use crate::{
         NacosError, Route, Step, instance,
         operation::{
             Method::Put,
-            Operation, Param, ParamKind,
+            Operation, Param,
             param::{CLUSTER, ENABLED, EPHEMERAL, GROUP, HEALTHY, IP, METADATA, NAMESPACE, PORT, SERVICE, WEIGHT},
         },
     },
@@ -25,41 +25,31 @@ use crate::{
 pub(super) const ROUTES: &[Route] =
     &[Route::nacos(Put, "/v1/ns/instance/beat", V1, &BEAT), Route::nacos(Put, "/v2/ns/instance/beat", V2, &BEAT)];
 
-const BEAT_BODY: Param = Param::new(
-    ParamKind::Json,
+const BEAT_BODY: Param = Param::json(
     "beat",
     "{\"ip\":\"10.0.0.1\",\"port\":8080,\"cluster\":\"DEFAULT\",\"weight\":1.0,\"metadata\":{\"zone\":\"a\"}}",
     "The instance. It is registered if it is unknown; otherwise only its address is used. Without `beat`, the request must \
          have `ip` and `port`.",
 );
 
-const BEAT: Operation = Operation {
-    id: OperationId::BeatInstance,
-    params: &[
-        Param { example: "DEFAULT_GROUP@@orders", ..SERVICE },
-        NAMESPACE,
-        GROUP,
-        BEAT_BODY,
-        Param { required: false, ..IP },
-        Param { required: false, ..PORT },
-    ],
-    faults: &[],
-    run: beat,
-};
+const BEAT: Operation = Operation::new(OperationId::BeatInstance, beat).params(&[
+    Param { example: "DEFAULT_GROUP@@orders", ..SERVICE },
+    NAMESPACE,
+    GROUP,
+    BEAT_BODY,
+    Param { required: false, ..IP },
+    Param { required: false, ..PORT },
+]);
 
-const HEART_BEAT: Param = Param::new(
-    ParamKind::Boolean,
+const HEART_BEAT: Param = Param::boolean(
     "heartBeat",
     "false",
     "With `true`, the request is a heartbeat: it registers nothing, and uses only service, address and `ephemeral`.",
 );
 
-pub(super) const REGISTER_OR_BEAT: Operation = Operation {
-    id: OperationId::RegisterOrBeatInstance,
-    params: &[SERVICE, IP, PORT, NAMESPACE, GROUP, CLUSTER, WEIGHT, HEALTHY, ENABLED, EPHEMERAL, METADATA, HEART_BEAT],
-    faults: &[503, 504],
-    run: register_or_beat,
-};
+pub(super) const REGISTER_OR_BEAT: Operation = Operation::new(OperationId::RegisterOrBeatInstance, register_or_beat)
+    .params(&[SERVICE, IP, PORT, NAMESPACE, GROUP, CLUSTER, WEIGHT, HEALTHY, ENABLED, EPHEMERAL, METADATA, HEART_BEAT])
+    .faults(&[503, 504]);
 
 /// Result codes of heartbeats (Nacos `NamingResponseCode`).
 const BEAT_OK: u32 = 10_200;

@@ -16,7 +16,7 @@ use crate::{
         instance::{ONE_CLUSTER, Publisher},
         operation::{
             Method::{Any, Get},
-            Operation, Param, ParamKind,
+            Operation, Param,
             param::{CLUSTER, GROUP, HEALTHY_ONLY, NAMESPACE, PAGE, PAGE_SIZE, SERVICE, STRONG},
         },
         page::{Page, Paged},
@@ -42,58 +42,39 @@ pub(super) const ROUTES: &[Route] = &[
     Route::nacos(Any, "/v3/console/ns/instance/list", V3, &CONSOLE_INSTANCES),
 ];
 
-const NAME_PATTERN: Param = Param::new(
-    ParamKind::Text,
-    "serviceNameParam",
-    "ord*rs",
-    "Only services whose name contains this; `*` matches anything.",
-);
-const GROUP_PATTERN: Param = Param::new(
-    ParamKind::Text,
-    "groupNameParam",
-    "DEFAULT",
-    "Only services whose group contains this; `*` matches anything.",
-);
-const WITH_INSTANCES: Param = Param::new(
-    ParamKind::Boolean,
-    "withInstances",
-    "false",
-    "Return the instances of each service instead of their number.",
-);
-const HIDE_EMPTY: Param =
-    Param::new(ParamKind::Boolean, "hasIpCount", "false", "Leave out services without instances.");
+const NAME_PATTERN: Param =
+    Param::text("serviceNameParam", "ord*rs", "Only services whose name contains this; `*` matches anything.");
+const GROUP_PATTERN: Param =
+    Param::text("groupNameParam", "DEFAULT", "Only services whose group contains this; `*` matches anything.");
+const WITH_INSTANCES: Param =
+    Param::boolean("withInstances", "false", "Return the instances of each service instead of their number.");
+const HIDE_EMPTY: Param = Param::boolean("hasIpCount", "false", "Leave out services without instances.");
 const HIDE_EMPTY_3: Param = Param { name: "ignoreEmptyService", ..HIDE_EMPTY };
 
-const SERVICES: Operation = Operation {
-    id: OperationId::ListServices,
-    params: &[
-        NAMESPACE,
-        NAME_PATTERN,
-        GROUP_PATTERN,
-        WITH_INSTANCES.reshaping().only(&[V1]),
-        WITH_INSTANCES.only(&[V3]),
-        HIDE_EMPTY.only(&[V1]),
-        HIDE_EMPTY_3.only(&[V3]),
-        PAGE.required().only(&[V1]),
-        PAGE_SIZE.required().only(&[V1]),
-        PAGE.only(&[V3]),
-        PAGE_SIZE.only(&[V3]),
-    ],
-    faults: &[],
-    run: services,
-};
+const SERVICES: Operation = Operation::new(OperationId::ListServices, services).params(&[
+    NAMESPACE,
+    NAME_PATTERN,
+    GROUP_PATTERN,
+    WITH_INSTANCES.reshaping().only(&[V1]),
+    WITH_INSTANCES.only(&[V3]),
+    HIDE_EMPTY.only(&[V1]),
+    HIDE_EMPTY_3.only(&[V3]),
+    PAGE.required().only(&[V1]),
+    PAGE_SIZE.required().only(&[V1]),
+    PAGE.only(&[V3]),
+    PAGE_SIZE.only(&[V3]),
+]);
 
 const CATALOG_SERVICE: Operation =
-    Operation { id: OperationId::GetService, params: &[SERVICE, NAMESPACE, GROUP], faults: &[404], run: service };
+    Operation::new(OperationId::GetService, service).params(&[SERVICE, NAMESPACE, GROUP]).faults(&[404]);
 
 const ENABLED_ONLY: Param =
-    Param::new(ParamKind::Boolean, "enabledOnly", "true", "`true` for enabled instances, `false` for disabled ones.");
+    Param::boolean("enabledOnly", "true", "`true` for enabled instances, `false` for disabled ones.");
 const HEALTHY_IS: Param =
     Param { example: "true", about: "`true` for healthy instances, `false` for unhealthy ones.", ..HEALTHY_ONLY };
 
-const CATALOG_INSTANCES: Operation = Operation {
-    id: OperationId::ListAllInstances,
-    params: &[
+const CATALOG_INSTANCES: Operation = Operation::new(OperationId::ListAllInstances, instances)
+    .params(&[
         SERVICE,
         CLUSTER.required().only(&[V1]),
         PAGE.required(),
@@ -103,17 +84,12 @@ const CATALOG_INSTANCES: Operation = Operation {
         HEALTHY_IS.only(&[V2]),
         ENABLED_ONLY.only(&[V2]),
         STRONG,
-    ],
-    faults: &[404, 503],
-    run: instances,
-};
+    ])
+    .faults(&[404, 503]);
 
-const CONSOLE_INSTANCES: Operation = Operation {
-    id: OperationId::ListAllInstances,
-    params: &[SERVICE, NAMESPACE, GROUP, ONE_CLUSTER, HEALTHY_ONLY, PAGE, PAGE_SIZE, STRONG],
-    faults: &[404, 503],
-    run: console_instances,
-};
+const CONSOLE_INSTANCES: Operation = Operation::new(OperationId::ListAllInstances, console_instances)
+    .params(&[SERVICE, NAMESPACE, GROUP, ONE_CLUSTER, HEALTHY_ONLY, PAGE, PAGE_SIZE, STRONG])
+    .faults(&[404, 503]);
 
 fn services(call: &Call<'_>) -> Result<Step, NacosError> {
     let v1 = call.generation == V1;

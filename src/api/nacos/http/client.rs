@@ -9,7 +9,7 @@ use crate::{
         NacosError, Route, Step,
         operation::{
             Method::Get,
-            Operation, Param, ParamKind,
+            Operation, Param,
             param::{EPHEMERAL, GROUP, IP, NAMESPACE, PORT, SERVICE},
         },
     },
@@ -38,37 +38,33 @@ pub(super) const ROUTES: &[Route] = &[
 ];
 
 const CLIENT_ID: Param =
-    Param::new(ParamKind::Text, "clientId", "10.0.0.1:8080#true", "Id of the client, as in the list of clients.")
-        .required();
+    Param::text("clientId", "10.0.0.1:8080#true", "Id of the client, as in the list of clients.").required();
 const ANY_IP: Param = Param { required: false, about: "Only this IP address.", ..IP };
 const ANY_PORT: Param = Param { required: false, about: "Only this port.", ..PORT };
 
-const CLIENTS: Operation = Operation { id: OperationId::ListClients, params: &[], faults: &[], run: clients };
+const CLIENTS: Operation = Operation::new(OperationId::ListClients, clients);
 
-const CLIENT: Operation = Operation { id: OperationId::GetClient, params: &[CLIENT_ID], faults: &[404], run: client };
+const CLIENT: Operation = Operation::new(OperationId::GetClient, client).params(&[CLIENT_ID]).faults(&[404]);
 
 const PUBLISHED: Operation =
-    Operation { id: OperationId::ListPublishedByClient, params: &[CLIENT_ID], faults: &[404], run: published };
+    Operation::new(OperationId::ListPublishedByClient, published).params(&[CLIENT_ID]).faults(&[404]);
 
 const SUBSCRIBED: Operation =
-    Operation { id: OperationId::ListSubscribedByClient, params: &[CLIENT_ID], faults: &[404], run: subscribed };
+    Operation::new(OperationId::ListSubscribedByClient, subscribed).params(&[CLIENT_ID]).faults(&[404]);
 
-const PUBLISHERS: Operation = Operation {
-    id: OperationId::ListPublishers,
-    params: &[SERVICE, NAMESPACE, GROUP, ANY_IP, ANY_PORT, EPHEMERAL.only(&[V2])],
-    faults: &[],
-    run: publishers,
-};
+const PUBLISHERS: Operation = Operation::new(OperationId::ListPublishers, publishers).params(&[
+    SERVICE,
+    NAMESPACE,
+    GROUP,
+    ANY_IP,
+    ANY_PORT,
+    EPHEMERAL.only(&[V2]),
+]);
 
-const SUBSCRIBERS: Operation = Operation {
-    id: OperationId::ListSubscribingClients,
-    params: &[SERVICE, NAMESPACE, GROUP, ANY_IP, ANY_PORT],
-    faults: &[],
-    run: subscribers,
-};
+const SUBSCRIBERS: Operation = Operation::new(OperationId::ListSubscribingClients, subscribers)
+    .params(&[SERVICE, NAMESPACE, GROUP, ANY_IP, ANY_PORT]);
 
-const RESPONSIBLE: Operation =
-    Operation { id: OperationId::GetResponsibleNode, params: &[IP, PORT], faults: &[], run: responsible };
+const RESPONSIBLE: Operation = Operation::new(OperationId::GetResponsibleNode, responsible).params(&[IP, PORT]);
 
 fn clients(call: &Call<'_>) -> Result<Step, NacosError> {
     let all = call.api.reader(&call.authorize(AllServices(None))?).complete()?.clients();

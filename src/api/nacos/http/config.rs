@@ -13,7 +13,7 @@ use crate::{
         NacosError, Route, Step,
         operation::{
             Method::{Delete, Get, Post},
-            Operation, Param, ParamKind, param,
+            Operation, Param, param,
         },
         page::{Page, Paged},
     },
@@ -41,29 +41,22 @@ pub(super) const ROUTES: &[Route] = &[
     Route::nacos(Get, "/v3/admin/cs/config/list", V3, &LIST),
 ];
 
-const ID: Param = Param::new(ParamKind::Text, "dataId", "orders.yaml", "Name of the config.").required();
+const ID: Param = Param::text("dataId", "orders.yaml", "Name of the config.").required();
 const GROUP: Param = Param { required: true, ..param::GROUP };
 /// Other names of these parameters in older versions of the API.
 const GROUP_V1: Param = Param { name: "group", ..GROUP };
 const NAMESPACE_V1: Param = Param { name: "tenant", ..param::NAMESPACE };
-const TEXT: Param = Param::new(ParamKind::Text, "content", "port: 80", "Text of the config.").required();
-const FORMAT: Param = Param::new(ParamKind::Text, "type", "yaml", "Format of the content.");
-const EXPECTED: Param = Param::new(
-    ParamKind::Text,
-    "casMd5",
-    "",
-    "Change the config only if it does not exist, or has this MD5. Also a header.",
-);
-const PATTERN: Param =
-    Param::new(ParamKind::Text, "dataId", "orders*", "Name of the configs. `*` stands for any text. Default: all.");
-const GROUP_PATTERN: Param = Param::new(ParamKind::Text, "groupName", "*", "Group, in the same way. Default: all.");
+const TEXT: Param = Param::text("content", "port: 80", "Text of the config.").required();
+const FORMAT: Param = Param::text("type", "yaml", "Format of the content.");
+const EXPECTED: Param =
+    Param::text("casMd5", "", "Change the config only if it does not exist, or has this MD5. Also a header.");
+const PATTERN: Param = Param::text("dataId", "orders*", "Name of the configs. `*` stands for any text. Default: all.");
+const GROUP_PATTERN: Param = Param::text("groupName", "*", "Group, in the same way. Default: all.");
 
-const GET: Operation = Operation {
-    id: OperationId::GetConfig,
-    params: &[ID, GROUP, param::NAMESPACE, param::STRONG],
-    faults: &[404],
-    run: |call| Ok(Answer::json(&detail(&find(call)?, call.generation))),
-};
+const GET: Operation =
+    Operation::new(OperationId::GetConfig, |call| Ok(Answer::json(&detail(&find(call)?, call.generation))))
+        .params(&[ID, GROUP, param::NAMESPACE, param::STRONG])
+        .faults(&[404]);
 
 const GET_V2: Operation = Operation {
     params: &[ID, GROUP_V1, param::NAMESPACE, param::STRONG],
@@ -76,8 +69,7 @@ const GET_V1: Operation = Operation {
         ID,
         GROUP_V1,
         NAMESPACE_V1,
-        Param::new(
-            ParamKind::Text,
+        Param::text(
             "search",
             "",
             "With `accurate` or `blur`, the response is a page of all configs whose names match, as JSON.",
@@ -94,12 +86,9 @@ const GET_V1: Operation = Operation {
     ..GET
 };
 
-const PUBLISH: Operation = Operation {
-    id: OperationId::PublishConfig,
-    params: &[ID, GROUP, param::NAMESPACE, TEXT, FORMAT, EXPECTED],
-    faults: &[409, 503, 504],
-    run: publish,
-};
+const PUBLISH: Operation = Operation::new(OperationId::PublishConfig, publish)
+    .params(&[ID, GROUP, param::NAMESPACE, TEXT, FORMAT, EXPECTED])
+    .faults(&[409, 503, 504]);
 
 const PUBLISH_V2: Operation =
     Operation { params: &[ID, GROUP_V1, param::NAMESPACE, TEXT, FORMAT, EXPECTED], ..PUBLISH };
@@ -118,27 +107,22 @@ const REMOVE: Operation = Operation {
 const REMOVE_V2: Operation = Operation { params: &[ID, GROUP_V1, param::NAMESPACE], ..REMOVE };
 const REMOVE_V1: Operation = Operation { params: &[ID, GROUP_V1, NAMESPACE_V1], ..REMOVE };
 
-const LIST: Operation = Operation {
-    id: OperationId::ListConfigs,
-    params: &[PATTERN, GROUP_PATTERN, param::NAMESPACE, param::PAGE, param::PAGE_SIZE],
-    faults: &[],
-    run: |call| list(call, call.page()?),
-};
+const LIST: Operation = Operation::new(OperationId::ListConfigs, |call| list(call, call.page()?)).params(&[
+    PATTERN,
+    GROUP_PATTERN,
+    param::NAMESPACE,
+    param::PAGE,
+    param::PAGE_SIZE,
+]);
 
-const LISTEN: Operation = Operation {
-    id: OperationId::ListenToConfigs,
-    params: &[Param::new(
-        ParamKind::Text,
-        "Listening-Configs",
-        "orders.yaml\u{2}DEFAULT_GROUP\u{2}\u{1}",
-        "For each config: name, group, MD5 and optionally namespace, with the character 0x02 between them and 0x01 at \
+const LISTEN: Operation = Operation::new(OperationId::ListenToConfigs, listen).params(&[Param::text(
+    "Listening-Configs",
+    "orders.yaml\u{2}DEFAULT_GROUP\u{2}\u{1}",
+    "For each config: name, group, MD5 and optionally namespace, with the character 0x02 between them and 0x01 at \
              the end. The MD5 is empty if the sender has no text. The header `Long-Pulling-Timeout` says how many \
              milliseconds to wait for a change.",
-    )
-    .required()],
-    faults: &[],
-    run: listen,
-};
+)
+.required()]);
 
 /// Parameters and headers with which Nacos reads or changes something else than the config itself.
 const UNSUPPORTED: [&str; 11] = [

@@ -12,7 +12,7 @@ use crate::{
         members::rest_fault,
         operation::{
             Method::{Get, Post, Put},
-            Operation, Param, ParamKind,
+            Operation, Param,
         },
     },
     cluster::raft::MemberChange,
@@ -32,45 +32,29 @@ pub(super) const ROUTES: &[Route] = &[
     Route::nacos(Put, "/v3/admin/core/ops/log", V3, &LOG),
 ];
 
-const RAFT: Operation = Operation {
-    id: OperationId::CommandRaft,
-    params: &[
-        Param::new(
-            ParamKind::Text,
-            "groupId",
-            "naming_persistent_service_v2",
-            "Ignored: there is only one Raft group.",
-        ),
-        Param::new(
-            ParamKind::Text,
+const RAFT: Operation = Operation::new(OperationId::CommandRaft, raft)
+    .params(&[
+        Param::text("groupId", "naming_persistent_service_v2", "Ignored: there is only one Raft group."),
+        Param::text(
             "command",
             "doSnapshot",
             "`doSnapshot` writes a snapshot on this node, `transferLeader` makes the node in `value` the leader, and \
                          `removePeer` removes the node in `value`.",
         ),
-        Param::new(
-            ParamKind::Text,
+        Param::text(
             "value",
             "127.0.0.1:8848",
             "Main address of a node, as in the list of nodes. Optional for `doSnapshot`.",
         ),
-    ],
-    faults: &[503, 504],
-    run: raft,
-};
+    ])
+    .faults(&[503, 504]);
 
-const IDS: Operation = Operation { id: OperationId::ListIdGenerators, params: &[], faults: &[], run: ids };
+const IDS: Operation = Operation::new(OperationId::ListIdGenerators, ids);
 
-const LOG: Operation = Operation {
-    id: OperationId::SetLogLevel,
-    params: &[
-        Param::new(ParamKind::Text, "logName", "core", "`core`, or `roster` for all loggers.").required(),
-        Param::new(ParamKind::Text, "logLevel", "INFO", "`ERROR`, `WARN`, `INFO`, `DEBUG`, `TRACE` or `OFF`.")
-            .required(),
-    ],
-    faults: &[],
-    run: log,
-};
+const LOG: Operation = Operation::new(OperationId::SetLogLevel, log).params(&[
+    Param::text("logName", "core", "`core`, or `roster` for all loggers.").required(),
+    Param::text("logLevel", "INFO", "`ERROR`, `WARN`, `INFO`, `DEBUG`, `TRACE` or `OFF`.").required(),
+]);
 
 /// The names of the Raft groups of Nacos. Here they all mean the same group.
 pub(super) const GROUPS: [&str; 4] = [

@@ -12,7 +12,7 @@ use crate::{
         NacosError, Route, Step, beat,
         operation::{
             Method::{Delete, Get, Post},
-            Operation, Param, ParamKind,
+            Operation, Param,
             param::{
                 CLUSTER, ENABLED, EPHEMERAL, GROUP, HEALTHY, HEALTHY_ONLY, IP, METADATA, NAMESPACE, PORT, SERVICE,
                 STRONG, WEIGHT,
@@ -48,19 +48,13 @@ pub(super) const ROUTES: &[Route] = &[
     Route::nacos(Get, "/v3/admin/ns/instance/list", V3, &LIST_ALL),
 ];
 
-const REGISTER: Operation = Operation {
-    id: OperationId::RegisterInstance,
-    params: &[SERVICE, IP, PORT, NAMESPACE, GROUP, CLUSTER, WEIGHT, HEALTHY, ENABLED, EPHEMERAL, METADATA],
-    faults: &[500, 503, 504],
-    run: register,
-};
+const REGISTER: Operation = Operation::new(OperationId::RegisterInstance, register)
+    .params(&[SERVICE, IP, PORT, NAMESPACE, GROUP, CLUSTER, WEIGHT, HEALTHY, ENABLED, EPHEMERAL, METADATA])
+    .faults(&[500, 503, 504]);
 
-const DEREGISTER: Operation = Operation {
-    id: OperationId::DeregisterInstance,
-    params: &[SERVICE, IP, PORT, NAMESPACE, GROUP, CLUSTER, EPHEMERAL],
-    faults: &[503, 504],
-    run: deregister,
-};
+const DEREGISTER: Operation = Operation::new(OperationId::DeregisterInstance, deregister)
+    .params(&[SERVICE, IP, PORT, NAMESPACE, GROUP, CLUSTER, EPHEMERAL])
+    .faults(&[503, 504]);
 
 const CONSOLE_DEREGISTER: Operation = Operation {
     params: &[SERVICE, IP, PORT, NAMESPACE, GROUP, CLUSTER, Param { example: "false", ..EPHEMERAL }],
@@ -68,35 +62,26 @@ const CONSOLE_DEREGISTER: Operation = Operation {
     ..DEREGISTER
 };
 
-const DETAIL: Operation = Operation {
-    id: OperationId::GetInstance,
-    params: &[SERVICE, IP, PORT, NAMESPACE, GROUP, CLUSTER, STRONG],
-    faults: &[404, 503],
-    run: detail,
-};
+const DETAIL: Operation = Operation::new(OperationId::GetInstance, detail)
+    .params(&[SERVICE, IP, PORT, NAMESPACE, GROUP, CLUSTER, STRONG])
+    .faults(&[404, 503]);
 
-const CLUSTERS: Param = Param::new(ParamKind::Text, "clusters", "DEFAULT", "Only these clusters, separated by commas.");
+const CLUSTERS: Param = Param::text("clusters", "DEFAULT", "Only these clusters, separated by commas.");
 const CLUSTERS_2: Param = Param { name: "clusterName", ..CLUSTERS };
 
-const CLIENT_IP: Param = Param::new(
-    ParamKind::Text,
-    "clientIP",
-    "10.0.0.9",
-    "IP address for pushes over UDP. Default: the address of the caller.",
-);
+const CLIENT_IP: Param =
+    Param::text("clientIP", "10.0.0.9", "IP address for pushes over UDP. Default: the address of the caller.");
 const CLIENT_IP_2: Param = Param { name: "ip", ..CLIENT_IP };
-const UDP_PORT: Param = Param::new(
-    ParamKind::Integer,
+const UDP_PORT: Param = Param::integer(
     "udpPort",
     "55000",
     "Port for pushes over UDP. If it is above 0, a client of the Nacos 1.x SDKs is subscribed for 30 s.",
 );
 const UDP_PORT_2: Param = Param { name: "port", ..UDP_PORT };
-const APP: Param = Param::new(ParamKind::Text, "app", "shop", "Name of the calling application.");
+const APP: Param = Param::text("app", "shop", "Name of the calling application.");
 
-const LIST: Operation = Operation {
-    id: OperationId::ListInstances,
-    params: &[
+const LIST: Operation = Operation::new(OperationId::ListInstances, list)
+    .params(&[
         SERVICE,
         NAMESPACE,
         GROUP,
@@ -109,21 +94,16 @@ const LIST: Operation = Operation {
         UDP_PORT_2.only(&[V2]),
         APP.only(&[V1, V2]),
         STRONG,
-    ],
-    faults: &[503],
-    run: list,
-};
+    ])
+    .faults(&[503]);
 
 /// Optional filter of lists.
 pub(super) const ONE_CLUSTER: Param =
     Param { about: "Only instances of this cluster. Default: all clusters.", ..CLUSTER };
 
-const LIST_ALL: Operation = Operation {
-    id: OperationId::ListAllInstances,
-    params: &[SERVICE, NAMESPACE, GROUP, ONE_CLUSTER, HEALTHY_ONLY, STRONG],
-    faults: &[404, 503],
-    run: list_all,
-};
+const LIST_ALL: Operation = Operation::new(OperationId::ListAllInstances, list_all)
+    .params(&[SERVICE, NAMESPACE, GROUP, ONE_CLUSTER, HEALTHY_ONLY, STRONG])
+    .faults(&[404, 503]);
 
 /// Registers an instance. For an ephemeral one this also counts as a heartbeat.
 pub(super) fn register(call: &Call<'_>) -> Result<Step, NacosError> {

@@ -11,7 +11,7 @@ use crate::{
         instance::Publisher,
         operation::{
             Method::{Delete, Patch, Put},
-            Operation, Param, ParamKind,
+            Operation, Param,
             param::{CLUSTER, ENABLED, EPHEMERAL, GROUP, IP, METADATA, NAMESPACE, PORT, SERVICE, WEIGHT},
         },
         service::propose,
@@ -39,18 +39,14 @@ pub(super) const ROUTES: &[Route] = &[
     Route::nacos(Delete, "/v3/admin/ns/instance/metadata/batch", V3, &REMOVE),
 ];
 
-const REPLACE: Operation = Operation {
-    id: OperationId::UpdateInstance,
-    params: &[SERVICE, IP, PORT, NAMESPACE, GROUP, CLUSTER, WEIGHT, ENABLED, EPHEMERAL, METADATA],
-    faults: &[503, 504],
-    run: replace,
-};
+const REPLACE: Operation = Operation::new(OperationId::UpdateInstance, replace)
+    .params(&[SERVICE, IP, PORT, NAMESPACE, GROUP, CLUSTER, WEIGHT, ENABLED, EPHEMERAL, METADATA])
+    .faults(&[503, 504]);
 
 const CONSOLE_REPLACE: Operation = Operation { run: console_replace, ..REPLACE };
 
-const AMEND: Operation = Operation {
-    id: OperationId::AmendInstance,
-    params: &[
+const AMEND: Operation = Operation::new(OperationId::AmendInstance, amend)
+    .params(&[
         SERVICE.only(&[V1, V3]),
         Param { example: "DEFAULT_GROUP@@orders", ..SERVICE }.only(&[V2]),
         IP,
@@ -65,30 +61,26 @@ const AMEND: Operation = Operation {
         ENABLED.required().only(&[V2]),
         METADATA.only(&[V1, V3]),
         METADATA.required().only(&[V2]),
-    ],
-    faults: &[404, 503, 504],
-    run: amend,
-};
+    ])
+    .faults(&[404, 503, 504]);
 
 /// Required parameters in the v2 API, in addition to the service, with their Java types.
 const REQUIRED_2: [(&str, &str); 5] =
     [("ip", "String"), ("port", "Integer"), ("metadata", "String"), ("weight", "Double"), ("enabled", "Boolean")];
 
 const CONSISTENCY: Param =
-    Param::new(ParamKind::Text, "consistencyType", "ephemeral", "Ignored: all instances of a service are of one kind.");
-const INSTANCES: Param = Param::new(
-    ParamKind::Json,
+    Param::text("consistencyType", "ephemeral", "Ignored: all instances of a service are of one kind.");
+const INSTANCES: Param = Param::json(
     "instances",
     "[{\"ip\":\"10.0.0.1\",\"port\":8080,\"clusterName\":\"DEFAULT\"}]",
     "The instances to change. Default: all instances of the service.",
 );
 const BATCH: &[Param] = &[SERVICE, METADATA.required(), NAMESPACE, GROUP, CONSISTENCY, INSTANCES];
 
-const MERGE: Operation =
-    Operation { id: OperationId::AddInstancesMetadata, params: BATCH, faults: &[503, 504], run: merge };
+const MERGE: Operation = Operation::new(OperationId::AddInstancesMetadata, merge).params(BATCH).faults(&[503, 504]);
 
 const REMOVE: Operation =
-    Operation { id: OperationId::RemoveInstancesMetadata, params: BATCH, faults: &[503, 504], run: remove };
+    Operation::new(OperationId::RemoveInstancesMetadata, remove).params(BATCH).faults(&[503, 504]);
 
 fn replace(call: &Call<'_>) -> Result<Step, NacosError> {
     replace_one(call, true)

@@ -9,7 +9,7 @@ use crate::{
         Answer, Call,
         Generation::{V1, V2},
         NacosError, Route, Step,
-        operation::{Method::Get, Operation, Param, ParamKind, param::NAMESPACE},
+        operation::{Method::Get, Operation, Param, param::NAMESPACE},
     },
     engine::acl::OperationId,
     model::ServiceKey,
@@ -23,28 +23,17 @@ pub(super) const ROUTES: &[Route] = &[
     Route::nacos(Get, "/v1/ns/service/names", V1, &NAMES),
 ];
 
-const STATUSES: Operation = Operation {
-    id: OperationId::ListStatuses,
-    params: &[Param::new(
-        ParamKind::Text,
-        "key",
-        "public##DEFAULT_GROUP@@orders",
-        "The service as `namespace##group@@name`.",
-    )
-    .required()],
-    faults: &[],
-    run: statuses,
-};
+const STATUSES: Operation = Operation::new(OperationId::ListStatuses, statuses).params(&[Param::text(
+    "key",
+    "public##DEFAULT_GROUP@@orders",
+    "The service as `namespace##group@@name`.",
+)
+.required()]);
 
-const NAMES: Operation = Operation {
-    id: OperationId::ListAllServiceNames,
-    params: &[
-        Param { about: "Namespace. Default: all namespaces.", ..NAMESPACE },
-        Param::new(ParamKind::Text, "expr", "orders", "Only services whose name contains this; `*` matches anything."),
-    ],
-    faults: &[],
-    run: names,
-};
+const NAMES: Operation = Operation::new(OperationId::ListAllServiceNames, names).params(&[
+    Param { about: "Namespace. Default: all namespaces.", ..NAMESPACE },
+    Param::text("expr", "orders", "Only services whose name contains this; `*` matches anything."),
+]);
 
 fn statuses(call: &Call<'_>) -> Result<Step, NacosError> {
     let key = call.required_single("key", "String")?;

@@ -10,7 +10,7 @@ use crate::{
         NacosError, Route, Step,
         operation::{
             Method::{Get, Post},
-            Operation, Param, ParamKind,
+            Operation, Param,
         },
     },
     engine::acl::OperationId,
@@ -31,46 +31,31 @@ pub(super) const ROUTES: &[Route] = &[
     Route::nacos(Post, "/v3/admin/core/loader/smartReloadCluster", V3, &BALANCE),
 ];
 
-const TARGET: Param = Param::new(
-    ParamKind::Text,
+const TARGET: Param = Param::text(
     "redirectAddress",
     "127.0.0.1:8848",
     "The node that the clients shall connect to. Default: the clients choose.",
 );
 
-const CURRENT: Operation = Operation { id: OperationId::ListConnections, params: &[], faults: &[], run: current };
+const CURRENT: Operation = Operation::new(OperationId::ListConnections, current);
 
-const CLUSTER: Operation = Operation { id: OperationId::GetConnectionCounts, params: &[], faults: &[], run: cluster };
+const CLUSTER: Operation = Operation::new(OperationId::GetConnectionCounts, cluster);
 
-const RELOAD: Operation = Operation {
-    id: OperationId::LimitConnections,
-    params: &[Param::new(ParamKind::Integer, "count", "1000", "Number of clients that stay.").required(), TARGET],
-    faults: &[],
-    run: reload,
-};
+const RELOAD: Operation = Operation::new(OperationId::LimitConnections, reload)
+    .params(&[Param::integer("count", "1000", "Number of clients that stay.").required(), TARGET]);
 
-const RELOAD_ONE: Operation = Operation {
-    id: OperationId::MoveConnection,
-    params: &[
-        Param::new(ParamKind::Text, "connectionId", "1756713600000_127.0.0.1_52100", "Id of the connection.")
-            .required(),
-        TARGET,
-    ],
-    faults: &[],
-    run: reload_one,
-};
+const RELOAD_ONE: Operation = Operation::new(OperationId::MoveConnection, reload_one).params(&[
+    Param::text("connectionId", "1756713600000_127.0.0.1_52100", "Id of the connection.").required(),
+    TARGET,
+]);
 
-const BALANCE: Operation = Operation {
-    id: OperationId::BalanceConnections,
-    params: &[Param::new(
-        ParamKind::Number,
+const BALANCE: Operation = Operation::new(OperationId::BalanceConnections, balance)
+    .params(&[Param::number(
         "loaderFactor",
         "0.1",
         "How far a node may be above the average, as a share of the average.",
-    )],
-    faults: &[503],
-    run: balance,
-};
+    )])
+    .faults(&[503]);
 
 fn current(call: &Call<'_>) -> Result<Step, NacosError> {
     let shown = |(id, version): (ClientId, String)| {

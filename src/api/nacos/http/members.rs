@@ -12,7 +12,7 @@ use crate::{
         json_body,
         operation::{
             Method::{Delete, Get, Post, Put},
-            Operation, Param, ParamKind,
+            Operation, Param,
         },
     },
     cluster::raft::Status,
@@ -42,42 +42,35 @@ pub(super) const ROUTES: &[Route] = &[
     Route::nacos(Get, "/v3/console/core/cluster/nodes", V3, &SEARCH),
 ];
 
-const SELF: Operation = Operation { id: OperationId::GetNode, params: &[], faults: &[], run: this };
+const SELF: Operation = Operation::new(OperationId::GetNode, this);
 
-const HEALTH: Operation = Operation { id: OperationId::GetNodeState, params: &[], faults: &[], run: health };
+const HEALTH: Operation = Operation::new(OperationId::GetNodeState, health);
 
-const SEARCH: Operation = Operation {
-    id: OperationId::ListNodes,
-    params: &[Param::new(ParamKind::Text, "keyword", "127.0.0.1", "Only nodes whose address contains this.")],
-    faults: &[],
-    run: search,
-};
+const SEARCH: Operation = Operation::new(OperationId::ListNodes, search).params(&[Param::text(
+    "keyword",
+    "127.0.0.1",
+    "Only nodes whose address contains this.",
+)]);
 
-const LIST: Operation = Operation {
-    id: OperationId::ListNodes,
-    params: &[
-        Param::new(ParamKind::Text, "address", "127.0.0.1", "Only nodes whose address starts with this."),
-        Param::new(ParamKind::Text, "state", "UP", "Only nodes in this state."),
-    ],
-    faults: &[],
-    run: list,
-};
+const LIST: Operation = Operation::new(OperationId::ListNodes, list).params(&[
+    Param::text("address", "127.0.0.1", "Only nodes whose address starts with this."),
+    Param::text("state", "UP", "Only nodes in this state."),
+]);
 
-const ADDRESSES: Operation = Operation { id: OperationId::ListNodeAddresses, params: &[], faults: &[], run: addresses };
+const ADDRESSES: Operation = Operation::new(OperationId::ListNodeAddresses, addresses);
 
-const NODES: Param =
-    Param::new(ParamKind::Json, "nodes", "[{\"ip\":\"127.0.0.1\",\"port\":8848}]", "Array of nodes.").required();
+const NODES: Param = Param::json("nodes", "[{\"ip\":\"127.0.0.1\",\"port\":8848}]", "Array of nodes.").required();
 
-const UPDATE: Operation = Operation { id: OperationId::UpdateNodes, params: &[NODES], faults: &[], run: update };
+const UPDATE: Operation = Operation::new(OperationId::UpdateNodes, update).params(&[NODES]);
 
-const LOOKUP: Operation = Operation {
-    id: OperationId::SetLookup,
-    params: &[Param::new(ParamKind::Text, "type", "file", "`file` or `address-server`.").required()],
-    faults: &[],
-    run: lookup,
-};
+const LOOKUP: Operation = Operation::new(OperationId::SetLookup, lookup).params(&[Param::text(
+    "type",
+    "file",
+    "`file` or `address-server`.",
+)
+.required()]);
 
-const LEAVE: Operation = Operation { id: OperationId::LeaveCluster, params: &[], faults: &[], run: leave };
+const LEAVE: Operation = Operation::new(OperationId::LeaveCluster, leave);
 
 /// The states of nodes in Nacos.
 const STATES: [&str; 5] = ["STARTING", "UP", "SUSPICIOUS", "DOWN", "ISOLATION"];

@@ -12,7 +12,7 @@ use crate::{
         NacosError, Route, Step,
         operation::{
             Method::{Delete, Get, Post, Put},
-            Operation, Param, ParamKind,
+            Operation, Param,
         },
     },
     engine::acl::OperationId,
@@ -44,60 +44,44 @@ pub(super) const ROUTES: &[Route] = &[
     Route::nacos(Delete, "/v3/console/core/namespace", V3, &DELETE),
 ];
 
-const ID: Param = Param::new(ParamKind::Text, "namespaceId", "dev", "Id of the namespace.").required();
+const ID: Param = Param::text("namespaceId", "dev", "Id of the namespace.").required();
 const NEW_ID: Param = Param { about: "Id of the namespace. If it is blank, a random id is used.", ..ID };
 const CUSTOM_ID: Param = Param { name: "customNamespaceId", ..NEW_ID };
 const NAME: Param =
-    Param::new(ParamKind::Text, "namespaceName", "Development", "Display name, without the characters `@#$%^&*`.")
-        .required();
-const DESCRIPTION: Param = Param::new(ParamKind::Text, "namespaceDesc", "For developers", "Description.");
+    Param::text("namespaceName", "Development", "Display name, without the characters `@#$%^&*`.").required();
+const DESCRIPTION: Param = Param::text("namespaceDesc", "For developers", "Description.");
 /// Other names of these parameters, for changes in the v1 API.
 const ID_V1: Param = Param { name: "namespace", ..ID };
 const NAME_V1: Param = Param { name: "namespaceShowName", ..NAME };
 
-const LIST: Operation = Operation { id: OperationId::ListNamespaces, params: &[], faults: &[], run: list };
+const LIST: Operation = Operation::new(OperationId::ListNamespaces, list);
 
-const LIST_OR_ONE: Operation = Operation {
-    id: OperationId::ListNamespaces,
-    params: &[
-        Param::new(ParamKind::Text, "show", "all", "With `all`, the response is the namespace `namespaceId`.")
-            .reshaping(),
+const LIST_OR_ONE: Operation = Operation::new(OperationId::ListNamespaces, list_or_one)
+    .params(&[
+        Param::text("show", "all", "With `all`, the response is the namespace `namespaceId`.").reshaping(),
         Param { required: false, ..ID },
-        Param::new(
-            ParamKind::Boolean,
+        Param::boolean(
             "checkNamespaceIdExist",
             "false",
             "With `true`, the response is whether the namespace `customNamespaceId` exists.",
         ),
         Param { required: false, ..CUSTOM_ID },
-    ],
-    faults: &[404],
-    run: list_or_one,
-};
+    ])
+    .faults(&[404]);
 
-const DETAIL: Operation =
-    Operation { id: OperationId::GetNamespace, params: &[ID], faults: &[404], run: |call| detail(call) };
+const DETAIL: Operation = Operation::new(OperationId::GetNamespace, |call| detail(call)).params(&[ID]).faults(&[404]);
 
-const COUNT: Operation = Operation {
-    id: OperationId::ExistsNamespace,
-    params: &[ID],
-    faults: &[],
-    run: |call| Ok(Answer::json(&json!(u8::from(call.exists(ID.name)?)))),
-};
+const COUNT: Operation =
+    Operation::new(OperationId::ExistsNamespace, |call| Ok(Answer::json(&json!(u8::from(call.exists(ID.name)?)))))
+        .params(&[ID]);
 
-const EXISTS: Operation = Operation {
-    id: OperationId::ExistsNamespace,
-    params: &[CUSTOM_ID],
-    faults: &[],
-    run: |call| Ok(Answer::json(&json!(call.exists(CUSTOM_ID.name)?))),
-};
+const EXISTS: Operation =
+    Operation::new(OperationId::ExistsNamespace, |call| Ok(Answer::json(&json!(call.exists(CUSTOM_ID.name)?))))
+        .params(&[CUSTOM_ID]);
 
-const CREATE: Operation = Operation {
-    id: OperationId::CreateNamespace,
-    params: &[NEW_ID, NAME, DESCRIPTION],
-    faults: &[],
-    run: |call| create(call, call.checked(ID.name, call.present(ID.name)?)?),
-};
+const CREATE: Operation =
+    Operation::new(OperationId::CreateNamespace, |call| create(call, call.checked(ID.name, call.present(ID.name)?)?))
+        .params(&[NEW_ID, NAME, DESCRIPTION]);
 
 const CREATE_V1: Operation = Operation {
     params: &[CUSTOM_ID, NAME, DESCRIPTION],
@@ -111,17 +95,13 @@ const CONSOLE_CREATE: Operation = Operation {
     ..CREATE
 };
 
-const UPDATE: Operation = Operation {
-    id: OperationId::UpdateNamespace,
-    params: &[ID, NAME, DESCRIPTION],
-    faults: &[],
-    run: |call| update(call, &ID, &NAME),
-};
+const UPDATE: Operation =
+    Operation::new(OperationId::UpdateNamespace, |call| update(call, &ID, &NAME)).params(&[ID, NAME, DESCRIPTION]);
 
 const UPDATE_V1: Operation =
     Operation { params: &[ID_V1, NAME_V1, DESCRIPTION], run: |call| update(call, &ID_V1, &NAME_V1), ..UPDATE };
 
-const DELETE: Operation = Operation { id: OperationId::DeleteNamespace, params: &[ID], faults: &[], run: delete };
+const DELETE: Operation = Operation::new(OperationId::DeleteNamespace, delete).params(&[ID]);
 
 fn list(call: &Call<'_>) -> Result<Step, NacosError> {
     let all = call.context.reader()?.namespaces()?;

@@ -9,7 +9,7 @@ use crate::{
         NacosError, Route, Step, guard,
         operation::{
             Method::{Get, Put},
-            Operation, Param, ParamKind,
+            Operation, Param,
         },
     },
     engine::{acl::OperationId, node::Stats},
@@ -31,33 +31,21 @@ pub(super) const ROUTES: &[Route] = &[
     Route::nacos(Put, "/v3/admin/ns/ops/log", V3, &LOG),
 ];
 
-const METRICS: Operation = Operation {
-    id: OperationId::GetMetrics,
-    params: &[Param::new(ParamKind::Boolean, "onlyStatus", "true", "Return only the status.")],
-    faults: &[],
-    run: metrics,
-};
+const METRICS: Operation = Operation::new(OperationId::GetMetrics, metrics).params(&[Param::boolean(
+    "onlyStatus",
+    "true",
+    "Return only the status.",
+)]);
 
-const PUSHES: Operation = Operation {
-    id: OperationId::GetPushState,
-    params: &[
-        Param::new(ParamKind::Boolean, "detail", "true", "Also return how long acknowledgements took."),
-        Param::new(ParamKind::Boolean, "reset", "false", "Ignored: the numbers are never reset."),
-    ],
-    faults: &[],
-    run: pushes,
-};
+const PUSHES: Operation = Operation::new(OperationId::GetPushState, pushes).params(&[
+    Param::boolean("detail", "true", "Also return how long acknowledgements took."),
+    Param::boolean("reset", "false", "Ignored: the numbers are never reset."),
+]);
 
-const LOG: Operation = Operation {
-    id: OperationId::SetLogLevel,
-    params: &[
-        Param::new(ParamKind::Text, "logName", "naming-main", "`naming-main`, or `roster` for all loggers.").required(),
-        Param::new(ParamKind::Text, "logLevel", "INFO", "`ERROR`, `WARN`, `INFO`, `DEBUG`, `TRACE` or `OFF`.")
-            .required(),
-    ],
-    faults: &[],
-    run: log,
-};
+const LOG: Operation = Operation::new(OperationId::SetLogLevel, log).params(&[
+    Param::text("logName", "naming-main", "`naming-main`, or `roster` for all loggers.").required(),
+    Param::text("logLevel", "INFO", "`ERROR`, `WARN`, `INFO`, `DEBUG`, `TRACE` or `OFF`.").required(),
+]);
 
 fn metrics(call: &Call<'_>) -> Result<Step, NacosError> {
     let only_status = call.given("onlyStatus").is_none() || call.read_flag("onlyStatus")?;

@@ -2,7 +2,7 @@
 
 use std::pin::Pin;
 
-pub(super) use crate::api::http::route::{Method, Param, ParamKind, param};
+pub(super) use crate::api::http::route::{Method, Param, param};
 use crate::{
     api::nacos::http::{Answer, Call, NacosError},
     engine::{
@@ -68,6 +68,19 @@ pub(crate) struct Operation {
 }
 
 impl Operation {
+    /// An operation without parameters and errors.
+    pub(super) const fn new(id: OperationId, run: fn(&Call<'_>) -> Result<Step, NacosError>) -> Self {
+        Self { id, params: &[], faults: &[], run }
+    }
+
+    pub(super) const fn params(self, params: &'static [Param]) -> Self {
+        Self { params, ..self }
+    }
+
+    pub(super) const fn faults(self, faults: &'static [u16]) -> Self {
+        Self { faults, ..self }
+    }
+
     /// Whether the response is a page of a list.
     pub(super) fn is_paged(&self) -> bool {
         self.params.iter().any(|param| param.name == "pageSize")

@@ -31,22 +31,16 @@ pub(super) const ROUTES: &[Route] = &[
     Route::nacos(Get, "/prometheus/namespaceId/{namespaceId}/service/{serviceName}", V1, &TARGETS_OF_SERVICE),
 ];
 
-const TARGETS: Operation =
-    Operation { id: OperationId::ListTargets, params: &[], faults: &[], run: |call| targets(call, None, None) };
+const TARGETS: Operation = Operation::new(OperationId::ListTargets, |call| targets(call, None, None));
 
-const TARGETS_OF_NAMESPACE: Operation = Operation {
-    id: OperationId::ListTargetsOfNamespace,
-    params: &[NAMESPACE.required()],
-    faults: &[],
-    run: |call| targets(call, Some(namespace(call)?), None),
-};
+const TARGETS_OF_NAMESPACE: Operation =
+    Operation::new(OperationId::ListTargetsOfNamespace, |call| targets(call, Some(namespace(call)?), None))
+        .params(&[NAMESPACE.required()]);
 
-const TARGETS_OF_SERVICE: Operation = Operation {
-    id: OperationId::ListTargetsOfNamespace,
-    params: &[NAMESPACE.required(), Param { about: "Name of the service, without its group.", ..SERVICE }],
-    faults: &[],
-    run: |call| targets(call, Some(namespace(call)?), Some(call.params.text(SERVICE.name))),
-};
+const TARGETS_OF_SERVICE: Operation = Operation::new(OperationId::ListTargetsOfNamespace, |call| {
+    targets(call, Some(namespace(call)?), Some(call.params.text(SERVICE.name)))
+})
+.params(&[NAMESPACE.required(), Param { about: "Name of the service, without its group.", ..SERVICE }]);
 
 /// One target with its labels.
 #[derive(Serialize)]

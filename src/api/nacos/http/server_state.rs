@@ -8,7 +8,7 @@ use crate::{
         Generation::{V1, V2, V3},
         NacosError, Route, Step,
         members::host_and_port,
-        operation::{Method::Get, Operation, Param, ParamKind},
+        operation::{Method::Get, Operation, Param},
     },
     auth::AuthMode,
     engine::acl::OperationId,
@@ -34,28 +34,23 @@ pub(super) const ROUTES: &[Route] = &[
     Route::nacos(Get, "/v3/console/health/readiness", V3, &READINESS),
 ];
 
-const STATE: Operation =
-    Operation { id: OperationId::GetServerState, params: &[], faults: &[], run: |call| Ok(Answer::json(&state(call))) };
+const STATE: Operation = Operation::new(OperationId::GetServerState, |call| Ok(Answer::json(&state(call))));
 
 const CONSOLE_STATE: Operation = Operation { run: |call| Ok(Answer::bare(&state(call)).into()), ..STATE };
 
-const ANNOUNCEMENT: Operation = Operation {
-    id: OperationId::GetAnnouncement,
-    params: &[Param::new(ParamKind::Text, "language", "en-US", "`en-US` or `zh-CN`.")],
-    faults: &[],
-    run: announcement,
-};
+const ANNOUNCEMENT: Operation = Operation::new(OperationId::GetAnnouncement, announcement).params(&[Param::text(
+    "language",
+    "en-US",
+    "`en-US` or `zh-CN`.",
+)]);
 
-const GUIDE: Operation = Operation {
-    id: OperationId::GetGuide,
-    params: &[],
-    faults: &[],
-    run: |call| Ok(if call.generation == V1 { Answer::rest(&Value::Null) } else { Answer::json(&Value::Null) }),
-};
+const GUIDE: Operation = Operation::new(OperationId::GetGuide, |call| {
+    Ok(if call.generation == V1 { Answer::rest(&Value::Null) } else { Answer::json(&Value::Null) })
+});
 
-const LIVENESS: Operation = Operation { id: OperationId::IsLive, params: &[], faults: &[], run: |call| Ok(fine(call)) };
+const LIVENESS: Operation = Operation::new(OperationId::IsLive, |call| Ok(fine(call)));
 
-const READINESS: Operation = Operation { id: OperationId::IsReady, params: &[], faults: &[500], run: readiness };
+const READINESS: Operation = Operation::new(OperationId::IsReady, readiness).faults(&[500]);
 
 const LANGUAGES: [&str; 2] = ["zh-CN", "en-US"];
 const TEXT: &str = "Roster serves the naming API of Nacos. There is no configuration management.";

@@ -9,7 +9,7 @@ use crate::{
         NacosError, Route, Step,
         operation::{
             Method::{Delete, Get, Post, Put},
-            Operation, Param, ParamKind,
+            Operation, Param,
             param::{GROUP, METADATA, NAMESPACE, PAGE, PAGE_SIZE, SERVICE},
         },
     },
@@ -43,68 +43,49 @@ pub(super) const ROUTES: &[Route] = &[
     Route::nacos(Get, "/v3/console/ns/service/selector/types", V3, &SELECTOR_TYPES),
 ];
 
-const NAMES: Operation = Operation {
-    id: OperationId::ListServiceNames,
-    params: &[
-        PAGE.required().only(&[V1]),
-        PAGE_SIZE.required().only(&[V1]),
-        PAGE.only(&[V2]),
-        PAGE_SIZE.only(&[V2]),
-        NAMESPACE,
-        GROUP,
-    ],
-    faults: &[],
-    run: names,
-};
+const NAMES: Operation = Operation::new(OperationId::ListServiceNames, names).params(&[
+    PAGE.required().only(&[V1]),
+    PAGE_SIZE.required().only(&[V1]),
+    PAGE.only(&[V2]),
+    PAGE_SIZE.only(&[V2]),
+    NAMESPACE,
+    GROUP,
+]);
 
 /// The service of examples that need a service without instances.
 const EMPTY: Param = Param { example: "billing", ..SERVICE };
-const THRESHOLD: Param = Param::new(
-    ParamKind::Number,
+const THRESHOLD: Param = Param::number(
     "protectThreshold",
     "0.5",
     "If this share of healthy instances or less is left, clients see all instances as healthy.",
 );
-const SELECTOR: Param = Param::new(
-    ParamKind::Json,
+const SELECTOR: Param = Param::json(
     "selector",
     "{\"type\":\"none\"}",
     "Filter for subscribers. It is stored and returned, but has no effect.",
 );
-const EPHEMERAL: Param = Param::new(
-    ParamKind::Boolean,
-    "ephemeral",
-    "true",
-    "Whether the instances of the service are ephemeral. Default: `false`.",
-)
-.only(&[V2, V3]);
+const EPHEMERAL: Param =
+    Param::boolean("ephemeral", "true", "Whether the instances of the service are ephemeral. Default: `false`.")
+        .only(&[V2, V3]);
 
-const CREATE: Operation = Operation {
-    id: OperationId::CreateService,
-    params: &[EMPTY, NAMESPACE, GROUP, THRESHOLD, METADATA, SELECTOR, EPHEMERAL],
-    faults: &[500, 503, 504],
-    run: create,
-};
+const CREATE: Operation = Operation::new(OperationId::CreateService, create)
+    .params(&[EMPTY, NAMESPACE, GROUP, THRESHOLD, METADATA, SELECTOR, EPHEMERAL])
+    .faults(&[500, 503, 504]);
 
-const UPDATE: Operation = Operation {
-    id: OperationId::UpdateService,
-    params: &[EMPTY, THRESHOLD.required().only(&[V1]), THRESHOLD.only(&[V2, V3]), NAMESPACE, GROUP, METADATA, SELECTOR],
-    faults: &[500, 503, 504],
-    run: update,
-};
+const UPDATE: Operation = Operation::new(OperationId::UpdateService, update)
+    .params(&[EMPTY, THRESHOLD.required().only(&[V1]), THRESHOLD.only(&[V2, V3]), NAMESPACE, GROUP, METADATA, SELECTOR])
+    .faults(&[500, 503, 504]);
 
 const CONSOLE_UPDATE: Operation = Operation { faults: &[404, 500, 503, 504], run: console_update, ..UPDATE };
 
 const REMOVE: Operation =
-    Operation { id: OperationId::RemoveService, params: &[EMPTY, NAMESPACE, GROUP], faults: &[503, 504], run: remove };
+    Operation::new(OperationId::RemoveService, remove).params(&[EMPTY, NAMESPACE, GROUP]).faults(&[503, 504]);
 
-const DETAIL: Operation =
-    Operation { id: OperationId::GetService, params: &[SERVICE, NAMESPACE, GROUP], faults: &[], run: detail };
+const DETAIL: Operation = Operation::new(OperationId::GetService, detail).params(&[SERVICE, NAMESPACE, GROUP]);
 
 const CONSOLE_DETAIL: Operation = Operation { faults: &[404], run: console_detail, ..DETAIL };
 
-const SELECTOR_TYPES: Operation =
-    Operation { id: OperationId::ListSelectorTypes, params: &[], faults: &[], run: selector_types };
+const SELECTOR_TYPES: Operation = Operation::new(OperationId::ListSelectorTypes, selector_types);
 
 fn names(call: &Call<'_>) -> Result<Step, NacosError> {
     let (names, page, size) = match call.generation {

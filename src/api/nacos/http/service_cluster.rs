@@ -10,7 +10,7 @@ use crate::{
         call::port,
         operation::{
             Method::{Any, Get, Put},
-            Operation, Param, ParamKind,
+            Operation, Param,
             param::{CLUSTER, GROUP, HEALTHY, IP, METADATA, NAMESPACE, PORT, SERVICE},
         },
         service::propose,
@@ -36,40 +36,27 @@ pub(super) const ROUTES: &[Route] = &[
 ];
 
 const CHECK_PORT: Param =
-    Param::new(ParamKind::Integer, "checkPort", "80", "Port for health checks, if it is not the port of the instance.")
-        .required();
-const USE_INSTANCE_PORT: Param = Param::new(
-    ParamKind::Boolean,
-    "useInstancePort4Check",
-    "true",
-    "Whether health checks use the port of the instance.",
-)
-.required();
-const CHECKER: Param = Param::new(
-    ParamKind::Json,
+    Param::integer("checkPort", "80", "Port for health checks, if it is not the port of the instance.").required();
+const USE_INSTANCE_PORT: Param =
+    Param::boolean("useInstancePort4Check", "true", "Whether health checks use the port of the instance.").required();
+const CHECKER: Param = Param::json(
     "healthChecker",
     "{\"type\":\"NONE\"}",
     "Type of the health check: `TCP`, `HTTP`, `MYSQL`, or `NONE` if the health is set with `setHealth`.",
 )
 .required();
 
-const UPDATE: Operation = Operation {
-    id: OperationId::UpdateCluster,
-    params: &[SERVICE, CLUSTER.required(), CHECK_PORT, USE_INSTANCE_PORT, CHECKER, NAMESPACE, GROUP, METADATA],
-    faults: &[503, 504],
-    run: update,
-};
+const UPDATE: Operation = Operation::new(OperationId::UpdateCluster, update)
+    .params(&[SERVICE, CLUSTER.required(), CHECK_PORT, USE_INSTANCE_PORT, CHECKER, NAMESPACE, GROUP, METADATA])
+    .faults(&[503, 504]);
 
-const FIND: Operation = Operation {
-    id: OperationId::SetHealth,
-    params: &[HEALTHY.required(), SERVICE, IP, PORT, NAMESPACE, GROUP, CLUSTER],
-    faults: &[503, 504],
-    run: find,
-};
+const FIND: Operation = Operation::new(OperationId::SetHealth, find)
+    .params(&[HEALTHY.required(), SERVICE, IP, PORT, NAMESPACE, GROUP, CLUSTER])
+    .faults(&[503, 504]);
 
-const CHECKERS: Operation = Operation { id: OperationId::ListHealthCheckers, params: &[], faults: &[], run: checkers };
+const CHECKERS: Operation = Operation::new(OperationId::ListHealthCheckers, checkers);
 
-const GREETING: Operation = Operation { id: OperationId::Greet, params: &[], faults: &[], run: greet };
+const GREETING: Operation = Operation::new(OperationId::Greet, greet);
 
 fn update(call: &Call<'_>) -> Result<Step, NacosError> {
     let service = call.service()?;

@@ -9,7 +9,7 @@ use crate::{
         NacosError, Route, Step,
         operation::{
             Method::Get,
-            Operation, Param, ParamKind,
+            Operation, Param,
             param::{GROUP, NAMESPACE, PAGE, PAGE_SIZE, SERVICE},
         },
         page::{Page, Paged},
@@ -27,19 +27,17 @@ pub(super) const ROUTES: &[Route] = &[
     Route::nacos(Get, "/v3/console/ns/service/subscribers", V3, &SUBSCRIBERS),
 ];
 
-const AGGREGATION: Param = Param::new(
-    ParamKind::Boolean,
-    "aggregation",
-    "true",
-    "`true` for the subscribers of all nodes, `false` for those of this node.",
-);
+const AGGREGATION: Param =
+    Param::boolean("aggregation", "true", "`true` for the subscribers of all nodes, `false` for those of this node.");
 
-const SUBSCRIBERS: Operation = Operation {
-    id: OperationId::ListSubscribers,
-    params: &[SERVICE, NAMESPACE, GROUP, PAGE, PAGE_SIZE, AGGREGATION],
-    faults: &[],
-    run: subscribers,
-};
+const SUBSCRIBERS: Operation = Operation::new(OperationId::ListSubscribers, subscribers).params(&[
+    SERVICE,
+    NAMESPACE,
+    GROUP,
+    PAGE,
+    PAGE_SIZE,
+    AGGREGATION,
+]);
 
 /// Default page size of the v1 API.
 const SIZE_V1: i32 = 1_000;

@@ -10,7 +10,7 @@ use crate::{
         NacosError, Route, Step,
         operation::{
             Method::{Get, Put},
-            Operation, Param, ParamKind,
+            Operation, Param,
         },
     },
     engine::{acl::OperationId, node::Input},
@@ -30,18 +30,13 @@ pub(super) const ROUTES: &[Route] = &[
     Route::nacos(Put, "/v3/admin/ns/ops/switches", V3, &SET),
 ];
 
-const SHOW: Operation = Operation { id: OperationId::GetSwitches, params: &[], faults: &[], run: show };
+const SHOW: Operation = Operation::new(OperationId::GetSwitches, show);
 
-const SET: Operation = Operation {
-    id: OperationId::SetSwitch,
-    params: &[
-        Param::new(ParamKind::Text, "entry", "clientBeatInterval", "Name of the switch.").required(),
-        Param::new(ParamKind::Text, "value", "5000", "New value of the switch.").required(),
-        Param::new(ParamKind::Boolean, "debug", "false", "Change only this node."),
-    ],
-    faults: &[],
-    run: set,
-};
+const SET: Operation = Operation::new(OperationId::SetSwitch, set).params(&[
+    Param::text("entry", "clientBeatInterval", "Name of the switch.").required(),
+    Param::text("value", "5000", "New value of the switch.").required(),
+    Param::boolean("debug", "false", "Change only this node."),
+]);
 
 fn show(call: &Call<'_>) -> Result<Step, NacosError> {
     let switches = call.context.reader()?.committed_switches()?;
