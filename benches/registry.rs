@@ -15,7 +15,7 @@ use roster::{
         registry::Selection,
     },
     model::{Attributes, ClientId, CloseReason, NodeId, Now, Published, Tick},
-    ops::search::{Query, Search},
+    ops::search::{SearchIndex, SearchQuery},
     wire::List,
 };
 
@@ -87,11 +87,11 @@ fn searches(criterion: &mut Criterion) {
             handle(&mut node, Input::Connect(client(service, 0), Attributes::default()));
             handle(&mut node, register(service, 0, 0));
         }
-        let mut search = Search::new(true);
+        let mut search = SearchIndex::new(true);
         search.follow(node.reader().views());
         let name = cluster::service(700).name;
         for text in ["", "s", &name, "10.0"] {
-            let query = Query { text: text.to_owned(), size: 50, ..Query::default() };
+            let query = SearchQuery { text: text.to_owned(), size: 50, ..SearchQuery::default() };
             group.bench_function(BenchmarkId::new(format!("'{text}'"), services), |bencher| {
                 bencher.iter(|| search.find(black_box(&query), |_| true));
             });

@@ -1,6 +1,6 @@
-//! Watches of services over HTTP and gRPC: all services that somebody asked for, and then only what changes.
+//! Watches of services over HTTP and gRPC: first a snapshot of the selected services, then their changes.
 //!
-//! A watch is a place in the history of the registry (`engine/registry/watch.rs`). It reads the newest state when its client has taken the
+//! A watch is a cursor in the history of the registry (`engine/registry/watch.rs`). It reads the newest state when its client has taken the
 //! last event. So a slow client needs no more memory than a fast one. Each service is sent only to users that may read it.
 
 use std::{collections::VecDeque, str::FromStr, sync::Arc, time::Duration, vec};
@@ -48,9 +48,9 @@ pub enum WatchError {
     Stopping,
 }
 
-/// What a client knows when its watch begins.
+/// The state from which a watch starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Known {
+pub enum WatchStart {
     /// Nothing, so it gets everything first.
     Nothing,
     /// All that exists now.
@@ -59,7 +59,7 @@ pub enum Known {
     State(StateHash),
 }
 
-impl FromStr for Known {
+impl FromStr for WatchStart {
     type Err = RevisionError;
 
     /// Reads the revision in a request. It may be empty, or `now`.
@@ -72,16 +72,16 @@ impl FromStr for Known {
     }
 }
 
-/// What a client is told.
+/// A message to the client of a watch.
 #[derive(Clone, Debug)]
-pub enum Update {
+pub enum WatchMessage {
     /// Forget all services. Those that exist follow. Has the reason, for people.
     Reset(&'static str),
     /// A service is new, or some of it changed.
     Service(ServiceUpdate),
     /// A service is gone.
     Gone(Arc<ServiceKey>),
-    /// All that was told makes this state.
+    /// The messages so far lead to this state.
     Revision(StateHash),
     /// Nothing changed for a while.
     KeepAlive,
@@ -92,7 +92,7 @@ pub enum Update {
 pub struct ServiceUpdate {
     /// Its name.
     pub service: Arc<ServiceKey>,
-    /// Whether this replaces all that was told of the service.
+    /// Whether this replaces all that was sent of the service.
     pub replace: bool,
     /// Whether its instances are ephemeral, and what operators set on it. None if that did not change.
     pub settings: Option<(bool, ServiceMetadata)>,
@@ -109,7 +109,7 @@ pub struct WatchedInstance {
     pub instance: Instance,
     /// Whether it is ephemeral.
     pub ephemeral: bool,
-    /// What health checks found out about it, if that is of interest.
+    /// Its health status from probes, if that is of interest.
     pub status: Option<HealthStatus>,
 }
 
@@ -122,8 +122,8 @@ pub struct Watches {
     free: Arc<Quota>,
 }
 
-/// A service that is being told.
-struct Telling {
+/// A service that is being sent in parts.
+struct ServiceInTransit {
     service: Arc<Service>,
     view: ServiceView,
     replace: bool,
@@ -140,25 +140,25 @@ pub struct Watch {
     watcher: Watcher,
     changes: connection::Watch<Arc<ServiceKey>>,
     events: VecDeque<WatchEvent>,
-    telling: Option<Telling>,
+    telling: Option<ServiceInTransit>,
     /// Why the watch would begin anew now.
     reason: &'static str,
     /// The state after these events.
     state: Option<StateHash>,
-    /// The last revision that the client was told. None if it was told something since.
+    /// The last revision that was sent. None if something else was sent since.
     told: Option<StateHash>,
     quiet_until: Instant,
-    _open: Open,
+    _open: WatchGuard,
 }
 
 /// Held as long as a watch is open.
-struct Open {
+struct WatchGuard {
     _permit: Share,
     /// While this exists, the node says which services change.
     _changes: Arc<()>,
 }
 
-impl Drop for Open {
+impl Drop for WatchGuard {
     fn drop(&mut self) {
         gauge!(names::WATCHES).decrement(1.0);
     }
@@ -177,13 +177,13 @@ impl Watches {
     }
 
     /// Begins a watch. Waits until this node has the lists of the cluster.
-    pub async fn begin(&self, scope: Scope, known: Known, principal: Principal) -> Result<Watch, WatchError> {
+    pub async fn begin(&self, scope: Scope, known: WatchStart, principal: Principal) -> Result<Watch, WatchError> {
         let permit = self.free.take(principal.party(), 1).ok_or(WatchError::TooMany)?;
         let runtime = self.connections.runtime().clone();
         let mut cluster = runtime.cluster_changes();
         cluster.wait_for(|cluster| cluster.phase != Phase::Loading).await.map_err(|_| WatchError::Stopping)?;
         self.group.recovered().await;
-        let open = Open { _permit: permit, _changes: runtime.reader().watch_services() };
+        let open = WatchGuard { _permit: permit, _changes: runtime.reader().watch_services() };
         gauge!(names::WATCHES).increment(1.0);
         let mut changes = self.connections.service_watches().begin();
         match scope.one() {
@@ -192,9 +192,9 @@ impl Watches {
         }
         let (rules, views) = (self.authorizer.rules(), runtime.reader().views());
         let (watcher, reason) = match known {
-            Known::Nothing => (Watcher::new(scope), "the watch begins"),
-            Known::Everything => (Watcher::from_now(scope, views), TOO_SLOW),
-            Known::State(revision) => {
+            WatchStart::Nothing => (Watcher::new(scope), "the watch begins"),
+            WatchStart::Everything => (Watcher::from_now(scope, views), TOO_SLOW),
+            WatchStart::State(revision) => {
                 let state = revision.masked(mask(&rules, &principal));
                 (Watcher::resume(scope, state, views), FORGOTTEN)
             }
@@ -219,7 +219,7 @@ impl Watches {
 
 impl Watch {
     /// Waits for the next update. None when the node stops or the login ends. Then the client should begin again.
-    pub async fn next(&mut self) -> Option<Update> {
+    pub async fn next(&mut self) -> Option<WatchMessage> {
         let principal = self.principal.clone();
         tokio::select! {
             biased;
@@ -228,12 +228,12 @@ impl Watch {
         }
     }
 
-    async fn next_update(&mut self) -> Option<Update> {
+    async fn next_update(&mut self) -> Option<WatchMessage> {
         let keep_alive = Instant::now() + KEEP_ALIVE;
         loop {
             // Many new watches of large services must not keep others waiting.
             yield_now().await;
-            if let Some(update) = self.tell() {
+            if let Some(update) = self.next_buffered() {
                 return Some(update);
             } else if self.runtime.cluster().phase == Phase::Leaving {
                 return None;
@@ -244,7 +244,7 @@ impl Watch {
                     self.read();
                     if self.events.is_empty() {
                         // Other services may have changed, so the same services can have another revision.
-                        return if self.told == self.state { Some(Update::KeepAlive) } else { self.revision() };
+                        return if self.told == self.state { Some(WatchMessage::KeepAlive) } else { self.revision() };
                     }
                     continue;
                 }
@@ -254,9 +254,9 @@ impl Watch {
         }
     }
 
-    fn revision(&mut self) -> Option<Update> {
+    fn revision(&mut self) -> Option<WatchMessage> {
         self.told = self.state.or(self.told);
-        self.told.map(|state| Update::Revision(state.masked(mask(&self.rules, &self.principal))))
+        self.told.map(|state| WatchMessage::Revision(state.masked(mask(&self.rules, &self.principal))))
     }
 
     /// Waits until something changes that may be of interest. Returns false if nothing does.
@@ -286,20 +286,20 @@ impl Watch {
     }
 
     /// The next update of what was read.
-    fn tell(&mut self) -> Option<Update> {
+    fn next_buffered(&mut self) -> Option<WatchMessage> {
         loop {
-            if let Some(update) = self.telling.as_mut().and_then(Telling::next) {
-                return Some(Update::Service(update));
+            if let Some(update) = self.telling.as_mut().and_then(ServiceInTransit::next) {
+                return Some(WatchMessage::Service(update));
             }
             let event = self.events.pop_front()?;
             let (service, view, replace, settings, rest) = match event {
                 WatchEvent::Reset => {
                     self.told = None;
-                    return Some(Update::Reset(std::mem::replace(&mut self.reason, TOO_SLOW)));
+                    return Some(WatchMessage::Reset(std::mem::replace(&mut self.reason, TOO_SLOW)));
                 }
                 WatchEvent::Gone(service) if self.principal.may_read(&service) => {
                     self.told = None;
-                    return Some(Update::Gone(service));
+                    return Some(WatchMessage::Gone(service));
                 }
                 WatchEvent::Gone(_) => continue,
                 WatchEvent::Service(service, view) => {
@@ -312,14 +312,14 @@ impl Watch {
             };
             if self.principal.may_read(&service.key) {
                 self.told = None;
-                self.telling = Some(Telling { service, view, replace, settings, rest: rest.into_iter() });
+                self.telling = Some(ServiceInTransit { service, view, replace, settings, rest: rest.into_iter() });
             }
         }
     }
 }
 
-impl Telling {
-    /// The next part of the service. None if all of it was told.
+impl ServiceInTransit {
+    /// The next part of the service. None if all of it was sent.
     fn next(&mut self) -> Option<ServiceUpdate> {
         let some: Vec<Address> = self.rest.by_ref().take(limits::WATCHED_INSTANCES).collect();
         let (replace, settings) = (std::mem::take(&mut self.replace), std::mem::take(&mut self.settings));

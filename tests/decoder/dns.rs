@@ -8,7 +8,7 @@ use domain::{
     rdata::{A, Aaaa, Soa, Srv},
 };
 use roster::{
-    api::dns::{Answers, DnsSettings, Moment, Transport, ZoneName},
+    api::dns::{DnsSettings, DnsTransport, ResolveContext, Resolver, ZoneName},
     engine::node::{Input, Membership, NodeSettings, WriteOperation},
     model::{Attributes, Instance, NodeId, Published, ServiceKey},
     runtime::{DataDir, Runtime},
@@ -51,7 +51,7 @@ pub fn samples() -> Vec<Vec<u8>> {
 /// A node with a few services, and its answers.
 pub struct Server {
     runtime: std::sync::Arc<Runtime>,
-    answers: Answers,
+    answers: Resolver,
     dice: fastrand::Rng,
     _data: TempDir,
 }
@@ -77,18 +77,18 @@ impl Server {
             ttl: 1,
             queries_per_ip: None,
         };
-        Self { runtime, answers: Answers::new(&settings), dice: fastrand::Rng::with_seed(1), _data: data }
+        Self { runtime, answers: Resolver::new(&settings), dice: fastrand::Rng::with_seed(1), _data: data }
     }
 
     /// Asks over both transports. Returns the code and the number of records of the answer over TCP, if there is one.
     pub fn ask(&mut self, question: &[u8]) -> Option<(Rcode, usize)> {
-        self.ask_over(Transport::Udp, question, 1_232);
-        self.ask_over(Transport::Tcp, question, 65_535)
+        self.ask_over(DnsTransport::Udp, question, 1_232);
+        self.ask_over(DnsTransport::Tcp, question, 65_535)
     }
 
-    fn ask_over(&mut self, transport: Transport, question: &[u8], most: usize) -> Option<(Rcode, usize)> {
+    fn ask_over(&mut self, transport: DnsTransport, question: &[u8], most: usize) -> Option<(Rcode, usize)> {
         let runtime = &self.runtime;
-        let moment = Moment { reader: runtime.reader(), phase: Phase::Serving, now: runtime.clock().tick() };
+        let moment = ResolveContext { reader: runtime.reader(), phase: Phase::Serving, now: runtime.clock().tick() };
         let mut out = Vec::new();
         self.answers.answer(moment, question, transport, &mut self.dice, &mut out)?;
         assert!(out.len() <= most, "{} bytes", out.len());

@@ -14,7 +14,7 @@ use check::Outcome;
 use proptest::{prelude::*, sample::Index};
 use prost::Message;
 use roster::{
-    api::xds::Kind,
+    api::xds::ResourceType,
     proto::{Metadata, Payload, google::protobuf::Any, xds::DiscoveryRequest},
 };
 use samples::SAMPLES;
@@ -242,8 +242,8 @@ proptest! {
     }
 
     #[test]
-    fn any_names_in_xds(kind in 0..Kind::ALL.len(), names in prop::collection::vec(any::<String>(), 0..5), damages in damage()) {
-        let type_url = Kind::ALL[kind].type_url().to_owned();
+    fn any_names_in_xds(kind in 0..ResourceType::ALL.len(), names in prop::collection::vec(any::<String>(), 0..5), damages in damage()) {
+        let type_url = ResourceType::ALL[kind].type_url().to_owned();
         let request = DiscoveryRequest { type_url, resource_names: names, ..DiscoveryRequest::default() };
         prop_assert_eq!(xds::request(&request.encode_to_vec()), Outcome::Accepted);
         xds::request(&broken(xds::samples()[kind].clone(), &damages));

@@ -2,7 +2,7 @@
 
 use prost::Message;
 use roster::{
-    api::xds::{Asked, Kind, assignment, cluster, listener},
+    api::xds::{ResourceType, XdsSubscription, assignment, cluster, listener},
     proto::xds::{Cluster, ClusterLoadAssignment, DiscoveryRequest, Listener},
 };
 
@@ -10,28 +10,28 @@ use crate::check::Outcome;
 
 /// A request for each kind of resource.
 pub fn samples() -> Vec<Vec<u8>> {
-    let request = |kind: Kind| DiscoveryRequest {
+    let request = |kind: ResourceType| DiscoveryRequest {
         type_url: kind.type_url().into(),
         resource_names: vec!["orders".into(), "dev~pay~orders".into()],
         ..DiscoveryRequest::default()
     };
-    Kind::ALL.map(|kind| request(kind).encode_to_vec()).into()
+    ResourceType::ALL.map(|kind| request(kind).encode_to_vec()).into()
 }
 
 /// Handles `bytes` as the first request of a stream. Each name gets a resource with exactly that name.
 pub fn request(bytes: &[u8]) -> Outcome {
     let Ok(request) = DiscoveryRequest::decode(bytes) else { return Outcome::Unknown };
-    let Some(kind) = Kind::of(&request.type_url) else { return Outcome::Unknown };
-    let mut asked = Asked::default();
+    let Some(kind) = ResourceType::of(&request.type_url) else { return Outcome::Unknown };
+    let mut asked = XdsSubscription::default();
     if asked.set(kind, &request.response_nonce, request.resource_names.clone()).is_err() {
         return Outcome::Refused;
     }
     while let Some((name, known)) = asked.take_due() {
         assert!(known.is_none() && request.resource_names.iter().any(|wanted| *wanted == name), "{name:?}");
         let shown = match kind {
-            Kind::Listener => Listener::decode(listener(&name).value).map(|resource| resource.name),
-            Kind::Cluster => Cluster::decode(cluster(&name).value).map(|resource| resource.name),
-            Kind::Endpoints => ClusterLoadAssignment::decode(assignment(&name, &Default::default()).value)
+            ResourceType::Listener => Listener::decode(listener(&name).value).map(|resource| resource.name),
+            ResourceType::Cluster => Cluster::decode(cluster(&name).value).map(|resource| resource.name),
+            ResourceType::Endpoints => ClusterLoadAssignment::decode(assignment(&name, &Default::default()).value)
                 .map(|resource| resource.cluster_name),
         };
         assert_eq!(shown.expect("valid"), name);

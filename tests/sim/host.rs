@@ -13,7 +13,7 @@ use roster::{
     model::{
         ClientId, Event, EventKind, HybridTime, Instance, Millis, NodeId, Now, PublicationState, ServiceKey, Tick,
     },
-    ops::explain::Witness,
+    ops::explain::NodeEvents,
     wire::peer::Phase,
 };
 
@@ -62,7 +62,7 @@ pub struct Host {
     /// What the flight recorder has on disk.
     pub recorded: Vec<Event>,
     /// What it had on the disks that were emptied.
-    pub wiped: Vec<Witness>,
+    pub wiped: Vec<NodeEvents>,
     /// Grows with each change of its registry.
     pub changes: usize,
 }
@@ -138,8 +138,8 @@ impl Host {
         }
     }
 
-    pub fn witness(&self) -> Witness {
-        Witness { node: self.disk.node, address: self.address.clone(), events: self.recorded.clone() }
+    pub fn witness(&self) -> NodeEvents {
+        NodeEvents { node: self.disk.node, address: self.address.clone(), events: self.recorded.clone() }
     }
 
     pub fn wipe(&mut self, number: usize) {

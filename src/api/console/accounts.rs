@@ -6,35 +6,35 @@ use serde::{Deserialize, de::DeserializeOwned};
 use crate::api::console::{
     frame::{Frame, PAGE_SIZE, Pager, Section},
     texts::Texts,
-    visit::{Page, PageError, Visit},
+    visit::{PageError, PageResult, Visit},
 };
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Listed<T> {
+struct NacosList<T> {
     total_count: usize,
     page_items: Vec<T>,
 }
 
 #[derive(Deserialize)]
-struct User {
+struct UserRow {
     username: String,
 }
 
 #[derive(Deserialize)]
-struct Member {
+struct RoleRow {
     role: String,
     username: String,
 }
 
 #[derive(Deserialize)]
-struct Permission {
+struct PermissionRow {
     role: String,
     resource: String,
     action: String,
 }
 
-impl Permission {
+impl PermissionRow {
     fn action_text(&self, text: &Texts) -> &'static str {
         match self.action.as_str() {
             "r" => text.may_read,
@@ -48,14 +48,14 @@ impl Permission {
 #[template(path = "users.html")]
 struct UsersPage<'a> {
     frame: Frame<'a>,
-    users: Vec<User>,
+    users: Vec<UserRow>,
     pager: Pager,
-    members: Vec<Member>,
-    permissions: Vec<Permission>,
+    members: Vec<RoleRow>,
+    permissions: Vec<PermissionRow>,
 }
 
 impl UsersPage<'_> {
-    fn roles<'a>(&'a self, user: &'a str) -> impl Iterator<Item = &'a Member> {
+    fn roles<'a>(&'a self, user: &'a str) -> impl Iterator<Item = &'a RoleRow> {
         self.members.iter().filter(move |member| member.username == user)
     }
 }
@@ -63,18 +63,23 @@ impl UsersPage<'_> {
 /// The most roles and permissions that are shown.
 const MOST: &str = "1000";
 
-async fn read<T: DeserializeOwned>(visit: &Visit, what: &str, page: &str, size: &str) -> Result<Listed<T>, PageError> {
+async fn read<T: DeserializeOwned>(
+    visit: &Visit,
+    what: &str,
+    page: &str,
+    size: &str,
+) -> Result<NacosList<T>, PageError> {
     visit.ask_nacos(&format!("/v3/auth/{what}/list"), [("pageNo", page), ("pageSize", size)]).await
 }
 
 /// `GET /console/users?page=`
-pub(super) async fn show(visit: &Visit) -> Page {
+pub(super) async fn show(visit: &Visit) -> PageResult {
     let (number, size) = (visit.page_number(), PAGE_SIZE.to_string());
     let wanted = number.to_string();
     let (users, members, permissions) = tokio::join!(
-        read::<User>(visit, "user", &wanted, &size),
-        read::<Member>(visit, "role", "1", MOST),
-        read::<Permission>(visit, "permission", "1", MOST),
+        read::<UserRow>(visit, "user", &wanted, &size),
+        read::<RoleRow>(visit, "role", "1", MOST),
+        read::<PermissionRow>(visit, "permission", "1", MOST),
     );
     let users = users?;
     let page = UsersPage {
@@ -94,6 +99,6 @@ struct AccountPage<'a> {
 }
 
 /// `GET /console/account`: where users change their own password.
-pub(super) async fn own(visit: &Visit) -> Page {
+pub(super) async fn own(visit: &Visit) -> PageResult {
     Ok(AccountPage { frame: visit.frame(Section::None, visit.text.account) }.render()?)
 }

@@ -1,4 +1,4 @@
-//! The stylesheet, the script and the icon. They are part of the program, and their names contain a hash of their content. So
+//! The stylesheet, the script and the icon. They are embedded in the binary, and their names contain a hash of their content. So
 //! browsers keep them for ever.
 
 use std::{io::Write, sync::LazyLock};

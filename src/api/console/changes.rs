@@ -1,11 +1,11 @@
-//! What a change of some instances would mean, before somebody makes it.
+//! The confirmation page for changes of instances, with their effect.
 
 use askama::Template;
 
 use crate::api::console::{
     frame::{Frame, Section, url},
-    service::{Instance, Instances, ServiceNames, Subscribers},
-    visit::{Page, Visit},
+    service::{InstanceListView, InstanceRow, ServiceNames, SubscriberListView},
+    visit::{PageResult, Visit},
 };
 
 /// The most instances that are changed at once.
@@ -15,7 +15,7 @@ const FOUND: usize = 1_000;
 
 /// A change of an instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Change {
+enum InstanceAction {
     Enable,
     Disable,
     Drain,
@@ -24,7 +24,7 @@ enum Change {
     Remove,
 }
 
-impl Change {
+impl InstanceAction {
     fn parse(name: &str) -> Self {
         match name {
             "enable" => Self::Enable,
@@ -41,35 +41,37 @@ impl Change {
 struct ChangesPage<'a> {
     frame: Frame<'a>,
     names: ServiceNames<'a>,
-    change: Change,
+    change: InstanceAction,
     back: String,
-    chosen: Vec<Instance>,
-    readers: Subscribers,
+    chosen: Vec<InstanceRow>,
+    readers: SubscriberListView,
     ready: usize,
     ready_after: usize,
 }
 
 /// `GET /console/service/change?namespace=&group=&service=&action=&instance=&instance=…`
-pub(super) async fn show(visit: &Visit) -> Page {
-    let (names, change) = (ServiceNames::of(visit), Change::parse(visit.param("action")));
+pub(super) async fn show(visit: &Visit) -> PageResult {
+    let (names, change) = (ServiceNames::of(visit), InstanceAction::parse(visit.param("action")));
     let keys: Vec<&str> = visit.all("instance").take(MOST).collect();
     let addresses: Vec<&str> =
         keys.iter().map(|key| key.rsplit_once('/').map_or(*key, |(address, _)| address)).collect();
     let (addresses, most) = (addresses.join(","), FOUND.to_string());
     let query = names.query().into_iter().chain([("address", addresses.as_str()), ("pageSize", &most)]);
     let (found, readers) =
-        tokio::join!(visit.ask::<Instances>("/roster/v1/services/instances", query), names.subscribers(visit));
-    let (Instances { totals, instances, .. }, readers) = (found?, readers?);
-    let chosen: Vec<Instance> = instances.into_iter().filter(|it| keys.contains(&it.key().as_str())).collect();
+        tokio::join!(visit.ask::<InstanceListView>("/roster/v1/services/instances", query), names.subscribers(visit));
+    let (InstanceListView { totals, instances, .. }, readers) = (found?, readers?);
+    let chosen: Vec<InstanceRow> = instances.into_iter().filter(|it| keys.contains(&it.key().as_str())).collect();
     let ready = totals.callable;
     let callable = chosen.iter().filter(|instance| instance.is_callable()).count();
     let text = visit.text;
     let (title, ready_after) = match change {
-        Change::Enable => (text.enable, ready + chosen.iter().filter(|it| !it.is_callable() && it.healthy).count()),
-        Change::Disable => (text.disable, ready.saturating_sub(callable)),
-        Change::Drain => (text.drain, ready.saturating_sub(callable)),
-        Change::Remove => (text.remove, ready.saturating_sub(callable)),
-        Change::Weight => (text.change_weight, ready),
+        InstanceAction::Enable => {
+            (text.enable, ready + chosen.iter().filter(|it| !it.is_callable() && it.healthy).count())
+        }
+        InstanceAction::Disable => (text.disable, ready.saturating_sub(callable)),
+        InstanceAction::Drain => (text.drain, ready.saturating_sub(callable)),
+        InstanceAction::Remove => (text.remove, ready.saturating_sub(callable)),
+        InstanceAction::Weight => (text.change_weight, ready),
     };
     let page = ChangesPage {
         frame: visit.frame(Section::Services, format!("{title}: {}", names.service)),

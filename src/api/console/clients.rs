@@ -8,31 +8,31 @@ use crate::api::console::{
     visit::{PageError, Visit},
 };
 
-/// The clients that were found, as the API answers it.
+/// The clients that were found, as the API returns it.
 #[derive(Deserialize)]
-pub(super) struct Clients {
-    pub(super) clients: Vec<Client>,
+pub(super) struct ClientListView {
+    pub(super) clients: Vec<ClientRow>,
     pub(super) cut: bool,
 }
 
 #[derive(Deserialize)]
-pub(super) struct Client {
+pub(super) struct ClientRow {
     pub(super) client: String,
     pub(super) agent: String,
     pub(super) app: String,
     pub(super) node: String,
-    services: Vec<Name>,
+    services: Vec<ServiceLink>,
     count: usize,
 }
 
 #[derive(Deserialize)]
-struct Name {
+struct ServiceLink {
     namespace: String,
     group: String,
     name: String,
 }
 
-impl Clients {
+impl ClientListView {
     pub(super) async fn find<'a>(
         visit: &Visit,
         query: impl IntoIterator<Item = (&'a str, &'a str)>,
@@ -41,14 +41,16 @@ impl Clients {
     }
 }
 
-impl Client {
+impl ClientRow {
     pub(super) fn address(&self) -> String {
         address_of_client(&self.client)
     }
 
     /// The names of the services, and their pages.
     pub(super) fn services(&self) -> impl Iterator<Item = (&str, String)> {
-        self.services.iter().map(|Name { namespace, group, name }| (name.as_str(), service_url(namespace, group, name)))
+        self.services
+            .iter()
+            .map(|ServiceLink { namespace, group, name }| (name.as_str(), service_url(namespace, group, name)))
     }
 
     /// The number of services that are not named.

@@ -7,27 +7,27 @@ use crate::{
     api::console::{
         frame::{Frame, Section, duration, grouped},
         texts::Texts,
-        visit::{Page, PageError, Visit},
+        visit::{PageError, PageResult, Visit},
     },
     model::Millis,
 };
 
-/// The cluster, as the API answers it.
+/// The cluster, as the API returns it.
 #[derive(Deserialize)]
-struct Answer {
-    node: ThisNode,
-    members: Vec<Member>,
-    raft: Raft,
+struct ClusterStatusView {
+    node: LocalNodeView,
+    members: Vec<PeerView>,
+    raft: RaftView,
 }
 
 #[derive(Deserialize)]
-struct ThisNode {
+struct LocalNodeView {
     address: String,
     phase: String,
 }
 
 #[derive(Deserialize)]
-struct Member {
+struct PeerView {
     address: String,
     state: String,
     phase: String,
@@ -38,13 +38,13 @@ struct Member {
 
 /// The Raft group. Some members are missing while this node is not part of it.
 #[derive(Deserialize)]
-struct Raft {
+struct RaftView {
     leader: Option<String>,
     applied: Option<usize>,
 }
 
 /// A node in the list.
-pub(super) struct Row {
+pub(super) struct NodeRow {
     pub(super) address: String,
     pub(super) is_this: bool,
     pub(super) is_leader: bool,
@@ -56,9 +56,9 @@ pub(super) struct Row {
     pub(super) behind: usize,
 }
 
-/// The nodes, and what they agreed on.
-pub(super) struct Cluster {
-    pub(super) nodes: Vec<Row>,
+/// The nodes, and the state of Raft.
+pub(super) struct ClusterSummary {
+    pub(super) nodes: Vec<NodeRow>,
     pub(super) leader: Option<String>,
     pub(super) applied: String,
 }
@@ -72,14 +72,14 @@ fn remark(text: &Texts, phase: &str, skewed: bool) -> &'static str {
     }
 }
 
-fn row(text: &Texts, member: Member, leader: Option<&str>) -> Row {
+fn row(text: &Texts, member: PeerView, leader: Option<&str>) -> NodeRow {
     let state = match member.state.as_str() {
         "up" => (text.up, "good"),
         "suspect" => (text.suspect, "weak"),
         _ => (text.down, "bad"),
     };
     let heard = member.heard.map(|millis| format!("{} {}", duration(text, millis), text.ago));
-    Row {
+    NodeRow {
         is_this: false,
         is_leader: leader == Some(&member.address),
         state,
@@ -90,12 +90,12 @@ fn row(text: &Texts, member: Member, leader: Option<&str>) -> Row {
     }
 }
 
-impl Cluster {
+impl ClusterSummary {
     /// The cluster as this node sees it.
     pub(super) async fn read(visit: &Visit) -> Result<Self, PageError> {
-        let Answer { node, members, raft } = visit.ask("/roster/v1/cluster", []).await?;
+        let ClusterStatusView { node, members, raft } = visit.ask("/roster/v1/cluster", []).await?;
         let (text, leader) = (visit.text, raft.leader.as_deref());
-        let own = Row {
+        let own = NodeRow {
             is_this: true,
             is_leader: leader == Some(&node.address),
             state: (text.up, "good"),
@@ -104,7 +104,8 @@ impl Cluster {
             behind: 0,
             address: node.address,
         };
-        let mut nodes: Vec<Row> = members.into_iter().map(|member| row(text, member, leader)).chain([own]).collect();
+        let mut nodes: Vec<NodeRow> =
+            members.into_iter().map(|member| row(text, member, leader)).chain([own]).collect();
         nodes.sort_by(|a, b| a.address.cmp(&b.address));
         Ok(Self { nodes, applied: grouped(raft.applied.unwrap_or_default()), leader: raft.leader })
     }
@@ -114,11 +115,11 @@ impl Cluster {
 #[template(path = "cluster.html")]
 struct ClusterPage<'a> {
     frame: Frame<'a>,
-    cluster: Cluster,
+    cluster: ClusterSummary,
 }
 
 /// `GET /console/cluster`
-pub(super) async fn show(visit: &Visit) -> Page {
-    let cluster = Cluster::read(visit).await?;
+pub(super) async fn show(visit: &Visit) -> PageResult {
+    let cluster = ClusterSummary::read(visit).await?;
     Ok(ClusterPage { frame: visit.frame(Section::Cluster, visit.text.cluster), cluster }.render()?)
 }

@@ -8,8 +8,8 @@ use similar::{ChangeTag, TextDiff};
 use crate::{
     api::console::{
         frame::{Frame, PAGE_SIZE, Pager, Section, grouped, moment, url},
-        namespaces::{Namespace, all_namespaces},
-        visit::{Page, PageError, Visit},
+        namespaces::{NamespaceRow, all_namespaces},
+        visit::{PageError, PageResult, Visit},
     },
     model::{DEFAULT_GROUP, Millis},
 };
@@ -17,10 +17,10 @@ use crate::{
 /// Unchanged lines around each change.
 const CONTEXT_LINES: usize = 3;
 
-/// A version of a config, as the API answers it.
+/// A version of a config, as the API returns it.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Version {
+struct ConfigVersionRow {
     group: String,
     data_id: String,
     format: String,
@@ -37,7 +37,7 @@ struct Version {
     removed: Option<serde::de::IgnoredAny>,
 }
 
-impl Version {
+impl ConfigVersionRow {
     fn moment(&self) -> String {
         moment(self.changed_at)
     }
@@ -56,22 +56,23 @@ impl Version {
 #[template(path = "configs.html")]
 struct ConfigsPage<'a> {
     frame: Frame<'a>,
-    namespaces: Vec<Namespace>,
+    namespaces: Vec<NamespaceRow>,
     namespace: &'a str,
     name: &'a str,
     group: &'a str,
     total: String,
-    rows: Vec<Version>,
+    rows: Vec<ConfigVersionRow>,
     pager: Pager,
 }
 
 /// `GET /console/configs?namespace=&name=&group=&page=`
-pub(super) async fn list(visit: &Visit) -> Page {
+pub(super) async fn list(visit: &Visit) -> PageResult {
     let (namespace, name, group) = (visit.namespace(), visit.param("name"), visit.param("group"));
     let pattern = |part: &str| if part.is_empty() { String::new() } else { format!("*{part}*") };
     let (names, groups) = (pattern(name), pattern(group));
     let query = [("namespace", namespace), ("dataId", names.as_str()), ("group", &groups)];
-    let (all, namespaces) = tokio::join!(visit.ask::<Vec<Version>>("/roster/v1/configs", query), all_namespaces(visit));
+    let (all, namespaces) =
+        tokio::join!(visit.ask::<Vec<ConfigVersionRow>>("/roster/v1/configs", query), all_namespaces(visit));
     let (all, number) = (all?, visit.page_number());
     let shared = [("namespace", visit.param("namespace")), ("name", name), ("group", group)];
     let page = ConfigsPage {
@@ -87,8 +88,8 @@ pub(super) async fn list(visit: &Visit) -> Page {
     Ok(page.render()?)
 }
 
-/// A line of a comparison.
-struct Line {
+/// A line of a diff.
+struct DiffLine {
     /// The class of its color. Empty for an unchanged line.
     class: &'static str,
     /// What happened to it, for people who do not see the color.
@@ -97,7 +98,7 @@ struct Line {
 }
 
 /// The changed lines with some lines around them.
-fn compare(before: &str, after: &str) -> Vec<Line> {
+fn compare(before: &str, after: &str) -> Vec<DiffLine> {
     let diff = TextDiff::from_lines(before, after);
     let groups = diff.grouped_ops(CONTEXT_LINES);
     let changes = groups.iter().flatten().flat_map(|part| diff.iter_changes(part));
@@ -107,7 +108,7 @@ fn compare(before: &str, after: &str) -> Vec<Line> {
             ChangeTag::Insert => ("added", "+"),
             ChangeTag::Equal => ("", " "),
         };
-        Line { class, sign, text: change.value().trim_end_matches(['\r', '\n']).to_owned() }
+        DiffLine { class, sign, text: change.value().trim_end_matches(['\r', '\n']).to_owned() }
     };
     changes.map(line).collect()
 }
@@ -120,11 +121,11 @@ struct ConfigPage<'a> {
     group: &'a str,
     data_id: &'a str,
     /// The version that is shown. None for a new config, and for one that was removed.
-    shown: Option<Version>,
+    shown: Option<ConfigVersionRow>,
     is_current: bool,
     /// The changes from the shown version to the current one.
-    compared: Option<Vec<Line>>,
-    versions: Vec<Version>,
+    compared: Option<Vec<DiffLine>>,
+    versions: Vec<ConfigVersionRow>,
 }
 
 impl ConfigPage<'_> {
@@ -140,7 +141,7 @@ impl ConfigPage<'_> {
 }
 
 /// A version with its content. None if there is no such config.
-async fn text(visit: &Visit, names: [(&str, &str); 3], revision: &str) -> Result<Option<Version>, PageError> {
+async fn text(visit: &Visit, names: [(&str, &str); 3], revision: &str) -> Result<Option<ConfigVersionRow>, PageError> {
     match visit.ask("/roster/v1/configs/content", names.into_iter().chain([("revision", revision)])).await {
         Ok(version) => Ok(Some(version)),
         Err(PageError::Api { status: StatusCode::NOT_FOUND, .. }) if revision.is_empty() => Ok(None),
@@ -149,7 +150,7 @@ async fn text(visit: &Visit, names: [(&str, &str); 3], revision: &str) -> Result
 }
 
 /// `GET /console/config?namespace=&group=&dataId=&revision=&compare=`. Without a config it is a form for a new one.
-pub(super) async fn show(visit: &Visit) -> Page {
+pub(super) async fn show(visit: &Visit) -> PageResult {
     let group = Some(visit.param("group")).filter(|group| !group.is_empty()).unwrap_or(DEFAULT_GROUP);
     let (namespace, data_id, revision) = (visit.namespace(), visit.param("dataId"), visit.param("revision"));
     let names = [("namespace", namespace), ("group", group), ("dataId", data_id)];

@@ -1,4 +1,4 @@
-//! What all pages have: the navigation, links, numbers and times.
+//! The layout that all pages share: navigation, links, and the formats of numbers and times.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -25,7 +25,7 @@ pub(super) enum Section {
 }
 
 /// A link, and whether it leads to this page.
-pub(super) struct Link {
+pub(super) struct NavLink {
     pub(super) href: String,
     pub(super) name: String,
     pub(super) is_here: bool,
@@ -38,7 +38,7 @@ pub(super) struct Frame<'a> {
     pub(super) title: String,
     pub(super) user: &'a str,
     pub(super) is_admin: bool,
-    pub(super) sections: Vec<Link>,
+    pub(super) sections: Vec<NavLink>,
     /// This page in the other language.
     pub(super) other_language: String,
     /// The path prefix of the Nacos API.
@@ -61,7 +61,7 @@ impl<'a> Frame<'a> {
         ];
         let seen = all.into_iter().filter(|(.., is_seen)| *is_seen);
         let sections =
-            seen.map(|(of, href, name, _)| Link { href, name: name.to_owned(), is_here: of == section }).collect();
+            seen.map(|(of, href, name, _)| NavLink { href, name: name.to_owned(), is_here: of == section }).collect();
         let separator = if visit.uri.query().is_some_and(|query| !query.is_empty()) { '&' } else { '?' };
         let here = visit.uri.path_and_query().map_or("", |here| here.as_str());
         Self {

@@ -5,11 +5,11 @@ use serde::Deserialize;
 
 use crate::{
     api::console::{
-        clients::Clients,
+        clients::ClientListView,
         frame::{Frame, Section, moment, service_url, url},
         service::{ServiceNames, instance_address, state_of_instance},
         texts::Texts,
-        visit::{Page, PageError, Visit},
+        visit::{PageError, PageResult, Visit},
     },
     model::Millis,
 };
@@ -21,13 +21,13 @@ const ASKED: &str = "200";
 /// Subscribers may still acknowledge a change that is younger, in milliseconds.
 const YOUNG: Millis = 3_000;
 
-/// What happened, as the API answers it.
+/// What happened, as the API returns it.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct History {
+pub(super) struct HistoryView {
     answer: Vec<String>,
-    instances: Vec<Registered>,
-    pub(super) events: Vec<Told>,
+    instances: Vec<RegisteredRow>,
+    pub(super) events: Vec<EventRow>,
     begins: Millis,
     now: Millis,
     cut: bool,
@@ -38,7 +38,7 @@ pub(super) struct History {
 /// An instance that is registered now.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Registered {
+struct RegisteredRow {
     namespace: String,
     group: String,
     service: String,
@@ -49,9 +49,9 @@ struct Registered {
     weight: f64,
 }
 
-/// Something that happened.
+/// An event of the timeline.
 #[derive(Deserialize)]
-pub(super) struct Told {
+pub(super) struct EventRow {
     at: Millis,
     namespace: Option<String>,
     group: Option<String>,
@@ -61,7 +61,7 @@ pub(super) struct Told {
     pub(super) text: String,
 }
 
-impl History {
+impl HistoryView {
     /// The newest events of these services. None if the nodes record nothing.
     pub(super) async fn latest<'a>(
         visit: &Visit,
@@ -92,7 +92,7 @@ impl History {
     }
 }
 
-impl Registered {
+impl RegisteredRow {
     fn href(&self) -> String {
         service_url(&self.namespace, &self.group, &self.service)
     }
@@ -106,7 +106,7 @@ impl Registered {
     }
 }
 
-impl Told {
+impl EventRow {
     pub(super) fn moment(&self) -> String {
         moment(self.at)
     }
@@ -139,8 +139,8 @@ struct HistoryPage<'a> {
     is_named: bool,
     /// Everything at the same IP address.
     neighbours: String,
-    history: History,
-    clients: Option<Clients>,
+    history: HistoryView,
+    clients: Option<ClientListView>,
 }
 
 /// The page of everything at an IP address.
@@ -150,17 +150,17 @@ pub(super) fn address_url(ip: &str) -> String {
 
 /// `GET /console/history?namespace=&group=&service=&ip=&port=`: the history of a service, of an instance, or of an address with all
 /// services on it. Without parameters it is the history of everything.
-pub(super) async fn show(visit: &Visit) -> Page {
+pub(super) async fn show(visit: &Visit) -> PageResult {
     let (names, ip, port) = (ServiceNames::of(visit), visit.param("ip"), visit.param("port"));
     let query = names.query().into_iter().chain([("ip", ip), ("port", port), ("limit", ASKED)]);
     let is_address = names.service.is_empty() && !ip.is_empty();
     let clients = async {
         match is_address {
-            true => Clients::find(visit, [("ip", ip)]).await.map(Some),
+            true => ClientListView::find(visit, [("ip", ip)]).await.map(Some),
             false => Ok(None),
         }
     };
-    let (history, clients) = tokio::join!(visit.ask::<History>("/roster/v1/explain", query), clients);
+    let (history, clients) = tokio::join!(visit.ask::<HistoryView>("/roster/v1/explain", query), clients);
     let title = match port.parse() {
         Ok(port) => instance_address(ip, port),
         Err(_) if !ip.is_empty() => ip.to_owned(),

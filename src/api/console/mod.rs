@@ -37,7 +37,7 @@ use tower::ServiceExt;
 
 use crate::{
     api::{
-        console::visit::{Page, Visit},
+        console::visit::{PageResult, Visit},
         http::{
             BoxHandler, HttpSettings, in_time,
             route::Method::{Get, Post},
@@ -62,7 +62,7 @@ pub(crate) struct Console {
 }
 
 /// Renders a page.
-type Renderer = for<'a> fn(&'a Visit) -> BoxFuture<'a, Page>;
+type Renderer = for<'a> fn(&'a Visit) -> BoxFuture<'a, PageResult>;
 
 const OVERVIEW: Renderer = |visit| Box::pin(overview::show(visit));
 

@@ -5,12 +5,12 @@ use serde::Deserialize;
 
 use crate::api::console::{
     frame::{Frame, Section, url},
-    visit::{Page, PageError, Visit},
+    visit::{PageError, PageResult, Visit},
 };
 
-/// A namespace, as the API answers it.
+/// A namespace, as the API returns it.
 #[derive(Deserialize)]
-pub(super) struct Namespace {
+pub(super) struct NamespaceRow {
     #[serde(rename = "namespace")]
     pub(super) id: String,
     #[serde(rename = "namespaceShowName")]
@@ -19,7 +19,7 @@ pub(super) struct Namespace {
     pub(super) description: Option<String>,
 }
 
-impl Namespace {
+impl NamespaceRow {
     /// Whether it always exists.
     fn is_default(&self) -> bool {
         self.id == "public"
@@ -32,7 +32,7 @@ impl Namespace {
 }
 
 /// All namespaces, the default one first.
-pub(super) async fn all_namespaces(visit: &Visit) -> Result<Vec<Namespace>, PageError> {
+pub(super) async fn all_namespaces(visit: &Visit) -> Result<Vec<NamespaceRow>, PageError> {
     visit.ask_nacos("/v3/console/core/namespace/list", []).await
 }
 
@@ -40,11 +40,11 @@ pub(super) async fn all_namespaces(visit: &Visit) -> Result<Vec<Namespace>, Page
 #[template(path = "namespaces.html")]
 struct NamespacesPage<'a> {
     frame: Frame<'a>,
-    all: Vec<Namespace>,
+    all: Vec<NamespaceRow>,
 }
 
 /// `GET /console/namespaces`
-pub(super) async fn show(visit: &Visit) -> Page {
+pub(super) async fn show(visit: &Visit) -> PageResult {
     let all = all_namespaces(visit).await?;
     Ok(NamespacesPage { frame: visit.frame(Section::Namespaces, visit.text.namespaces), all }.render()?)
 }

@@ -3,34 +3,38 @@
 use askama::Template;
 
 use crate::api::console::{
-    cluster::Cluster,
+    cluster::ClusterSummary,
     frame::{Frame, Section},
-    history::History,
-    problems::{Examined, Finding},
-    services::Found,
-    visit::{Page, Visit},
+    history::HistoryView,
+    problems::{DiagnosisView, FindingRow},
+    services::SearchResultView,
+    visit::{PageResult, Visit},
 };
 
 #[derive(Template)]
 #[template(path = "overview.html")]
 struct OverviewPage<'a> {
     frame: Frame<'a>,
-    cluster: Cluster,
-    failing: Found,
-    findings: Vec<Finding>,
-    history: Option<History>,
+    cluster: ClusterSummary,
+    failing: SearchResultView,
+    findings: Vec<FindingRow>,
+    history: Option<HistoryView>,
 }
 
 /// `GET /console/`
-pub(super) async fn show(visit: &Visit) -> Page {
+pub(super) async fn show(visit: &Visit) -> PageResult {
     let problems = async {
         match visit.is_admin {
-            true => visit.ask::<Examined>("/roster/v1/doctor", [("here", "true"), ("recorded", "false")]).await,
-            false => Ok(Examined::default()),
+            true => visit.ask::<DiagnosisView>("/roster/v1/doctor", [("here", "true"), ("recorded", "false")]).await,
+            false => Ok(DiagnosisView::default()),
         }
     };
-    let (cluster, failing, problems, history) =
-        tokio::join!(Cluster::read(visit), Found::failing(visit), problems, History::latest(visit, []));
+    let (cluster, failing, problems, history) = tokio::join!(
+        ClusterSummary::read(visit),
+        SearchResultView::failing(visit),
+        problems,
+        HistoryView::latest(visit, [])
+    );
     let page = OverviewPage {
         frame: visit.frame(Section::Overview, visit.text.overview),
         cluster: cluster?,

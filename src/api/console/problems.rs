@@ -5,17 +5,17 @@ use serde::Deserialize;
 
 use crate::api::console::{
     frame::{Frame, Section},
-    visit::{Page, Visit},
+    visit::{PageResult, Visit},
 };
 
-/// What nodes found, as the API answers it.
+/// What nodes found, as the API returns it.
 #[derive(Default, Deserialize)]
-pub(super) struct Examined {
-    pub(super) findings: Vec<Finding>,
+pub(super) struct DiagnosisView {
+    pub(super) findings: Vec<FindingRow>,
 }
 
 #[derive(Deserialize)]
-pub(super) struct Finding {
+pub(super) struct FindingRow {
     pub(super) serious: bool,
     pub(super) kind: String,
     pub(super) problem: String,
@@ -27,11 +27,11 @@ pub(super) struct Finding {
 #[template(path = "problems.html")]
 struct ProblemsPage<'a> {
     frame: Frame<'a>,
-    findings: Vec<Finding>,
+    findings: Vec<FindingRow>,
 }
 
 /// `GET /console/problems`. It does not change by itself, because all nodes look for problems.
-pub(super) async fn show(visit: &Visit) -> Page {
-    let Examined { findings } = visit.ask("/roster/v1/doctor", []).await?;
+pub(super) async fn show(visit: &Visit) -> PageResult {
+    let DiagnosisView { findings } = visit.ask("/roster/v1/doctor", []).await?;
     Ok(ProblemsPage { frame: visit.frame(Section::Problems, visit.text.problems), findings }.render()?)
 }

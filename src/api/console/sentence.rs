@@ -1,4 +1,4 @@
-//! The parts of a sentence that pages show in another way: times and commands.
+//! Splits a sentence into text, times and commands, so that pages can mark them up.
 
 use std::time::UNIX_EPOCH;
 
@@ -6,7 +6,7 @@ use crate::{api::console::frame::moment, model::Millis};
 
 /// A part of a sentence.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Part<'a> {
+pub(super) enum SentencePart<'a> {
     Text(&'a str),
     /// A command or a setting, which is between backticks in the sentence.
     Code(&'a str),
@@ -15,16 +15,16 @@ pub(super) enum Part<'a> {
 }
 
 /// Splits a sentence of the API.
-pub(super) fn parts(sentence: &str) -> Vec<Part<'_>> {
+pub(super) fn parts(sentence: &str) -> Vec<SentencePart<'_>> {
     let mut all = Vec::new();
     for (number, part) in sentence.split('`').enumerate() {
-        if number % 2 == 1 { all.push(Part::Code(part)) } else { split_moments(part, &mut all) }
+        if number % 2 == 1 { all.push(SentencePart::Code(part)) } else { split_moments(part, &mut all) }
     }
-    all.retain(|part| *part != Part::Text(""));
+    all.retain(|part| *part != SentencePart::Text(""));
     all
 }
 
-fn split_moments<'a>(mut text: &'a str, all: &mut Vec<Part<'a>>) {
+fn split_moments<'a>(mut text: &'a str, all: &mut Vec<SentencePart<'a>>) {
     const LENGTH: usize = "2026-12-23 12:03:10".len();
     while let Some(end) = text.find(" UTC") {
         let time = end.checked_sub(LENGTH).and_then(|begin| Some((begin, text.get(begin..end)?)));
@@ -32,14 +32,14 @@ fn split_moments<'a>(mut text: &'a str, all: &mut Vec<Part<'a>>) {
         let (before, rest) = text.split_at(end + " UTC".len());
         match at.and_then(|(begin, at)| Some((begin, at.duration_since(UNIX_EPOCH).ok()?))) {
             Some((begin, at)) => {
-                all.push(Part::Text(&before[..begin]));
-                all.push(Part::Moment(&before[begin..], moment(at.as_millis() as Millis)));
+                all.push(SentencePart::Text(&before[..begin]));
+                all.push(SentencePart::Moment(&before[begin..], moment(at.as_millis() as Millis)));
             }
-            None => all.push(Part::Text(before)),
+            None => all.push(SentencePart::Text(before)),
         }
         text = rest;
     }
-    all.push(Part::Text(text));
+    all.push(SentencePart::Text(text));
 }
 
 #[cfg(test)]
@@ -48,20 +48,20 @@ mod tests {
 
     #[test]
     fn times_and_commands_are_found() {
-        let at = Part::Moment("2026-12-23 12:03:10 UTC", "2026-12-23T12:03:10Z".to_owned());
+        let at = SentencePart::Moment("2026-12-23 12:03:10 UTC", "2026-12-23T12:03:10Z".to_owned());
         assert_eq!(
             parts("a is missing since 2026-12-23 12:03:10 UTC. `roster audit` shows who."),
             [
-                Part::Text("a is missing since "),
+                SentencePart::Text("a is missing since "),
                 at,
-                Part::Text(". "),
-                Part::Code("roster audit"),
-                Part::Text(" shows who.")
+                SentencePart::Text(". "),
+                SentencePart::Code("roster audit"),
+                SentencePart::Text(" shows who.")
             ]
         );
         for sentence in ["不健康 UTC", "service of 4026-99-23 12:03:10 UTC", "", "a UTC UTC"] {
             let text = parts(sentence).into_iter().map(|part| match part {
-                Part::Text(text) => text,
+                SentencePart::Text(text) => text,
                 other => panic!("{other:?}"),
             });
             assert_eq!(text.collect::<String>(), sentence);

@@ -9,27 +9,27 @@ use crate::{
     api::console::{
         frame::{Frame, PAGE_SIZE, Pager, Section, duration, moment, url},
         history,
-        history::History,
+        history::HistoryView,
         services::state,
         texts::Texts,
-        visit::{Page, PageError, Visit},
+        visit::{PageError, PageResult, Visit},
     },
     model::{ClientId, DEFAULT_GROUP, HostPort, Millis},
 };
 
-/// A page of the instances of a service, as the API answers it.
+/// A page of the instances of a service, as the API returns it.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Instances {
+pub(super) struct InstanceListView {
     pub(super) ephemeral: bool,
     pub(super) protect_threshold: Option<f64>,
     pub(super) metadata: BTreeMap<String, String>,
-    pub(super) totals: Totals,
+    pub(super) totals: InstanceTotalsView,
     pub(super) count: usize,
-    pub(super) instances: Vec<Instance>,
+    pub(super) instances: Vec<InstanceRow>,
 }
 
-impl Instances {
+impl InstanceListView {
     /// The protection threshold, if it has an effect.
     fn protection(&self) -> Option<f64> {
         self.protect_threshold.filter(|threshold| *threshold > 0.0)
@@ -37,7 +37,7 @@ impl Instances {
 }
 
 #[derive(Deserialize)]
-pub(super) struct Totals {
+pub(super) struct InstanceTotalsView {
     pub(super) instances: usize,
     pub(super) healthy: usize,
     pub(super) callable: usize,
@@ -45,7 +45,7 @@ pub(super) struct Totals {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Instance {
+pub(super) struct InstanceRow {
     pub(super) ip: String,
     pub(super) port: u16,
     pub(super) cluster_name: String,
@@ -60,7 +60,7 @@ pub(super) struct Instance {
     pub(super) node: Option<String>,
 }
 
-impl Instance {
+impl InstanceRow {
     /// Identifies the instance in its service. Forms send it.
     pub(super) fn key(&self) -> String {
         format!("{}:{}/{}", self.ip, self.port, self.cluster_name)
@@ -110,18 +110,18 @@ pub(super) fn address_of_client(id: &str) -> String {
     instance_address(host, port)
 }
 
-/// The subscribers of a service, as the API answers them.
+/// The subscribers of a service, as the API returns them.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Subscribers {
+pub(super) struct SubscriberListView {
     pub(super) count: usize,
     pub(super) late: usize,
-    pub(super) subscribers: Vec<Subscriber>,
+    pub(super) subscribers: Vec<SubscriberRow>,
     pub(super) silent_nodes: Vec<String>,
 }
 
 #[derive(Deserialize)]
-pub(super) struct Subscriber {
+pub(super) struct SubscriberRow {
     pub(super) node: String,
     pub(super) client: String,
     pub(super) agent: String,
@@ -130,7 +130,7 @@ pub(super) struct Subscriber {
     pub(super) late: Option<Millis>,
 }
 
-impl Subscriber {
+impl SubscriberRow {
     pub(super) fn address(&self) -> String {
         address_of_client(&self.client)
     }
@@ -179,7 +179,7 @@ impl<'a> ServiceNames<'a> {
         url("/console/history", self.query().into_iter().chain([("ip", ip), ("port", &port.to_string())]))
     }
 
-    pub(super) async fn subscribers(&self, visit: &Visit) -> Result<Subscribers, PageError> {
+    pub(super) async fn subscribers(&self, visit: &Visit) -> Result<SubscriberListView, PageError> {
         visit.ask("/roster/v1/services/subscribers", self.query()).await
     }
 }
@@ -190,23 +190,23 @@ struct ServicePage<'a> {
     frame: Frame<'a>,
     names: ServiceNames<'a>,
     address: &'a str,
-    all: Instances,
+    all: InstanceListView,
     state: (&'static str, &'static str),
-    readers: Subscribers,
-    history: Option<History>,
+    readers: SubscriberListView,
+    history: Option<HistoryView>,
     pager: Pager,
 }
 
 /// `GET /console/service?namespace=&group=&service=&address=&page=`
-pub(super) async fn show(visit: &Visit) -> Page {
+pub(super) async fn show(visit: &Visit) -> PageResult {
     let (names, address) = (ServiceNames::of(visit), visit.param("address"));
     let (number, size) = (visit.page_number(), PAGE_SIZE.to_string());
     let wanted = number.to_string();
     let query = names.query().into_iter().chain([("address", address), ("pageNo", &wanted), ("pageSize", &size)]);
     let (all, readers, history) = tokio::join!(
-        visit.ask::<Instances>("/roster/v1/services/instances", query),
+        visit.ask::<InstanceListView>("/roster/v1/services/instances", query),
         names.subscribers(visit),
-        History::latest(visit, names.query())
+        HistoryView::latest(visit, names.query())
     );
     let all = match all {
         // It is gone, but people want to know why.

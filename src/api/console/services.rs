@@ -6,27 +6,27 @@ use askama::Template;
 use serde::Deserialize;
 
 use crate::api::console::{
-    clients::Clients,
+    clients::ClientListView,
     frame::{Frame, Section, service_url, url},
     history::address_url,
-    namespaces::{Namespace, all_namespaces},
+    namespaces::{NamespaceRow, all_namespaces},
     texts::Texts,
-    visit::{Page, PageError, Visit},
+    visit::{PageError, PageResult, Visit},
 };
 
-/// A page of the services that were found, as the API answers it.
+/// A page of the services that were found, as the API returns it.
 #[derive(Deserialize)]
-pub(super) struct Found {
-    pub(super) services: Vec<FoundService>,
+pub(super) struct SearchResultView {
+    pub(super) services: Vec<ServiceRow>,
     /// Where the next page begins.
     pub(super) next: Option<String>,
     /// Only for users who may list all of them.
-    pub(super) totals: Option<Totals>,
+    pub(super) totals: Option<ServiceTotalsView>,
 }
 
 /// Numbers of all services in the namespace.
 #[derive(Deserialize)]
-pub(super) struct Totals {
+pub(super) struct ServiceTotalsView {
     pub(super) services: usize,
     pub(super) failing: usize,
     pub(super) instances: usize,
@@ -34,7 +34,7 @@ pub(super) struct Totals {
 }
 
 #[derive(Deserialize)]
-pub(super) struct FoundService {
+pub(super) struct ServiceRow {
     pub(super) namespace: String,
     pub(super) group: String,
     pub(super) name: String,
@@ -44,7 +44,7 @@ pub(super) struct FoundService {
     matching: Option<String>,
 }
 
-impl FoundService {
+impl ServiceRow {
     /// Its page.
     pub(super) fn href(&self) -> String {
         service_url(&self.namespace, &self.group, &self.name)
@@ -71,7 +71,7 @@ pub(super) fn state(text: &Texts, instances: usize, healthy: usize, callable: us
     }
 }
 
-impl Found {
+impl SearchResultView {
     /// Services in all namespaces that have instances, and clients call none of them.
     pub(super) async fn failing(visit: &Visit) -> Result<Self, PageError> {
         visit.ask("/roster/v1/services/search", [("namespace", "*"), ("failing", "true"), ("size", "20")]).await
@@ -88,13 +88,13 @@ fn ip_in(words: &str) -> Option<String> {
 #[template(path = "services.html")]
 struct ServicesPage<'a> {
     frame: Frame<'a>,
-    namespaces: Vec<Namespace>,
+    namespaces: Vec<NamespaceRow>,
     namespace: &'a str,
     words: &'a str,
     failing: bool,
-    found: Found,
+    found: SearchResultView,
     /// Clients that match the words.
-    clients: Option<Clients>,
+    clients: Option<ClientListView>,
     /// The page of the address that somebody searches for.
     address: Option<String>,
     only_failing: String,
@@ -103,7 +103,7 @@ struct ServicesPage<'a> {
 }
 
 /// `GET /console/services?namespace=&text=&failing=&after=`
-pub(super) async fn show(visit: &Visit) -> Page {
+pub(super) async fn show(visit: &Visit) -> PageResult {
     let (namespace, words) = (visit.namespace(), visit.param("text"));
     // It may begin or end with a space.
     let after = visit.all("after").next().unwrap_or_default();
@@ -113,10 +113,10 @@ pub(super) async fn show(visit: &Visit) -> Page {
     let clients = async {
         match words.is_empty() || !after.is_empty() {
             true => Ok(None),
-            false => Clients::find(visit, [("text", words)]).await.map(Some),
+            false => ClientListView::find(visit, [("text", words)]).await.map(Some),
         }
     };
-    let found = visit.ask::<Found>("/roster/v1/services/search", asked);
+    let found = visit.ask::<SearchResultView>("/roster/v1/services/search", asked);
     let (found, clients, namespaces) = tokio::join!(found, clients, all_namespaces(visit));
     let found = found?;
     let page = |after: &str| url("/console/services", query.into_iter().chain([("after", after)]));

@@ -1,4 +1,4 @@
-//! One request for a page: who asks, in which language, and what the public API answers this visitor.
+//! A request for a page: its principal and language, and calls of the public API in the name of the visitor.
 
 use std::sync::Arc;
 
@@ -59,7 +59,7 @@ impl From<askama::Error> for PageError {
 }
 
 /// A page, or why it cannot be shown.
-pub(super) type Page = Result<String, PageError>;
+pub(super) type PageResult = Result<String, PageError>;
 
 /// A request for a page by somebody who may use the console.
 pub(super) struct Visit {

@@ -14,9 +14,9 @@ use domain::{
 use fastrand::Rng;
 
 use crate::api::dns::{
-    endpoint::{Endpoint, Host},
+    endpoint::{DnsEndpoint, EndpointHost},
     name::{INSTANCE, instance_label},
-    query::{Edns, HEADER, OPT, Query, TCP_BYTES, UDP_BYTES},
+    query::{DnsQuery, Edns, HEADER, OPT, TCP_BYTES, UDP_BYTES},
 };
 
 /// A pointer to the name of the query.
@@ -42,7 +42,7 @@ pub(super) struct Zone {
 
 /// The records of an answer, encoded for all queries with names of one length.
 #[derive(Clone, Debug)]
-pub(super) struct Answer {
+pub(super) struct EncodedAnswer {
     rcode: Rcode,
     /// The records of the answer section, and then the others.
     records: Vec<u8>,
@@ -56,21 +56,21 @@ pub(super) struct Answer {
     pub(super) is_cut: bool,
 }
 
-impl Answer {
+impl EncodedAnswer {
     /// An error, without records.
     pub(super) fn error(rcode: Rcode) -> Self {
         Self { rcode, records: Vec::new(), ends: Vec::new(), authority: 0, additional: 0, is_cut: false }
     }
 
     /// An answer without records of the wanted type. Its SOA record tells caches how long they may keep it.
-    pub(super) fn negative(query: &Query<'_>, zone: &Zone, rcode: Rcode) -> Self {
+    pub(super) fn negative(query: &DnsQuery<'_>, zone: &Zone, rcode: Rcode) -> Self {
         let mut answer = Self { authority: 1, ..Self::error(rcode) };
         answer.push_soa(query, zone);
         answer
     }
 
     /// The SOA record of the zone.
-    pub(super) fn soa(query: &Query<'_>, zone: &Zone) -> Self {
+    pub(super) fn soa(query: &DnsQuery<'_>, zone: &Zone) -> Self {
         let mut answer = Self::error(Rcode::NOERROR);
         answer.push_soa(query, zone);
         answer.ends.push(answer.records.len() as u16);
@@ -78,7 +78,7 @@ impl Answer {
     }
 
     /// The records of the wanted type for these instances, which are sorted by address. Without any, the answer is negative.
-    pub(super) fn of(query: &Query<'_>, zone: &Zone, endpoints: &[Endpoint]) -> Self {
+    pub(super) fn of(query: &DnsQuery<'_>, zone: &Zone, endpoints: &[DnsEndpoint]) -> Self {
         let is_wanted = |ip: &IpAddr| match query.rtype {
             Rtype::A => ip.is_ipv4(),
             Rtype::AAAA => ip.is_ipv6(),
@@ -95,7 +95,7 @@ impl Answer {
         if answer.ends.is_empty() { Self::negative(query, zone, Rcode::NOERROR) } else { answer }
     }
 
-    fn push_soa(&mut self, query: &Query<'_>, zone: &Zone) {
+    fn push_soa(&mut self, query: &DnsQuery<'_>, zone: &Zone) {
         let apex = HEADER + query.name().len() - zone.name.len();
         let administrator = [b"\x0ahostmaster", zone.name.as_slice()].concat();
         let administrator = Name::from_octets(administrator).expect("a zone is short");
@@ -105,7 +105,7 @@ impl Answer {
     }
 
     /// Adds a record for each item to the answer section, until the longest message is full.
-    fn push_all<T>(&mut self, query: &Query<'_>, items: &[T], write: impl Fn(&mut Vec<u8>, &T)) {
+    fn push_all<T>(&mut self, query: &DnsQuery<'_>, items: &[T], write: impl Fn(&mut Vec<u8>, &T)) {
         for item in items {
             write(&mut self.records, item);
             if query.start() + self.records.len() + OPT > TCP_BYTES {
@@ -118,7 +118,7 @@ impl Answer {
     }
 
     /// Adds SRV records, and the addresses of their targets if there is room for all of them.
-    fn push_srv(&mut self, query: &Query<'_>, zone: &Zone, endpoints: &[Endpoint]) {
+    fn push_srv(&mut self, query: &DnsQuery<'_>, zone: &Zone, endpoints: &[DnsEndpoint]) {
         self.push_all(query, endpoints, |records, one| {
             let data = Srv::new(0, one.weight, one.port, target(one, zone));
             push(records, &ASKED, zone.ttl, &data);
@@ -142,7 +142,7 @@ impl Answer {
 
     /// The name of a target that is too far behind for a pointer: its own label, and a pointer to the rest of the first target.
     /// The first target is no host name, because those are last.
-    fn far_owner(&self, query: &Query<'_>, one: &Endpoint, ip: IpAddr) -> Vec<u8> {
+    fn far_owner(&self, query: &DnsQuery<'_>, one: &DnsEndpoint, ip: IpAddr) -> Vec<u8> {
         let label = instance_label(ip, one.port);
         let first = usize::from(self.records[BEFORE_TARGET]);
         let parent = pointer(query.start() + BEFORE_TARGET + 1 + first);
@@ -150,7 +150,7 @@ impl Answer {
     }
 
     /// Writes the answer to a query. Returns whether records of the answer section are missing.
-    pub(super) fn write(&self, query: &Query<'_>, dice: &mut Rng, out: &mut Vec<u8>) -> bool {
+    pub(super) fn write(&self, query: &DnsQuery<'_>, dice: &mut Rng, out: &mut Vec<u8>) -> bool {
         let room = query.most.saturating_sub(query.start());
         let all = self.ends.last().copied().unwrap_or_default();
         let (mut answers, mut end, mut additional) = (self.ends.len(), self.records.len(), self.additional);
@@ -210,7 +210,7 @@ fn push_address(records: &mut Vec<u8>, owner: &[u8], ttl: u32, ip: IpAddr) {
 }
 
 /// Answers a query with EDNS: the size that this node takes, and version 0.
-fn push_opt(query: &Query<'_>, out: &mut Vec<u8>) {
+fn push_opt(query: &DnsQuery<'_>, out: &mut Vec<u8>) {
     if query.edns == Edns::None {
         return;
     }
@@ -221,14 +221,14 @@ fn push_opt(query: &Query<'_>, out: &mut Vec<u8>) {
 }
 
 /// The name of an instance.
-fn target(one: &Endpoint, zone: &Zone) -> Name<Vec<u8>> {
+fn target(one: &DnsEndpoint, zone: &Zone) -> Name<Vec<u8>> {
     let mut name = Vec::with_capacity(64);
     let mut push = |label: &str| {
         name.push(label.len() as u8);
         name.extend_from_slice(label.as_bytes());
     };
     match (&one.host, one.host.ip()) {
-        (Host::Name(host), _) => host.split('.').for_each(&mut push),
+        (EndpointHost::Name(host), _) => host.split('.').for_each(&mut push),
         (_, ip) => {
             push(&instance_label(ip.expect("all others have an address"), one.port));
             push(INSTANCE);

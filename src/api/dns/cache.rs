@@ -1,10 +1,10 @@
-//! Answers that are kept, by name. Its size is bounded: when the newer half is full, the older half is removed.
+//! A bounded cache by name, in two generations: when the newer one is full, the older one is dropped.
 
 use std::{collections::HashMap, mem, sync::Arc};
 
 /// Values by the encoded name that was asked for.
 #[derive(Debug)]
-pub(super) struct Cache<T> {
+pub(super) struct NameCache<T> {
     newer: HashMap<Box<[u8]>, Arc<T>>,
     older: HashMap<Box<[u8]>, Arc<T>>,
     /// The memory of the newer half.
@@ -13,7 +13,7 @@ pub(super) struct Cache<T> {
     most: usize,
 }
 
-impl<T> Cache<T> {
+impl<T> NameCache<T> {
     /// A cache of `budget` bytes.
     pub(super) fn new(budget: usize) -> Self {
         Self { newer: HashMap::new(), older: HashMap::new(), bytes: 0, most: budget / 2 }
@@ -53,7 +53,7 @@ mod tests {
 
     #[test]
     fn what_is_read_stays_and_the_size_is_bounded() {
-        let mut cache = Cache::new(2_000);
+        let mut cache = NameCache::new(2_000);
         for number in 0..10_000_u32 {
             cache.insert(number.to_be_bytes().into(), Arc::new(number), 96);
             assert_eq!(cache.get(&0_u32.to_be_bytes(), |_| 96).as_deref(), Some(&0), "after {number}");

@@ -12,7 +12,7 @@ const LARGEST: f64 = 255.0;
 
 /// Where an instance is. The order is that of SRV records.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Host {
+pub(super) enum EndpointHost {
     V4(Ipv4Addr),
     V6(Ipv6Addr),
     /// An instance that was registered with a host name.
@@ -21,14 +21,14 @@ pub(super) enum Host {
 
 /// An instance that can take requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Endpoint {
-    pub(super) host: Host,
+pub(super) struct DnsEndpoint {
+    pub(super) host: EndpointHost,
     pub(super) port: u16,
     /// At least 1.
     pub(super) weight: u16,
 }
 
-impl Host {
+impl EndpointHost {
     fn of(address: &str) -> Option<Self> {
         match address.parse() {
             Ok(IpAddr::V4(ip)) => Some(Self::V4(ip)),
@@ -46,12 +46,12 @@ impl Host {
     }
 }
 
-impl Endpoint {
+impl DnsEndpoint {
     /// An instance whose weight does not matter.
     pub(super) fn at(address: SocketAddr) -> Self {
         let host = match address.ip() {
-            IpAddr::V4(ip) => Host::V4(ip),
-            IpAddr::V6(ip) => Host::V6(ip),
+            IpAddr::V4(ip) => EndpointHost::V4(ip),
+            IpAddr::V6(ip) => EndpointHost::V6(ip),
         };
         Self { host, port: address.port(), weight: 1 }
     }
@@ -66,18 +66,18 @@ fn is_host_name(name: &str) -> bool {
 
 /// The instances of a service that can take requests, by address and port. Two instances with the same address and port are one
 /// here, because many consumers would send it twice the requests.
-pub(super) fn endpoints(view: &ServiceView, cluster: Option<&str>) -> Vec<Endpoint> {
+pub(super) fn endpoints(view: &ServiceView, cluster: Option<&str>) -> Vec<DnsEndpoint> {
     let callable = view.callable();
     let wanted = callable.iter().filter(|one| cluster.is_none_or(|cluster| cluster.eq_ignore_ascii_case(&one.cluster)));
-    let mut all: Vec<(Host, u16, f64)> =
-        wanted.filter_map(|one| Some((Host::of(&one.ip)?, one.port, one.weight))).collect();
+    let mut all: Vec<(EndpointHost, u16, f64)> =
+        wanted.filter_map(|one| Some((EndpointHost::of(&one.ip)?, one.port, one.weight))).collect();
     all.sort_by(|a, b| (&a.0, a.1).cmp(&(&b.0, b.1)).then(b.2.total_cmp(&a.2)));
     all.dedup_by(|a, b| (&a.0, a.1) == (&b.0, b.1));
     let largest = all.iter().map(|(_, _, weight)| *weight).fold(0.0, f64::max);
     let scale = if largest > LARGEST { f64::from(u16::MAX) / largest } else { SCALE };
-    let shown = |(host, port, weight): (Host, u16, f64)| {
+    let shown = |(host, port, weight): (EndpointHost, u16, f64)| {
         let weight = (weight * scale).round().clamp(1.0, u16::MAX.into()) as u16;
-        Endpoint { host, port, weight }
+        DnsEndpoint { host, port, weight }
     };
     all.into_iter().map(shown).collect()
 }

@@ -1,6 +1,6 @@
 //! Answers DNS queries about services, over UDP and TCP on a port of its own.
 //!
-//! `name.rs` says which names there are. `resolver.rs` finds the service of a query and keeps the encoded answers, without
+//! `name.rs` says which names there are. `resolver.rs` finds the service of a query and caches the encoded answers, without
 //! sockets. `docs/discovery.md` describes all this for users, and what their programs do with it.
 
 mod answer;
@@ -34,11 +34,11 @@ use thiserror::Error;
 use tokio::{net::TcpListener, task::JoinSet};
 use tokio_util::sync::CancellationToken;
 
-pub use query::Transport;
-pub use resolver::{Answers, Moment, Outcome};
+pub use query::DnsTransport;
+pub use resolver::{QueryOutcome, ResolveContext, Resolver};
 
 use crate::{
-    api::dns::{rate_limit::SourceLimit, udp::UdpSocket},
+    api::dns::{rate_limit::SourceRateLimit, udp::UdpSocket},
     runtime::{Runtime, metrics::names},
     wire::peer::Phase,
 };
@@ -161,9 +161,9 @@ struct Responder {
     runtime: Arc<Runtime>,
     /// Whether the node has loaded its persistent instances.
     has_begun: AtomicBool,
-    answers: Answers,
-    limit: SourceLimit,
-    /// By [`Outcome`].
+    answers: Resolver,
+    limit: SourceRateLimit,
+    /// By [`QueryOutcome`].
     outcomes: [Counter; 6],
     limited: Counter,
     /// Answers with missing records, over UDP and TCP.
@@ -176,26 +176,26 @@ impl Responder {
         Self {
             runtime,
             has_begun: AtomicBool::new(false),
-            answers: Answers::new(settings),
-            limit: SourceLimit::new(settings.queries_per_ip),
+            answers: Resolver::new(settings),
+            limit: SourceRateLimit::new(settings.queries_per_ip),
             outcomes: ["answered", "empty", "unknown_name", "unavailable", "refused", "invalid"].map(count),
             limited: count("limited"),
             cut: ["udp", "tcp"].map(|transport| counter!(names::DNS_CUT, "transport" => transport)),
         }
     }
 
-    fn moment(&self) -> Moment<'_> {
+    fn moment(&self) -> ResolveContext<'_> {
         let has_begun = self.has_begun.load(Ordering::Acquire);
         let phase = if has_begun { self.runtime.cluster().phase } else { Phase::Loading };
-        Moment { reader: self.runtime.reader(), phase, now: self.runtime.clock().tick() }
+        ResolveContext { reader: self.runtime.reader(), phase, now: self.runtime.clock().tick() }
     }
 
     /// Writes the answer to a message into `out`. Returns false if it needs none.
     fn answer(
         &self,
-        moment: Moment<'_>,
+        moment: ResolveContext<'_>,
         message: &[u8],
-        transport: Transport,
+        transport: DnsTransport,
         dice: &mut Rng,
         out: &mut Vec<u8>,
     ) -> bool {

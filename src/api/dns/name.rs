@@ -1,4 +1,4 @@
-//! What a name in the zone asks for.
+//! Parses the names in the zone.
 //!
 //! | Name, without the zone | Meaning |
 //! |---|---|
@@ -30,20 +30,20 @@ const GROUPED: &str = "@@";
 
 /// What a name asks for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Asked {
+pub(super) enum QueryTarget {
     /// The zone itself, or a name that only has other names below it.
     Parent,
     /// One address and port.
     Instance(SocketAddr),
     /// The instances of a service.
-    Service(Wanted),
+    Service(ServiceLookup),
     /// No name of this form can exist.
     Nothing,
 }
 
 /// Selects a service. All names may have any case.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Wanted {
+pub(super) struct ServiceLookup {
     pub(super) name: String,
     /// The default group if there is none.
     pub(super) group: Option<String>,
@@ -58,7 +58,7 @@ pub(super) struct Wanted {
     pub(super) is_parent: bool,
 }
 
-impl Asked {
+impl QueryTarget {
     /// Reads the labels of a name without those of the zone.
     pub(super) fn of(labels: &[&[u8]]) -> Self {
         let text: Option<Vec<&str>> = labels.iter().map(|label| str::from_utf8(label).ok()).collect();
@@ -88,7 +88,7 @@ fn take<'a, 'b>(labels: &'b [&'a str], key: &str) -> (&'b [&'a str], Option<&'a 
 }
 
 /// Reads a name that says where the name of the service ends. Returns `None` if this one does not.
-fn long_form(labels: &[&str]) -> Option<Asked> {
+fn long_form(labels: &[&str]) -> Option<QueryTarget> {
     let is_end = |label: &&str| [SERVICE, ANY].contains(label) || PROTOCOLS.contains(label);
     let (rest, namespace) = take(labels, NAMESPACE);
     let (rest, group) = match rest {
@@ -110,29 +110,36 @@ fn long_form(labels: &[&str]) -> Option<Asked> {
         _ => name.join("."),
     };
     if name.is_empty() || PROTOCOLS.contains(&name.as_str()) {
-        return if labels.len() == 1 { None } else { Some(Asked::Parent) };
+        return if labels.len() == 1 { None } else { Some(QueryTarget::Parent) };
     }
     let (group, name) = grouped(group, name);
     let [namespace, cluster] = [namespace, cluster].map(|value| value.map(str::to_owned));
-    Some(Asked::Service(Wanted { name, group, namespace, cluster, one: *end == ANY, ..Wanted::default() }))
+    Some(QueryTarget::Service(ServiceLookup {
+        name,
+        group,
+        namespace,
+        cluster,
+        one: *end == ANY,
+        ..ServiceLookup::default()
+    }))
 }
 
 /// Reads the short forms of Nacos.
-fn short_form(labels: &[&str]) -> Asked {
+fn short_form(labels: &[&str]) -> QueryTarget {
     let parents = [SERVICE, ANY, INSTANCE, NAMESPACE, GROUP, CLUSTER].into_iter().chain(PROTOCOLS);
     let is_parent = parents.into_iter().any(|parent| labels.last() == Some(&parent));
     let all = labels.join(".");
     let wanted = match labels {
         [name @ .., group] if !name.is_empty() && !all.contains(GROUPED) => {
             let (name, group) = (name.join("."), Some((*group).to_owned()));
-            Wanted { name, group, otherwise: Some(all), is_parent, ..Wanted::default() }
+            ServiceLookup { name, group, otherwise: Some(all), is_parent, ..ServiceLookup::default() }
         }
         _ => {
             let (group, name) = grouped(None, all);
-            Wanted { name, group, is_parent, ..Wanted::default() }
+            ServiceLookup { name, group, is_parent, ..ServiceLookup::default() }
         }
     };
-    Asked::Service(wanted)
+    QueryTarget::Service(wanted)
 }
 
 /// Splits `GROUP@@NAME`.
@@ -172,14 +179,14 @@ fn instance(label: &str) -> Option<SocketAddr> {
 mod tests {
     use super::*;
 
-    fn asked(name: &str) -> Asked {
+    fn asked(name: &str) -> QueryTarget {
         let labels: Vec<&[u8]> = name.split('.').filter(|label| !label.is_empty()).map(str::as_bytes).collect();
-        Asked::of(&labels)
+        QueryTarget::of(&labels)
     }
 
     /// The service that a name asks for: `name`, `group`, `namespace`, `cluster`. `-` stands for none.
     fn service(name: &str) -> String {
-        let Asked::Service(wanted) = asked(name) else { return format!("{:?}", asked(name)) };
+        let QueryTarget::Service(wanted) = asked(name) else { return format!("{:?}", asked(name)) };
         let parts = [wanted.group, wanted.namespace, wanted.cluster].map(|part| part.unwrap_or_else(|| "-".to_owned()));
         format!("{} {}{}", wanted.name, parts.join(" "), if wanted.one { " one" } else { "" })
     }
@@ -218,7 +225,7 @@ mod tests {
         assert_eq!(service("orders"), "orders - - -");
         assert_eq!(service("orders.pay"), "orders pay - -");
         assert_eq!(service("com.example.orders"), "com.example orders - -");
-        let Asked::Service(wanted) = asked("com.example.orders") else { panic!("a service") };
+        let QueryTarget::Service(wanted) = asked("com.example.orders") else { panic!("a service") };
         assert_eq!(wanted.otherwise.as_deref(), Some("com.example.orders"));
         assert_eq!(service("default_group@@orders"), "orders default_group - -");
         assert_eq!(service("default_group@@com.example.orders"), "com.example.orders default_group - -");
@@ -227,7 +234,7 @@ mod tests {
     #[test]
     fn parents_of_names_exist() {
         for name in ["", "_tcp.service", "service.dev.ns", "any.pay.group", "_tcp.service.pay.group"] {
-            assert_eq!(asked(name), Asked::Parent, "{name}");
+            assert_eq!(asked(name), QueryTarget::Parent, "{name}");
         }
         assert_eq!(service("service"), "service - - -", "also the short form of a service");
     }
@@ -237,18 +244,18 @@ mod tests {
         for address in ["10.0.0.1:8080", "255.255.255.255:0", "[2001:db8::1]:65535"] {
             let address: SocketAddr = address.parse().expect("an address");
             let label = instance_label(address.ip(), address.port());
-            assert_eq!(asked(&format!("{label}.i")), Asked::Instance(address), "{label}");
+            assert_eq!(asked(&format!("{label}.i")), QueryTarget::Instance(address), "{label}");
         }
         let wrong = ["10-0-0-1", "10-0-0-1-65536", "010-0-0-1-80", "10-0-0-1-080", "10-0-0-1-+80", "x-80", "-"];
         for label in wrong {
-            assert_eq!(asked(&format!("{label}.i")), Asked::Nothing, "{label}");
+            assert_eq!(asked(&format!("{label}.i")), QueryTarget::Nothing, "{label}");
         }
-        assert_eq!(asked("x.10-0-0-1-80.i"), Asked::Nothing);
+        assert_eq!(asked("x.10-0-0-1-80.i"), QueryTarget::Nothing);
     }
 
     #[test]
     fn labels_that_are_no_text_ask_for_nothing() {
-        assert_eq!(Asked::of(&[b"or\xFFders", b"service"]), Asked::Nothing);
-        assert_eq!(Asked::of(&[b"com.example", b"service"]), Asked::Nothing);
+        assert_eq!(QueryTarget::of(&[b"or\xFFders", b"service"]), QueryTarget::Nothing);
+        assert_eq!(QueryTarget::of(&[b"com.example", b"service"]), QueryTarget::Nothing);
     }
 }

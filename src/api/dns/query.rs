@@ -1,4 +1,4 @@
-//! Reads queries, and the limits of their senders.
+//! Parses DNS queries, with the size limit that their senders announce (EDNS).
 
 use domain::base::{
     Header, Message, Rtype,
@@ -21,7 +21,7 @@ const NAME: usize = 255;
 
 /// How a query arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Transport {
+pub enum DnsTransport {
     /// As a datagram. Long answers are cut, and the client asks again over TCP.
     Udp,
     /// On a connection.
@@ -39,7 +39,7 @@ pub(super) enum Edns {
 
 /// A query. It may still be one that gets an error.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Query<'a> {
+pub(super) struct DnsQuery<'a> {
     /// The header of the message.
     header: Header,
     /// The query as it was sent: name, type and class. Empty if there is none that can be read.
@@ -52,9 +52,9 @@ pub(super) struct Query<'a> {
     pub(super) fault: Option<Rcode>,
 }
 
-impl<'a> Query<'a> {
+impl<'a> DnsQuery<'a> {
     /// Reads a message. `None` if it needs no answer.
-    pub(super) fn read(bytes: &'a [u8], transport: Transport) -> Option<Self> {
+    pub(super) fn read(bytes: &'a [u8], transport: DnsTransport) -> Option<Self> {
         let message = Message::from_slice(bytes).ok()?;
         let header = message.header();
         if header.qr() {
@@ -88,8 +88,8 @@ impl<'a> Query<'a> {
             Some(_) => Edns::Newer,
         };
         query.most = match transport {
-            Transport::Udp => size.clamp(PLAIN_BYTES, UDP_BYTES),
-            Transport::Tcp => TCP_BYTES,
+            DnsTransport::Udp => size.clamp(PLAIN_BYTES, UDP_BYTES),
+            DnsTransport::Tcp => TCP_BYTES,
         };
         if query.edns != Edns::None {
             query.most -= OPT;
@@ -120,14 +120,14 @@ impl<'a> Query<'a> {
 
 /// A name in its encoded form, in lower case. Equal names are equal here.
 #[derive(Clone, Copy)]
-pub(super) struct Folded {
+pub(super) struct LowercaseName {
     bytes: [u8; NAME],
     length: usize,
 }
 
-impl Folded {
+impl LowercaseName {
     /// The name of a query.
-    pub(super) fn of(query: &Query<'_>) -> Self {
+    pub(super) fn of(query: &DnsQuery<'_>) -> Self {
         // A name that can be read is never longer than NAME.
         let (name, mut bytes) = (query.name(), [0; NAME]);
         let length = name.len();

@@ -1,6 +1,6 @@
-//! Limits how many queries each source may ask in a second.
+//! Limits the queries per second of each source address.
 //!
-//! The table has a fixed size. Sources that share a place in it also share the limit, which is rare and does no harm below the
+//! The table has a fixed size. Sources that share a slot also share the limit, which is rare and does no harm below the
 //! limit.
 
 use std::{
@@ -11,17 +11,17 @@ use std::{
 
 use crate::{model::Tick, runtime::Source};
 
-/// Places in the table. It takes 512 KiB.
+/// Slots in the table. It takes 512 KiB.
 const PLACES: usize = 64 * 1024;
 
-pub(super) struct SourceLimit {
+pub(super) struct SourceRateLimit {
     most: u32,
     /// The second in the upper half, and the queries in that second in the lower half.
     counts: Vec<AtomicU64>,
     hasher: RandomState,
 }
 
-impl SourceLimit {
+impl SourceRateLimit {
     /// Allows `most` queries in a second, or any number.
     pub(super) fn new(most: Option<u32>) -> Self {
         let places = if most.is_some() { PLACES } else { 0 };
@@ -49,7 +49,7 @@ mod tests {
 
     #[test]
     fn a_source_over_the_limit_waits_for_the_next_second_and_stops_nobody_else() {
-        let limit = SourceLimit::new(Some(3));
+        let limit = SourceRateLimit::new(Some(3));
         let allowed =
             |from: &str, now| (0..5).filter(|_| limit.allows(from.parse().expect("an IP"), Tick(now))).count();
         assert_eq!(allowed("10.0.0.1", 5_000), 3);
@@ -57,6 +57,6 @@ mod tests {
         assert_eq!(allowed("::ffff:10.0.0.1", 5_999), 0, "the same address");
         assert_eq!(allowed("10.0.0.1", 6_000), 3);
         assert_eq!(allowed("2001:db8::1", 6_000) + allowed("2001:db8::2", 6_000), 3, "the same network");
-        assert_eq!((0..100).filter(|_| SourceLimit::new(None).allows([10, 0, 0, 1].into(), Tick(0))).count(), 100);
+        assert_eq!((0..100).filter(|_| SourceRateLimit::new(None).allows([10, 0, 0, 1].into(), Tick(0))).count(), 100);
     }
 }

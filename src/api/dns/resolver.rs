@@ -18,11 +18,11 @@ use parking_lot::Mutex;
 use crate::{
     api::dns::{
         DnsSettings,
-        answer::{Answer, Zone},
-        cache::Cache,
-        endpoint::{Endpoint, Host, endpoints},
-        name::{Asked, Wanted},
-        query::{Edns, Folded, Query, Transport},
+        answer::{EncodedAnswer, Zone},
+        cache::NameCache,
+        endpoint::{DnsEndpoint, EndpointHost, endpoints},
+        name::{QueryTarget, ServiceLookup},
+        query::{DnsQuery, DnsTransport, Edns, LowercaseName},
     },
     engine::{
         node::{NodeError, Reader},
@@ -32,16 +32,16 @@ use crate::{
     wire::peer::Phase,
 };
 
-/// Memory of the answers that are kept.
+/// Memory of the cached answers.
 const CACHE_BYTES: usize = 32 * 1024 * 1024;
 /// How long a name means the same service. Then another service may come first, if their names differ only in case.
 const MEANING_MILLIS: u64 = 1_000;
 /// Services that are remembered so that a warning is logged once for each. When there are more, the memory is cleared.
 const TOLD: usize = 1_024;
 
-/// What became of a query, as metrics name it.
+/// The outcome of a query, as metrics name it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum QueryOutcome {
     /// It got records.
     Answered,
     /// The name exists, but has no records of this type.
@@ -58,7 +58,7 @@ pub enum Outcome {
 
 /// The node at the time of a query.
 #[derive(Clone, Copy)]
-pub struct Moment<'a> {
+pub struct ResolveContext<'a> {
     /// What the node knows.
     pub reader: &'a Reader,
     /// Whether the node is loading.
@@ -67,31 +67,31 @@ pub struct Moment<'a> {
     pub now: Tick,
 }
 
-/// Answers queries, and keeps the answers.
-pub struct Answers {
+/// Answers queries, and caches the answers.
+pub struct Resolver {
     zone: Zone,
     /// The namespaces that may be asked for. The first is the default one.
     namespaces: Vec<CompactString>,
-    cache: Mutex<Cache<Known>>,
+    cache: Mutex<NameCache<CachedService>>,
     /// Services for which a warning was logged.
     told: Mutex<BTreeSet<Arc<ServiceKey>>>,
 }
 
-/// A name that means a service.
+/// The service that a name resolves to.
 #[derive(Debug)]
-struct Known {
+struct CachedService {
     service: Arc<Service>,
     revision: HybridTime,
     /// When the service was found by this name, in milliseconds.
     found: AtomicU64,
     /// Whether to answer with one instance.
     one: bool,
-    endpoints: Vec<Endpoint>,
+    endpoints: Vec<DnsEndpoint>,
     /// For A, AAAA and SRV.
-    answers: [OnceLock<Answer>; 3],
+    answers: [OnceLock<EncodedAnswer>; 3],
 }
 
-impl Known {
+impl CachedService {
     /// Whether readers can still see the same instances.
     fn is_current(&self, view: &ServiceView) -> bool {
         view.listed && view.revision == self.revision
@@ -99,15 +99,15 @@ impl Known {
 
     /// About the memory that it takes, with all answers.
     fn bytes(&self) -> usize {
-        const EACH: usize = size_of::<Endpoint>() + 128;
+        const EACH: usize = size_of::<DnsEndpoint>() + 128;
         size_of::<Self>() + self.endpoints.len() * EACH
     }
 
     /// One of the instances that have a record of this type, by weight.
-    fn draw(&self, rtype: Rtype, dice: &mut Rng) -> Option<&Endpoint> {
-        let fits = |one: &&Endpoint| match rtype {
-            Rtype::A => matches!(one.host, Host::V4(_)),
-            Rtype::AAAA => matches!(one.host, Host::V6(_)),
+    fn pick_weighted(&self, rtype: Rtype, dice: &mut Rng) -> Option<&DnsEndpoint> {
+        let fits = |one: &&DnsEndpoint| match rtype {
+            Rtype::A => matches!(one.host, EndpointHost::V4(_)),
+            Rtype::AAAA => matches!(one.host, EndpointHost::V6(_)),
             _ => true,
         };
         let all = || self.endpoints.iter().filter(fits);
@@ -121,89 +121,89 @@ impl Known {
     }
 }
 
-impl Answers {
+impl Resolver {
     /// Answers for these settings.
     pub fn new(settings: &DnsSettings) -> Self {
         Self {
             zone: Zone { name: settings.zone.0.clone(), ttl: settings.ttl },
             namespaces: settings.namespaces.clone(),
-            cache: Mutex::new(Cache::new(CACHE_BYTES)),
+            cache: Mutex::new(NameCache::new(CACHE_BYTES)),
             told: Mutex::default(),
         }
     }
 
-    /// Writes the answer to a message into `out`. Returns what became of it, and whether records are missing because the answer
+    /// Writes the answer to a message into `out`. Returns the outcome, and whether records are missing because the answer
     /// would be too long. `None` if the message needs no answer.
     pub fn answer(
         &self,
-        moment: Moment<'_>,
+        moment: ResolveContext<'_>,
         message: &[u8],
-        transport: Transport,
+        transport: DnsTransport,
         dice: &mut Rng,
         out: &mut Vec<u8>,
-    ) -> Option<(Outcome, bool)> {
-        let query = &Query::read(message, transport)?;
-        let mut write = |outcome, answer: &Answer| {
+    ) -> Option<(QueryOutcome, bool)> {
+        let query = &DnsQuery::read(message, transport)?;
+        let mut write = |outcome, answer: &EncodedAnswer| {
             let is_cut = answer.write(query, dice, out) || answer.is_cut;
             Some((outcome, is_cut))
         };
         if let Some(fault) = query.fault {
-            let outcome = if fault == Rcode::REFUSED { Outcome::Refused } else { Outcome::Invalid };
-            return write(outcome, &Answer::error(fault));
+            let outcome = if fault == Rcode::REFUSED { QueryOutcome::Refused } else { QueryOutcome::Invalid };
+            return write(outcome, &EncodedAnswer::error(fault));
         }
         if query.edns == Edns::Newer {
-            return write(Outcome::Invalid, &Answer::error(Rcode::NOERROR));
+            return write(QueryOutcome::Invalid, &EncodedAnswer::error(Rcode::NOERROR));
         }
-        let name = Folded::of(query);
-        let known = match self.remembered(moment, &name) {
+        let name = LowercaseName::of(query);
+        let known = match self.cached(moment, &name) {
             Some(known) => known,
             None => match self.find(moment, query, &name) {
                 Ok(known) => known,
                 Err((outcome, answer)) => return write(outcome, &answer),
             },
         };
-        self.answer_known(query, &known, dice, out)
+        self.answer_cached(query, &known, dice, out)
     }
 
-    fn answer_known(
+    fn answer_cached(
         &self,
-        query: &Query<'_>,
-        known: &Known,
+        query: &DnsQuery<'_>,
+        known: &CachedService,
         dice: &mut Rng,
         out: &mut Vec<u8>,
-    ) -> Option<(Outcome, bool)> {
+    ) -> Option<(QueryOutcome, bool)> {
         let kind = [Rtype::A, Rtype::AAAA, Rtype::SRV].into_iter().position(|rtype| rtype == query.rtype);
         let made;
         let answer = match kind {
             Some(kind) if !known.one => {
-                known.answers[kind].get_or_init(|| Answer::of(query, &self.zone, &known.endpoints))
+                known.answers[kind].get_or_init(|| EncodedAnswer::of(query, &self.zone, &known.endpoints))
             }
             Some(_) => {
-                let drawn = known.draw(query.rtype, dice);
-                made = Answer::of(query, &self.zone, drawn.map_or(&[], std::slice::from_ref));
+                let drawn = known.pick_weighted(query.rtype, dice);
+                made = EncodedAnswer::of(query, &self.zone, drawn.map_or(&[], std::slice::from_ref));
                 &made
             }
             None => {
-                made = Answer::negative(query, &self.zone, Rcode::NOERROR);
+                made = EncodedAnswer::negative(query, &self.zone, Rcode::NOERROR);
                 &made
             }
         };
-        let outcome = if answer.has_records() { Outcome::Answered } else { Outcome::Empty };
+        let outcome = if answer.has_records() { QueryOutcome::Answered } else { QueryOutcome::Empty };
         Some((outcome, answer.write(query, dice, out) || answer.is_cut))
     }
 
     /// Until when an answer may be used.
-    fn end_of(&self, now: Tick) -> Tick {
+    fn expiry(&self, now: Tick) -> Tick {
         now + u64::from(self.zone.ttl) * 1_000
     }
 
-    /// What is kept of a name, if it is still right.
-    fn remembered(&self, moment: Moment<'_>, name: &Folded) -> Option<Arc<Known>> {
+    /// The cached service of a name, if it is still valid.
+    fn cached(&self, moment: ResolveContext<'_>, name: &LowercaseName) -> Option<Arc<CachedService>> {
         if moment.phase == Phase::Loading {
             return None;
         }
-        let known = self.cache.lock().get(name.as_bytes(), Known::bytes)?;
-        known.service.note_read(self.end_of(moment.now));
+        let known = self.cache.lock().get(name.as_bytes(), CachedService::bytes)?;
+        known.service.note_read(self.expiry(moment.now));
         let view = known.service.view();
         let is_certain = view.ephemeral || moment.reader.complete().is_ok();
         let age = moment.now.0.saturating_sub(known.found.load(Ordering::Relaxed));
@@ -211,36 +211,41 @@ impl Answers {
     }
 
     /// Finds the service of a name. If the name means none, returns the answer.
-    fn find(&self, moment: Moment<'_>, query: &Query<'_>, name: &Folded) -> Result<Arc<Known>, (Outcome, Answer)> {
-        let none = |outcome, rcode| (outcome, Answer::negative(query, &self.zone, rcode));
+    fn find(
+        &self,
+        moment: ResolveContext<'_>,
+        query: &DnsQuery<'_>,
+        name: &LowercaseName,
+    ) -> Result<Arc<CachedService>, (QueryOutcome, EncodedAnswer)> {
+        let none = |outcome, rcode| (outcome, EncodedAnswer::negative(query, &self.zone, rcode));
         let Some(labels) = name.labels_in(self.zone.name.as_slice()) else {
-            return Err((Outcome::Refused, Answer::error(Rcode::REFUSED)));
+            return Err((QueryOutcome::Refused, EncodedAnswer::error(Rcode::REFUSED)));
         };
-        let wanted = match Asked::of(&labels) {
-            Asked::Parent if labels.is_empty() && query.rtype == Rtype::SOA => {
-                return Err((Outcome::Answered, Answer::soa(query, &self.zone)));
+        let wanted = match QueryTarget::of(&labels) {
+            QueryTarget::Parent if labels.is_empty() && query.rtype == Rtype::SOA => {
+                return Err((QueryOutcome::Answered, EncodedAnswer::soa(query, &self.zone)));
             }
-            Asked::Parent => return Err(none(Outcome::Empty, Rcode::NOERROR)),
-            Asked::Nothing => return Err(none(Outcome::UnknownName, Rcode::NXDOMAIN)),
-            Asked::Instance(address) => {
-                let answer = Answer::of(query, &self.zone, &[Endpoint::at(address)]);
-                return Err((if answer.has_records() { Outcome::Answered } else { Outcome::Empty }, answer));
+            QueryTarget::Parent => return Err(none(QueryOutcome::Empty, Rcode::NOERROR)),
+            QueryTarget::Nothing => return Err(none(QueryOutcome::UnknownName, Rcode::NXDOMAIN)),
+            QueryTarget::Instance(address) => {
+                let answer = EncodedAnswer::of(query, &self.zone, &[DnsEndpoint::at(address)]);
+                return Err((if answer.has_records() { QueryOutcome::Answered } else { QueryOutcome::Empty }, answer));
             }
-            Asked::Service(wanted) => wanted,
+            QueryTarget::Service(wanted) => wanted,
         };
         let found = match moment.phase {
             Phase::Loading => Err(NodeError::Recovering),
             Phase::Serving | Phase::Leaving => self.service(moment.reader, &wanted),
         };
         match found {
-            Ok(Some(service)) => Ok(self.learn(moment.now, name, service, &wanted)),
-            Ok(None) if wanted.is_parent => Err(none(Outcome::Empty, Rcode::NOERROR)),
-            Ok(None) => Err(none(Outcome::UnknownName, Rcode::NXDOMAIN)),
-            Err(_) => Err((Outcome::Unavailable, Answer::error(Rcode::SERVFAIL))),
+            Ok(Some(service)) => Ok(self.cache_service(moment.now, name, service, &wanted)),
+            Ok(None) if wanted.is_parent => Err(none(QueryOutcome::Empty, Rcode::NOERROR)),
+            Ok(None) => Err(none(QueryOutcome::UnknownName, Rcode::NXDOMAIN)),
+            Err(_) => Err((QueryOutcome::Unavailable, EncodedAnswer::error(Rcode::SERVFAIL))),
         }
     }
 
-    fn service(&self, reader: &Reader, wanted: &Wanted) -> Result<Option<Arc<Service>>, NodeError> {
+    fn service(&self, reader: &Reader, wanted: &ServiceLookup) -> Result<Option<Arc<Service>>, NodeError> {
         let namespace = match &wanted.namespace {
             None => self.namespaces.first(),
             Some(name) => self.namespaces.iter().find(|namespace| namespace.eq_ignore_ascii_case(name)),
@@ -253,13 +258,13 @@ impl Answers {
         }
         let AnyCase::Service(service, other) = found else { return Ok(None) };
         if let Some(other) = other {
-            self.tell(&service, &other);
+            self.warn_hidden(&service, &other);
         }
         Ok(Some(service))
     }
 
     /// Logs once that a service has no name in DNS.
-    fn tell(&self, first: &Service, hidden: &Service) {
+    fn warn_hidden(&self, first: &Service, hidden: &Service) {
         let mut told = self.told.lock();
         if told.len() >= TOLD {
             told.clear();
@@ -269,18 +274,24 @@ impl Answers {
         }
     }
 
-    /// Keeps what a name means. Reads the instances unless they are known.
-    fn learn(&self, now: Tick, name: &Folded, service: Arc<Service>, wanted: &Wanted) -> Arc<Known> {
-        service.note_read(self.end_of(now));
+    /// Caches the service of a name. Reads the instances unless they are cached.
+    fn cache_service(
+        &self,
+        now: Tick,
+        name: &LowercaseName,
+        service: Arc<Service>,
+        wanted: &ServiceLookup,
+    ) -> Arc<CachedService> {
+        service.note_read(self.expiry(now));
         let view = service.view();
-        if let Some(known) = self.cache.lock().get(name.as_bytes(), Known::bytes)
+        if let Some(known) = self.cache.lock().get(name.as_bytes(), CachedService::bytes)
             && Arc::ptr_eq(&known.service, &service)
             && known.is_current(&view)
         {
             known.found.store(now.0, Ordering::Relaxed);
             return known;
         }
-        let known = Arc::new(Known {
+        let known = Arc::new(CachedService {
             revision: view.revision,
             found: AtomicU64::new(now.0),
             one: wanted.one,

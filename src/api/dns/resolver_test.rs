@@ -11,7 +11,7 @@ use domain::{
 };
 use fastrand::Rng;
 
-use super::{Answers, DnsSettings, Moment, Outcome, Transport, ZoneName};
+use super::{DnsSettings, DnsTransport, QueryOutcome, ResolveContext, Resolver, ZoneName};
 use crate::{
     engine::{
         node::{Input, Membership, Node, NodeSettings, WriteOperation},
@@ -27,9 +27,9 @@ use crate::{
 const EPOCH: u64 = 1_700_000_000_000;
 
 /// A node, and the answers about it.
-struct Scene {
+struct DnsFixture {
     node: Node,
-    answers: Answers,
+    answers: Resolver,
     now: Tick,
     phase: Phase,
     dice: Rng,
@@ -38,7 +38,7 @@ struct Scene {
 
 /// An answer, decoded.
 #[derive(Clone, Debug, PartialEq)]
-struct Reply {
+struct DecodedAnswer {
     bytes: Vec<u8>,
     rcode: Rcode,
     cut: bool,
@@ -48,7 +48,7 @@ struct Reply {
     soa: Option<(u32, u32)>,
     /// The names and addresses in the additional section.
     glue: Vec<(String, IpAddr)>,
-    outcome: Outcome,
+    outcome: QueryOutcome,
 }
 
 fn instance(ip: &str, port: u16) -> Instance {
@@ -79,7 +79,7 @@ fn question(name: &str, rtype: Rtype, size: Option<u16>) -> Vec<u8> {
     message.finish()
 }
 
-fn decode(asked: &[u8], bytes: &[u8], outcome: Outcome) -> Reply {
+fn decode(asked: &[u8], bytes: &[u8], outcome: QueryOutcome) -> DecodedAnswer {
     let message = Message::from_slice(bytes).expect("a header");
     let header = message.header();
     assert!(header.qr() && !header.ra() && header.id() == 4_711 && header.rd(), "{header:?}");
@@ -117,10 +117,10 @@ fn decode(asked: &[u8], bytes: &[u8], outcome: Outcome) -> Reply {
         }
     });
     let glue = glue.collect();
-    Reply { rcode: header.rcode(), cut: header.tc(), records, soa, glue, outcome, bytes: bytes.to_vec() }
+    DecodedAnswer { rcode: header.rcode(), cut: header.tc(), records, soa, glue, outcome, bytes: bytes.to_vec() }
 }
 
-impl Scene {
+impl DnsFixture {
     fn new() -> Self {
         Self::with(&["public", "dev"])
     }
@@ -137,7 +137,7 @@ impl Scene {
             queries_per_ip: None,
         };
         let (phase, dice) = (Phase::Serving, Rng::with_seed(1));
-        Self { node, answers: Answers::new(&settings), now: Tick(0), phase, dice, machine: Alone::default() }
+        Self { node, answers: Resolver::new(&settings), now: Tick(0), phase, dice, machine: Alone::default() }
     }
 
     fn handle(&mut self, input: Input) {
@@ -153,19 +153,19 @@ impl Scene {
         self.handle(Input::write("c1".into(), key, WriteOperation::Register(Published::Batch(instances.into()))));
     }
 
-    fn send(&mut self, asked: &[u8], transport: Transport) -> Option<Reply> {
-        let moment = Moment { reader: self.node.reader(), phase: self.phase, now: self.now };
+    fn send(&mut self, asked: &[u8], transport: DnsTransport) -> Option<DecodedAnswer> {
+        let moment = ResolveContext { reader: self.node.reader(), phase: self.phase, now: self.now };
         let mut out = Vec::new();
         let (outcome, _) = self.answers.answer(moment, asked, transport, &mut self.dice, &mut out)?;
         Some(decode(asked, &out, outcome))
     }
 
-    fn tcp(&mut self, name: &str, rtype: Rtype) -> Reply {
-        self.send(&question(name, rtype, None), Transport::Tcp).expect("answered")
+    fn tcp(&mut self, name: &str, rtype: Rtype) -> DecodedAnswer {
+        self.send(&question(name, rtype, None), DnsTransport::Tcp).expect("answered")
     }
 
-    fn udp(&mut self, name: &str, rtype: Rtype, size: Option<u16>) -> Reply {
-        self.send(&question(name, rtype, size), Transport::Udp).expect("answered")
+    fn udp(&mut self, name: &str, rtype: Rtype, size: Option<u16>) -> DecodedAnswer {
+        self.send(&question(name, rtype, size), DnsTransport::Udp).expect("answered")
     }
 
     fn srv(&mut self, name: &str) -> Vec<String> {
@@ -175,7 +175,7 @@ impl Scene {
 
 #[test]
 fn instances_on_one_host_have_targets_of_their_own_in_a_fixed_order() {
-    let mut scene = Scene::new();
+    let mut scene = DnsFixture::new();
     let ports = [8_083, 8_080, 8_082, 8_081];
     scene.register("orders", ports.map(|port| instance("10.0.0.1", port)).into());
     let wanted = [0, 1, 2, 3].map(|n| format!("0 256 808{n} 10-0-0-1-808{n}.i.nacos"));
@@ -187,7 +187,7 @@ fn instances_on_one_host_have_targets_of_their_own_in_a_fixed_order() {
 
 #[test]
 fn the_address_of_each_target_is_known() {
-    let mut scene = Scene::new();
+    let mut scene = DnsFixture::new();
     scene.register("orders", vec![instance("10.0.0.1", 80), instance("2001:db8::1", 81)]);
     let reply = scene.tcp("orders.service.nacos", Rtype::SRV);
     assert_eq!(reply.glue.len(), 2);
@@ -197,7 +197,7 @@ fn the_address_of_each_target_is_known() {
         assert_eq!(scene.tcp(name, rtype).records, [ip.to_string()]);
     }
     // Also on a node that does not know the instance, and while it loads.
-    let mut other = Scene::new();
+    let mut other = DnsFixture::new();
     other.phase = Phase::Loading;
     assert_eq!(other.tcp("10-0-0-9-80.i.nacos", Rtype::A).records, ["10.0.0.9"]);
     assert_eq!(other.tcp("10-0-0-9-80.i.nacos", Rtype::SRV).records, ["0 1 80 10-0-0-9-80.i.nacos"]);
@@ -207,7 +207,7 @@ fn the_address_of_each_target_is_known() {
 
 #[test]
 fn long_answers_over_udp_lose_glue_first_and_then_the_last_records() {
-    let mut scene = Scene::new();
+    let mut scene = DnsFixture::new();
     scene.register("orders", many(100));
     let all = scene.tcp("orders.service.nacos", Rtype::SRV);
     assert_eq!((all.records.len(), all.glue.len(), all.cut), (100, 100, false));
@@ -225,16 +225,16 @@ fn long_answers_over_udp_lose_glue_first_and_then_the_last_records() {
 
 #[test]
 fn addresses_are_shuffled_and_complete() {
-    let mut scene = Scene::new();
+    let mut scene = DnsFixture::new();
     scene.register("orders", many(20));
-    let replies: Vec<Reply> = (0..400).map(|_| scene.udp("orders.service.nacos", Rtype::A, None)).collect();
+    let replies: Vec<DecodedAnswer> = (0..400).map(|_| scene.udp("orders.service.nacos", Rtype::A, None)).collect();
     let sets: BTreeSet<BTreeSet<&String>> = replies.iter().map(|reply| reply.records.iter().collect()).collect();
     assert_eq!((sets.len(), sets.first().map(BTreeSet::len)), (1, Some(20)), "always all of them");
     let first: BTreeSet<&String> = replies.iter().map(|reply| &reply.records[0]).collect();
     assert_eq!(first.len(), 20, "each is first sometimes");
     // A cut answer has the same part each time.
     scene.register("many", many(100));
-    let part = |scene: &mut Scene| {
+    let part = |scene: &mut DnsFixture| {
         let reply = scene.udp("many.service.nacos", Rtype::A, None);
         assert!(reply.cut);
         reply.records.into_iter().collect::<BTreeSet<_>>()
@@ -245,7 +245,7 @@ fn addresses_are_shuffled_and_complete() {
 
 #[test]
 fn any_is_one_instance_by_weight() {
-    let mut scene = Scene::new();
+    let mut scene = DnsFixture::new();
     let heavy = Instance { weight: 9.0, ..instance("10.0.0.2", 81) };
     scene.register("orders", vec![instance("10.0.0.1", 80), heavy, instance("2001:db8::1", 82)]);
     let mut count = 0;
@@ -261,19 +261,19 @@ fn any_is_one_instance_by_weight() {
 
 #[test]
 fn unknown_is_servfail_nobody_is_empty_and_no_service_is_nxdomain() {
-    let mut scene = Scene::new();
+    let mut scene = DnsFixture::new();
     scene.phase = Phase::Loading;
     let reply = scene.tcp("orders.service.nacos", Rtype::A);
-    assert_eq!((reply.rcode, reply.soa, reply.outcome), (Rcode::SERVFAIL, None, Outcome::Unavailable));
+    assert_eq!((reply.rcode, reply.soa, reply.outcome), (Rcode::SERVFAIL, None, QueryOutcome::Unavailable));
     scene.phase = Phase::Serving;
     let reply = scene.tcp("orders.service.nacos", Rtype::A);
-    assert_eq!((reply.rcode, reply.soa, reply.outcome), (Rcode::NXDOMAIN, Some((1, 1)), Outcome::UnknownName));
+    assert_eq!((reply.rcode, reply.soa, reply.outcome), (Rcode::NXDOMAIN, Some((1, 1)), QueryOutcome::UnknownName));
     scene.register("orders", many(1));
     assert_eq!(scene.tcp("orders.service.nacos", Rtype::A).records.len(), 1);
     scene.register("orders", Vec::new());
     for rtype in [Rtype::A, Rtype::AAAA, Rtype::SRV] {
         let reply = scene.tcp("orders.service.nacos", rtype);
-        assert_eq!((reply.rcode, reply.soa, reply.outcome), (Rcode::NOERROR, Some((1, 1)), Outcome::Empty));
+        assert_eq!((reply.rcode, reply.soa, reply.outcome), (Rcode::NOERROR, Some((1, 1)), QueryOutcome::Empty));
         assert!(reply.records.is_empty());
     }
     // While committed data may be missing, only what is known for certain is answered.
@@ -287,7 +287,7 @@ fn unknown_is_servfail_nobody_is_empty_and_no_service_is_nxdomain() {
 
 #[test]
 fn a_thousand_instances_fit_into_one_answer_over_tcp() {
-    let mut scene = Scene::new();
+    let mut scene = DnsFixture::new();
     scene.register("orders", many(1_000));
     let reply = scene.tcp("orders.service.nacos", Rtype::SRV);
     assert_eq!((reply.records.len(), reply.cut), (1_000, false));
@@ -304,7 +304,7 @@ fn a_thousand_instances_fit_into_one_answer_over_tcp() {
 
 #[test]
 fn names_have_any_case_and_the_first_service_in_byte_order_counts() {
-    let mut scene = Scene::new();
+    let mut scene = DnsFixture::new();
     scene.register("com.example.Orders", vec![instance("10.0.0.1", 80)]);
     let wanted = ["0 256 80 10-0-0-1-80.i.nacos"];
     for name in [
@@ -326,7 +326,7 @@ fn names_have_any_case_and_the_first_service_in_byte_order_counts() {
 
 #[test]
 fn groups_clusters_and_served_namespaces_can_be_selected() {
-    let mut scene = Scene::new();
+    let mut scene = DnsFixture::new();
     let elsewhere = Instance { cluster: "HZ".into(), ..instance("10.0.0.2", 80) };
     scene.register("orders", vec![instance("10.0.0.1", 80), elsewhere]);
     scene.register("/pay/orders", vec![instance("10.0.1.1", 80)]);
@@ -351,7 +351,7 @@ fn groups_clusters_and_served_namespaces_can_be_selected() {
 
 #[test]
 fn only_instances_that_take_requests_are_shown_with_scaled_weights() {
-    let mut scene = Scene::new();
+    let mut scene = DnsFixture::new();
     let weighted = |ip, weight| Instance { weight, ..instance(ip, 80) };
     let mut all = vec![weighted("10.0.0.1", 1.0), weighted("10.0.0.2", 9.0), weighted("10.0.0.3", 0.0001)];
     all.push(weighted("10.0.0.4", 0.0));
@@ -376,7 +376,7 @@ fn only_instances_that_take_requests_are_shown_with_scaled_weights() {
 
 #[test]
 fn protection_shows_unhealthy_instances() {
-    let mut scene = Scene::new();
+    let mut scene = DnsFixture::new();
     let all =
         |healthy| (1..=4).map(move |n| Instance { healthy: n <= healthy, ..instance(&format!("10.0.0.{n}"), 80) });
     scene.register("orders", all(1).collect());
@@ -392,7 +392,7 @@ fn protection_shows_unhealthy_instances() {
 
 #[test]
 fn other_types_are_empty_other_zones_refused_and_invalid_questions_get_errors() {
-    let mut scene = Scene::new();
+    let mut scene = DnsFixture::new();
     scene.register("orders", many(1));
     for rtype in [Rtype::TXT, Rtype::HTTPS, Rtype::NAPTR, Rtype::DS, Rtype::DNSKEY, Rtype::NS, Rtype::from_int(65_000)]
     {
@@ -424,15 +424,15 @@ fn other_types_are_empty_other_zones_refused_and_invalid_questions_get_errors() 
     assert_eq!(raw(&mut scene, &[0; 11]), None);
 }
 
-fn raw(scene: &mut Scene, asked: &[u8]) -> Option<Vec<u8>> {
-    let moment = Moment { reader: scene.node.reader(), phase: scene.phase, now: scene.now };
+fn raw(scene: &mut DnsFixture, asked: &[u8]) -> Option<Vec<u8>> {
+    let moment = ResolveContext { reader: scene.node.reader(), phase: scene.phase, now: scene.now };
     let mut out = Vec::new();
-    scene.answers.answer(moment, asked, Transport::Udp, &mut scene.dice, &mut out).map(|_| out)
+    scene.answers.answer(moment, asked, DnsTransport::Udp, &mut scene.dice, &mut out).map(|_| out)
 }
 
 #[test]
 fn an_unchanged_service_is_not_read_again() {
-    let mut scene = Scene::new();
+    let mut scene = DnsFixture::new();
     scene.register("orders", many(1_000));
     scene.srv("orders.service.nacos");
     steps::take();

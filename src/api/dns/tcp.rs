@@ -11,7 +11,7 @@ use tokio::{
 };
 
 use crate::{
-    api::dns::{Responder, Transport},
+    api::dns::{DnsTransport, Responder},
     runtime::{FairLimit, connection, draw_bits},
 };
 
@@ -67,7 +67,7 @@ async fn answer_all(stream: TcpStream, responder: &Responder) -> io::Result<()> 
     let (mut query, mut answer, mut message) = (Vec::new(), Vec::new(), Vec::new());
     loop {
         timeout(IDLE, read(&mut stream, &mut query)).await??;
-        if responder.answer(responder.moment(), &query, Transport::Tcp, &mut dice, &mut answer) {
+        if responder.answer(responder.moment(), &query, DnsTransport::Tcp, &mut dice, &mut answer) {
             // The length and the answer in one write, because some clients expect them in one packet.
             message.clear();
             message.extend_from_slice(&(answer.len() as u16).to_be_bytes());

@@ -21,7 +21,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    api::dns::{Moment, Responder, Transport},
+    api::dns::{DnsTransport, ResolveContext, Responder},
     runtime::draw_bits,
 };
 
@@ -141,7 +141,7 @@ impl UdpSocket {
     async fn answer(
         &mut self,
         responder: &Responder,
-        moment: Moment<'_>,
+        moment: ResolveContext<'_>,
         query: &[u8],
         meta: &RecvMeta,
         answer: &mut Vec<u8>,
@@ -150,7 +150,7 @@ impl UdpSocket {
             responder.limited.increment(1);
             return;
         }
-        if !responder.answer(moment, query, Transport::Udp, &mut self.dice, answer) {
+        if !responder.answer(moment, query, DnsTransport::Udp, &mut self.dice, answer) {
             return;
         }
         let sent = match self.send(meta, answer) {

@@ -42,7 +42,7 @@ impl AuditedChange {
                 params.add(param.into(), value.clone());
             }
         }
-        Self { target: target.clone(), request, before: shown(context, params.clone()), params }
+        Self { target: target.clone(), request, before: current_state(context, params.clone()), params }
     }
 
     /// Notes the instance or the namespace that a proposal changes. Of several, only the first is shown.
@@ -66,12 +66,12 @@ impl AuditedChange {
             _ => return,
         };
         part.into_iter().for_each(|(name, value)| self.params.add(name.into(), value));
-        self.before = shown(context, self.params.clone());
+        self.before = current_state(context, self.params.clone());
     }
 
     /// Writes the change to the audit trail.
     pub(crate) fn end(self, context: &Context, status: StatusCode) -> impl Future<Output = ()> + use<> {
-        let (before, after) = differences(self.before, shown(context, self.params));
+        let (before, after) = differences(self.before, current_state(context, self.params));
         let entry = AuditEntry {
             agent: context.caller.agent.chars().take(limits::CLIENT_WORDS).collect(),
             request: self.request,
@@ -86,7 +86,7 @@ impl AuditedChange {
 }
 
 /// What the operation that shows the changed thing answers now. Null if there is no such operation, or nothing to show.
-fn shown(Context { api, operation, .. }: &Context, params: Params) -> Value {
+fn current_state(Context { api, operation, .. }: &Context, params: Params) -> Value {
     let body = operation.shown_by().and_then(|shown_by| read_as_node(api, shown_by, params));
     let mut shown: Value = body.and_then(|body| serde_json::from_slice(&body).ok()).unwrap_or_default();
     hide_passwords(&mut shown);

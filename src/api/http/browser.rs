@@ -1,4 +1,4 @@
-//! Keeps pages of other sites away from a node that needs no login.
+//! Protects a node that needs no login against cross-site requests (CSRF) and DNS rebinding.
 //!
 //! A browser sends requests of any page to any address that the user can reach, also to 127.0.0.1. Such a page cannot read the
 //! response, but the request is performed. So the node refuses changes that a page of another site asks for. A page could also
@@ -19,7 +19,7 @@ const PRIVATE_DOMAINS: [&str; 4] = [".localhost", ".local", ".internal", ".test"
 
 /// Why a request is refused that a web page may have sent.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub(crate) enum PageError {
+pub(crate) enum CrossSiteError {
     /// The page belongs to another site.
     #[error(
         "a page of another site sent this request. Only pages of the sites in the setting cors_origins may do this."
@@ -43,14 +43,14 @@ pub struct BrowserRules {
 
 impl BrowserRules {
     /// Checks a request for an operation with this need. Programs that are no browsers send no `Origin`, so they pass.
-    pub(crate) fn check(&self, need: Need, uri: &Uri, headers: &HeaderMap) -> Result<(), PageError> {
+    pub(crate) fn check(&self, need: Need, uri: &Uri, headers: &HeaderMap) -> Result<(), CrossSiteError> {
         if need == Need::Nothing || self.origins.iter().any(Origin::is_any) {
             return Ok(());
         }
         let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
         let host = host(uri, headers);
         if self.is_loopback && !is_private(host) && !self.origins.iter().any(|origin| origin.host() == host) {
-            return Err(PageError::OtherHost(host.to_owned()));
+            return Err(CrossSiteError::OtherHost(host.to_owned()));
         }
         if !matches!(need, Need::Write(_) | Need::OwnAccount | Need::Admin) {
             return Ok(());
@@ -63,7 +63,7 @@ impl BrowserRules {
             }
             (None, Some(_)) => true,
         };
-        if is_foreign { Err(PageError::OtherSite) } else { Ok(()) }
+        if is_foreign { Err(CrossSiteError::OtherSite) } else { Ok(()) }
     }
 }
 
@@ -101,7 +101,7 @@ mod tests {
     const WRITE: Need = Need::Write(Scope::Service);
     const READ: Need = Need::Read(Scope::Service);
 
-    fn check(need: Need, headers: &[(&'static str, &str)]) -> Result<(), PageError> {
+    fn check(need: Need, headers: &[(&'static str, &str)]) -> Result<(), CrossSiteError> {
         let rules =
             BrowserRules { origins: vec!["https://ops.example.com".parse().expect("legal")], is_loopback: true };
         let headers = headers.iter().map(|(name, value)| (HeaderName::from_static(name), value.parse().expect("text")));
@@ -116,11 +116,11 @@ mod tests {
             (vec![own, ("origin", "http://localhost:8848")], Ok(())),
             (vec![own, ("origin", "https://ops.example.com"), ("sec-fetch-site", "cross-site")], Ok(())),
             (vec![own, ("sec-fetch-site", "none")], Ok(())),
-            (vec![own, ("origin", "https://evil.example.com")], Err(PageError::OtherSite)),
-            (vec![own, ("origin", "http://localhost:3000")], Err(PageError::OtherSite)),
-            (vec![own, ("origin", "null")], Err(PageError::OtherSite)),
-            (vec![own, ("sec-fetch-site", "cross-site")], Err(PageError::OtherSite)),
-            (vec![own, ("sec-fetch-site", "same-site")], Err(PageError::OtherSite)),
+            (vec![own, ("origin", "https://evil.example.com")], Err(CrossSiteError::OtherSite)),
+            (vec![own, ("origin", "http://localhost:3000")], Err(CrossSiteError::OtherSite)),
+            (vec![own, ("origin", "null")], Err(CrossSiteError::OtherSite)),
+            (vec![own, ("sec-fetch-site", "cross-site")], Err(CrossSiteError::OtherSite)),
+            (vec![own, ("sec-fetch-site", "same-site")], Err(CrossSiteError::OtherSite)),
         ] {
             assert_eq!(check(WRITE, &headers), expected, "{headers:?}");
             assert_eq!(check(READ, &headers), Ok(()), "{headers:?}");
@@ -154,7 +154,7 @@ mod tests {
         }
         assert_eq!(check(READ, &[("host", "ops.example.com")]), Ok(()), "a proxy passes the name on");
         for host in ["evil.example.com:8848", "127.0.0.1.example.com", "localhost.example.com"] {
-            assert_eq!(check(READ, &[("host", host)]), Err(PageError::OtherHost(host.into())));
+            assert_eq!(check(READ, &[("host", host)]), Err(CrossSiteError::OtherHost(host.into())));
             assert_eq!(check(Need::Nothing, &[("host", host)]), Ok(()));
         }
     }

@@ -1,4 +1,4 @@
-//! The sender of a request, as its headers describe it.
+//! What the headers of a request say about its sender: address, user agent and credentials.
 
 use std::{
     net::{IpAddr, Ipv4Addr},
@@ -111,7 +111,7 @@ impl HeaderLogin {
 
 /// The sender of a request.
 #[derive(Clone, Default)]
-pub(crate) struct Caller {
+pub(crate) struct CallerHeaders {
     /// See [`agent`].
     pub(crate) agent: CompactString,
     /// Name of the application. Empty if the request does not contain it.
@@ -122,7 +122,7 @@ pub(crate) struct Caller {
     pub(crate) poll: Option<Duration>,
 }
 
-impl Caller {
+impl CallerHeaders {
     pub(crate) fn read(uri: &Uri, headers: &HeaderMap) -> Self {
         let text = |name| text(headers, name);
         Self {
@@ -146,8 +146,8 @@ mod tests {
         headers.iter().map(|(name, value)| (name.parse().expect("a name"), value.parse().expect("text"))).collect()
     }
 
-    fn caller(headers: &[(&str, &str)]) -> Caller {
-        Caller::read(&Uri::default(), &header_map(headers))
+    fn caller(headers: &[(&str, &str)]) -> CallerHeaders {
+        CallerHeaders::read(&Uri::default(), &header_map(headers))
     }
 
     #[test]

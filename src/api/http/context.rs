@@ -1,4 +1,4 @@
-//! A request to an operation, from its login to its entry in the audit trail. Handlers of all APIs authorize and write through it.
+//! The context of a request, from authentication to the audit trail. Handlers of all APIs authorize and write through it.
 
 use std::sync::{
     Arc,
@@ -21,7 +21,7 @@ use crate::{
             Api, BODY_BYTES,
             audit::AuditedChange,
             caller,
-            caller::{Caller, ClientAddress},
+            caller::{CallerHeaders, ClientAddress},
             params::{BodyFormat, Params, ParamsError},
             status_of,
         },
@@ -40,7 +40,7 @@ use crate::{
 pub(crate) struct Context {
     pub(crate) api: Arc<Api>,
     pub(crate) head: Parts,
-    pub(crate) caller: Caller,
+    pub(crate) caller: CallerHeaders,
     pub(crate) params: Params,
     pub(crate) principal: Principal,
     pub(crate) operation: OperationId,
@@ -56,7 +56,7 @@ impl Context {
     pub(crate) fn new(
         api: Arc<Api>,
         operation: OperationId,
-        (head, caller): (Parts, Caller),
+        (head, caller): (Parts, CallerHeaders),
         params: Params,
         principal: Principal,
     ) -> Self {
@@ -79,7 +79,7 @@ impl Context {
             return Err(http::error_object(StatusCode::FORBIDDEN, &head.uri, &why.to_string()));
         }
         let params = Params::of_head(&mut head).await.map_err(IntoResponse::into_response)?;
-        let (caller, address) = (Caller::read(&head.uri, &head.headers), ClientAddress::of(&head.extensions));
+        let (caller, address) = (CallerHeaders::read(&head.uri, &head.headers), ClientAddress::of(&head.extensions));
         let login = credentials(&caller, &params, operation.need());
         let may_be_in_body = login == Credentials::None && format.is_some_and(|format| format != BodyFormat::Json);
         let principal = api.authorizer.authenticate(login, address).await;
@@ -202,7 +202,7 @@ impl Drop for Context {
 }
 
 /// The login of a request: from its headers, or from its parameters. The Node SDK sends the password with each request.
-fn credentials<'a>(caller: &'a Caller, params: &'a Params, need: Need) -> Credentials<'a> {
+fn credentials<'a>(caller: &'a CallerHeaders, params: &'a Params, need: Need) -> Credentials<'a> {
     let (token, user, password) = (params.text("accessToken"), params.text("username"), params.text("password"));
     match caller.login.credentials() {
         _ if need == Need::Nothing => Credentials::None,

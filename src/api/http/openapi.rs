@@ -18,7 +18,7 @@ use crate::{
             route::{Method, Param, ParamKind, Route, RouteHandler},
             router::routes,
         },
-        nacos::http::Generation,
+        nacos::http::ApiVersion,
     },
     engine::acl::OperationId,
 };
@@ -46,8 +46,8 @@ fn description(prefix: &str) -> Value {
     let mut paths = Map::new();
     for route in routes() {
         let (path, operation) = match route.handler {
-            RouteHandler::Nacos(generation, operation) => {
-                (format!("{prefix}{}", route.path), nacos_operation(route, generation, operation.faults))
+            RouteHandler::Nacos(version, operation) => {
+                (format!("{prefix}{}", route.path), nacos_operation(route, version, operation.faults))
             }
             RouteHandler::Native(_) => (route.path.to_owned(), native_operation(route)),
             RouteHandler::Public(_) => continue,
@@ -101,9 +101,9 @@ fn common(id: OperationId, path: &str, tag: &str, params: &[Value], responses: &
     })
 }
 
-fn nacos_operation(route: &Route, generation: Generation, faults: &[u16]) -> Value {
-    let params: Vec<Value> = params(route, generation).map(|param| parameter(route.path, param)).collect();
-    common(route.operation, route.path, &tag(route, generation), &params, &responses(route, generation, faults))
+fn nacos_operation(route: &Route, version: ApiVersion, faults: &[u16]) -> Value {
+    let params: Vec<Value> = params(route, version).map(|param| parameter(route.path, param)).collect();
+    common(route.operation, route.path, &tag(route, version), &params, &responses(route, version, faults))
 }
 
 fn native_operation(route: &Route) -> Value {
@@ -131,13 +131,13 @@ fn native_operation(route: &Route) -> Value {
 }
 
 /// The parameters of the operation in the API version of this route.
-fn params(route: &Route, generation: Generation) -> impl Iterator<Item = &'static Param> {
-    route.params.iter().filter(move |param| param.only.is_empty() || param.only.contains(&generation))
+fn params(route: &Route, version: ApiVersion) -> impl Iterator<Item = &'static Param> {
+    route.params.iter().filter(move |param| param.only.is_empty() || param.only.contains(&version))
 }
 
 /// The tag of a route: its API version, and for v3 also the part of the API, such as `v3/admin`.
-fn tag(route: &Route, generation: Generation) -> String {
-    let parts = if generation == Generation::V3 { 2 } else { 1 };
+fn tag(route: &Route, version: ApiVersion) -> String {
+    let parts = if version == ApiVersion::V3 { 2 } else { 1 };
     route.path.trim_start_matches('/').split('/').take(parts).collect::<Vec<_>>().join("/")
 }
 
@@ -167,12 +167,12 @@ fn read(example: &str) -> Value {
     serde_json::from_str(example).expect("examples of numbers and booleans read")
 }
 
-fn responses(route: &Route, generation: Generation, faults: &[u16]) -> Value {
+fn responses(route: &Route, version: ApiVersion, faults: &[u16]) -> Value {
     let mut responses = Map::new();
     let key = format!("{} /nacos{}", method(route.method).to_uppercase(), route.path);
     let done = match EXAMPLES.get(&key) {
         Some(example) => {
-            let varies = params(route, generation).any(|param| param.reshapes);
+            let varies = params(route, version).any(|param| param.reshapes);
             let schema = if varies { json!({}) } else { shape(&example.body) };
             let body = json!({"schema": schema, "example": example.body});
             // With other parameters, a text may become JSON.
@@ -185,17 +185,17 @@ fn responses(route: &Route, generation: Generation, faults: &[u16]) -> Value {
     responses.insert("200".into(), done);
     let refused = if route.params.is_empty() { &[][..] } else { &[400][..] };
     for status in refused.iter().chain(faults) {
-        responses.insert(status.to_string(), refusal(generation));
+        responses.insert(status.to_string(), refusal(version));
     }
     Value::Object(responses)
 }
 
 /// The schema of an error. The v1 API returns errors as plain text, and so does the parameter check of all versions.
-fn refusal(generation: Generation) -> Value {
+fn refusal(version: ApiVersion) -> Value {
     let words = json!({"schema": {"type": "string"}});
     let fault = json!({"schema": {"$ref": "#/components/schemas/Fault"}});
-    let content = match generation {
-        Generation::V1 => json!({"text/plain": words}),
+    let content = match version {
+        ApiVersion::V1 => json!({"text/plain": words}),
         _ => json!({"application/json": fault, "text/plain": words}),
     };
     json!({"description": "Refused, with the reason.", "content": content})

@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 use crate::{
     api::{
         http::{Api, ApiResult, context::Context},
-        nacos::http::{Generation, Operation},
+        nacos::http::{ApiVersion, Operation},
     },
     engine::acl::OperationId,
 };
@@ -34,7 +34,7 @@ pub(crate) struct Route {
 #[derive(Clone, Copy)]
 pub(crate) enum RouteHandler {
     /// An operation in a version of the Nacos API.
-    Nacos(Generation, &'static Operation),
+    Nacos(ApiVersion, &'static Operation),
     /// An operation of Roster's own API.
     Native(for<'a> fn(&'a Context) -> BoxFuture<'a, ApiResult>),
     /// A page that needs no login and has no parameters.
@@ -52,7 +52,7 @@ impl Route {
     pub(crate) const fn nacos(
         method: Method,
         path: &'static str,
-        version: Generation,
+        version: ApiVersion,
         operation: &'static Operation,
     ) -> Self {
         Self {
@@ -119,7 +119,7 @@ pub(crate) struct Param {
     /// A valid value, which the OpenAPI description and its test use.
     pub(crate) example: &'static str,
     /// The API versions that have this parameter. Empty for all.
-    pub(crate) only: &'static [Generation],
+    pub(crate) only: &'static [ApiVersion],
     /// Whether another value than the example changes the schema of the response.
     pub(crate) reshapes: bool,
 }
@@ -147,7 +147,7 @@ impl Param {
     }
 
     /// Limits the parameter to these API versions.
-    pub(crate) const fn only(self, only: &'static [Generation]) -> Self {
+    pub(crate) const fn only(self, only: &'static [ApiVersion]) -> Self {
         Self { only, ..self }
     }
 }

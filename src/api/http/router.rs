@@ -23,7 +23,7 @@ use crate::{
             route::{Method, Route, RouteHandler},
             timed_out,
         },
-        nacos::{http as nacos, http::Generation},
+        nacos::{http as nacos, http::ApiVersion},
         native,
     },
     engine::acl::Need,
@@ -65,7 +65,7 @@ pub(super) fn routes() -> impl Iterator<Item = &'static Route> {
 pub fn router(api: &Arc<Api>) -> Router {
     let (mut router, context) = (Router::new(), &api.settings.context);
     for route in routes().filter(|route| nacos::is_enabled(route, &api.settings)) {
-        let (name, generation, prefixes) = match route.handler {
+        let (name, version, prefixes) = match route.handler {
             RouteHandler::Nacos(version, _) => {
                 (route.operation.name(), version.name(), nacos::prefixes(route, context))
             }
@@ -75,11 +75,11 @@ pub fn router(api: &Arc<Api>) -> Router {
         };
         let is_public = matches!(route.handler, RouteHandler::Public(_));
         assert!(!is_public || route.operation.need() == Need::Nothing, "{} checks no permission", route.path);
-        let handler = handler(api, route, name, generation);
+        let handler = handler(api, route, name, version);
         // Full paths are faster than a nested router, which splits and joins the path of each request.
         for path in prefixes.into_iter().map(|prefix| format!("{prefix}{}", route.path)) {
             // Only these versions accept a slash at the end.
-            if let RouteHandler::Nacos(Generation::V1 | Generation::V2, _) = route.handler {
+            if let RouteHandler::Nacos(ApiVersion::V1 | ApiVersion::V2, _) = route.handler {
                 router = handler.mount(router, route.method, &format!("{path}/"));
             }
             router = match route.method {
@@ -95,8 +95,8 @@ pub fn router(api: &Arc<Api>) -> Router {
         .with_state(())
 }
 
-fn handler(api: &Arc<Api>, route: &'static Route, name: &'static str, generation: &'static str) -> BoxHandler {
-    let (api, counter) = (api.clone(), api.metrics.http(name, generation, route.path));
+fn handler(api: &Arc<Api>, route: &'static Route, name: &'static str, version: &'static str) -> BoxHandler {
+    let (api, counter) = (api.clone(), api.metrics.http(name, version, route.path));
     let limit = api.settings.timeout.max(route.timeout);
     BoxHandler::new(move |request| {
         let (api, counter) = (api.clone(), counter.clone());
@@ -129,7 +129,7 @@ async fn serve(api: Arc<Api>, route: &'static Route, request: Request) -> Respon
         Err(refusal) => return refusal,
     };
     let response = match route.handler {
-        RouteHandler::Nacos(generation, operation) => nacos::respond(&context, route, generation, operation).await,
+        RouteHandler::Nacos(version, operation) => nacos::respond(&context, route, version, operation).await,
         RouteHandler::Native(run) => match native::check_names(&context, route) {
             Ok(()) => run(&context).await.into_response(),
             Err(error) => error.into_response(),

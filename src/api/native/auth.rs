@@ -47,7 +47,7 @@ pub(crate) async fn changes(context: &Context) -> ApiResult {
 }
 
 #[derive(Deserialize)]
-struct NewKey {
+struct TokenKeyBody {
     /// In Base64, as in the configuration of Nacos.
     key: Option<String>,
     #[serde(default)]
@@ -58,7 +58,7 @@ struct NewKey {
 /// of a Nacos cluster, the tokens of that cluster are valid here. Old tokens stay valid unless `revoke` is true.
 pub(crate) async fn change_key(context: &Context) -> ApiResult {
     let Context { api, .. } = context;
-    let asked: NewKey = context.body()?;
+    let asked: TokenKeyBody = context.body()?;
     let key = match asked.key {
         Some(key) => BASE64_STANDARD.decode(key.trim()).map_err(bad_request)?,
         None => Authorizer::draw_key()
@@ -83,7 +83,7 @@ pub(crate) async fn change_key(context: &Context) -> ApiResult {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct NewPassword {
+struct PasswordBody {
     user: String,
     password: String,
     #[serde(default)]
@@ -93,7 +93,7 @@ struct NewPassword {
 /// `POST /roster/v1/access/password`: sets the password of a user, which ends all its logins. Users must know their old one.
 pub(crate) async fn set_password(context: &Context) -> ApiResult {
     let Context { api, principal, .. } = context;
-    let NewPassword { user, password, old_password } = context.body()?;
+    let PasswordBody { user, password, old_password } = context.body()?;
     context.authorize(Target::Account(user.as_str().into()))?;
     check_new_password(&password).map_err(bad_request)?;
     if principal.user().is_some_and(|own| own == user) {

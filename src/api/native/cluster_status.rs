@@ -77,7 +77,7 @@ fn raft_group(Status { part, why, member }: Status) -> Value {
     group
 }
 
-fn shown(cluster: &Cluster, members: Vec<MemberDetail>, raft: Status) -> Value {
+fn to_json(cluster: &Cluster, members: Vec<MemberDetail>, raft: Status) -> Value {
     let Incarnation { node, since } = cluster.this;
     json!({
         "node": {"id": node.to_string(), "since": since, "address": cluster.address, "phase": phase_name(cluster.phase)},
@@ -89,7 +89,7 @@ fn shown(cluster: &Cluster, members: Vec<MemberDetail>, raft: Status) -> Value {
 pub(crate) async fn show(context: &Context) -> ApiResult {
     let Context { api, .. } = context;
     let members = api.connections.runtime().members();
-    Ok(json_response(&shown(&api.cluster(), members, api.group.status())))
+    Ok(json_response(&to_json(&api.cluster(), members, api.group.status())))
 }
 
 #[cfg(test)]
@@ -119,7 +119,7 @@ mod tests {
             verified: Some(10),
             has_all: None,
         };
-        let shown = shown(&cluster, vec![detail(heard, Some(5)), detail(never, None)], Status::default());
+        let shown = to_json(&cluster, vec![detail(heard, Some(5)), detail(never, None)], Status::default());
         let id = |last: char| format!("{}{last}", "0".repeat(31));
         assert_eq!(shown["node"], json!({"id": id('1'), "since": 7, "address": "n1:1", "phase": "loading"}));
         assert_eq!(

@@ -75,7 +75,7 @@ pub(crate) async fn history(context: &Context) -> ApiResult {
 /// A change of a config.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Change {
+struct ConfigChangeBody {
     content: Option<String>,
     #[serde(default)]
     format: String,
@@ -86,7 +86,7 @@ struct Change {
 
 /// `POST /roster/v1/configs/content`: sets the content of a config, if it has the MD5 `expectedMd5` or does not exist.
 pub(crate) async fn publish(context: &Context) -> ApiResult {
-    let change: Change = context.body()?;
+    let change: ConfigChangeBody = context.body()?;
     let key = context.config()?;
     let content =
         change.content.filter(|content| !content.is_empty()).ok_or_else(|| bad_request("content is missing"))?;
@@ -99,7 +99,7 @@ pub(crate) async fn publish(context: &Context) -> ApiResult {
 /// `POST /roster/v1/configs/restore`: gives a config the content that it had at `revision`. It may be removed meanwhile.
 pub(crate) async fn restore(context: &Context) -> ApiResult {
     let Context { api, .. } = context;
-    let change: Change = context.body()?;
+    let change: ConfigChangeBody = context.body()?;
     let key = context.config()?;
     let revision = change.revision.ok_or_else(|| bad_request("revision is missing"))?;
     let former = find(api, &key, Some(revision))?;

@@ -9,7 +9,7 @@ use crate::{
         clients::{ClientMatch, MAX_CLIENTS},
         doctor::{Diagnosis, Finding},
         explain::{
-            Moment, Story,
+            Timeline, TimelineEvent,
             report::{ExplainQuery, MAX_EVENTS},
         },
         subscribers::PushStatus,
@@ -59,7 +59,7 @@ pub(crate) async fn explain(context: &Context) -> ApiResult {
     Ok(json_response(&json!({
         "answer": found.answer,
         "instances": instances.collect::<Value>(),
-        "events": found.story.moments.iter().map(|moment| event(&found.story, moment)).collect::<Value>(),
+        "events": found.timeline.moments.iter().map(|moment| event(&found.timeline, moment)).collect::<Value>(),
         "begins": found.begins,
         "now": found.now,
         "cut": found.is_cut,
@@ -69,7 +69,7 @@ pub(crate) async fn explain(context: &Context) -> ApiResult {
 }
 
 /// Members without a value are left out.
-fn event(story: &Story, moment: &Moment) -> Value {
+fn event(timeline: &Timeline, moment: &TimelineEvent) -> Value {
     let (service, address) = (moment.service.as_deref(), moment.address.as_ref());
     let mut event = json!({
         "at": moment.clock(),
@@ -81,7 +81,7 @@ fn event(story: &Story, moment: &Moment) -> Value {
         "clusterName": address.map(|address| address.cluster.as_str()),
         "event": moment.kind.name(),
         "cause": moment.kind.cause().map(|cause| cause.origin().0.name()),
-        "text": story.tell(moment),
+        "text": timeline.describe(moment),
         "nodes": moment.seen.iter().map(|(node, _)| node.as_str()).collect::<Value>(),
         "acknowledged": moment.acknowledged(),
     });

@@ -57,7 +57,7 @@ pub(crate) async fn instances(context: &Context) -> ApiResult {
 }
 
 #[derive(Deserialize)]
-struct Registration {
+struct RegistrationBody {
     ip: CompactString,
     port: u16,
     #[serde(default)]
@@ -73,7 +73,7 @@ struct Registration {
 /// `POST /roster/v1/instances`: registers an instance.
 pub(crate) async fn register(context: &Context) -> ApiResult {
     let service = context.service_key()?;
-    let Registration { ip, port, cluster, weight, healthy, enabled, ephemeral, metadata } = context.body()?;
+    let RegistrationBody { ip, port, cluster, weight, healthy, enabled, ephemeral, metadata } = context.body()?;
     if ip.trim().is_empty() {
         return Err(bad_request("Param 'ip' is blank"));
     }
@@ -116,13 +116,13 @@ pub(crate) async fn deregister(context: &Context) -> ApiResult {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Protection {
+struct ProtectionBody {
     threshold: Option<f64>,
 }
 
 /// `POST /roster/v1/services/protection`: sets the protection threshold of a service, or removes it if the threshold is null.
 pub(crate) async fn protect(context: &Context) -> ApiResult {
-    let asked: Protection = context.body()?;
+    let asked: ProtectionBody = context.body()?;
     let service = context.service_key()?;
     if asked.threshold.is_some_and(|threshold| !(0.0..=1.0).contains(&threshold)) {
         return Err(bad_request("threshold must be between 0 and 1"));

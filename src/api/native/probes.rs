@@ -19,7 +19,7 @@ use crate::{
 /// A change of the check of a cluster.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Change {
+struct HealthCheckBody {
     cluster: Option<CompactString>,
     /// As `healthChecker` in the API of Nacos.
     checker: Value,
@@ -50,7 +50,7 @@ pub(crate) async fn show(context: &Context) -> ApiResult {
 
 /// `POST /roster/v1/services/check`: replaces the health check of a cluster. What is left out gets its default.
 pub(crate) async fn change(context: &Context) -> ApiResult {
-    let asked: Change = context.body()?;
+    let asked: HealthCheckBody = context.body()?;
     let service = context.service_key()?;
     let cluster = cluster_name(asked.cluster.as_deref().unwrap_or_default())?;
     let known = ["TCP", "HTTP", "MYSQL", "NONE"];
@@ -80,7 +80,7 @@ pub(crate) async fn change(context: &Context) -> ApiResult {
     Ok(json_response(&json!({"changed": true})))
 }
 
-/// Adds what checks found out to the instances of a list, where they found out something.
+/// Adds the health status from probes to the instances of a list that have one.
 pub(crate) fn explain(list: Bytes, view: &ServiceView) -> Result<Bytes, ApiError> {
     let found = view.visible_statuses();
     if found.is_empty() {

@@ -8,7 +8,7 @@ use crate::{
     model::{ServiceKey, limits},
     ops::{
         reads::AllServices,
-        search::{AfterError, Found, Page, Query, Totals},
+        search::{CursorError, SearchHit, SearchPage, SearchQuery, ServiceTotals},
     },
 };
 
@@ -23,7 +23,7 @@ pub(crate) async fn search(context: &Context) -> ApiResult {
         "*" => None,
         given => Some(ServiceKey::new(given, "", "").map_err(bad_request)?.namespace),
     };
-    let query = Query {
+    let query = SearchQuery {
         namespace,
         text: params.text("text").to_owned(),
         failing: params.flag("failing", false)?,
@@ -40,15 +40,15 @@ pub(crate) async fn search(context: &Context) -> ApiResult {
         let may_list = principal.filter(OperationId::ListServices, AllServices(query.namespace.clone())).is_some();
         Ok((page, may_list.then(|| search.totals(query.namespace.as_deref()))))
     });
-    let (Page { found, next }, totals) = found.await?.map_err(|error: AfterError| bad_request(error))?;
+    let (SearchPage { found, next }, totals) = found.await?.map_err(|error: CursorError| bad_request(error))?;
     let found: Value = found.iter().map(encode).collect();
-    let totals = totals.map(|Totals { services, failing, instances, healthy }| {
+    let totals = totals.map(|ServiceTotals { services, failing, instances, healthy }| {
         json!({"services": services, "failing": failing, "instances": instances, "healthy": healthy})
     });
     Ok(json_response(&json!({"services": found, "next": next, "totals": totals})))
 }
 
-fn encode(Found { service, instances, healthy, callable, matching }: &Found) -> Value {
+fn encode(SearchHit { service, instances, healthy, callable, matching }: &SearchHit) -> Value {
     let mut hit = json!({
         "namespace": service.namespace,
         "group": service.group,

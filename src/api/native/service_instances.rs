@@ -25,10 +25,10 @@ const USUAL: usize = 100;
 /// An instance, and where it comes from.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Shown<'a> {
+struct InstanceDetailJson<'a> {
     #[serde(flatten)]
     host: Host<'a>,
-    /// What health checks found out about it.
+    /// Its health status from probes.
     health_reason: Option<CompactString>,
     health_since: Option<Millis>,
     /// Whether it was drained.
@@ -43,7 +43,7 @@ struct Shown<'a> {
 
 /// Numbers of all instances of a service.
 #[derive(Default, Serialize)]
-struct Totals {
+struct InstanceTotals {
     instances: usize,
     healthy: usize,
     enabled: usize,
@@ -51,7 +51,7 @@ struct Totals {
     callable: usize,
 }
 
-impl Totals {
+impl InstanceTotals {
     fn add(&mut self, instance: &Instance) {
         self.instances += 1;
         self.healthy += usize::from(instance.healthy);
@@ -61,7 +61,7 @@ impl Totals {
 }
 
 /// An instance on the page, with its publisher.
-struct Found {
+struct PagedInstance {
     client: ClientId,
     instance: Instance,
     address: Address,
@@ -94,7 +94,7 @@ pub(crate) async fn list(context: &Context) -> ApiResult {
     let (page, size) = (number(params, "pageNo", 1)?, number(params, "pageSize", USUAL)?.min(MOST));
     let found = api.service(&service)?.filter(|(_, view)| view.listed);
     let Some((_, view)) = found else { return Err(ApiError::not_found(format!("there is no service {service}"))) };
-    let (mut totals, mut count, mut listed) = (Totals::default(), 0, Vec::new());
+    let (mut totals, mut count, mut listed) = (InstanceTotals::default(), 0, Vec::new());
     let first = (page - 1).saturating_mul(size);
     for (client, instance) in view.visible() {
         totals.add(&instance);
@@ -103,12 +103,13 @@ pub(crate) async fn list(context: &Context) -> ApiResult {
         }
         if count >= first && listed.len() < size {
             let address = address(&instance);
-            listed.push(Found { client: client.clone(), instance: instance.into_owned(), address });
+            listed.push(PagedInstance { client: client.clone(), instance: instance.into_owned(), address });
         }
         count += 1;
     }
     let (cluster, owners) = (api.cluster(), api.owners(&service, &listed)?);
-    let shown: Vec<Shown<'_>> = listed.iter().map(|it| shown(&service, &view, &cluster, &owners, it)).collect();
+    let shown: Vec<InstanceDetailJson<'_>> =
+        listed.iter().map(|it| to_json(&service, &view, &cluster, &owners, it)).collect();
     let detail = view.detail();
     Ok(json_response(&json!({
         "namespace": service.namespace,
@@ -126,16 +127,16 @@ pub(crate) async fn list(context: &Context) -> ApiResult {
     })))
 }
 
-fn shown<'a>(
+fn to_json<'a>(
     service: &'a ServiceKey,
     view: &ServiceView,
     cluster: &'a Cluster,
     owners: &BTreeMap<&ClientId, Incarnation>,
-    Found { client, instance, address }: &'a Found,
-) -> Shown<'a> {
+    PagedInstance { client, instance, address }: &'a PagedInstance,
+) -> InstanceDetailJson<'a> {
     let status = view.status_at(address);
     let published = view.publisher_at(address).map(|publisher| publisher.publication.published).unwrap_or_default();
-    Shown {
+    InstanceDetailJson {
         host: Host::new(service, instance, instance.healthy, !client.is_persistent()),
         health_reason: status.map(|status| status.reason.clone()),
         health_since: status.map(|status| status.since.millis()),
@@ -161,10 +162,10 @@ impl Api {
     fn owners<'a>(
         &self,
         service: &ServiceKey,
-        found: &'a [Found],
+        found: &'a [PagedInstance],
     ) -> Result<BTreeMap<&'a ClientId, Incarnation>, NodeError> {
         let (service, mut owners) = (Arc::new(service.clone()), BTreeMap::new());
-        for Found { client, .. } in found.iter().filter(|it| !it.client.is_persistent()) {
+        for PagedInstance { client, .. } in found.iter().filter(|it| !it.client.is_persistent()) {
             if owners.contains_key(client) {
                 continue;
             }

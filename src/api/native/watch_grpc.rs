@@ -11,7 +11,7 @@ use crate::{
     auth::Principal,
     engine::registry::{RevisionError, Scope},
     model::{Address, Metadata, ServiceKey, ServiceMetadata},
-    ops::watch::{Known, ServiceUpdate, Update, WatchError, WatchedInstance, Watches},
+    ops::watch::{ServiceUpdate, WatchError, WatchMessage, WatchStart, WatchedInstance, Watches},
     proto::{
         watch as proto,
         watch::{WatchEvent, WatchRequest, service_watch_server, watch_event::Event},
@@ -24,13 +24,13 @@ pub(crate) struct ServiceWatch {
     pub(crate) watches: Watches,
 }
 
-type Events = Pin<Box<dyn Stream<Item = Result<WatchEvent, Status>> + Send>>;
+type WatchEventStream = Pin<Box<dyn Stream<Item = Result<WatchEvent, Status>> + Send>>;
 
 #[async_trait]
 impl service_watch_server::ServiceWatch for ServiceWatch {
-    type WatchStream = Events;
+    type WatchStream = WatchEventStream;
 
-    async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<Events>, Status> {
+    async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<WatchEventStream>, Status> {
         let principal =
             request.extensions().get::<Principal>().cloned().ok_or_else(|| Status::internal("no principal"))?;
         // The client needs no other stream on this connection.
@@ -38,7 +38,7 @@ impl service_watch_server::ServiceWatch for ServiceWatch {
         let WatchRequest { namespace, group, service, revision } = request.into_inner();
         let scope = Scope::parse(&namespace, &group, &service);
         let scope = scope.map_err(|error| Status::invalid_argument(error.to_string()))?;
-        let known: Known =
+        let known: WatchStart =
             revision.parse().map_err(|error: RevisionError| Status::invalid_argument(error.to_string()))?;
         let watch = self.watches.begin(scope, known, principal).await.map_err(|why| match why {
             WatchError::TooMany => Status::resource_exhausted(why.to_string()),
@@ -53,13 +53,13 @@ impl service_watch_server::ServiceWatch for ServiceWatch {
     }
 }
 
-fn event(update: Update) -> Option<Event> {
+fn event(update: WatchMessage) -> Option<Event> {
     Some(match update {
-        Update::Reset(reason) => Event::Reset(proto::Reset { reason: reason.to_owned() }),
-        Update::Service(update) => Event::Service(changed(update)),
-        Update::Gone(service) => Event::Gone(name(&service)),
-        Update::Revision(state) => Event::Revision(state.to_string()),
-        Update::KeepAlive => return None,
+        WatchMessage::Reset(reason) => Event::Reset(proto::Reset { reason: reason.to_owned() }),
+        WatchMessage::Service(update) => Event::Service(changed(update)),
+        WatchMessage::Gone(service) => Event::Gone(name(&service)),
+        WatchMessage::Revision(state) => Event::Revision(state.to_string()),
+        WatchMessage::KeepAlive => return None,
     })
 }
 

@@ -14,7 +14,7 @@ use crate::{
     api::http::{ApiError, ApiResult, bad_request, context::Context},
     engine::registry::Scope,
     model::{Address, Millis, ServiceKey},
-    ops::watch::{Known, ServiceUpdate, Update, WatchError, WatchedInstance},
+    ops::watch::{ServiceUpdate, WatchError, WatchMessage, WatchStart, WatchedInstance},
     wire::{Host, MetadataJson},
 };
 
@@ -29,7 +29,7 @@ impl From<WatchError> for ApiError {
 
 /// The name of a service.
 #[derive(Serialize)]
-struct Name<'a> {
+struct ServiceNameJson<'a> {
     namespace: &'a str,
     group: &'a str,
     service: &'a str,
@@ -38,9 +38,9 @@ struct Name<'a> {
 /// A new or changed service. Instances are as in lists.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Changed<'a> {
+struct ServiceUpdateJson<'a> {
     #[serde(flatten)]
-    name: Name<'a>,
+    name: ServiceNameJson<'a>,
     replace: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     ephemeral: Option<bool>,
@@ -48,14 +48,14 @@ struct Changed<'a> {
     protect_threshold: Option<f64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     metadata: Option<MetadataJson<'a>>,
-    hosts: Vec<Shown<'a>>,
-    removed: Vec<Removed<'a>>,
+    hosts: Vec<WatchedHostJson<'a>>,
+    removed: Vec<RemovedHostJson<'a>>,
 }
 
-/// An instance as in lists, and what health checks found out about it.
+/// An instance as in lists, and its health status from probes.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Shown<'a> {
+struct WatchedHostJson<'a> {
     #[serde(flatten)]
     host: Host<'a>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -68,31 +68,34 @@ struct Shown<'a> {
 /// An instance that is gone.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Removed<'a> {
+struct RemovedHostJson<'a> {
     ip: &'a str,
     port: u16,
     cluster_name: &'a str,
 }
 
-impl<'a> From<&'a ServiceKey> for Name<'a> {
+impl<'a> From<&'a ServiceKey> for ServiceNameJson<'a> {
     fn from(ServiceKey { namespace, group, name }: &'a ServiceKey) -> Self {
         Self { namespace, group, service: name }
     }
 }
 
-impl<'a> From<&'a ServiceUpdate> for Changed<'a> {
+impl<'a> From<&'a ServiceUpdate> for ServiceUpdateJson<'a> {
     fn from(update: &'a ServiceUpdate) -> Self {
         let ServiceUpdate { service, replace, settings, instances, removed } = update;
-        let hosts = instances.iter().map(|WatchedInstance { instance, ephemeral, status }| Shown {
+        let hosts = instances.iter().map(|WatchedInstance { instance, ephemeral, status }| WatchedHostJson {
             host: Host::new(service, instance, instance.healthy, *ephemeral),
             health_reason: status.as_ref().map(|status| &*status.reason),
             health_since: status.as_ref().map(|status| status.since.millis()),
         });
-        let removed =
-            removed.iter().map(|Address { ip, port, cluster }| Removed { ip, port: *port, cluster_name: cluster });
+        let removed = removed.iter().map(|Address { ip, port, cluster }| RemovedHostJson {
+            ip,
+            port: *port,
+            cluster_name: cluster,
+        });
         let settings = settings.as_ref();
         Self {
-            name: Name::from(&**service),
+            name: ServiceNameJson::from(&**service),
             replace: *replace,
             ephemeral: settings.map(|(ephemeral, _)| *ephemeral),
             protect_threshold: settings.map(|(_, set)| set.protect_threshold.unwrap_or_default()),
@@ -103,18 +106,18 @@ impl<'a> From<&'a ServiceUpdate> for Changed<'a> {
     }
 }
 
-fn event(update: &Update) -> Event {
+fn event(update: &WatchMessage) -> Event {
     let encoded = |kind: &str, data: serde_json::Result<String>| {
         Event::default().event(kind).data(data.expect("own types have text keys and finite numbers"))
     };
     match update {
-        Update::Reset(reason) => encoded("reset", serde_json::to_string(&json!({"reason": reason}))),
-        Update::Service(update) => encoded("service", serde_json::to_string(&Changed::from(update))),
-        Update::Gone(service) => encoded("gone", serde_json::to_string(&Name::from(&**service))),
-        Update::Revision(state) => {
+        WatchMessage::Reset(reason) => encoded("reset", serde_json::to_string(&json!({"reason": reason}))),
+        WatchMessage::Service(update) => encoded("service", serde_json::to_string(&ServiceUpdateJson::from(update))),
+        WatchMessage::Gone(service) => encoded("gone", serde_json::to_string(&ServiceNameJson::from(&**service))),
+        WatchMessage::Revision(state) => {
             encoded("revision", serde_json::to_string(&json!({"revision": state.to_string()}))).id(state.to_string())
         }
-        Update::KeepAlive => Event::default().comment("nothing changed"),
+        WatchMessage::KeepAlive => Event::default().comment("nothing changed"),
     }
 }
 
@@ -125,7 +128,7 @@ pub(crate) async fn watch(context: &Context) -> ApiResult {
     let scope = Scope::parse(names[0], names[1], names[2]).map_err(bad_request)?;
     let last =
         context.head.headers.get(LAST_EVENT).and_then(|value| value.to_str().ok()).unwrap_or(params.text("revision"));
-    let known: Known = last.parse().map_err(bad_request)?;
+    let known: WatchStart = last.parse().map_err(bad_request)?;
     let watch = api.watches.begin(scope, known, context.principal.clone()).await?;
     let events = stream::unfold(watch, |mut watch| async {
         let update = watch.next().await?;

@@ -1,4 +1,4 @@
-//! The client of one stream: what it asked for, and the services behind it.
+//! The state of one xDS stream: its subscriptions, and the services behind them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,9 +12,9 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
     api::xds::{
-        Source, name, resource,
-        resource::Kind,
-        subscription::{Asked, TooManyNamesError},
+        ResourceSource, name, resource,
+        resource::ResourceType,
+        subscription::{TooManyNamesError, XdsSubscription},
     },
     auth::Principal,
     model::{HybridTime, ServiceKey},
@@ -30,7 +30,7 @@ const RESPONSE_BYTES: usize = 1 << 20;
 const FIXED: u64 = 1;
 
 /// A resource, its name and its version.
-pub(super) struct Resource {
+pub(super) struct VersionedResource {
     pub(super) name: CompactString,
     pub(super) version: u64,
     pub(super) content: Any,
@@ -39,23 +39,23 @@ pub(super) struct Resource {
 }
 
 /// The client of one stream.
-pub(super) struct Client {
-    source: Arc<Source>,
+pub(super) struct XdsClient {
+    source: Arc<ResourceSource>,
     pub(super) principal: Principal,
     watch: Watch<Arc<ServiceKey>>,
     /// What the client has acknowledged.
     reader: DiscoveryReader,
     /// The names of endpoints, by service.
     names: BTreeMap<Arc<ServiceKey>, BTreeSet<CompactString>>,
-    asked: [Asked; Kind::ALL.len()],
+    asked: [XdsSubscription; ResourceType::ALL.len()],
     /// Whether the client gets the clusters of all services.
     has_everything: bool,
     last: u64,
     quiet_until: Instant,
 }
 
-impl Client {
-    pub(super) fn new(source: Arc<Source>, principal: Principal, reader: DiscoveryReader) -> Self {
+impl XdsClient {
+    pub(super) fn new(source: Arc<ResourceSource>, principal: Principal, reader: DiscoveryReader) -> Self {
         let watch = source.connections.service_watches().begin();
         let (names, asked) = (BTreeMap::new(), Default::default());
         Self {
@@ -71,14 +71,14 @@ impl Client {
         }
     }
 
-    pub(super) fn asked(&mut self, kind: Kind) -> &mut Asked {
+    pub(super) fn asked(&mut self, kind: ResourceType) -> &mut XdsSubscription {
         &mut self.asked[kind as usize]
     }
 
     /// Watches the services that the client now has names for. To be called after its names changed.
-    pub(super) fn follow(&mut self, kind: Kind) -> Result<(), TooManyNamesError> {
+    pub(super) fn follow(&mut self, kind: ResourceType) -> Result<(), TooManyNamesError> {
         let (moved, everything) = (self.asked(kind).take_moved(), self.asked(kind).everything);
-        if kind == Kind::Cluster && everything && !self.has_everything {
+        if kind == ResourceType::Cluster && everything && !self.has_everything {
             self.has_everything = true;
             // First watches and then reads, so that no service is missed.
             self.watch.add_everything();
@@ -88,7 +88,7 @@ impl Client {
                 self.asked(kind).add(name::of(&service).into(), None, false)?;
             }
         }
-        if kind == Kind::Endpoints {
+        if kind == ResourceType::Endpoints {
             moved.into_iter().for_each(|(name, is_there)| self.watch_endpoints(name, is_there));
         }
         Ok(())
@@ -115,20 +115,20 @@ impl Client {
         sleep_until(self.quiet_until).await;
         for service in self.watch.changed().await {
             for name in self.names.get(&service).into_iter().flatten() {
-                self.asked[Kind::Endpoints as usize].changed(name);
+                self.asked[ResourceType::Endpoints as usize].changed(name);
             }
-            let clusters = &self.asked[Kind::Cluster as usize];
+            let clusters = &self.asked[ResourceType::Cluster as usize];
             if clusters.everything && self.source.is_listed(&service) && self.principal.may_read(&service) {
                 // A client with too many names gets no more.
-                let _ = self.asked(Kind::Cluster).add(name::of(&service).into(), None, false);
+                let _ = self.asked(ResourceType::Cluster).add(name::of(&service).into(), None, false);
             }
         }
         self.quiet_until = Instant::now() + PAUSE;
     }
 
     /// The next response: its kind, its number, and the resources that changed.
-    pub(super) fn due(&mut self) -> Option<(Kind, u64, Vec<Resource>)> {
-        for kind in Kind::ALL {
+    pub(super) fn due(&mut self) -> Option<(ResourceType, u64, Vec<VersionedResource>)> {
+        for kind in ResourceType::ALL {
             if !self.asked[kind as usize].is_due() {
                 continue;
             }
@@ -137,7 +137,7 @@ impl Client {
                 && let Some((name, known)) = self.asked(kind).take_due()
             {
                 // First the revision and then the endpoints, so that the endpoints are never older.
-                let revision = if kind == Kind::Endpoints { self.revision(&name) } else { None };
+                let revision = if kind == ResourceType::Endpoints { self.revision(&name) } else { None };
                 let (content, version) = self.resource(kind, &name);
                 match revision {
                     Some((service, revision)) if known == Some(version) => self.reader.unchanged(&service, revision),
@@ -147,8 +147,8 @@ impl Client {
                 if known != Some(version) {
                     bytes += content.value.len();
                     self.asked(kind).sent(&name, version);
-                    let is_emptied = kind == Kind::Endpoints && known.is_some() && version == xxh3_64(&[]);
-                    resources.push(Resource { name, version, content, is_emptied });
+                    let is_emptied = kind == ResourceType::Endpoints && known.is_some() && version == xxh3_64(&[]);
+                    resources.push(VersionedResource { name, version, content, is_emptied });
                 }
             }
             let must_answer = std::mem::take(&mut self.asked(kind).unanswered);
@@ -162,8 +162,8 @@ impl Client {
     }
 
     /// The client answered a response without an error.
-    pub(super) fn acked(&mut self, kind: Kind, nonce: &str) {
-        if let (Kind::Endpoints, Ok(number)) = (kind, nonce.parse()) {
+    pub(super) fn acked(&mut self, kind: ResourceType, nonce: &str) {
+        if let (ResourceType::Endpoints, Ok(number)) = (kind, nonce.parse()) {
             self.reader.acked(number);
         }
     }
@@ -176,11 +176,11 @@ impl Client {
     }
 
     /// A resource with its version.
-    pub(super) fn resource(&self, kind: Kind, name: &str) -> (Any, u64) {
+    pub(super) fn resource(&self, kind: ResourceType, name: &str) -> (Any, u64) {
         match kind {
-            Kind::Listener => (resource::listener(name), FIXED),
-            Kind::Cluster => (resource::cluster(name), FIXED),
-            Kind::Endpoints => {
+            ResourceType::Listener => (resource::listener(name), FIXED),
+            ResourceType::Cluster => (resource::cluster(name), FIXED),
+            ResourceType::Endpoints => {
                 let service = name::service(name).ok().filter(|service| self.principal.may_read(service));
                 let endpoints = service.map(|service| self.source.endpoints(&service)).unwrap_or_default();
                 (resource::assignment(name, &endpoints), xxh3_64(&endpoints))

@@ -1,10 +1,10 @@
-//! The "delta" form, which Envoy uses. A request adds and removes names, and a response has what changed.
+//! The "delta" variant, which Envoy uses. A request adds and removes names, and a response has what changed.
 
 use crate::{
     api::xds::{
-        client::Client,
-        resource::Kind,
-        stream::{Form, note_refusal},
+        client::XdsClient,
+        resource::ResourceType,
+        stream::{XdsVariant, log_nack},
         subscription::TooManyNamesError,
     },
     proto::{
@@ -13,19 +13,19 @@ use crate::{
     },
 };
 
-pub(super) struct Delta(pub(super) Client);
+pub(super) struct DeltaState(pub(super) XdsClient);
 
-impl Form for Delta {
+impl XdsVariant for DeltaState {
     type Request = DeltaDiscoveryRequest;
     type Response = DeltaDiscoveryResponse;
 
-    fn client(&mut self) -> &mut Client {
+    fn client(&mut self) -> &mut XdsClient {
         &mut self.0
     }
 
     fn take(&mut self, request: DeltaDiscoveryRequest) -> Result<(), TooManyNamesError> {
-        note_refusal(&request.type_url, request.error_detail.as_ref().map(|error| error.message.as_str()));
-        let Some(kind) = Kind::of(&request.type_url) else { return Ok(()) };
+        log_nack(&request.type_url, request.error_detail.as_ref().map(|error| error.message.as_str()));
+        let Some(kind) = ResourceType::of(&request.type_url) else { return Ok(()) };
         if request.error_detail.is_none() {
             self.0.acked(kind, &request.response_nonce);
         }
@@ -34,7 +34,7 @@ impl Form for Delta {
         let names_nothing =
             request.resource_names_subscribe.is_empty() && request.resource_names_unsubscribe.is_empty();
         if is_first {
-            let everything = names_nothing && kind != Kind::Endpoints;
+            let everything = names_nothing && kind != ResourceType::Endpoints;
             asked.everything |= everything;
             // An empty response tells the client that there is nothing else.
             asked.unanswered = everything;
@@ -44,7 +44,7 @@ impl Form for Delta {
         }
         for name in request.resource_names_subscribe {
             if name == "*" {
-                (asked.everything, asked.unanswered) = (kind != Kind::Endpoints, true);
+                (asked.everything, asked.unanswered) = (kind != ResourceType::Endpoints, true);
             } else {
                 asked.add(name.into(), None, true)?;
             }

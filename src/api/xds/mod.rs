@@ -5,9 +5,9 @@
 //!
 //! - `name.rs`: the names of services.
 //! - `resource.rs`: what is sent.
-//! - `subscription.rs`: who gets an answer, and when.
-//! - `stream.rs`: the work of a stream.
-//! - `sotw.rs` and `delta.rs`: the two forms of the protocol.
+//! - `subscription.rs`: the subscribed names, and when a response is due.
+//! - `stream.rs`: the loop of a stream.
+//! - `sotw.rs` and `delta.rs`: the two variants of the protocol.
 
 mod client;
 mod delta;
@@ -19,8 +19,8 @@ mod subscription;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-pub use resource::{Kind, assignment, cluster, listener};
-pub use subscription::{Asked, TooManyNamesError};
+pub use resource::{ResourceType, assignment, cluster, listener};
+pub use subscription::{TooManyNamesError, XdsSubscription};
 
 use ::metrics::gauge;
 use bytes::Bytes;
@@ -31,10 +31,10 @@ use crate::{
     api::{
         nacos::grpc::authorization,
         xds::{
-            client::Client,
-            delta::Delta,
-            sotw::State,
-            stream::{Responses, respond},
+            client::XdsClient,
+            delta::DeltaState,
+            sotw::SotwState,
+            stream::{ResponseStream, respond},
         },
     },
     auth::Authorizer,
@@ -71,14 +71,14 @@ pub fn served_path(path: &str) -> Option<&'static str> {
 }
 
 /// The services as all streams see them.
-struct Source {
+struct ResourceSource {
     connections: Arc<Connections>,
     authorizer: Arc<Authorizer>,
     /// The encoded endpoints of each service, with its revision.
     encoded: Mutex<BTreeMap<ServiceKey, (HybridTime, Bytes)>>,
 }
 
-impl Source {
+impl ResourceSource {
     /// All services that lists show.
     fn services(&self) -> impl Iterator<Item = ServiceKey> {
         let views = self.connections.runtime().reader().complete();
@@ -111,26 +111,26 @@ impl Source {
 
 /// Serves xDS on the gRPC port.
 pub struct Xds {
-    source: Arc<Source>,
+    source: Arc<ResourceSource>,
     group: Arc<dyn Consensus>,
     streams: Arc<Quota>,
 }
 
 /// Held as long as a stream is open.
-struct Open {
+struct StreamGuard {
     _permit: Share,
     /// While this exists, the node says which services change.
     _changes: Arc<()>,
 }
 
-impl Open {
+impl StreamGuard {
     fn new(permit: Share, changes: Arc<()>) -> Self {
         gauge!(names::XDS_STREAMS).increment(1.0);
         Self { _permit: permit, _changes: changes }
     }
 }
 
-impl Drop for Open {
+impl Drop for StreamGuard {
     fn drop(&mut self) {
         gauge!(names::XDS_STREAMS).decrement(1.0);
     }
@@ -143,13 +143,13 @@ impl Xds {
         group: Arc<dyn Consensus>,
         authorizer: Arc<Authorizer>,
     ) -> AggregatedDiscoveryServiceServer<Self> {
-        let source = Arc::new(Source { connections, authorizer, encoded: Mutex::default() });
+        let source = Arc::new(ResourceSource { connections, authorizer, encoded: Mutex::default() });
         let streams = Quota::new(limits::XDS_STREAMS);
         AggregatedDiscoveryServiceServer::new(Self { source, group, streams })
     }
 
     /// Authorizes a client, and waits until this node has the lists of the cluster. Until then clients go on with what they have.
-    async fn authorize<T>(&self, request: &Request<T>) -> Result<(Client, Open), Status> {
+    async fn authorize<T>(&self, request: &Request<T>) -> Result<(XdsClient, StreamGuard), Status> {
         let connection =
             request.extensions().get::<Arc<Connection>>().ok_or_else(|| Status::internal("no connection"))?;
         let runtime = self.source.connections.runtime();
@@ -161,24 +161,24 @@ impl Xds {
             authorization::watcher(&self.source.authorizer, request.metadata().as_ref(), request.extensions())?;
         let permit = self.streams.take(principal.party(), 1);
         let permit = permit.ok_or_else(|| Status::resource_exhausted("this caller has too many streams for xDS"))?;
-        let open = Open::new(permit, runtime.reader().watch_services());
+        let open = StreamGuard::new(permit, runtime.reader().watch_services());
         connection.set_discovery();
         let reader = self.source.connections.discovery_readers().begin(connection.id().as_str());
-        Ok((Client::new(self.source.clone(), principal, reader), open))
+        Ok((XdsClient::new(self.source.clone(), principal, reader), open))
     }
 }
 
 #[async_trait]
 impl AggregatedDiscoveryService for Xds {
-    type StreamAggregatedResourcesStream = Responses<DiscoveryResponse>;
-    type DeltaAggregatedResourcesStream = Responses<DeltaDiscoveryResponse>;
+    type StreamAggregatedResourcesStream = ResponseStream<DiscoveryResponse>;
+    type DeltaAggregatedResourcesStream = ResponseStream<DeltaDiscoveryResponse>;
 
     async fn stream_aggregated_resources(
         &self,
         request: Request<Streaming<DiscoveryRequest>>,
     ) -> Result<Response<Self::StreamAggregatedResourcesStream>, Status> {
         let (client, open) = self.authorize(&request).await?;
-        Ok(Response::new(respond(State::new(client), request.into_inner(), open)))
+        Ok(Response::new(respond(SotwState::new(client), request.into_inner(), open)))
     }
 
     async fn delta_aggregated_resources(
@@ -186,6 +186,6 @@ impl AggregatedDiscoveryService for Xds {
         request: Request<Streaming<DeltaDiscoveryRequest>>,
     ) -> Result<Response<Self::DeltaAggregatedResourcesStream>, Status> {
         let (client, open) = self.authorize(&request).await?;
-        Ok(Response::new(respond(Delta(client), request.into_inner(), open)))
+        Ok(Response::new(respond(DeltaState(client), request.into_inner(), open)))
     }
 }

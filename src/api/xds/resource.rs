@@ -1,4 +1,4 @@
-//! Makes the resources: for each name that a client asks for a listener, a cluster and the endpoints.
+//! Builds the xDS resources: a listener, a cluster and the endpoints for each name.
 //!
 //! Listeners and clusters depend on the name only. So they always exist, and are never taken back. What changes is in the
 //! endpoints. Clients fail at once for a service without endpoints, and would wait 15 s for a listener that does not exist.
@@ -26,9 +26,9 @@ use crate::{
     },
 };
 
-/// What a client can ask for.
+/// The types of resources.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Kind {
+pub enum ResourceType {
     /// Leads a gRPC client from the name in its target to a cluster (LDS).
     Listener,
     /// A service (CDS).
@@ -37,7 +37,7 @@ pub enum Kind {
     Endpoints,
 }
 
-impl Kind {
+impl ResourceType {
     /// All kinds, in the order in which clients need them.
     pub const ALL: [Self; 3] = [Self::Listener, Self::Cluster, Self::Endpoints];
 
@@ -86,7 +86,7 @@ pub fn listener(asked: &str) -> Any {
         http_filters: vec![HttpFilter { name: "router".into(), typed_config: Some(router) }],
     };
     let api_listener = Some(ApiListener { api_listener: Some(any(CONNECTION_MANAGER, &manager)) });
-    any(Kind::Listener.type_url(), &Listener { name: asked.into(), api_listener })
+    any(ResourceType::Listener.type_url(), &Listener { name: asked.into(), api_listener })
 }
 
 /// A cluster whose endpoints come over the same stream. Envoy uses HTTP/2 for it, and calls no unhealthy endpoints.
@@ -103,7 +103,7 @@ pub fn cluster(asked: &str) -> Any {
         typed_extension_protocol_options: [("envoy.extensions.upstreams.http.v3.HttpProtocolOptions".into(), options)]
             .into(),
     };
-    any(Kind::Cluster.type_url(), &cluster)
+    any(ResourceType::Cluster.type_url(), &cluster)
 }
 
 /// The encoded endpoints of a service, without the name of the cluster.
@@ -148,7 +148,7 @@ pub fn assignment(asked: &str, endpoints: &Bytes) -> Any {
     // Encoded messages can be concatenated. So the endpoints are encoded once for all clients.
     let mut value = ClusterLoadAssignment { cluster_name: asked.into(), endpoints: Vec::new() }.encode_to_vec();
     value.extend_from_slice(endpoints);
-    Any { type_url: Kind::Endpoints.type_url().into(), value: value.into() }
+    Any { type_url: ResourceType::Endpoints.type_url().into(), value: value.into() }
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The "state of the world" form, which all gRPC clients use. A request has all names of one kind. A response has all listeners or
+//! The "state of the world" variant, which all gRPC clients use. A request has all names of one kind. A response has all listeners or
 //! clusters, but only those endpoints that changed.
 
 use std::collections::BTreeSet;
@@ -7,35 +7,35 @@ use compact_str::CompactString;
 
 use crate::{
     api::xds::{
-        client::{Client, Resource},
-        resource::Kind,
-        stream::{Form, note_refusal},
+        client::{VersionedResource, XdsClient},
+        resource::ResourceType,
+        stream::{XdsVariant, log_nack},
         subscription::TooManyNamesError,
     },
     proto::xds::{DiscoveryRequest, DiscoveryResponse},
 };
 
-pub(super) struct State {
-    client: Client,
+pub(super) struct SotwState {
+    client: XdsClient,
     /// grpc-java goes on calling the last endpoints of a service, until its cluster is gone for one response.
     forgets_slowly: bool,
     /// Clusters to leave out of the next response.
     hidden: BTreeSet<CompactString>,
 }
 
-impl Form for State {
+impl XdsVariant for SotwState {
     type Request = DiscoveryRequest;
     type Response = DiscoveryResponse;
 
-    fn client(&mut self) -> &mut Client {
+    fn client(&mut self) -> &mut XdsClient {
         &mut self.client
     }
 
     fn take(&mut self, request: DiscoveryRequest) -> Result<(), TooManyNamesError> {
         self.forgets_slowly |= request.node.is_some_and(|node| node.user_agent_name == "gRPC Java");
-        note_refusal(&request.type_url, request.error_detail.as_ref().map(|error| error.message.as_str()));
+        log_nack(&request.type_url, request.error_detail.as_ref().map(|error| error.message.as_str()));
         // Clients also ask for kinds that Roster does not have. Nobody waits for an answer.
-        let Some(kind) = Kind::of(&request.type_url) else { return Ok(()) };
+        let Some(kind) = ResourceType::of(&request.type_url) else { return Ok(()) };
         if request.error_detail.is_none() {
             self.client.acked(kind, &request.response_nonce);
         }
@@ -45,12 +45,12 @@ impl Form for State {
 
     fn response(&mut self) -> Option<DiscoveryResponse> {
         let (kind, number, changed) = self.client.due()?;
-        let resources = if kind == Kind::Endpoints {
+        let resources = if kind == ResourceType::Endpoints {
             self.hide_emptied(&changed);
             changed.into_iter().map(|resource| resource.content).collect()
         } else {
             // Whatever is missing counts as deleted.
-            let hidden = if kind == Kind::Cluster { std::mem::take(&mut self.hidden) } else { BTreeSet::new() };
+            let hidden = if kind == ResourceType::Cluster { std::mem::take(&mut self.hidden) } else { BTreeSet::new() };
             let asked = self.client.asked(kind);
             asked.answer_all();
             asked.unanswered = !hidden.is_empty();
@@ -63,14 +63,14 @@ impl Form for State {
     }
 }
 
-impl State {
-    pub(super) fn new(client: Client) -> Self {
+impl SotwState {
+    pub(super) fn new(client: XdsClient) -> Self {
         Self { client, forgets_slowly: false, hidden: BTreeSet::new() }
     }
 
     /// Leaves the clusters of services without endpoints out of the next response, for clients that need it.
-    fn hide_emptied(&mut self, changed: &[Resource]) {
-        let clusters = self.client.asked(Kind::Cluster);
+    fn hide_emptied(&mut self, changed: &[VersionedResource]) {
+        let clusters = self.client.asked(ResourceType::Cluster);
         let emptied = changed.iter().filter(|one| self.forgets_slowly && one.is_emptied && clusters.has(&one.name));
         self.hidden.extend(emptied.map(|one| one.name.clone()));
         clusters.unanswered |= !self.hidden.is_empty();

@@ -1,4 +1,4 @@
-//! One stream: answers requests, and sends changes. Both forms of the protocol work in this way.
+//! The loop of an xDS stream: answers requests, and sends changes. Both variants of the protocol use it.
 
 use std::pin::Pin;
 
@@ -6,16 +6,16 @@ use futures_core::Stream;
 use futures_util::stream;
 use tonic::{Status, Streaming};
 
-use crate::api::xds::{Open, client::Client, subscription::TooManyNamesError};
+use crate::api::xds::{StreamGuard, client::XdsClient, subscription::TooManyNamesError};
 
-/// A form of the protocol, with what its client asked for.
-pub(super) trait Form: Send + 'static {
+/// A variant of the protocol, with the subscriptions of its client.
+pub(super) trait XdsVariant: Send + 'static {
     /// What the client sends.
     type Request: Send + 'static;
     /// What it gets.
     type Response: Send + 'static;
 
-    fn client(&mut self) -> &mut Client;
+    fn client(&mut self) -> &mut XdsClient;
 
     fn take(&mut self, request: Self::Request) -> Result<(), TooManyNamesError>;
 
@@ -24,41 +24,48 @@ pub(super) trait Form: Send + 'static {
 }
 
 /// The responses of one stream.
-pub(super) type Responses<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+pub(super) type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// Answers requests until the client ends the stream, or its login ends.
-pub(super) fn respond<F: Form>(form: F, requests: Streaming<F::Request>, open: Open) -> Responses<F::Response> {
-    Box::pin(stream::unfold((form, requests, open), |(mut form, mut requests, open)| async {
-        let principal = form.client().principal.clone();
+pub(super) fn respond<F: XdsVariant>(
+    variant: F,
+    requests: Streaming<F::Request>,
+    open: StreamGuard,
+) -> ResponseStream<F::Response> {
+    Box::pin(stream::unfold((variant, requests, open), |(mut variant, mut requests, open)| async {
+        let principal = variant.client().principal.clone();
         let response = tokio::select! {
             biased;
             () = principal.revoked() => Err(Status::unauthenticated("the login has ended; log in again")),
-            response = next(&mut form, &mut requests) => response?,
+            response = next(&mut variant, &mut requests) => response?,
         };
-        Some((response, (form, requests, open)))
+        Some((response, (variant, requests, open)))
     }))
 }
 
-async fn next<F: Form>(form: &mut F, requests: &mut Streaming<F::Request>) -> Option<Result<F::Response, Status>> {
+async fn next<F: XdsVariant>(
+    variant: &mut F,
+    requests: &mut Streaming<F::Request>,
+) -> Option<Result<F::Response, Status>> {
     loop {
-        if let Some(response) = form.response() {
+        if let Some(response) = variant.response() {
             return Some(Ok(response));
         }
         tokio::select! {
             biased;
             request = requests.message() => match request {
-                Ok(Some(request)) => if let Err(error) = form.take(request) {
+                Ok(Some(request)) => if let Err(error) = variant.take(request) {
                     return Some(Err(Status::resource_exhausted(error.to_string())));
                 },
                 Ok(None) | Err(_) => return None,
             },
-            () = form.client().changed() => {}
+            () = variant.client().changed() => {}
         }
     }
 }
 
-/// Notes in the log that a client refused a response.
-pub(super) fn note_refusal(type_url: &str, error: Option<&str>) {
+/// Logs that a client rejected a response (NACK).
+pub(super) fn log_nack(type_url: &str, error: Option<&str>) {
     if let Some(error) = error {
         tracing::warn!(kind = type_url, error, "an xDS client refused resources; it keeps the old ones");
     }

@@ -1,14 +1,14 @@
-//! What the client of one stream asked for, and what it has. Both forms of the protocol use it.
+//! The names that an xDS client subscribes to, and the versions that it has. Both variants of the protocol use this.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use compact_str::CompactString;
 
-use crate::{api::xds::resource::Kind, model::limits};
+use crate::{api::xds::resource::ResourceType, model::limits};
 
-/// Resources of one kind.
+/// The subscription to resources of one type.
 #[derive(Debug, Default)]
-pub struct Asked {
+pub struct XdsSubscription {
     /// Each name, with the version that the client has. None if it must get an answer.
     names: BTreeMap<CompactString, Option<u64>>,
     /// Names that may have changed since the last response.
@@ -28,15 +28,15 @@ pub struct Asked {
 #[error("one stream may have {most} names, and this would be more", most = limits::XDS_NAMES)]
 pub struct TooManyNamesError;
 
-impl Asked {
+impl XdsSubscription {
     /// Handles a request that has all names (state of the world). `nonce` is that of the response that it answers.
-    pub fn set(&mut self, kind: Kind, nonce: &str, names: Vec<String>) -> Result<(), TooManyNamesError> {
+    pub fn set(&mut self, kind: ResourceType, nonce: &str, names: Vec<String>) -> Result<(), TooManyNamesError> {
         let is_first = nonce.is_empty();
         if !is_first && nonce != self.last.to_string() {
             // It crossed a newer response, and the client will answer that one, too.
             return Ok(());
         }
-        self.everything |= is_first && names.is_empty() && kind != Kind::Endpoints;
+        self.everything |= is_first && names.is_empty() && kind != ResourceType::Endpoints;
         let names: BTreeSet<CompactString> = names.into_iter().map(CompactString::from).collect();
         let is_same = names.len() == self.names.len() && names.iter().all(|name| self.names.contains_key(name));
         if is_same && !is_first {
@@ -127,14 +127,14 @@ impl Asked {
 mod tests {
     use super::*;
 
-    fn set(asked: &mut Asked, nonce: &str, names: &[&str]) -> Vec<CompactString> {
-        asked.set(Kind::Endpoints, nonce, names.iter().map(ToString::to_string).collect()).expect("few");
+    fn set(asked: &mut XdsSubscription, nonce: &str, names: &[&str]) -> Vec<CompactString> {
+        asked.set(ResourceType::Endpoints, nonce, names.iter().map(ToString::to_string).collect()).expect("few");
         std::iter::from_fn(|| asked.take_due()).map(|(name, _)| name).collect()
     }
 
     #[test]
     fn only_new_names_get_an_answer() {
-        let mut asked = Asked::default();
+        let mut asked = XdsSubscription::default();
         assert_eq!(set(&mut asked, "", &["a"]), ["a"]);
         asked.last = 3;
         assert!(set(&mut asked, "3", &["a"]).is_empty(), "an ack");
@@ -148,20 +148,20 @@ mod tests {
 
     #[test]
     fn only_the_first_request_can_ask_for_everything() {
-        let mut asked = Asked::default();
-        asked.set(Kind::Cluster, "", Vec::new()).expect("few");
+        let mut asked = XdsSubscription::default();
+        asked.set(ResourceType::Cluster, "", Vec::new()).expect("few");
         assert!(asked.everything && asked.unanswered);
-        let mut asked = Asked::default();
-        asked.set(Kind::Cluster, "", vec!["a".into()]).expect("few");
+        let mut asked = XdsSubscription::default();
+        asked.set(ResourceType::Cluster, "", vec!["a".into()]).expect("few");
         asked.last = 1;
-        asked.set(Kind::Cluster, "1", Vec::new()).expect("few");
+        asked.set(ResourceType::Cluster, "1", Vec::new()).expect("few");
         assert!(!asked.everything && asked.names().next().is_none(), "none any more");
     }
 
     #[test]
     fn the_number_of_names_is_limited() {
-        let mut asked = Asked::default();
+        let mut asked = XdsSubscription::default();
         let names = (0..=limits::XDS_NAMES).map(|number| number.to_string()).collect();
-        assert_eq!(asked.set(Kind::Endpoints, "", names), Err(TooManyNamesError));
+        assert_eq!(asked.set(ResourceType::Endpoints, "", names), Err(TooManyNamesError));
     }
 }

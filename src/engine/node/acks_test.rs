@@ -27,7 +27,7 @@ fn ack(nodes: &mut Nodes, index: usize, client: &str) {
 
 fn assert_first_change(nodes: &mut Nodes, end: &str) {
     let story = nodes.story();
-    let text = story.tell(story.moments.iter().find(|moment| moment.address.is_some()).expect("a change"));
+    let text = story.describe(story.moments.iter().find(|moment| moment.address.is_some()).expect("a change"));
     assert!(text.ends_with(end), "{text}");
 }
 

@@ -6,7 +6,7 @@ use super::*;
 use crate::{
     engine::membership::Cluster,
     model::{Attributes, Instance, NodeId, ProbeResult, PublicationState, Published, ServiceKey},
-    ops::explain::{Story, Witness},
+    ops::explain::{NodeEvents, Timeline},
     wire::peer::{Heartbeat, Message},
 };
 
@@ -287,14 +287,14 @@ impl Nodes {
     }
 
     /// The story of what happened since the last call.
-    pub(super) fn story(&mut self) -> Story {
+    pub(super) fn story(&mut self) -> Timeline {
         let witness = |node: &mut Node| {
             let (mut entries, mut events) = (Vec::new(), Vec::new());
             node.take_trace(&mut entries);
             entries.into_iter().for_each(|entry| entry.describe(|event| events.push(event)));
-            Witness { node: node.cluster().this.node, address: node.cluster().address.clone(), events }
+            NodeEvents { node: node.cluster().this.node, address: node.cluster().address.clone(), events }
         };
-        Story::new(self.nodes.iter_mut().flatten().map(witness).collect(), [])
+        Timeline::new(self.nodes.iter_mut().flatten().map(witness).collect(), [])
     }
 
     pub(super) fn stats(&self, index: usize) -> Stats {

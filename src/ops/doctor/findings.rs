@@ -13,8 +13,8 @@ use crate::{
     model::{DEFAULT_GROUP, DEFAULT_NAMESPACE, Language, Millis, ServiceKey, limits, phrase},
     ops::{
         Ops, OpsError,
-        recorder::Flapping,
-        search::{Query, Search},
+        recorder::FlappingInstance,
+        search::{SearchIndex, SearchQuery},
     },
     wire::peer::Regard,
 };
@@ -181,8 +181,8 @@ fn command(ServiceKey { namespace, group, name }: &ServiceKey, address: &str) ->
 }
 
 /// Services that have instances, and none that works.
-fn of_failing(language: Language, search: &Search) -> Vec<Finding> {
-    let query = Query { failing: true, size: NAMED, ..Query::default() };
+fn of_failing(language: Language, search: &SearchIndex) -> Vec<Finding> {
+    let query = SearchQuery { failing: true, size: NAMED, ..SearchQuery::default() };
     let found = search.find(&query, |_| true).unwrap_or_default().found;
     let all = found.into_iter().map(|found| {
         let (ServiceKey { namespace, group, name }, count) = (&*found.service, found.instances);
@@ -221,7 +221,7 @@ fn of_long_name(language: Language, service: &Service) -> Option<Finding> {
     Some(Finding::new(false, "long_name", problem, advice))
 }
 
-fn of_flapping(language: Language, Flapping { service, address }: Flapping) -> Finding {
+fn of_flapping(language: Language, FlappingInstance { service, address }: FlappingInstance) -> Finding {
     let (ServiceKey { namespace, group, name }, address) = (&*service, address.host_port());
     let command = command(&service, &address);
     Finding::new(

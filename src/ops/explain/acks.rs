@@ -1,4 +1,4 @@
-//! Finds out when the subscribers at all nodes had the list with a change.
+//! Finds out when the subscribers on all nodes had acknowledged a change.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -6,7 +6,7 @@ use compact_str::CompactString;
 
 use crate::{
     model::{Event, EventKind, HybridTime, Millis, ServiceKey},
-    ops::explain::Moment,
+    ops::explain::TimelineEvent,
 };
 
 /// A push to all subscribers begins within this time after a change. One that begins later is about another change.
@@ -14,7 +14,7 @@ const PUSHED_WITHIN: Millis = 5_000;
 
 /// What the subscribers know of a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Informed {
+pub enum AckState {
     /// Some have not acknowledged it.
     Pending,
     /// No node waits for an ack any more.
@@ -28,7 +28,7 @@ pub enum Informed {
     },
 }
 
-impl Informed {
+impl AckState {
     fn merge(self, other: Self) -> Self {
         match (self, other) {
             (Self::Done { at, subscribers, missed }, Self::Done { at: then, subscribers: more, missed: too }) => {
@@ -40,24 +40,24 @@ impl Informed {
 }
 
 /// One node waited for the acks of these revisions of a service.
-struct Wait {
+struct AckWait {
     first: HybridTime,
     /// None while it goes on.
     last: Option<HybridTime>,
-    informed: Informed,
+    ack_state: AckState,
 }
 
 /// The waits by node and service, the oldest first.
 #[derive(Default)]
-pub(super) struct Acks(BTreeMap<(CompactString, Option<Arc<ServiceKey>>), Vec<Wait>>);
+pub(super) struct AckWaits(BTreeMap<(CompactString, Option<Arc<ServiceKey>>), Vec<AckWait>>);
 
-impl Acks {
+impl AckWaits {
     /// Follows the next event of a node. Returns whether it is about pushes only.
     pub(super) fn follow(&mut self, node: &CompactString, event: &Event) -> bool {
-        let (revision, last, informed) = match event.kind {
-            EventKind::Pushed { revision } => (revision, None, Informed::Pending),
+        let (revision, last, ack_state) = match event.kind {
+            EventKind::Pushed { revision } => (revision, None, AckState::Pending),
             EventKind::Acknowledged { revision, subscribers, missed } => {
-                let done = Informed::Done { at: event.at, subscribers: subscribers.into(), missed: missed.into() };
+                let done = AckState::Done { at: event.at, subscribers: subscribers.into(), missed: missed.into() };
                 (revision, Some(revision), done)
             }
             // The end of a wait may never be recorded.
@@ -73,20 +73,20 @@ impl Acks {
         let waits = self.0.entry((node.clone(), event.service.clone())).or_default();
         let open = waits.pop_if(|wait| wait.last.is_none());
         let first = open.filter(|_| last.is_some()).map_or(revision, |open| open.first);
-        waits.push(Wait { first, last, informed });
+        waits.push(AckWait { first, last, ack_state });
         true
     }
 
     /// None if nobody had to be told.
-    pub(super) fn informed(&self, moment: &Moment) -> Option<Informed> {
+    pub(super) fn ack_state(&self, moment: &TimelineEvent) -> Option<AckState> {
         if moment.address.is_none() || matches!(moment.kind, EventKind::Inherited(_)) {
             return None;
         }
         let at_node = |(node, noted): &(CompactString, HybridTime)| {
             let waits = self.0.get(&(node.clone(), moment.service.clone()))?;
             let wait = waits.iter().find(|wait| wait.last.is_none_or(|last| last >= *noted))?;
-            (wait.first.millis() <= noted.millis() + PUSHED_WITHIN).then_some(wait.informed)
+            (wait.first.millis() <= noted.millis() + PUSHED_WITHIN).then_some(wait.ack_state)
         };
-        moment.seen.iter().filter_map(at_node).reduce(Informed::merge)
+        moment.seen.iter().filter_map(at_node).reduce(AckState::merge)
     }
 }

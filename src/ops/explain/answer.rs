@@ -1,4 +1,4 @@
-//! The first sentences of a story: what is the case now, since when, and why.
+//! The summary before the timeline: the current state of each instance, since when, and why.
 
 use std::collections::BTreeMap;
 
@@ -8,15 +8,15 @@ use crate::{
     model::{
         DEFAULT_CLUSTER, DEFAULT_GROUP, DEFAULT_NAMESPACE, EventKind, HostPort, Language, Millis, ServiceKey, phrase,
     },
-    ops::explain::{End, EndReason, Moment, Place, Story, sentence::time},
+    ops::explain::{InstanceEnd, InstanceEndReason, InstanceKey, Timeline, TimelineEvent, sentence::time},
 };
 
-/// Instances that an answer describes. The story has all.
+/// Instances that an answer describes. The timeline has all.
 const DESCRIBED: usize = 20;
 
-/// What somebody wants to know.
+/// The instances that an explanation is about.
 #[derive(Clone, Debug, Default)]
-pub struct Asked {
+pub struct ExplainScope {
     /// The service. None for all.
     pub service: Option<ServiceKey>,
     /// An IP or a host name. None for all instances of the service.
@@ -29,7 +29,7 @@ pub struct Asked {
 
 /// An instance as it is registered now.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Shown {
+pub struct InstanceState {
     /// When it was registered, in milliseconds since 1970. None for a persistent instance, whose registration has no time.
     pub since: Option<Millis>,
     /// Whether lists show it as healthy.
@@ -41,16 +41,16 @@ pub struct Shown {
 }
 
 /// Answers in a sentence for each instance, first for those that are missing. `now` has the instances that are registered.
-pub fn answer(asked: &Asked, story: &Story, now: &BTreeMap<Place, Shown>) -> Vec<String> {
-    let language = story.language;
-    let mut missing: Vec<_> = story.ends().iter().filter(|(place, _)| !now.contains_key(place)).collect();
+pub fn answer(asked: &ExplainScope, timeline: &Timeline, now: &BTreeMap<InstanceKey, InstanceState>) -> Vec<String> {
+    let language = timeline.language;
+    let mut missing: Vec<_> = timeline.ends().iter().filter(|(place, _)| !now.contains_key(place)).collect();
     missing.sort_by_key(|(_, end)| std::cmp::Reverse(end.at));
-    let gone = missing.into_iter().map(|(place, End { at, why })| {
+    let gone = missing.into_iter().map(|(place, InstanceEnd { at, why })| {
         let (place, at) = (describe(language, place), time(*at));
         let missing = phrase!(language, "{place} is missing since {at}.", "{place} 自 {at} 起缺失。");
         match why {
-            EndReason::Ended(cause) => language.join(&[missing, story.tell_end(cause)]),
-            EndReason::Forgotten(home) => {
+            InstanceEndReason::Ended(cause) => language.join(&[missing, timeline.describe_end(cause)]),
+            InstanceEndReason::Forgotten(home) => {
                 let why = phrase!(
                     language,
                     "Its node {home} restarted, and its client did not come back.",
@@ -58,14 +58,14 @@ pub fn answer(asked: &Asked, story: &Story, now: &BTreeMap<Place, Shown>) -> Vec
                 );
                 language.join(&[missing, why])
             }
-            EndReason::Unknown => phrase!(
+            InstanceEndReason::Unknown => phrase!(
                 language,
                 "{place} is missing. It was registered at {at}, and no node knows how it ended.",
                 "{place} 缺失。它于 {at} 注册，没有节点知道它如何结束。"
             ),
         }
     });
-    let here = now.iter().map(|(place, shown)| state(story, place, shown));
+    let here = now.iter().map(|(place, shown)| state(timeline, place, shown));
     let mut all: Vec<String> = gone.chain(here).collect();
     if all.len() > DESCRIBED {
         let more = all.len() - DESCRIBED;
@@ -79,7 +79,7 @@ pub fn answer(asked: &Asked, story: &Story, now: &BTreeMap<Place, Shown>) -> Vec
 }
 
 /// An instance. The group and the namespace are named if they are not the defaults.
-fn describe(language: Language, (service, address): &Place) -> String {
+fn describe(language: Language, (service, address): &InstanceKey) -> String {
     let (ServiceKey { namespace, group, name }, cluster, address) = (&**service, &address.cluster, address.host_port());
     let cluster = if cluster == DEFAULT_CLUSTER { String::new() } else { format!(" ({cluster})") };
     let group = match group == DEFAULT_GROUP {
@@ -98,16 +98,17 @@ fn describe(language: Language, (service, address): &Place) -> String {
 }
 
 /// An instance that is registered, and its state.
-fn state(story: &Story, place: &Place, shown: &Shown) -> String {
-    let (language, name) = (story.language, describe(story.language, place));
-    let of_it =
-        |moment: &&Moment| moment.address.as_ref() == Some(&place.1) && moment.service.as_ref() == Some(&place.0);
+fn state(timeline: &Timeline, place: &InstanceKey, shown: &InstanceState) -> String {
+    let (language, name) = (timeline.language, describe(timeline.language, place));
+    let of_it = |moment: &&TimelineEvent| {
+        moment.address.as_ref() == Some(&place.1) && moment.service.as_ref() == Some(&place.0)
+    };
     // The beginning of the sentence, and what happened last that explains it.
     let explained = |state: String, is_wanted: fn(&EventKind) -> bool| {
-        let last = story.moments.iter().rev().filter(of_it).find(|moment| is_wanted(&moment.kind));
+        let last = timeline.moments.iter().rev().filter(of_it).find(|moment| is_wanted(&moment.kind));
         let Some(last) = last else { return phrase!(language, "{state}.", "{state}。") };
         let at = time(last.clock());
-        language.join(&[phrase!(language, "{state} since {at}.", "{state}，自 {at} 起。"), story.tell(last)])
+        language.join(&[phrase!(language, "{state} since {at}.", "{state}，自 {at} 起。"), timeline.describe(last)])
     };
     if !shown.enabled {
         let hidden =
@@ -134,8 +135,8 @@ fn state(story: &Story, place: &Place, shown: &Shown) -> String {
             _ => false,
         })
     } else {
-        let is_registration = |moment: &&Moment| matches!(moment.kind, EventKind::Registered { .. });
-        let noted = || story.moments.iter().rev().filter(of_it).find(is_registration).map(Moment::clock);
+        let is_registration = |moment: &&TimelineEvent| matches!(moment.kind, EventKind::Registered { .. });
+        let noted = || timeline.moments.iter().rev().filter(of_it).find(is_registration).map(TimelineEvent::clock);
         match shown.since.or_else(noted).map(time) {
             Some(since) => phrase!(
                 language,
@@ -147,7 +148,7 @@ fn state(story: &Story, place: &Place, shown: &Shown) -> String {
     }
 }
 
-fn unknown(language: Language, asked: &Asked) -> String {
+fn unknown(language: Language, asked: &ExplainScope) -> String {
     let since = time(asked.begins);
     let name = asked.service.as_ref().map(|service| &service.name);
     let of = name.map(|name| phrase!(language, " of {name}", "服务 {name} 的")).unwrap_or_default();

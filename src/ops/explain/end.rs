@@ -6,24 +6,24 @@ use compact_str::CompactString;
 
 use crate::{
     model::{Address, Cause, ClientId, EventKind, HybridTime, Millis, ServiceKey},
-    ops::explain::Story,
+    ops::explain::Timeline,
 };
 
 /// An instance: its service and its address.
-pub type Place = (Arc<ServiceKey>, Address);
+pub type InstanceKey = (Arc<ServiceKey>, Address);
 
 /// The last known end of an instance. It may have been registered again since the nodes were asked.
 #[derive(Clone, Debug, PartialEq)]
-pub struct End {
+pub struct InstanceEnd {
     /// When the instance ended, in milliseconds since 1970.
     pub at: Millis,
     /// Why.
-    pub why: EndReason,
+    pub why: InstanceEndReason,
 }
 
 /// Why an instance ended.
 #[derive(Clone, Debug, PartialEq)]
-pub enum EndReason {
+pub enum InstanceEndReason {
     /// Its registration ended.
     Ended(Cause),
     /// The node of its client, with this main address, restarted, and the client did not come back.
@@ -35,26 +35,26 @@ pub enum EndReason {
 /// The clients that register one address, each with the time of its registration and with its node.
 type Registrations = BTreeMap<ClientId, (HybridTime, Option<CompactString>)>;
 
-impl Story {
+impl Timeline {
     /// How each instance ended that may be missing.
-    pub fn ends(&self) -> &BTreeMap<Place, End> {
+    pub fn ends(&self) -> &BTreeMap<InstanceKey, InstanceEnd> {
         &self.ends
     }
 
     /// Finds out how instances ended. Lists show only the newest registration of an address. So this also finds out when another
     /// one is hidden or shown again.
     pub(super) fn follow_registrations(&mut self) {
-        let mut all: BTreeMap<Place, Registrations> = BTreeMap::new();
-        // Registrations that have ended: their time, and whether their own node said so. A node that lags behind may note them
+        let mut all: BTreeMap<InstanceKey, Registrations> = BTreeMap::new();
+        // Registrations that have ended: their time, and whether their own node said so. A node that lags behind may record them
         // again later.
-        let mut ended: BTreeMap<(Place, ClientId), (HybridTime, bool)> = BTreeMap::new();
+        let mut ended: BTreeMap<(InstanceKey, ClientId), (HybridTime, bool)> = BTreeMap::new();
         for moment in &mut self.moments {
             if let EventKind::Started = moment.kind {
                 let home = &moment.seen[0].0;
                 for (place, registrations) in &mut all {
                     let forgotten = registrations.extract_if(.., |_, (_, of)| of.as_ref() == Some(home)).count();
                     if forgotten > 0 && registrations.is_empty() {
-                        let end = End { at: moment.clock(), why: EndReason::Forgotten(home.clone()) };
+                        let end = InstanceEnd { at: moment.clock(), why: InstanceEndReason::Forgotten(home.clone()) };
                         self.ends.insert(place.clone(), end);
                     }
                 }
@@ -63,28 +63,31 @@ impl Story {
             let place = (service.clone(), address.clone());
             let (client, published, why) = match &moment.kind {
                 EventKind::Registered { client, published, .. } | EventKind::Changed { client, published, .. } => {
-                    (client, *published, EndReason::Unknown)
+                    (client, *published, InstanceEndReason::Unknown)
                 }
-                EventKind::Ended { client, cause, published } => (client, *published, EndReason::Ended(cause.clone())),
+                EventKind::Ended { client, cause, published } => {
+                    (client, *published, InstanceEndReason::Ended(cause.clone()))
+                }
                 _ => continue,
             };
             let key = (place.clone(), client.clone());
             let is_copy = moment.kind.cause().is_some_and(Cause::is_replicated);
-            let is_late =
-                |(last, is_final): &(HybridTime, bool)| published <= *last && (*is_final || why == EndReason::Unknown);
+            let is_late = |(last, is_final): &(HybridTime, bool)| {
+                published <= *last && (*is_final || why == InstanceEndReason::Unknown)
+            };
             if is_copy && ended.get(&key).is_some_and(is_late) {
                 continue;
             }
-            if let EndReason::Ended(cause) = &why {
+            if let InstanceEndReason::Ended(cause) = &why {
                 ended.insert(key, (published, !cause.origin().0.is_replicated()));
             }
-            let published = (why == EndReason::Unknown).then_some(published);
+            let published = (why == InstanceEndReason::Unknown).then_some(published);
             let registrations = all.entry(place.clone()).or_default();
             registrations.remove(client);
             moment.other = registrations.iter().max_by_key(|(_, (since, _))| *since).map(|(other, _)| other.clone());
             registrations.extend(published.map(|published| (client.clone(), (published, moment.home.clone()))));
             if published.is_some() || moment.other.is_none() {
-                self.ends.insert(place, End { at: moment.clock(), why });
+                self.ends.insert(place, InstanceEnd { at: moment.clock(), why });
             }
         }
     }

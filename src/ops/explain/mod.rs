@@ -1,6 +1,7 @@
-//! Makes one story of the events that the nodes of a cluster noted, and tells it in plain sentences.
+//! `roster explain`: merges the recorded events of all nodes into one timeline, and describes it in plain sentences. Start at
+//! `report.rs`.
 //!
-//! Most things are noted by several nodes. They are the same if they have the same identity, such as the time of a registration,
+//! Most events are recorded by several nodes. They are the same if they have the same identity, such as the time of a registration,
 //! which is the same on all nodes. The node of the client knows best why something happened.
 
 mod acks;
@@ -15,33 +16,33 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use compact_str::CompactString;
 
-use acks::Acks;
-pub use acks::Informed;
-pub use answer::{Asked, Shown, answer};
-pub use end::{End, EndReason, Place};
+pub use acks::AckState;
+use acks::AckWaits;
+pub use answer::{ExplainScope, InstanceState, answer};
+pub use end::{InstanceEnd, InstanceEndReason, InstanceKey};
 
 use crate::model::{
     Address, Cause, ClientId, Event, EventKind, Fingerprint, HybridTime, Language, Millis, NodeId, ServiceKey,
 };
 
-/// The same setting or state, noted by two nodes within this time, is one event. Registrations are identified exactly.
+/// The same setting or state, recorded by two nodes within this time, is one event. Registrations are identified exactly.
 const TOGETHER: Millis = 15_000;
 
-/// What one node noted.
+/// The events that one node recorded.
 #[derive(Clone, Debug)]
-pub struct Witness {
+pub struct NodeEvents {
     /// The node.
     pub node: NodeId,
     /// Its main address.
     pub address: CompactString,
-    /// What it noted, in any order.
+    /// The events, in any order.
     pub events: Vec<Event>,
 }
 
-/// Something that happened, as far as all nodes know.
+/// An event, merged from all nodes that recorded it.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Moment {
-    /// When the first node noted it.
+pub struct TimelineEvent {
+    /// When the first node recorded it.
     pub at: HybridTime,
     /// How far that was ahead of the clock of that node, in milliseconds.
     ahead: Millis,
@@ -53,49 +54,49 @@ pub struct Moment {
     pub kind: EventKind,
     /// The node of the client, if it is known.
     pub home: Option<CompactString>,
-    /// The nodes that noted it, and when.
+    /// The nodes that recorded it, and when.
     pub seen: Vec<(CompactString, HybridTime)>,
     /// When the last subscriber acknowledged the new list, and how many subscribers there were.
-    pub informed: Option<Informed>,
+    pub ack_state: Option<AckState>,
     /// The client whose registration of the same address is hidden from now on, or shown again.
     pub other: Option<ClientId>,
 }
 
-/// All that happened, the oldest first.
+/// The merged events, the oldest first.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Story {
+pub struct Timeline {
     /// The language of the sentences.
     pub language: Language,
     /// What happened.
-    pub moments: Vec<Moment>,
+    pub moments: Vec<TimelineEvent>,
     /// How each instance ended that may be missing.
-    ends: BTreeMap<Place, End>,
+    ends: BTreeMap<InstanceKey, InstanceEnd>,
     /// The main addresses of nodes.
     names: BTreeMap<NodeId, CompactString>,
 }
 
-impl Story {
-    /// Merges what nodes noted. `names` has the addresses of nodes that noted nothing.
-    pub fn new(witnesses: Vec<Witness>, names: impl IntoIterator<Item = (NodeId, CompactString)>) -> Self {
-        let own = witnesses.iter().map(|witness| (witness.node, witness.address.clone()));
+impl Timeline {
+    /// Merges the events of the nodes. `names` has the addresses of nodes that recorded nothing.
+    pub fn new(sources: Vec<NodeEvents>, names: impl IntoIterator<Item = (NodeId, CompactString)>) -> Self {
+        let own = sources.iter().map(|node_events| (node_events.node, node_events.address.clone()));
         let names: BTreeMap<NodeId, CompactString> = names.into_iter().chain(own).collect();
         let mut all: Vec<(CompactString, Event)> = Vec::new();
-        for Witness { address, events, .. } in witnesses {
+        for NodeEvents { address, events, .. } in sources {
             all.extend(events.into_iter().map(|event| (address.clone(), event)));
         }
         all.sort_by_key(|(_, event)| event.at);
-        let mut story = Self { names, ..Self::default() };
-        let (mut known, mut acks) = (BTreeMap::new(), Acks::default());
+        let mut timeline = Self { names, ..Self::default() };
+        let (mut known, mut acks) = (BTreeMap::new(), AckWaits::default());
         for (node, event) in all {
             if !acks.follow(&node, &event) {
-                story.add(node, event, &mut known);
+                timeline.add(node, event, &mut known);
             }
         }
-        for moment in &mut story.moments {
-            moment.informed = acks.informed(moment);
+        for moment in &mut timeline.moments {
+            moment.ack_state = acks.ack_state(moment);
         }
-        story.follow_registrations();
-        story
+        timeline.follow_registrations();
+        timeline
     }
 
     /// Keeps only what is about nodes and these services.
@@ -110,7 +111,7 @@ impl Story {
         self.moments.retain(|moment| first.is_some_and(|first| moment.at >= first));
     }
 
-    /// Adds an event, or notes that another node has it, too. `known` has the last moment with each identity.
+    /// Adds an event, or notes that another node has it, too. `known` has the last event with each identity.
     fn add(&mut self, node: CompactString, event: Event, known: &mut BTreeMap<u64, usize>) {
         let (identity, is_exact) = identify(&event);
         let same = identity.and_then(|identity| known.get(&identity)).map(|place| &mut self.moments[*place]);
@@ -130,11 +131,21 @@ impl Story {
         let Event { at, ahead, service, address, kind } = event;
         let home = home(&kind, &node, &self.names);
         let seen = vec![(node, at)];
-        self.moments.push(Moment { at, ahead, service, address, kind, home, seen, informed: None, other: None });
+        self.moments.push(TimelineEvent {
+            at,
+            ahead,
+            service,
+            address,
+            kind,
+            home,
+            seen,
+            ack_state: None,
+            other: None,
+        });
     }
 }
 
-impl Moment {
+impl TimelineEvent {
     /// When it happened by the clock of a node, in milliseconds since 1970.
     pub fn clock(&self) -> Millis {
         self.at.millis().saturating_sub(self.ahead)
@@ -142,7 +153,7 @@ impl Moment {
 
     /// When the last subscriber had acknowledged the new list, by the same clock.
     pub fn acknowledged(&self) -> Option<Millis> {
-        let Informed::Done { at, missed: 0, .. } = self.informed? else { return None };
+        let AckState::Done { at, missed: 0, .. } = self.ack_state? else { return None };
         Some(at.millis().saturating_sub(self.ahead))
     }
 }

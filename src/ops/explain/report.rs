@@ -13,7 +13,7 @@ use crate::{
     model::{Address, Language, Millis, NodeId, ServiceKey},
     ops::{
         Ops, OpsError,
-        explain::{Asked, Place, Shown, Story, Witness, answer},
+        explain::{ExplainScope, InstanceKey, InstanceState, NodeEvents, Timeline, answer},
         recorder::{EventFilter, FoundEvents},
     },
     proto::operator::{ExplainAnswer, ExplainRequest},
@@ -39,11 +39,11 @@ pub(crate) struct ExplainQuery {
 }
 
 /// What happened to instances, and which of them are registered. Times are milliseconds since 1970.
-pub(crate) struct Explanation {
+pub(crate) struct ExplainReport {
     /// The summary, in sentences.
     pub(crate) answer: Vec<String>,
-    pub(crate) instances: BTreeMap<Place, Shown>,
-    pub(crate) story: Story,
+    pub(crate) instances: BTreeMap<InstanceKey, InstanceState>,
+    pub(crate) timeline: Timeline,
     /// From then on, all nodes that responded have events.
     pub(crate) begins: Millis,
     pub(crate) now: Millis,
@@ -53,10 +53,10 @@ pub(crate) struct Explanation {
     pub(crate) down: Vec<CompactString>,
 }
 
-fn decode_events(response: ExplainAnswer) -> Option<(NodeId, FoundEvents)> {
+fn decode_events(ExplainAnswer { events, begins, cut, node }: ExplainAnswer) -> Option<(NodeId, FoundEvents)> {
     // Events that this version does not know are left out.
-    let events = response.events.iter().filter_map(|event| decode(event).ok()).collect();
-    Some((decode_node(response.node?), FoundEvents { events, begins: response.begins, is_cut: response.cut }))
+    let events = events.iter().filter_map(|event| decode(event).ok()).collect();
+    Some((decode_node(node?), FoundEvents { events, begins, is_cut: cut }))
 }
 
 impl Ops {
@@ -65,7 +65,7 @@ impl Ops {
         self: &Arc<Self>,
         principal: &Principal,
         ExplainQuery { service, ip, port, within, limit, language }: ExplainQuery,
-    ) -> Result<Explanation, OpsError> {
+    ) -> Result<ExplainReport, OpsError> {
         let is_about_all = service.is_none() && ip.is_none();
         let (time, now) = (self.connections.runtime().time(), self.connections.runtime().clock().now().wall);
         // After a restart the time of events is ahead of the clock for a while.
@@ -88,26 +88,26 @@ impl Ops {
         let ((own, mut all), cluster) = (tokio::join!(local, remote), self.cluster());
         all.push((cluster.address.clone(), (cluster.this.node, own?)));
         let silent = others.silent(&|peer| all.iter().any(|(node, _)| node == peer));
-        let (mut begins, mut is_cut, mut witnesses) = (since, false, Vec::new());
+        let (mut begins, mut is_cut, mut sources) = (since, false, Vec::new());
         for (address, (node, found)) in all {
             begins = begins.max(found.begins);
             is_cut |= found.is_cut;
-            witnesses.push(Witness { node, address, events: found.events });
+            sources.push(NodeEvents { node, address, events: found.events });
         }
         let names = cluster.peers.iter().filter_map(|peer| Some((peer.id()?, peer.address.clone())));
-        let (mut story, begins) = (Story::new(witnesses, names), begins.saturating_sub(ahead));
-        story.language = language;
-        story.retain(|service| principal.may_read(service));
+        let (mut timeline, begins) = (Timeline::new(sources, names), begins.saturating_sub(ahead));
+        timeline.language = language;
+        timeline.retain(|service| principal.may_read(service));
         // Otherwise it would tell whether foreign services have events at an address.
-        is_cut &= filter.ip.is_none() || story.moments.iter().any(|moment| moment.service.is_some());
+        is_cut &= filter.ip.is_none() || timeline.moments.iter().any(|moment| moment.service.is_some());
         let (mut instances, mut sentences) = Default::default();
         if !is_about_all {
-            story.begin_with_services();
+            timeline.begin_with_services();
             instances = self.registered(principal, &filter, ahead).await?;
-            let asked = Asked { service: filter.service, ip: filter.ip.map(Into::into), port, begins };
-            sentences = answer(&asked, &story, &instances);
+            let asked = ExplainScope { service: filter.service, ip: filter.ip.map(Into::into), port, begins };
+            sentences = answer(&asked, &timeline, &instances);
         }
-        Ok(Explanation { answer: sentences, instances, story, begins, now, is_cut, silent, down: others.down() })
+        Ok(ExplainReport { answer: sentences, instances, timeline, begins, now, is_cut, silent, down: others.down() })
     }
 
     /// Reads the flight recorder of this node.
@@ -122,7 +122,7 @@ impl Ops {
         principal: &Principal,
         filter: &EventFilter,
         ahead: Millis,
-    ) -> Result<BTreeMap<Place, Shown>, OpsError> {
+    ) -> Result<BTreeMap<InstanceKey, InstanceState>, OpsError> {
         self.unfiltered()?;
         let services = match (&filter.service, &filter.ip) {
             (Some(service), _) => vec![Arc::new(service.clone())],
@@ -145,7 +145,7 @@ fn shown<'a>(
     view: &'a ServiceView,
     filter: &EventFilter,
     ahead: Millis,
-) -> impl Iterator<Item = (Address, Shown)> + 'a {
+) -> impl Iterator<Item = (Address, InstanceState)> + 'a {
     let mut since = BTreeMap::new();
     for publisher in view.publications.values() {
         for instance in publisher.instances() {
@@ -159,7 +159,8 @@ fn shown<'a>(
     since.into_iter().filter_map(move |(address, since)| {
         let (_, instance) = view.instance(&address)?;
         let since = (since.millis() > 0).then(|| since.millis().saturating_sub(ahead));
-        let shown = Shown { since, healthy: instance.healthy, enabled: instance.enabled, weight: instance.weight };
+        let shown =
+            InstanceState { since, healthy: instance.healthy, enabled: instance.enabled, weight: instance.weight };
         Some((address, shown))
     })
 }

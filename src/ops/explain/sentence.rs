@@ -1,4 +1,4 @@
-//! Tells what happened in plain sentences.
+//! Describes events in plain sentences.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -9,7 +9,7 @@ use crate::{
         Cause, Changes, ClientId, CloseReason, EventKind, Language, MemberChange, Millis, NodeId, Override, Requester,
         phrase,
     },
-    ops::explain::{Informed, Moment, Story},
+    ops::explain::{AckState, Timeline, TimelineEvent},
 };
 
 /// A node that notices something this much later than the first one was cut off, or did not run.
@@ -38,11 +38,11 @@ fn client(language: Language, client: &ClientId) -> String {
     }
 }
 
-impl Story {
+impl Timeline {
     /// A sentence or two for each thing that happened.
-    pub fn tell(&self, moment: &Moment) -> String {
+    pub fn describe(&self, moment: &TimelineEvent) -> String {
         let language = self.language;
-        let mut sentences = vec![self.tell_kind(moment)];
+        let mut sentences = vec![self.describe_kind(moment)];
         let other = moment.other.as_ref().map(|other| client(language, other)).unwrap_or_default();
         match &moment.kind {
             _ if other.is_empty() => {}
@@ -60,7 +60,7 @@ impl Story {
             }
             _ => {}
         }
-        sentences.extend(moment.informed.map(|informed| tell_informed(language, moment, informed)));
+        sentences.extend(moment.ack_state.map(|ack_state| describe_acks(language, moment, ack_state)));
         // Other things may be different events that look the same.
         let is_one = matches!(moment.kind, EventKind::Registered { .. } | EventKind::Ended { .. });
         for (node, at) in moment.seen.iter().filter(|_| is_one) {
@@ -73,27 +73,27 @@ impl Story {
         language.join(&sentences)
     }
 
-    fn tell_kind(&self, moment: &Moment) -> String {
+    fn describe_kind(&self, moment: &TimelineEvent) -> String {
         let (language, seen) = (self.language, seen_by(moment));
         match &moment.kind {
             EventKind::Registered { client, agent, .. } => {
                 let home = moment.home.as_deref().unwrap_or_default();
-                tell_registered(language, client, agent, home)
+                describe_registered(language, client, agent, home)
             }
             EventKind::Changed { changes, .. } => {
                 let changes = changed(language, changes);
                 phrase!(language, "It was registered again with {changes}.", "它被重新注册：{changes}。")
             }
-            EventKind::Health { healthy, cause, .. } => tell_health(language, *healthy, cause),
+            EventKind::Health { healthy, cause, .. } => describe_health(language, *healthy, cause),
             // Its client did come, so this was only the old registration.
             EventKind::Ended { cause, .. } if moment.other.is_some() => match cause.origin().0 {
                 Cause::LeaseOver(node) => {
                     let node = self.name(*node);
                     phrase!(language, "{node} was down or cut off.", "{node} 故障或失联。")
                 }
-                _ => self.tell_end(cause),
+                _ => self.describe_end(cause),
             },
-            EventKind::Ended { cause, .. } => self.tell_end(cause),
+            EventKind::Ended { cause, .. } => self.describe_end(cause),
             EventKind::Checked { healthy, reason, by, .. } => {
                 let by = self.name(*by);
                 match healthy {
@@ -109,9 +109,9 @@ impl Story {
                     ),
                 }
             }
-            EventKind::Set(value) => tell_set(language, value.as_ref()),
-            EventKind::Inherited(value) => tell_inherited(language, value),
-            EventKind::Drained(at) => tell_drained(language, at.is_some()),
+            EventKind::Set(value) => describe_override(language, value.as_ref()),
+            EventKind::Inherited(value) => describe_inherited(language, value),
+            EventKind::Drained(at) => describe_drained(language, at.is_some()),
             EventKind::Listed(true) => phrase!(language, "The service appeared.", "服务出现。"),
             EventKind::Listed(false) => phrase!(
                 language,
@@ -138,7 +138,7 @@ impl Story {
     }
 
     /// Why a registration ended.
-    pub(super) fn tell_end(&self, cause: &Cause) -> String {
+    pub(super) fn describe_end(&self, cause: &Cause) -> String {
         let language = self.language;
         match cause.origin().0 {
             Cause::Client => phrase!(language, "Its client deregistered it.", "它的客户端注销了它。"),
@@ -202,8 +202,8 @@ impl Story {
     }
 }
 
-fn tell_informed(language: Language, moment: &Moment, informed: Informed) -> String {
-    let Informed::Done { at, subscribers, missed } = informed else {
+fn describe_acks(language: Language, moment: &TimelineEvent, ack_state: AckState) -> String {
+    let AckState::Done { at, subscribers, missed } = ack_state else {
         return phrase!(language, "Some subscribers have not acknowledged the new list.", "部分订阅者尚未确认新列表。");
     };
     let (late, all) = (span(language, at.millis().saturating_sub(moment.at.millis())), subscribers + missed);
@@ -227,7 +227,7 @@ fn tell_informed(language: Language, moment: &Moment, informed: Informed) -> Str
 }
 
 /// `home` is the node of the client. It may be empty.
-fn tell_registered(language: Language, client: &ClientId, agent: &str, home: &str) -> String {
+fn describe_registered(language: Language, client: &ClientId, agent: &str, home: &str) -> String {
     let (host, port) = client.host_port();
     let agent = if agent.is_empty() { String::new() } else { format!(" ({agent})") };
     let home = if home.is_empty() { String::new() } else { phrase!(language, " at {home}", "在 {home} 上") };
@@ -244,7 +244,7 @@ fn tell_registered(language: Language, client: &ClientId, agent: &str, home: &st
     }
 }
 
-fn tell_health(language: Language, healthy: bool, cause: &Cause) -> String {
+fn describe_health(language: Language, healthy: bool, cause: &Cause) -> String {
     match cause.origin().0 {
         Cause::Committed if healthy => {
             phrase!(
@@ -273,7 +273,7 @@ fn tell_health(language: Language, healthy: bool, cause: &Cause) -> String {
     }
 }
 
-fn tell_set(language: Language, value: Option<&Override>) -> String {
+fn describe_override(language: Language, value: Option<&Override>) -> String {
     let Some(value) = value else {
         return phrase!(language, "What somebody had set on it has ended.", "对它的手动设置已失效。");
     };
@@ -285,7 +285,7 @@ fn tell_set(language: Language, value: Option<&Override>) -> String {
     )
 }
 
-fn tell_inherited(language: Language, value: &Override) -> String {
+fn describe_inherited(language: Language, value: &Override) -> String {
     let value = set(language, value);
     phrase!(
         language,
@@ -294,7 +294,7 @@ fn tell_inherited(language: Language, value: &Override) -> String {
     )
 }
 
-fn tell_drained(language: Language, drained: bool) -> String {
+fn describe_drained(language: Language, drained: bool) -> String {
     match drained {
         true => phrase!(
             language,
@@ -363,7 +363,7 @@ fn set(language: Language, Override { weight, enabled, metadata, .. }: &Override
     [weight, enabled, metadata].into_iter().flatten().collect::<Vec<_>>().join(&phrase!(language, " and ", "、"))
 }
 
-fn seen_by(moment: &Moment) -> String {
+fn seen_by(moment: &TimelineEvent) -> String {
     moment.seen.iter().map(|(node, _)| node.as_str()).collect::<Vec<_>>().join(", ")
 }
 

@@ -1,18 +1,18 @@
-//! Finds instances that come and go all the time.
+//! Finds flapping instances: those that disappear and return again and again.
 
 use std::{collections::HashMap, io, sync::Arc};
 
 use crate::{
     model::{Address, Cause, Event, EventKind, Millis, ServiceKey},
-    ops::recorder::{FlightRecorder, segments::Files},
+    ops::recorder::{FlightRecorder, segments::SegmentSnapshot},
 };
 
 /// An instance flaps if it disappeared, or became healthy again, so often within the time that is searched.
 const OFTEN: u32 = 5;
 
-/// An instance that comes and goes all the time.
+/// An instance that disappears and returns again and again.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Flapping {
+pub struct FlappingInstance {
     /// Its service.
     pub service: Arc<ServiceKey>,
     /// Its address in the service.
@@ -30,13 +30,13 @@ fn is_absence(kind: &EventKind) -> bool {
 
 impl FlightRecorder {
     /// Finds `most` instances that disappeared often since a hybrid time.
-    pub async fn flapping(self: &Arc<Self>, since: Millis, most: usize) -> io::Result<Vec<Flapping>> {
+    pub async fn flapping(self: &Arc<Self>, since: Millis, most: usize) -> io::Result<Vec<FlappingInstance>> {
         self.search(move |files| files.flapping(since, most)).await
     }
 }
 
-impl Files {
-    fn flapping(&self, since: Millis, most: usize) -> io::Result<Vec<Flapping>> {
+impl SegmentSnapshot {
+    fn flapping(&self, since: Millis, most: usize) -> io::Result<Vec<FlappingInstance>> {
         // Most instances have few events, so only those of the others are decoded.
         let mut events = HashMap::<(u32, u32), u32>::new();
         self.each(since, |record| {
@@ -59,7 +59,7 @@ impl Files {
             let count = counts.entry((service.clone(), address.clone())).or_default();
             *count += 1;
             if *count == OFTEN && found.len() < most {
-                found.push(Flapping { service, address });
+                found.push(FlappingInstance { service, address });
             }
         })?;
         Ok(found)
@@ -73,7 +73,7 @@ mod tests {
     use super::*;
     use crate::{
         model::{ClientId, HybridTime},
-        ops::recorder::{RecorderSettings, record::Block, segments::Segments},
+        ops::recorder::{RecorderSettings, record::EventBlock, segments::Segments},
     };
 
     #[test]
@@ -83,7 +83,7 @@ mod tests {
         let mut segments = Segments::open(dir.path().into(), settings).expect("opens");
         let service = Arc::new(ServiceKey::new("", "", "orders").expect("legal"));
         for at in 1..=6 {
-            let mut block = Block::default();
+            let mut block = EventBlock::default();
             let mut add = |port, cause, kind: fn(ClientId, HybridTime, Cause) -> EventKind| {
                 let address = Address { ip: "10.0.0.5".into(), port, cluster: "DEFAULT".into() };
                 let kind = kind(ClientId::address("10.0.0.5", port), HybridTime::at(at), cause);
@@ -105,7 +105,7 @@ mod tests {
             segments.append(at, &mut block).expect("writes");
         }
         let flapping = |since, most| segments.files(6).flapping(since, most).expect("reads");
-        let ports = |found: Vec<Flapping>| found.iter().map(|one| one.address.port).collect::<Vec<_>>();
+        let ports = |found: Vec<FlappingInstance>| found.iter().map(|one| one.address.port).collect::<Vec<_>>();
         assert_eq!(ports(flapping(0, 9)), [80]);
         assert_eq!(ports(flapping(2, 9)), [80]);
         assert_eq!(ports(flapping(3, 9)), [0; 0], "four times are not often");

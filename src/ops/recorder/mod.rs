@@ -1,7 +1,7 @@
-//! The flight recorder: keeps what happened to instances, services and nodes, so that people can ask for it later.
+//! The flight recorder: persists the events of instances, services and nodes for `roster explain` and `roster doctor`.
 //!
-//! The core notes what happens in a few steps (`engine/registry/trace.rs`). Ten times a second at most, the recorder takes these notes,
-//! describes and encodes them, and appends them to a file. It works only when something happened. A reader has the newest notes
+//! The engine traces events in a few steps (`engine/registry/trace.rs`). Ten times a second at most, the recorder takes these traces,
+//! describes and encodes them, and appends them to a file. It works only when something happened. A reader has the newest traces
 //! written first, and then searches the files, the newest first. So nothing is kept in memory, and there is no index.
 
 mod flapping;
@@ -10,15 +10,15 @@ mod segments;
 
 use std::{io, sync::Arc, time::Duration};
 
-pub use flapping::Flapping;
+pub use flapping::FlappingInstance;
 use parking_lot::Mutex;
 
 use crate::{
     engine::registry::TraceEntry,
     model::{Event, EventKind, HybridTime, Millis, ServiceKey},
     ops::recorder::{
-        record::Block,
-        segments::{Files, Segments},
+        record::EventBlock,
+        segments::{SegmentSnapshot, Segments},
     },
     runtime::{DataDir, Runtime},
 };
@@ -30,7 +30,7 @@ const BLOCK_BYTES: usize = 1 << 20;
 /// The most entries for which memory is kept between two writes.
 const JOURNAL_ENTRIES: usize = 4_096;
 
-/// How much the recorder keeps.
+/// The retention of the recorder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecorderSettings {
     /// The most bytes of all files.
@@ -68,13 +68,13 @@ pub struct FoundEvents {
 /// The flight recorder of a node.
 pub struct FlightRecorder {
     runtime: Arc<Runtime>,
-    writer: Mutex<Writer>,
+    writer: Mutex<EventWriter>,
 }
 
-struct Writer {
+struct EventWriter {
     segments: Segments,
     taken: Vec<TraceEntry>,
-    block: Block,
+    block: EventBlock,
     /// Events that could not be kept, and are not yet in a file as [`EventKind::Lost`].
     lost: u64,
     /// Whether the last write failed.
@@ -85,7 +85,8 @@ impl FlightRecorder {
     /// The recorder of a node with this data directory.
     pub fn open(settings: RecorderSettings, runtime: Arc<Runtime>, data: &DataDir) -> io::Result<Arc<Self>> {
         let segments = Segments::open(data.events(), settings)?;
-        let writer = Writer { segments, taken: Vec::new(), block: Block::default(), lost: 0, is_failing: false };
+        let writer =
+            EventWriter { segments, taken: Vec::new(), block: EventBlock::default(), lost: 0, is_failing: false };
         Ok(Arc::new(Self { runtime, writer: Mutex::new(writer) }))
     }
 
@@ -115,7 +116,7 @@ impl FlightRecorder {
     /// Searches the files on a thread that may take long.
     async fn search<T: Send + 'static>(
         self: &Arc<Self>,
-        search: impl FnOnce(Files) -> io::Result<T> + Send + 'static,
+        search: impl FnOnce(SegmentSnapshot) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         let recorder = self.clone();
         tokio::task::spawn_blocking(move || {
@@ -152,7 +153,7 @@ impl FlightRecorder {
     }
 }
 
-impl Writer {
+impl EventWriter {
     /// Writes the block, and begins a new one. Returns false if that failed.
     fn append(&mut self, now: Millis) -> bool {
         let written = self.segments.append(now, &mut self.block);

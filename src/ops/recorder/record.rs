@@ -17,12 +17,12 @@ const RECORD_HEAD: usize = 12;
 
 /// Encoded events.
 #[derive(Default)]
-pub(super) struct Block {
+pub(super) struct EventBlock {
     bytes: Vec<u8>,
     events: u64,
 }
 
-impl Block {
+impl EventBlock {
     /// Appends an event.
     pub(super) fn add(&mut self, event: &Event) {
         if self.bytes.is_empty() {
@@ -72,14 +72,14 @@ fn hash(text: &str) -> u32 {
 }
 
 /// An event as it is in a file.
-pub(super) struct Record<'a> {
+pub(super) struct EventRecord<'a> {
     /// Hashes of the name of its service and of its IP. Zero without one.
     service: u32,
     ip: u32,
     event: &'a [u8],
 }
 
-impl Record<'_> {
+impl EventRecord<'_> {
     /// None if a newer version wrote an event that this one does not know.
     pub(super) fn decode(&self) -> Option<Event> {
         decode(self.event).ok()
@@ -92,7 +92,7 @@ impl Record<'_> {
 }
 
 /// The events in a file, in their order. Ends at the first block that is incomplete or damaged.
-pub(super) fn records(mut bytes: &[u8]) -> impl Iterator<Item = Record<'_>> {
+pub(super) fn records(mut bytes: &[u8]) -> impl Iterator<Item = EventRecord<'_>> {
     let blocks = std::iter::from_fn(move || {
         let (length, crc) = (bytes.try_get_u32().ok()?, bytes.try_get_u32().ok()?);
         let (block, rest) = bytes.split_at_checked(length as usize)?;
@@ -107,7 +107,7 @@ pub(super) fn records(mut bytes: &[u8]) -> impl Iterator<Item = Record<'_>> {
             let [length, service, ip] = [(); 3].map(|()| block.get_u32());
             let (event, rest) = block.split_at_checked(length as usize)?;
             block = rest;
-            Some(Record { service, ip, event })
+            Some(EventRecord { service, ip, event })
         })
     })
 }
@@ -116,7 +116,7 @@ pub(super) fn records(mut bytes: &[u8]) -> impl Iterator<Item = Record<'_>> {
 pub(super) fn newest<'a>(bytes: &'a [u8], filter: &'a EventFilter) -> impl Iterator<Item = Event> + 'a {
     let service = filter.service.as_ref().map(|service| hash(&service.name));
     let ip = filter.ip.as_ref().map(|ip| hash(ip));
-    let may_match = |record: &Record<'_>| match (service, ip) {
+    let may_match = |record: &EventRecord<'_>| match (service, ip) {
         _ if record.service == 0 => true,
         (None, _) if record.ip == 0 => false,
         _ => {
@@ -124,7 +124,7 @@ pub(super) fn newest<'a>(bytes: &'a [u8], filter: &'a EventFilter) -> impl Itera
                 && (record.ip == 0 || ip.is_none_or(|ip| ip == record.ip))
         }
     };
-    let some: Vec<Record<'_>> = records(bytes).filter(may_match).collect();
+    let some: Vec<EventRecord<'_>> = records(bytes).filter(may_match).collect();
     some.into_iter().rev().filter_map(|record| record.decode().filter(|event| filter.matches(event)))
 }
 
@@ -177,7 +177,7 @@ mod tests {
             event(5, Some("orders"), Some("10.0.0.1"), EventKind::Set(Some(set))),
             event(6, None, None, EventKind::Lost(7)),
         ];
-        let mut block = Block::default();
+        let mut block = EventBlock::default();
         events.iter().for_each(|event| block.add(event));
         let bytes = block.finish();
         let times = |filter: &EventFilter| found(bytes, filter).iter().map(|one| one.at.millis()).collect::<Vec<_>>();
@@ -196,7 +196,7 @@ mod tests {
     fn an_incomplete_or_damaged_block_is_ignored() {
         let mut bytes = Vec::new();
         for at in 1..3 {
-            let mut block = Block::default();
+            let mut block = EventBlock::default();
             block.add(&ended(at, "orders", "10.0.0.1"));
             bytes.extend(block.finish());
         }

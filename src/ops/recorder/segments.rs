@@ -1,4 +1,4 @@
-//! The files of the flight recorder.
+//! The segment files of the flight recorder.
 //!
 //! Each has the events of some time, and its name is the hybrid time of its first event in milliseconds. When all files together
 //! are too large, or too old, the oldest is removed. A node never appends to a file of an earlier run, which may end with an
@@ -16,7 +16,7 @@ use crate::{
     model::Millis,
     ops::recorder::{
         EventFilter, FoundEvents, RecorderSettings,
-        record::{Block, Record, newest, records},
+        record::{EventBlock, EventRecord, newest, records},
     },
 };
 
@@ -39,7 +39,7 @@ pub(super) struct Segments {
 }
 
 /// The files at one moment, for a reader.
-pub(super) struct Files {
+pub(super) struct SegmentSnapshot {
     dir: PathBuf,
     begins: VecDeque<Millis>,
     /// Events before this are too old.
@@ -66,7 +66,7 @@ impl Segments {
     }
 
     /// Writes a block. `now` is the hybrid time.
-    pub(super) fn append(&mut self, now: Millis, block: &mut Block) -> io::Result<()> {
+    pub(super) fn append(&mut self, now: Millis, block: &mut EventBlock) -> io::Result<()> {
         let bytes = block.finish();
         let full = (self.settings.bytes / FILES).max(1);
         let file = match self.open.take().filter(|_| self.all.back().is_some_and(|last| last.bytes < full)) {
@@ -107,13 +107,13 @@ impl Segments {
     }
 
     /// The files as they are now.
-    pub(super) fn files(&self, now: Millis) -> Files {
+    pub(super) fn files(&self, now: Millis) -> SegmentSnapshot {
         let begins = self.all.iter().map(|segment| segment.begins).collect();
-        Files { dir: self.dir.clone(), begins, oldest: self.oldest(now) }
+        SegmentSnapshot { dir: self.dir.clone(), begins, oldest: self.oldest(now) }
     }
 }
 
-impl Files {
+impl SegmentSnapshot {
     /// Reads one file at a time, the newest first, until there are enough events.
     pub(super) fn find(&self, filter: &EventFilter) -> io::Result<FoundEvents> {
         let filter = EventFilter { since: filter.since.max(self.oldest), ..filter.clone() };
@@ -133,7 +133,7 @@ impl Files {
     }
 
     /// Passes on all events since a hybrid time, and some that are older, in no particular order.
-    pub(super) fn each(&self, since: Millis, mut found: impl FnMut(Record<'_>)) -> io::Result<()> {
+    pub(super) fn each(&self, since: Millis, mut found: impl FnMut(EventRecord<'_>)) -> io::Result<()> {
         self.read_back(since.max(self.oldest), |bytes| {
             records(bytes).for_each(&mut found);
             true
@@ -167,7 +167,7 @@ mod tests {
     const SETTINGS: RecorderSettings = RecorderSettings { bytes: 16_000, age: Duration::from_millis(1_000) };
 
     fn write(segments: &mut Segments, at: Millis) {
-        let mut block = Block::default();
+        let mut block = EventBlock::default();
         block.add(&Event { at: HybridTime::at(at), ahead: 0, service: None, address: None, kind: EventKind::Lost(at) });
         segments.append(at, &mut block).expect("writes");
     }
@@ -218,7 +218,7 @@ mod tests {
         let mut segments = Segments::open(dir.path().into(), SETTINGS).expect("opens");
         write(&mut segments, 1);
         let mut real = segments.open.replace(File::options().write(true).open("/dev/full").expect("opens"));
-        let mut block = Block::default();
+        let mut block = EventBlock::default();
         block.add(&Event { at: HybridTime::at(2), ahead: 0, service: None, address: None, kind: EventKind::Started });
         for _ in 0..3 {
             segments.append(2, &mut block).expect_err("the disk is full");

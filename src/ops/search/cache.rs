@@ -11,7 +11,7 @@ use tokio::{
 use crate::{
     auth::Principal,
     engine::registry::Views,
-    ops::{Ops, OpsError, search::Search},
+    ops::{Ops, OpsError, search::SearchIndex},
     runtime::connection::FairQueue,
 };
 
@@ -22,14 +22,14 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 #[derive(Default)]
 pub(crate) struct SearchCache {
     /// None before the first search, after a pause, and during a search.
-    idle: Arc<Mutex<Option<Search>>>,
+    idle: Arc<Mutex<Option<SearchIndex>>>,
     /// The task that drops the index later.
     eviction: Mutex<Option<AbortHandle>>,
     queue: FairQueue,
 }
 
 /// A search whose result type is erased, so that spawning is compiled only once.
-type ErasedSearch = Box<dyn FnOnce(&Search, &Views) -> Box<dyn Any + Send> + Send>;
+type ErasedSearch = Box<dyn FnOnce(&SearchIndex, &Views) -> Box<dyn Any + Send> + Send>;
 
 impl Ops {
     /// Updates the index and runs a search, on a thread that may block. The first search reads all services, and the first one for
@@ -38,7 +38,7 @@ impl Ops {
         self: &Arc<Self>,
         principal: &Principal,
         for_words: bool,
-        run: impl FnOnce(&Search, &Views) -> T + Send + 'static,
+        run: impl FnOnce(&SearchIndex, &Views) -> T + Send + 'static,
     ) -> Result<T, OpsError> {
         let result = self.run_search(principal, for_words, Box::new(|search, views| Box::new(run(search, views))));
         Ok(*result.await?.downcast().expect("the type that `run` returns"))
@@ -51,8 +51,8 @@ impl Ops {
         run: ErasedSearch,
     ) -> Result<Box<dyn Any + Send>, OpsError> {
         let turn = self.search.queue.turn(principal.party()).await;
-        let idle = self.search.idle.lock().take().filter(|search| search.has_texts || !for_words);
-        let (ops, mut search) = (self.clone(), idle.unwrap_or_else(|| Search::new(for_words)));
+        let idle = self.search.idle.lock().take().filter(|search| search.has_terms || !for_words);
+        let (ops, mut search) = (self.clone(), idle.unwrap_or_else(|| SearchIndex::new(for_words)));
         // The turn lasts as long as the work, even if nobody waits for the result any more.
         let result = spawn_blocking(move || {
             let (_turn, views) = (turn, ops.unfiltered()?);

@@ -1,4 +1,4 @@
-//! The index behind a search: which texts lead to which services.
+//! The inverted index from terms to services.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,40 +11,40 @@ use compact_str::CompactString;
 
 use crate::{
     model::{Address, Instance, ServiceKey},
-    ops::search::{Found, Query, Totals, terms},
+    ops::search::{SearchHit, SearchQuery, ServiceTotals, terms},
 };
 
-/// A text, and a service that has it. Ordered by namespace, text and service.
+/// A term, and a service that has it. Ordered by namespace, term and service.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct IndexEntry {
     /// Empty if all services are listed.
     pub(super) term: Arc<str>,
     pub(super) service: Arc<ServiceKey>,
 }
 
-impl Ord for Place {
+impl Ord for IndexEntry {
     fn cmp(&self, other: &Self) -> std::cmp::Ordering {
         self.parts().cmp(&other.parts())
     }
 }
 
-impl PartialOrd for Place {
+impl PartialOrd for IndexEntry {
     fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
         Some(self.cmp(other))
     }
 }
 
-/// Separates the parts of a place as text. No part contains it.
+/// Separates the parts of an entry in a cursor. No part contains it.
 const SEPARATOR: char = '\n';
 
-impl fmt::Display for Place {
+impl fmt::Display for IndexEntry {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ServiceKey { namespace, group, name } = &*self.service;
         write!(out, "{}{SEPARATOR}{namespace}{SEPARATOR}{group}{SEPARATOR}{name}", self.term)
     }
 }
 
-impl Place {
+impl IndexEntry {
     pub(super) fn parse(text: &str) -> Option<Self> {
         let parts: Vec<&str> = text.split(SEPARATOR).collect();
         let &[term, namespace, group, name] = parts.as_slice() else { return None };
@@ -64,7 +64,7 @@ impl Place {
 
 /// What the index knows of an instance.
 #[derive(Debug, Default)]
-struct KnownInstance {
+struct IndexedInstance {
     healthy: bool,
     callable: bool,
     texts: Box<[Arc<str>]>,
@@ -72,21 +72,21 @@ struct KnownInstance {
 
 /// What the index knows of a service.
 #[derive(Debug, Default)]
-struct Known {
-    instances: BTreeMap<Address, KnownInstance>,
+struct IndexedService {
+    instances: BTreeMap<Address, IndexedInstance>,
     healthy: usize,
     callable: usize,
-    /// All texts, and how often the service has each of them.
+    /// All terms, and how often the service has each of them.
     terms: BTreeMap<Arc<str>, u32>,
 }
 
-/// All services with their texts.
+/// All services with their terms.
 #[derive(Debug, Default)]
-pub(super) struct Index {
-    /// Whether services are found by their texts. Most of the work is for these.
-    has_texts: bool,
-    services: BTreeMap<Arc<ServiceKey>, Known>,
-    places: BTreeSet<Place>,
+pub(super) struct TermIndex {
+    /// Whether services are found by their terms. Most of the work is for these.
+    has_terms: bool,
+    services: BTreeMap<Arc<ServiceKey>, IndexedService>,
+    places: BTreeSet<IndexEntry>,
     /// Services with instances of which clients call none.
     failing: BTreeSet<Arc<ServiceKey>>,
     /// Services without instances.
@@ -94,24 +94,24 @@ pub(super) struct Index {
     /// Services whose names are too long for a file of a client.
     pub(super) long: BTreeSet<Arc<ServiceKey>>,
     /// Numbers of each namespace.
-    totals: BTreeMap<CompactString, Totals>,
+    totals: BTreeMap<CompactString, ServiceTotals>,
 }
 
-impl Index {
-    pub(super) fn new(has_texts: bool) -> Self {
-        Self { has_texts, ..Self::default() }
+impl TermIndex {
+    pub(super) fn new(has_terms: bool) -> Self {
+        Self { has_terms, ..Self::default() }
     }
 
     /// Adds a service without instances.
     pub(super) fn add(&mut self, service: &Arc<ServiceKey>) {
-        self.services.insert(service.clone(), Known::default());
+        self.services.insert(service.clone(), IndexedService::default());
         self.empty.insert(service.clone());
         if terms::is_too_long_for_file(service) {
             self.long.insert(service.clone());
         }
         self.totals.entry(service.namespace.clone()).or_default().services += 1;
-        if self.has_texts {
-            self.retell(service, &[], terms::of_name(service));
+        if self.has_terms {
+            self.replace_terms(service, &[], terms::of_name(service));
         }
     }
 
@@ -121,7 +121,7 @@ impl Index {
         self.long.remove(service);
         self.empty.remove(service);
         for term in known.terms.into_keys() {
-            self.places.remove(&Place { term, service: service.clone() });
+            self.places.remove(&IndexEntry { term, service: service.clone() });
         }
         let totals = self.totals.get_mut(&service.namespace).expect("a namespace with a service");
         totals.services -= 1;
@@ -142,13 +142,13 @@ impl Index {
         let before = known.instances.remove(&address);
         let (had, was_failing) = (before.is_some(), self.failing.contains(service));
         let before = before.unwrap_or_default();
-        let new = instance.filter(|_| self.has_texts);
+        let new = instance.filter(|_| self.has_terms);
         let new = new.map_or_else(Vec::new, |instance| terms::of_instance(&address, instance));
         let (healthy, callable) = (instance.is_some_and(|it| it.healthy), instance.is_some_and(Instance::is_callable));
-        let texts = self.retell(service, &before.texts, new);
+        let texts = self.replace_terms(service, &before.texts, new);
         let known = self.services.get_mut(service).expect("added above");
         if instance.is_some() {
-            known.instances.insert(address, KnownInstance { healthy, callable, texts });
+            known.instances.insert(address, IndexedInstance { healthy, callable, texts });
         }
         known.healthy = known.healthy + usize::from(healthy) - usize::from(before.healthy);
         known.callable = known.callable + usize::from(callable) - usize::from(before.callable);
@@ -167,8 +167,8 @@ impl Index {
         totals.failing = totals.failing + usize::from(is_failing) - usize::from(was_failing);
     }
 
-    /// Replaces some texts of a service. Equal texts are in memory once.
-    fn retell(&mut self, service: &Arc<ServiceKey>, before: &[Arc<str>], now: Vec<String>) -> Box<[Arc<str>]> {
+    /// Replaces some terms of a service. Equal terms are in memory once.
+    fn replace_terms(&mut self, service: &Arc<ServiceKey>, before: &[Arc<str>], now: Vec<String>) -> Box<[Arc<str>]> {
         let terms = &mut self.services.get_mut(service).expect("a known service").terms;
         let mut kept = Vec::with_capacity(now.len());
         for term in now {
@@ -176,7 +176,7 @@ impl Index {
             let uses = terms.entry(term.clone()).or_default();
             *uses += 1;
             if *uses == 1 {
-                self.places.insert(Place { term: term.clone(), service: service.clone() });
+                self.places.insert(IndexEntry { term: term.clone(), service: service.clone() });
             }
             kept.push(term);
         }
@@ -185,7 +185,7 @@ impl Index {
             *uses -= 1;
             if *uses == 0 {
                 terms.remove(term);
-                self.places.remove(&Place { term: term.clone(), service: service.clone() });
+                self.places.remove(&IndexEntry { term: term.clone(), service: service.clone() });
             }
         }
         kept.into()
@@ -194,16 +194,16 @@ impl Index {
     /// What may match, in the order of pages. Without a word that is all services, or those that fail.
     pub(super) fn entries<'a>(
         &'a self,
-        query: &'a Query,
+        query: &'a SearchQuery,
         word: Option<&'a String>,
-        after: Option<Place>,
-    ) -> Box<dyn Iterator<Item = Place> + 'a> {
+        after: Option<IndexEntry>,
+    ) -> Box<dyn Iterator<Item = IndexEntry> + 'a> {
         let is_in = |service: &ServiceKey| query.namespace.as_ref().is_none_or(|wanted| service.namespace == *wanted);
         let Some(word) = word else {
-            let first = Place::first(query.namespace.as_deref().unwrap_or_default(), "").service;
+            let first = IndexEntry::first(query.namespace.as_deref().unwrap_or_default(), "").service;
             let from = after.map_or(Bound::Included(first), |after| Bound::Excluded(after.service));
             let range = (from, Bound::Unbounded);
-            let place = |service: &Arc<ServiceKey>| Place { term: "".into(), service: service.clone() };
+            let place = |service: &Arc<ServiceKey>| IndexEntry { term: "".into(), service: service.clone() };
             return if query.failing {
                 Box::new(self.failing.range(range).take_while(move |it| is_in(it)).map(place))
             } else {
@@ -218,13 +218,13 @@ impl Index {
         let namespaces = namespaces.take_while(|it| query.namespace.as_ref().is_none_or(|wanted| *it == wanted));
         Box::new(namespaces.flat_map(move |namespace| {
             let from = after.take().filter(|after| after.service.namespace == *namespace);
-            let from = from.map_or_else(|| Bound::Included(Place::first(namespace, word)), Bound::Excluded);
+            let from = from.map_or_else(|| Bound::Included(IndexEntry::first(namespace, word)), Bound::Excluded);
             let places = self.places.range((from, Bound::Unbounded));
             places.take_while(move |it| it.service.namespace == *namespace && it.term.starts_with(word)).cloned()
         }))
     }
 
-    /// The first text of a service that begins like this.
+    /// The first term of a service that begins like this.
     pub(super) fn first_like(&self, service: &Arc<ServiceKey>, word: &str) -> Option<&Arc<str>> {
         let (term, _) =
             self.services.get(service)?.terms.range::<str, _>((Bound::Included(word), Bound::Unbounded)).next()?;
@@ -235,9 +235,9 @@ impl Index {
         self.failing.contains(service)
     }
 
-    pub(super) fn found(&self, place: &Place) -> Found {
+    pub(super) fn found(&self, place: &IndexEntry) -> SearchHit {
         let known = self.services.get(&place.service);
-        Found {
+        SearchHit {
             service: place.service.clone(),
             instances: known.map_or(0, |known| known.instances.len()),
             healthy: known.map_or(0, |known| known.healthy),
@@ -246,9 +246,9 @@ impl Index {
         }
     }
 
-    pub(super) fn totals(&self, namespace: Option<&str>) -> Totals {
+    pub(super) fn totals(&self, namespace: Option<&str>) -> ServiceTotals {
         let all = self.totals.iter().filter(|(name, _)| namespace.is_none_or(|wanted| *name == wanted));
-        all.fold(Totals::default(), |sum, (_, one)| Totals {
+        all.fold(ServiceTotals::default(), |sum, (_, one)| ServiceTotals {
             services: sum.services + one.services,
             failing: sum.failing + one.failing,
             instances: sum.instances + one.instances,

@@ -1,6 +1,6 @@
 //! Finds services by a part of their name, by the address of an instance, or by its metadata.
 //!
-//! Only people search, so a registration should not pay for it. A [`Search`] is a watcher of all services, with an index of its own. It reads
+//! Only people search, so a registration should not pay for it. A [`SearchIndex`] is a watcher of all services, with an index of its own. It reads
 //! what changed when somebody searches, and can be dropped at any time.
 
 mod cache;
@@ -18,20 +18,20 @@ use thiserror::Error;
 use crate::{
     engine::registry::{News, Scope, Views, WatchEvent, Watcher, address},
     model::{ServiceKey, limits},
-    ops::search::index::{Index, Place},
+    ops::search::index::{IndexEntry, TermIndex},
 };
 
-/// What somebody searches for.
+/// A search for services.
 #[derive(Clone, Debug, Default)]
-pub struct Query {
+pub struct SearchQuery {
     /// The namespace to search. None means all of them.
     pub namespace: Option<CompactString>,
-    /// Words. A service matches if one of its texts begins with each word. Its texts are the words in its name and group, the
+    /// Words. A service matches if one of its terms begins with each word. Its terms are the words in its name and group, the
     /// addresses `ip:port`, and the metadata: each pair `key=value`, and each value. Without words all services match.
     pub text: String,
     /// Whether to find only services that have instances, and clients call none of them.
     pub failing: bool,
-    /// Where the page begins: [`Page::next`] of the page before. None for the first one.
+    /// Where the page begins: [`SearchPage::next`] of the page before. None for the first one.
     pub after: Option<String>,
     /// The most services on a page.
     pub size: usize,
@@ -39,7 +39,7 @@ pub struct Query {
 
 /// A service that was found.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Found {
+pub struct SearchHit {
     /// Its name.
     pub service: Arc<ServiceKey>,
     /// Number of its instances.
@@ -54,9 +54,9 @@ pub struct Found {
 
 /// Some of the services that match.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Page {
+pub struct SearchPage {
     /// Services that begin like the words come first. Without words they are ordered by name.
-    pub found: Vec<Found>,
+    pub found: Vec<SearchHit>,
     /// Where the next page begins. None if this is the last one. A page may be short or empty although there is a next one,
     /// because one request looks at a limited number of entries.
     pub next: Option<String>,
@@ -64,7 +64,7 @@ pub struct Page {
 
 /// Numbers of all services together.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Totals {
+pub struct ServiceTotals {
     /// Services.
     pub services: usize,
     /// Services that have instances, and clients call none of them.
@@ -75,25 +75,25 @@ pub struct Totals {
     pub healthy: usize,
 }
 
-/// The page does not begin at a place that an earlier page named.
+/// The cursor is not that of an earlier page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("'after' must be the value 'next' of an earlier page")]
-pub struct AfterError;
+pub struct CursorError;
 
 /// An index of all services.
 #[derive(Debug)]
-pub struct Search {
+pub struct SearchIndex {
     /// Whether it finds services by words. Without them it is there much sooner, for lists and totals.
-    pub has_texts: bool,
+    pub has_terms: bool,
     watcher: Watcher,
-    index: Index,
+    index: TermIndex,
 }
 
-impl Search {
+impl SearchIndex {
     /// An empty index.
-    pub fn new(has_texts: bool) -> Self {
+    pub fn new(has_terms: bool) -> Self {
         let everything = Scope::parse("*", "*", "*").expect("legal names");
-        Self { has_texts, watcher: Watcher::new(everything), index: Index::new(has_texts) }
+        Self { has_terms, watcher: Watcher::new(everything), index: TermIndex::new(has_terms) }
     }
 
     /// Reads what changed since the last time. The first time that is everything.
@@ -110,7 +110,7 @@ impl Search {
 
     fn apply(&mut self, event: WatchEvent) {
         match event {
-            WatchEvent::Reset => self.index = Index::new(self.has_texts),
+            WatchEvent::Reset => self.index = TermIndex::new(self.has_terms),
             WatchEvent::Gone(service) => self.index.remove(&service),
             WatchEvent::Service(service, view) => {
                 self.index.remove(&service.key);
@@ -129,13 +129,13 @@ impl Search {
     }
 
     /// Finds services that `may_read` allows.
-    pub fn find(&self, query: &Query, may_read: impl Fn(&ServiceKey) -> bool) -> Result<Page, AfterError> {
+    pub fn find(&self, query: &SearchQuery, may_read: impl Fn(&ServiceKey) -> bool) -> Result<SearchPage, CursorError> {
         let words = terms::words(&query.text);
-        let after = query.after.as_deref().map(|after| Place::parse(after).ok_or(AfterError)).transpose()?;
+        let after = query.after.as_deref().map(|after| IndexEntry::parse(after).ok_or(CursorError)).transpose()?;
         let size = query.size.clamp(1, limits::FOUND);
-        let mut page = Page::default();
+        let mut page = SearchPage::default();
         for (looked, entry) in self.index.entries(query, words.first(), after).enumerate() {
-            // A service may have several texts that match. It is found by the first one.
+            // A service may have several terms that match. It is found by the first one.
             let is_first = |word: &String| self.index.first_like(&entry.service, word) == Some(&entry.term);
             let is_match = words.first().is_none_or(is_first)
                 && words.iter().skip(1).all(|word| self.index.first_like(&entry.service, word).is_some())
@@ -154,10 +154,10 @@ impl Search {
 
     /// All services of all namespaces that match a text.
     pub fn all(&self, text: &str) -> Vec<Arc<ServiceKey>> {
-        let mut query = Query { text: text.to_owned(), size: limits::FOUND, ..Query::default() };
+        let mut query = SearchQuery { text: text.to_owned(), size: limits::FOUND, ..SearchQuery::default() };
         let mut all = Vec::new();
         loop {
-            let Page { found, next } = self.find(&query, |_| true).unwrap_or_default();
+            let SearchPage { found, next } = self.find(&query, |_| true).unwrap_or_default();
             all.extend(found.into_iter().map(|found| found.service));
             query.after = next;
             if query.after.is_none() {
@@ -177,7 +177,7 @@ impl Search {
     }
 
     /// Numbers of all services in a namespace, or in all of them.
-    pub fn totals(&self, namespace: Option<&str>) -> Totals {
+    pub fn totals(&self, namespace: Option<&str>) -> ServiceTotals {
         self.index.totals(namespace)
     }
 }

@@ -29,7 +29,7 @@ fn instance(chance: &mut fastrand::Rng) -> Instance {
 }
 
 /// All pages of a search.
-fn all(search: &Search, query: &Query) -> Vec<Found> {
+fn all(search: &SearchIndex, query: &SearchQuery) -> Vec<SearchHit> {
     let (mut query, mut found) = (query.clone(), Vec::new());
     loop {
         let page = search.find(&query, |_| true).expect("a known place");
@@ -43,7 +43,7 @@ fn all(search: &Search, query: &Query) -> Vec<Found> {
 }
 
 /// What a search should find, from the registry itself.
-fn expected(views: &Views, query: &Query) -> BTreeSet<Arc<ServiceKey>> {
+fn expected(views: &Views, query: &SearchQuery) -> BTreeSet<Arc<ServiceKey>> {
     let matches = |service: &Arc<ServiceKey>| {
         let view = views.find(service).expect("listed").view();
         let instances: Vec<Instance> = view.visible().map(|(_, instance)| instance.into_owned()).collect();
@@ -58,7 +58,7 @@ fn expected(views: &Views, query: &Query) -> BTreeSet<Arc<ServiceKey>> {
 
 #[test]
 fn pages_have_each_service_that_matches_once() {
-    let (mut registry, mut search, mut chance) = (registry(), Search::new(true), fastrand::Rng::with_seed(7));
+    let (mut registry, mut search, mut chance) = (registry(), SearchIndex::new(true), fastrand::Rng::with_seed(7));
     let texts = ["", "order", "ORDERS", "service", "acme.ord", "10.0.0.1", "10.0.0.1:80", "zone=b", "b2", "none"];
     let mut some = 0;
     for round in 0..300 {
@@ -73,21 +73,22 @@ fn pages_have_each_service_that_matches_once() {
         search.follow(registry.views());
         let text = format!("{} {}", texts[chance.usize(..10)], texts[chance.usize(..10)]);
         let namespace = [None, Some("public".into()), Some("prod".into())][chance.usize(..3)].clone();
-        let query = Query { namespace, text, failing: chance.u8(..4) == 0, after: None, size: chance.usize(1..5) };
+        let query =
+            SearchQuery { namespace, text, failing: chance.u8(..4) == 0, after: None, size: chance.usize(1..5) };
         let found = all(&search, &query);
         let names: BTreeSet<_> = found.iter().map(|found| found.service.clone()).collect();
         assert_eq!(names.len(), found.len(), "no service twice: {query:?}");
         assert_eq!(names, expected(registry.views(), &query), "round {round}: {query:?}");
         some += found.len();
-        for Found { service, instances, healthy, .. } in found {
+        for SearchHit { service, instances, healthy, .. } in found {
             let summary = registry.views().find(&service).expect("listed").view().summary();
             assert_eq!((instances, healthy), (summary.instances, summary.healthy), "{service:?}");
         }
     }
     assert!(some > 500, "the searches find something: {some}");
-    let everything = all(&search, &Query { size: 7, ..Query::default() });
+    let everything = all(&search, &SearchQuery { size: 7, ..SearchQuery::default() });
     let totals = search.totals(None);
-    let sum = |count: fn(&Found) -> usize| everything.iter().map(count).sum::<usize>();
+    let sum = |count: fn(&SearchHit) -> usize| everything.iter().map(count).sum::<usize>();
     assert_eq!((totals.services, totals.instances), (everything.len(), sum(|found| found.instances)));
     let failing = everything.iter().filter(|found| found.instances > 0 && found.callable == 0).count();
     assert_eq!((totals.healthy, totals.failing), (sum(|found| found.healthy), failing));
@@ -101,12 +102,12 @@ fn a_request_looks_at_a_limited_number_of_entries() {
         let instance = Instance { ip: "10.0.0.1".into(), port: 80, ..Instance::default() };
         registry.replicate(&"a".into(), &service, Publication::newest(Published::One(instance)));
     }
-    let mut search = Search::new(true);
+    let mut search = SearchIndex::new(true);
     search.follow(registry.views());
-    let query = Query { size: 100, text: "s".into(), ..Query::default() };
+    let query = SearchQuery { size: 100, text: "s".into(), ..SearchQuery::default() };
     let page = search.find(&query, |_| false).expect("the first page");
     assert!(page.found.is_empty() && page.next.is_some(), "the rest is on the next page");
-    let next = Query { after: page.next, ..query };
-    assert_eq!(search.find(&next, |_| false), Ok(Page::default()), "the last page");
-    assert_eq!(search.find(&Query { after: Some("s1".into()), ..next }, |_| true), Err(AfterError));
+    let next = SearchQuery { after: page.next, ..query };
+    assert_eq!(search.find(&next, |_| false), Ok(SearchPage::default()), "the last page");
+    assert_eq!(search.find(&SearchQuery { after: Some("s1".into()), ..next }, |_| true), Err(CursorError));
 }

@@ -1,4 +1,4 @@
-//! Which texts of a service can be searched. All of them are in lower case.
+//! The terms by which a service can be found, in lower case.
 
 use crate::model::{Address, Instance, ServiceKey};
 

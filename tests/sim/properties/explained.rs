@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use roster::{
     model::{Cause, Event, EventKind, HybridTime, ServiceKey},
-    ops::explain::{End, EndReason, Story, Witness},
+    ops::explain::{InstanceEnd, InstanceEndReason, NodeEvents, Timeline},
 };
 
 use crate::{properties::Views, world::World};
@@ -16,8 +16,8 @@ pub fn look(world: &mut World, views: &Views) {
     // earlier time than the records of before.
     let start = Event { at: HybridTime(u64::MAX), ahead: 0, service: None, address: None, kind: EventKind::Started };
     let down = world.hosts.iter().filter(|host| host.process.is_none() || !host.wiped.is_empty());
-    let starts = down.map(|host| Witness { events: vec![start.clone()], ..host.witness() });
-    let story = Story::new(witnesses.chain(starts).collect(), []);
+    let starts = down.map(|host| NodeEvents { events: vec![start.clone()], ..host.witness() });
+    let story = Timeline::new(witnesses.chain(starts).collect(), []);
     let mut shown = BTreeSet::new();
     for (_, services) in views.serving() {
         for (service, entries) in services.iter().enumerate() {
@@ -31,15 +31,18 @@ pub fn look(world: &mut World, views: &Views) {
     });
     if let Some((place, end)) = unexplained {
         let told = story.moments.iter().filter(|moment| moment.address.as_ref() == Some(&place.1));
-        let told: Vec<String> = told.map(|moment| format!("{} {}", moment.at.millis(), story.tell(moment))).collect();
+        let told: Vec<String> =
+            told.map(|moment| format!("{} {}", moment.at.millis(), story.describe(moment))).collect();
         world.fail("explained", format!("{place:?} is gone: {end:?}. This was recorded: {told:#?}"));
     }
 }
 
-fn is_explained(end: &End) -> bool {
+fn is_explained(end: &InstanceEnd) -> bool {
     match &end.why {
-        EndReason::Ended(cause) => !matches!(cause.origin().0, Cause::Told(..) | Cause::Unknown | Cause::Loaded),
-        EndReason::Forgotten(_) => true,
-        EndReason::Unknown => false,
+        InstanceEndReason::Ended(cause) => {
+            !matches!(cause.origin().0, Cause::Told(..) | Cause::Unknown | Cause::Loaded)
+        }
+        InstanceEndReason::Forgotten(_) => true,
+        InstanceEndReason::Unknown => false,
     }
 }

@@ -95,7 +95,7 @@ pub(crate) fn credentials(headers: Option<&HashMap<String, String>>) -> Credenti
     }
 }
 
-/// The response from which the SDK of the client recovers (security.md 5). Java logs in again only after a response of the type
+/// The response from which the SDK of the client recovers. Java logs in again only after a response of the type
 /// of the request. Go and Rust never repeat a registration that was refused in this way.
 fn refused(why: &AuthError, agent: &str) -> RequestError {
     if let AuthError::Node(_) = why {

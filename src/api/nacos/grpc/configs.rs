@@ -1,7 +1,7 @@
-//! Requests about configs.
+//! Requests that read, publish, remove and listen to configs.
 
 use crate::{
-    api::nacos::grpc::request::Unary,
+    api::nacos::grpc::request::UnaryService,
     auth::Principal,
     cluster::raft::GroupError,
     engine::{
@@ -14,7 +14,7 @@ use crate::{
     wire::{Body, ConfigRequest, Listening, RequestError},
 };
 
-impl Unary {
+impl UnaryService {
     /// Answers a request that is authorized.
     pub(crate) async fn config(
         &self,

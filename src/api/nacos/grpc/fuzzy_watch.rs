@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use crate::{
-    api::nacos::grpc::request::{Unary, refusal},
+    api::nacos::grpc::request::{UnaryService, refusal},
     auth::Principal,
     engine::node::{Input, NodeError},
     model::{NamePattern, RegistryError, ServiceKey, limits},
@@ -16,9 +16,9 @@ use crate::{
 const TOO_MANY_MATCHES: i32 = 50311;
 
 /// The services in which a client differs from this node, and whether there are more than it may hear of.
-type Differences = (Vec<Arc<ServiceKey>>, bool);
+type FuzzyWatchDiff = (Vec<Arc<ServiceKey>>, bool);
 
-impl Unary {
+impl UnaryService {
     /// First watches and then compares, so that no change between the two is missed. Clients repeat their request every few
     /// minutes, with what they know.
     pub(crate) async fn watch_names(
@@ -68,7 +68,7 @@ impl Unary {
         pattern: &NamePattern,
         known: &BTreeSet<ServiceKey>,
         principal: &Principal,
-    ) -> Result<Differences, NodeError> {
+    ) -> Result<FuzzyWatchDiff, NodeError> {
         let may_read = |service: &Arc<ServiceKey>| principal.may_read(service);
         let all = runtime.reader().complete()?.matching(pattern).filter(may_read).take(limits::MATCHES + 1);
         let mut all: BTreeSet<Arc<ServiceKey>> = all.collect();

@@ -42,8 +42,8 @@ use crate::{
 pub struct Grpc {
     connections: Arc<Connections>,
     authorizer: Arc<Authorizer>,
-    unary: RequestServer<request::Unary>,
-    stream: BiRequestStreamServer<stream::Streams>,
+    unary: RequestServer<request::UnaryService>,
+    stream: BiRequestStreamServer<stream::BiStreamService>,
     discovery: AggregatedDiscoveryServiceServer<Xds>,
     watch: ServiceWatchServer<ServiceWatch>,
 }
@@ -60,8 +60,8 @@ impl Grpc {
         let watch =
             ServiceWatchServer::new(ServiceWatch { watches }).max_decoding_message_size(limits::STREAM_MESSAGE_BYTES);
         let discovery = Xds::service(connections.clone(), group.clone(), authorizer.clone());
-        let unary = request::Unary::new(connections.clone(), metrics.clone(), group, authorizer.clone());
-        let streams = stream::Streams::new(connections.clone(), metrics);
+        let unary = request::UnaryService::new(connections.clone(), metrics.clone(), group, authorizer.clone());
+        let streams = stream::BiStreamService::new(connections.clone(), metrics);
         Self {
             connections,
             authorizer,

@@ -39,7 +39,7 @@ const APP: &str = "app";
 const CATCHING_UP: Duration = Duration::from_secs(2);
 
 /// The gRPC service `Request`.
-pub(crate) struct Unary {
+pub(crate) struct UnaryService {
     connections: Arc<Connections>,
     metrics: Arc<Metrics>,
     group: Arc<dyn Consensus>,
@@ -47,7 +47,7 @@ pub(crate) struct Unary {
 }
 
 #[async_trait]
-impl request_server::Request for Unary {
+impl request_server::Request for UnaryService {
     async fn request(&self, request: Request<Payload>) -> Result<Response<Payload>, Status> {
         let since = Instant::now();
         let connection = request.extensions().get::<Arc<Connection>>().cloned().ok_or_else(status::unreadable)?;
@@ -81,7 +81,7 @@ impl request_server::Request for Unary {
     }
 }
 
-impl Unary {
+impl UnaryService {
     pub(crate) fn new(
         connections: Arc<Connections>,
         metrics: Arc<Metrics>,

@@ -35,7 +35,7 @@ impl Grpc {
         let reading = connection.begin_reading();
         let mut reserved = reserve(&[], reading.deposit());
         if let Err(error) = reserved {
-            return Ok((nothing_but(String::new()), Err(error)));
+            return Ok((empty_message(String::new()), Err(error)));
         }
         while !is_too_long(&message)
             && let Some(frame) = body.frame().await
@@ -44,14 +44,14 @@ impl Grpc {
                 message.extend_from_slice(&data);
                 reserved = reserve(&message, message.len());
                 if reserved.is_err() {
-                    message = nothing_but(metadata(&message).r#type).into();
+                    message = empty_message(metadata(&message).r#type).into();
                 }
             }
         }
         if message.first() == Some(&1)
             && let Err(error) = reserve(&message, limits::MESSAGE_BYTES.min(message.len() * INFLATION))
         {
-            return Ok((nothing_but(String::new()), Err(error)));
+            return Ok((empty_message(String::new()), Err(error)));
         }
         Ok((message.freeze(), reserved.map(|()| reservation)))
     }
@@ -89,7 +89,7 @@ fn metadata(begin: &[u8]) -> Metadata {
 const METADATA_FIELD: u32 = 2;
 
 /// A message with this type and no body.
-fn nothing_but(kind: String) -> Bytes {
+fn empty_message(kind: String) -> Bytes {
     let payload = Payload { metadata: Some(Metadata { r#type: kind, ..Metadata::default() }), body: None };
     let length = payload.encoded_len() as u32;
     [&[0], &length.to_be_bytes()[..], &payload.encode_to_vec()].concat().into()
@@ -109,6 +109,6 @@ mod tests {
             assert_eq!(metadata(&whole[..cut]).r#type, "");
         }
         assert!(is_too_long(&[0, 1, 0, 0, 0]) && !is_too_long(&whole));
-        assert_eq!(metadata(&nothing_but("x".into())).r#type, "x");
+        assert_eq!(metadata(&empty_message("x".into())).r#type, "x");
     }
 }

@@ -1,4 +1,4 @@
-//! What callers are told when nodes do not agree, and when a read may be too old.
+//! The responses without a Raft quorum, and when a read may be stale.
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tonic::Request;
 
 use crate::{
-    api::nacos::grpc::request::Unary,
+    api::nacos::grpc::request::UnaryService,
     auth::{AuthMode, Authorizer},
     cluster::raft::{Consensus, GroupError},
     engine::node::{Input, Membership, NodeSettings, Reply},
@@ -21,8 +21,8 @@ use crate::{
     wire::Setup,
 };
 
-/// A group that never agrees.
-struct Divided {
+/// A Raft group without a quorum.
+struct PartitionedGroup {
     failure: GroupError,
     caught_up: Mutex<u32>,
     /// The node, if it has caught up as soon as anybody waits for it.
@@ -30,7 +30,7 @@ struct Divided {
 }
 
 #[tonic::async_trait]
-impl Consensus for Divided {
+impl Consensus for PartitionedGroup {
     async fn propose(&self, _: Proposal) -> Result<Reply, GroupError> {
         Err(self.failure.clone())
     }
@@ -48,15 +48,15 @@ impl Consensus for Divided {
 }
 
 /// A client that is set up, of a node in such a group.
-struct Client {
-    unary: Unary,
+struct TestClient {
+    unary: UnaryService,
     connections: Arc<Connections>,
-    group: Arc<Divided>,
+    group: Arc<PartitionedGroup>,
     transport: Transport,
     _data: tempfile::TempDir,
 }
 
-impl Client {
+impl TestClient {
     fn of(failure: GroupError) -> Self {
         let directory = tempfile::tempdir().expect("a directory");
         let data = DataDir::open(directory.path()).expect("usable");
@@ -79,11 +79,11 @@ impl Client {
         let outbound = connections.outbound(connection);
         let setup = Setup { client_version: "test".into(), labels: Default::default(), negotiates: false };
         connections.register(connection, setup.attributes(), &outbound).expect("set up");
-        let group = Arc::new(Divided { failure, caught_up: Mutex::default(), recovers: Mutex::default() });
+        let group = Arc::new(PartitionedGroup { failure, caught_up: Mutex::default(), recovers: Mutex::default() });
         let (runtime, own) = (connections.runtime().clone(), group.clone());
         let authorizer = Authorizer::new(AuthMode::Off, runtime, own, directory.path()).expect("random numbers");
         let metrics = Metrics::install().expect("metrics");
-        let unary = Unary::new(connections.clone(), metrics, group.clone(), Arc::new(authorizer));
+        let unary = UnaryService::new(connections.clone(), metrics, group.clone(), Arc::new(authorizer));
         Self { unary, connections, group, transport, _data: directory }
     }
 
@@ -116,17 +116,17 @@ async fn what_is_not_agreed_on_is_refused_with_the_reason_in_the_class_of_the_re
         GroupError::Unknown("time is up".to_owned()),
         GroupError::Busy,
     ] {
-        let client = Client::of(failure.clone());
+        let client = TestClient::of(failure.clone());
         let refused = ("InstanceResponse".to_owned(), 500, failure.to_string());
         assert_eq!(client.ask("PersistentInstanceRequest", &body, "").await, refused);
-        // Ephemeral instances need nobody's agreement.
+        // Ephemeral instances need no quorum.
         assert_eq!(client.ask("InstanceRequest", &body, "").await.1, 0);
     }
 }
 
 #[tokio::test]
 async fn a_client_may_name_its_application_when_it_subscribes() {
-    let client = Client::of(GroupError::Busy);
+    let client = TestClient::of(GroupError::Busy);
     let mut body = named("store");
     body["subscribe"] = true.into();
     assert_eq!(client.ask("SubscribeServiceRequest", &body, "").await.1, 0);
@@ -139,7 +139,7 @@ async fn a_client_may_name_its_application_when_it_subscribes() {
 #[tokio::test]
 async fn only_a_reader_that_asks_for_it_waits_for_the_others() {
     let failure = GroupError::Unavailable("no leader".to_owned());
-    let client = Client::of(failure.clone());
+    let client = TestClient::of(failure.clone());
     let mut body = named("store");
     body["subscribe"] = true.into();
     for (kind, response) in
@@ -156,7 +156,7 @@ async fn only_a_reader_that_asks_for_it_waits_for_the_others() {
 /// All that a client reads: nothing of it is said not to be there while committed changes may be missing.
 #[tokio::test]
 async fn a_node_that_is_catching_up_refuses_as_one_that_starts() {
-    let client = Client::of(GroupError::Busy);
+    let client = TestClient::of(GroupError::Busy);
     let runtime = client.connections.runtime();
     let service = ServiceKey::new("", "", "store").expect("legal");
     let instance = Box::new(Instance { ip: "10.0.0.1".into(), port: 1, ..Instance::default() });

@@ -17,13 +17,13 @@ use crate::{
 };
 
 /// The gRPC service `BiRequestStream`.
-pub(crate) struct Streams {
+pub(crate) struct BiStreamService {
     connections: Arc<Connections>,
     metrics: Arc<Metrics>,
 }
 
 #[async_trait]
-impl bi_request_stream_server::BiRequestStream for Streams {
+impl bi_request_stream_server::BiRequestStream for BiStreamService {
     type requestBiStreamStream = OutboundStream;
 
     async fn request_bi_stream(
@@ -37,7 +37,7 @@ impl bi_request_stream_server::BiRequestStream for Streams {
             return Err(Status::resource_exhausted("this connection has too many streams"));
         }
         let outbound = self.connections.outbound(&connection);
-        let reader = Reader {
+        let reader = InboundStream {
             connections: self.connections.clone(),
             metrics: self.metrics.clone(),
             connection,
@@ -51,14 +51,14 @@ impl bi_request_stream_server::BiRequestStream for Streams {
     }
 }
 
-impl Streams {
+impl BiStreamService {
     pub(crate) fn new(connections: Arc<Connections>, metrics: Arc<Metrics>) -> Self {
         Self { connections, metrics }
     }
 }
 
 /// Reads the messages of the client on one stream.
-struct Reader {
+struct InboundStream {
     connections: Arc<Connections>,
     metrics: Arc<Metrics>,
     connection: Arc<Connection>,
@@ -68,7 +68,7 @@ struct Reader {
     _reading: Reading,
 }
 
-impl Reader {
+impl InboundStream {
     async fn run(mut self, mut inbound: Streaming<Payload>) {
         let (reason, end) = loop {
             match inbound.message().await {

@@ -1,4 +1,4 @@
-//! Logins, users, roles and permissions (http.md 10.4 and 12.5).
+//! Logins, users, roles and permissions (Nacos auth plugin).
 
 use std::sync::Arc;
 
@@ -6,14 +6,14 @@ use serde_json::{Value, json};
 
 use crate::{
     api::nacos::http::{
-        Answer, Call, Generation,
-        Generation::{V1, V3},
-        NacosError, Route, Step,
+        ApiVersion,
+        ApiVersion::{V1, V3},
+        NacosAnswer, NacosCall, NacosError, NextStep, Route,
         operation::{
             Method::{Delete, Get, Post, Put},
             Operation, Param,
         },
-        page::Paged,
+        page::PagedList,
     },
     auth::{ANNOUNCED_LIFETIME, AuthError, Authorizer, PasswordError},
     cluster::raft::GroupError,
@@ -120,7 +120,7 @@ const PERMISSIONS: Operation = Operation {
     id: OperationId::ListPermissions,
     params: &[SEARCH.reshaping(), ROLE, PAGE, PAGE_SIZE],
     faults: &[403],
-    run: |call| match call.generation {
+    run: |call| match call.version {
         V1 if call.given("search").is_none() => has_permission(call),
         _ => list(call, permissions(call)?, &["role"]),
     },
@@ -129,7 +129,7 @@ const HAS_PERMISSION: Operation = Operation::new(OperationId::HasPermission, has
     .params(&[ROLE.required(), RESOURCE.required(), ACTION.required()])
     .faults(&[403]);
 
-impl Call<'_> {
+impl NacosCall<'_> {
     fn rules(&self) -> Result<Arc<AccessRules>, NacosError> {
         Ok(self.context.reader()?.committed_access()?)
     }
@@ -145,24 +145,24 @@ impl Call<'_> {
 }
 
 /// The response to a change. The v1 API has its own wrapper.
-fn done(generation: Generation, text: &str) -> Answer {
-    match generation {
-        V1 => Answer::bare(&json!({"code": 200, "message": null, "data": text})),
-        _ => Answer::of(&text),
+fn done(version: ApiVersion, text: &str) -> NacosAnswer {
+    match version {
+        V1 => NacosAnswer::bare(&json!({"code": 200, "message": null, "data": text})),
+        _ => NacosAnswer::of(&text),
     }
 }
 
-fn propose(call: &Call<'_>, operation: AccessOperation, text: &str) -> Step {
-    Step::propose_for(Proposal::Access(operation), done(call.generation, text))
+fn propose(call: &NacosCall<'_>, operation: AccessOperation, text: &str) -> NextStep {
+    NextStep::propose_for(Proposal::Access(operation), done(call.version, text))
 }
 
-fn login(call: &Call<'_>) -> Result<Step, NacosError> {
+fn login(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let (user, password) =
         (call.single("username", "String")?.to_owned(), call.single("password", "String")?.to_owned());
     let (authorizer, from) = (call.api.authorizer.clone(), call.principal.address());
-    Ok(Step::wait(async move {
+    Ok(NextStep::wait(async move {
         let login = authorizer.log_in(&user, &password, from).await?;
-        Ok(Answer::bare(&json!({
+        Ok(NacosAnswer::bare(&json!({
             "accessToken": login.token,
             "tokenTtl": ANNOUNCED_LIFETIME,
             "globalAdmin": login.is_admin,
@@ -173,41 +173,41 @@ fn login(call: &Call<'_>) -> Result<Step, NacosError> {
 
 /// Hashes a password and makes a change with it.
 fn with_password(
-    call: &Call<'_>,
+    call: &NacosCall<'_>,
     (user, password): (&str, &str),
     operation: fn(crate::model::User) -> AccessOperation,
     text: &'static str,
-) -> Result<Step, NacosError> {
+) -> Result<NextStep, NacosError> {
     // Also before the slow work.
     call.authorize(Target::Account(user.into()))?;
-    let (user, password, generation) = (user.to_owned(), password.to_owned(), call.generation);
+    let (user, password, version) = (user.to_owned(), password.to_owned(), call.version);
     let (api, principal, id) = (call.context.api.clone(), call.principal.clone(), call.context.operation);
-    Ok(Step::wait(async move {
+    Ok(NextStep::wait(async move {
         let user = api.authorizer.user_with(&user, &password, &principal).await?;
         api.group.propose(principal.authorize(id, Proposal::Access(operation(user)))?.into_inner()).await?;
-        Ok(done(generation, text))
+        Ok(done(version, text))
     }))
 }
 
-fn create_user(call: &Call<'_>) -> Result<Step, NacosError> {
+fn create_user(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let login = (call.name("username")?, call.single("password", "String")?);
     with_password(call, login, AccessOperation::CreateUser, "create user ok!")
 }
 
-fn set_password(call: &Call<'_>) -> Result<Step, NacosError> {
+fn set_password(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let login = (call.name("username")?, call.single("newPassword", "String")?);
     with_password(call, login, AccessOperation::SetPassword, "update user ok!")
 }
 
-fn delete_user(call: &Call<'_>) -> Result<Step, NacosError> {
+fn delete_user(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let user = call.single("username", "String")?;
     Ok(propose(call, AccessOperation::DeleteUser(user.into()), "delete user ok!"))
 }
 
-fn create_first_admin(call: &Call<'_>) -> Result<Step, NacosError> {
-    let (authorizer, group, generation) = (call.api.authorizer.clone(), call.api.group.clone(), call.generation);
+fn create_first_admin(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
+    let (authorizer, group, version) = (call.api.authorizer.clone(), call.api.group.clone(), call.version);
     let (password, principal) = (call.given("password").map(str::to_owned), call.principal.clone());
-    Ok(Step::wait(async move {
+    Ok(NextStep::wait(async move {
         let is_given = password.is_some();
         let password = match password {
             Some(password) => password,
@@ -217,9 +217,9 @@ fn create_first_admin(call: &Call<'_>) -> Result<Step, NacosError> {
         let created = json!({"username": admin.name, "password": if is_given { MASK } else { &password }});
         let exists = RegistryError::Access(AccessError::AdminExists);
         match group.propose(Proposal::Access(AccessOperation::CreateFirstAdmin(admin))).await {
-            Ok(_) => Ok(Answer::of(&created)),
+            Ok(_) => Ok(NacosAnswer::of(&created)),
             Err(GroupError::Rejected(NodeError::Registry(why))) if why == exists => {
-                Ok(Answer::bare(&match generation {
+                Ok(NacosAnswer::bare(&match version {
                     V1 => json!({"code": 409, "message": null, "data": why.to_string()}),
                     _ => json!({"code": 409, "message": format!("{why}."), "data": null}),
                 }))
@@ -229,18 +229,18 @@ fn create_first_admin(call: &Call<'_>) -> Result<Step, NacosError> {
     }))
 }
 
-fn add_role(call: &Call<'_>) -> Result<Step, NacosError> {
+fn add_role(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let member = RoleMember { role: call.name("role")?.into(), user: call.name("username")?.into() };
     Ok(propose(call, AccessOperation::AddRole(member), "add role ok!"))
 }
 
-fn remove_role(call: &Call<'_>) -> Result<Step, NacosError> {
+fn remove_role(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let operation =
         AccessOperation::RemoveRole(call.single("role", "String")?.into(), call.given("username").map(Into::into));
     Ok(propose(call, operation, "delete role ok!"))
 }
 
-fn permission(call: &Call<'_>) -> Result<Permission, NacosError> {
+fn permission(call: &NacosCall<'_>) -> Result<Permission, NacosError> {
     Ok(Permission {
         role: call.name("role")?.into(),
         resource: call.single("resource", "String")?.parse()?,
@@ -249,39 +249,39 @@ fn permission(call: &Call<'_>) -> Result<Permission, NacosError> {
 }
 
 fn change_permission(
-    call: &Call<'_>,
+    call: &NacosCall<'_>,
     operation: fn(Permission) -> AccessOperation,
     text: &str,
-) -> Result<Step, NacosError> {
+) -> Result<NextStep, NacosError> {
     Ok(propose(call, operation(permission(call)?), text))
 }
 
-fn has_permission(call: &Call<'_>) -> Result<Step, NacosError> {
+fn has_permission(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let asked = permission(call)?;
     let found = call.rules()?.permissions().any(|permission| *permission == asked);
     // The v1 API has the wrapper of v3 here.
-    Ok(match call.generation {
-        V1 => Answer::bare(&json!({"code": 0, "message": "success", "data": found})).into(),
-        _ => Answer::json(&found),
+    Ok(match call.version {
+        V1 => NacosAnswer::bare(&json!({"code": 0, "message": "success", "data": found})).into(),
+        _ => NacosAnswer::json(&found),
     })
 }
 
-fn users(call: &Call<'_>) -> Result<Vec<Value>, NacosError> {
+fn users(call: &NacosCall<'_>) -> Result<Vec<Value>, NacosError> {
     Ok(call.rules()?.users().map(|name| json!({"username": name, "password": "***"})).collect())
 }
 
-fn roles(call: &Call<'_>) -> Result<Vec<Value>, NacosError> {
+fn roles(call: &NacosCall<'_>) -> Result<Vec<Value>, NacosError> {
     Ok(call.rules()?.members().map(|member| json!({"role": member.role, "username": member.user})).collect())
 }
 
-fn permissions(call: &Call<'_>) -> Result<Vec<Value>, NacosError> {
+fn permissions(call: &NacosCall<'_>) -> Result<Vec<Value>, NacosError> {
     let shown =
         |one: &Permission| json!({"role": one.role, "resource": one.resource.as_str(), "action": one.action.text()});
     Ok(call.rules()?.permissions().map(shown).collect())
 }
 
 /// A page of the entries that have the given values in `fields`.
-fn list(call: &Call<'_>, mut all: Vec<Value>, fields: &[&str]) -> Result<Step, NacosError> {
+fn list(call: &NacosCall<'_>, mut all: Vec<Value>, fields: &[&str]) -> Result<NextStep, NacosError> {
     let page = call.required_page(1)?;
     let is_blur = call.params.text("search") == "blur";
     for field in fields {
@@ -293,7 +293,7 @@ fn list(call: &Call<'_>, mut all: Vec<Value>, fields: &[&str]) -> Result<Step, N
         });
     }
     let count = all.len();
-    Ok(Answer::json(&Paged {
+    Ok(NacosAnswer::json(&PagedList {
         total_count: count,
         page_number: page.number,
         pages_available: count.div_ceil(page.size),
@@ -302,12 +302,12 @@ fn list(call: &Call<'_>, mut all: Vec<Value>, fields: &[&str]) -> Result<Step, N
 }
 
 /// The different values of `field` that contain the given text.
-fn names(call: &Call<'_>, all: &[Value], field: &'static str) -> Result<Step, NacosError> {
+fn names(call: &NacosCall<'_>, all: &[Value], field: &'static str) -> Result<NextStep, NacosError> {
     let given = call.single(field, "String")?;
     let mut names: Vec<&str> = all.iter().filter_map(|entry| entry[field].as_str()).collect();
     names.retain(|name| name.contains(given));
     names.dedup();
-    Ok(Answer::json(&names))
+    Ok(NacosAnswer::json(&names))
 }
 
 impl From<AuthError> for NacosError {

@@ -13,13 +13,13 @@ use serde_json::{Value, json};
 use crate::{
     api::{
         http::json_bytes,
-        nacos::http::{Generation, Step},
+        nacos::http::{ApiVersion, NextStep},
     },
     model::Config,
 };
 
 /// The result of a successful operation.
-pub(super) enum Answer {
+pub(super) enum NacosAnswer {
     /// The operation changed something. The response is `ok`.
     Done,
     /// JSON data. The v2 and v3 APIs wrap it in `{"code": 0, "message": …, "data": …}`.
@@ -32,7 +32,7 @@ pub(super) enum Answer {
     Config(Box<Config>),
 }
 
-impl Answer {
+impl NacosAnswer {
     /// Data that the v2 and v3 APIs wrap.
     pub(super) fn of(data: &impl Serialize) -> Self {
         Self::Data(encoded(data))
@@ -44,24 +44,24 @@ impl Answer {
     }
 
     /// The step of an operation that only returns data.
-    pub(super) fn json(data: &impl Serialize) -> Step {
+    pub(super) fn json(data: &impl Serialize) -> NextStep {
         Self::of(data).into()
     }
 
     /// Data in the wrapper that some v1 operations use (Nacos `RestResult`).
-    pub(super) fn rest(data: &Value) -> Step {
+    pub(super) fn rest(data: &Value) -> NextStep {
         Self::bare(&rest(data)).into()
     }
 
     /// The response in this version of the API.
-    pub(super) fn render(self, generation: Generation) -> Response {
-        match (self, generation) {
-            (Answer::Done, Generation::V1) => text("ok".into()),
-            (Answer::Done, _) => json_bytes(enveloped(br#""ok""#)),
-            (Answer::Data(body), Generation::V1) | (Answer::Bare(body), _) => json_bytes(body),
-            (Answer::Data(body), _) => json_bytes(enveloped(&body)),
-            (Answer::Text(body), _) => text(body),
-            (Answer::Config(config), _) => {
+    pub(super) fn render(self, version: ApiVersion) -> Response {
+        match (self, version) {
+            (NacosAnswer::Done, ApiVersion::V1) => text("ok".into()),
+            (NacosAnswer::Done, _) => json_bytes(enveloped(br#""ok""#)),
+            (NacosAnswer::Data(body), ApiVersion::V1) | (NacosAnswer::Bare(body), _) => json_bytes(body),
+            (NacosAnswer::Data(body), _) => json_bytes(enveloped(&body)),
+            (NacosAnswer::Text(body), _) => text(body),
+            (NacosAnswer::Config(config), _) => {
                 let headers = [("Config-Type", config.format.as_str()), ("Content-MD5", &config.md5)];
                 (headers, text(config.content.into())).into_response()
             }

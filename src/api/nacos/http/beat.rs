@@ -4,9 +4,8 @@ use serde::Serialize;
 
 use crate::{
     api::nacos::http::{
-        Answer, Call,
-        Generation::{V1, V2},
-        NacosError, Route, Step, instance,
+        ApiVersion::{V1, V2},
+        NacosAnswer, NacosCall, NacosError, NextStep, Route, instance,
         operation::{
             Method::Put,
             Operation, Param,
@@ -56,7 +55,7 @@ const BEAT_OK: u32 = 10_200;
 const BEAT_UNKNOWN: u32 = 20_404;
 
 /// The v3 API has no operation for heartbeats. A registration with `heartBeat=true` is one, and changes nothing else.
-fn register_or_beat(call: &Call<'_>) -> Result<Step, NacosError> {
+fn register_or_beat(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     if !call.flag("heartBeat", false)? {
         return instance::register(call);
     }
@@ -64,14 +63,14 @@ fn register_or_beat(call: &Call<'_>) -> Result<Step, NacosError> {
     let (ip, port) = call.address()?;
     let input = Input::write(ClientId::address(ip, port), service, WriteOperation::Beat(None));
     let answer = |reply| match of(&reply) {
-        Beat::Alive { .. } => Ok(Answer::Done),
-        Beat::Unknown => Err(NacosError::BeatOfNobody),
+        Beat::Alive { .. } => Ok(NacosAnswer::Done),
+        Beat::Unknown => Err(NacosError::UnknownInstance),
     };
-    Ok(Step::Write(Box::new(input), Box::new(answer)))
+    Ok(NextStep::Write(Box::new(input), Box::new(answer)))
 }
 
 /// Handles a heartbeat. If it contains the instance, an unknown instance is registered.
-fn beat(call: &Call<'_>) -> Result<Step, NacosError> {
+fn beat(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let service = call.grouped_service()?;
     let switches = call.api.switches();
     let full = match call.given("beat") {
@@ -96,7 +95,7 @@ fn beat(call: &Call<'_>) -> Result<Step, NacosError> {
         (Beat::Unknown, Some(illegal)) => Err(NacosError::validation(illegal)),
         (beat, _) => Ok(result(beat, &switches)),
     };
-    Ok(Step::Write(Box::new(Input::write(client, service, WriteOperation::Beat(instance))), Box::new(answer)))
+    Ok(NextStep::Write(Box::new(Input::write(client, service, WriteOperation::Beat(instance))), Box::new(answer)))
 }
 
 fn of(reply: &Reply) -> Beat {
@@ -107,12 +106,12 @@ fn of(reply: &Reply) -> Beat {
     }
 }
 
-fn result(beat: Beat, switches: &Switches) -> Answer {
+fn result(beat: Beat, switches: &Switches) -> NacosAnswer {
     let (code, interval) = match beat {
         Beat::Alive { interval } => (BEAT_OK, interval),
         Beat::Unknown => (BEAT_UNKNOWN, switches.client_beat()),
     };
-    Answer::bare(&BeatResponse {
+    NacosAnswer::bare(&BeatResponse {
         client_beat_interval: interval,
         code,
         light_beat_enabled: switches.takes_light_beats(),

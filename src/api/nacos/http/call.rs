@@ -7,7 +7,7 @@ use compact_str::CompactString;
 use crate::{
     api::{
         http::{Api, context::Context, params::Params},
-        nacos::http::{Generation, NacosError, Route, metadata},
+        nacos::http::{ApiVersion, NacosError, Route, metadata},
     },
     auth::{Authorized, Principal},
     engine::{acl::Protected, registry::ServiceView},
@@ -18,11 +18,11 @@ use crate::{
 };
 
 /// A request. Each operation reads the parameters that it uses. Other parameters are not checked.
-pub(super) struct Call<'a> {
+pub(super) struct NacosCall<'a> {
     pub(super) api: &'a Api,
     pub(super) context: &'a Context,
     pub(super) params: &'a Params,
-    pub(super) generation: Generation,
+    pub(super) version: ApiVersion,
     /// Whether the operation changes nothing.
     reads: bool,
     /// Whether ids and names of namespaces are checked with the rules of Nacos' parameter filter.
@@ -31,12 +31,12 @@ pub(super) struct Call<'a> {
     pub(super) principal: &'a Principal,
 }
 
-impl<'a> Call<'a> {
+impl<'a> NacosCall<'a> {
     /// The request to `route`.
-    pub(super) fn new(context: &'a Context, route: &Route, generation: Generation) -> Self {
+    pub(super) fn new(context: &'a Context, route: &Route, version: ApiVersion) -> Self {
         let Context { api, params, principal, .. } = context;
         let (reads, is_checked) = (route.method.reads(), !route.path.starts_with("/v3/admin/core/"));
-        Self { api, context, params, generation, reads, is_checked, principal }
+        Self { api, context, params, version, reads, is_checked, principal }
     }
 
     /// Limit for the metadata of one instance, in bytes.
@@ -60,12 +60,12 @@ impl<'a> Call<'a> {
     pub(super) fn metadata(&self) -> Result<Metadata, NacosError> {
         let given = self.params.text("metadata");
         // The v1 API trims the value.
-        metadata::parse(if self.generation == Generation::V1 { given.trim() } else { given }, self.metadata_limit())
+        metadata::parse(if self.version == ApiVersion::V1 { given.trim() } else { given }, self.metadata_limit())
     }
 
     /// The error for a required parameter that is missing or empty.
     fn missing(&self, name: &'static str, kind: &'static str) -> NacosError {
-        if self.generation != Generation::V2 || !self.reads {
+        if self.version != ApiVersion::V2 || !self.reads {
             return NacosError::Missing { name, kind };
         }
         match self.params.get(name) {
@@ -85,7 +85,7 @@ impl<'a> Call<'a> {
         self.given(name).ok_or(NacosError::Missing { name, kind })
     }
 
-    /// Like [`Call::required`], with the error text of operations that read their parameters one by one.
+    /// Like [`NacosCall::required`], with the error text of operations that read their parameters one by one.
     pub(super) fn required_single(&self, name: &'static str, kind: &'static str) -> Result<&str, NacosError> {
         self.given(name).ok_or(NacosError::MissingSingle { name, kind })
     }
@@ -109,7 +109,7 @@ impl<'a> Call<'a> {
     /// The service that the request is for.
     pub(super) fn service(&self) -> Result<ServiceKey, NacosError> {
         let given = self.params.text("serviceName");
-        let v1 = self.generation == Generation::V1;
+        let v1 = self.version == ApiVersion::V1;
         if given.is_empty() || (!v1 && given.trim().is_empty()) {
             return Err(self.missing("serviceName", "String"));
         }
@@ -123,18 +123,18 @@ impl<'a> Call<'a> {
         Ok(ServiceKey::new(self.params.text("namespaceId"), group, name)?)
     }
 
-    /// Like [`Call::service`], for operations that read their parameters one by one in the v1 and v2 APIs.
+    /// Like [`NacosCall::service`], for operations that read their parameters one by one in the v1 and v2 APIs.
     pub(super) fn single_service(&self) -> Result<ServiceKey, NacosError> {
-        if self.generation != Generation::V3 && self.params.get("serviceName").is_none() {
+        if self.version != ApiVersion::V3 && self.params.get("serviceName").is_none() {
             return Err(NacosError::MissingSingle { name: "serviceName", kind: "String" });
         }
         self.service()
     }
 
-    /// Like [`Call::service`], for operations whose v2 API requires `group@@name`.
+    /// Like [`NacosCall::service`], for operations whose v2 API requires `group@@name`.
     pub(super) fn grouped_service(&self) -> Result<ServiceKey, NacosError> {
         let given = self.params.text("serviceName");
-        if self.generation == Generation::V2 && !given.trim().is_empty() && !given.contains("@@") {
+        if self.version == ApiVersion::V2 && !given.trim().is_empty() && !given.contains("@@") {
             return Err(not_grouped());
         }
         self.service()
@@ -170,7 +170,7 @@ impl<'a> Call<'a> {
     /// The cluster of an instance, if it is given. Only the v1 API accepts the short name `cluster`.
     pub(super) fn given_cluster(&self) -> Result<Option<&'a str>, NacosError> {
         let names: &[&str] =
-            if self.generation == Generation::V1 { &["clusterName", "cluster"] } else { &["clusterName"] };
+            if self.version == ApiVersion::V1 { &["clusterName", "cluster"] } else { &["clusterName"] };
         names.iter().find_map(|name| self.given(name)).map(|given| self.legal_clusters(given)).transpose()
     }
 
@@ -182,7 +182,7 @@ impl<'a> Call<'a> {
     /// Checks cluster names that are separated by commas. Reads of the v2 and v3 APIs accept any text and find nothing for
     /// invalid names.
     pub(super) fn legal_clusters<'b>(&self, given: &'b str) -> Result<&'b str, NacosError> {
-        if self.generation == Generation::V1 || !self.reads {
+        if self.version == ApiVersion::V1 || !self.reads {
             given.split(',').try_for_each(|cluster| check_param(Param::Cluster, cluster))?;
         }
         Ok(given)
@@ -191,9 +191,9 @@ impl<'a> Call<'a> {
     /// A boolean of an instance.
     pub(super) fn flag(&self, name: &str, default: bool) -> Result<bool, NacosError> {
         let given = self.params.text(name).trim().to_ascii_lowercase();
-        match (given.as_str(), self.generation) {
+        match (given.as_str(), self.version) {
             ("", _) => Ok(default),
-            (given, Generation::V1) => Ok(matches!(given, "y" | "yes" | "on" | "true" | "t")),
+            (given, ApiVersion::V1) => Ok(matches!(given, "y" | "yes" | "on" | "true" | "t")),
             ("true" | "on" | "yes" | "1", _) => Ok(true),
             ("false" | "off" | "no" | "0", _) => Ok(false),
             _ => Err(NacosError::validation(format!("Invalid boolean value [{given}] of '{name}'"))),
@@ -203,14 +203,14 @@ impl<'a> Call<'a> {
     /// Whether the instance is ephemeral. If the request does not say it, a switch decides in the v1 API, and `true` is the
     /// default in the others.
     pub(super) fn ephemeral(&self) -> Result<bool, NacosError> {
-        let default = self.generation != Generation::V1 || self.api.switches().ephemeral_by_default();
+        let default = self.version != ApiVersion::V1 || self.api.switches().ephemeral_by_default();
         self.flag("ephemeral", default)
     }
 
     /// A boolean of a read. In the v1 API everything except `true` is false.
     pub(super) fn read_flag(&self, name: &str) -> Result<bool, NacosError> {
-        match self.generation {
-            Generation::V1 => Ok(self.params.text(name).eq_ignore_ascii_case("true")),
+        match self.version {
+            ApiVersion::V1 => Ok(self.params.text(name).eq_ignore_ascii_case("true")),
             _ => self.flag(name, false),
         }
     }
@@ -231,12 +231,12 @@ impl<'a> Call<'a> {
         self.given(name).map(read).transpose()
     }
 
-    /// Like [`Call::integer`], with a default. Without a default the parameter is required.
+    /// Like [`NacosCall::integer`], with a default. Without a default the parameter is required.
     pub(super) fn number(&self, name: &'static str, default: Option<i32>) -> Result<i32, NacosError> {
-        match (self.integer(name), self.generation) {
+        match (self.integer(name), self.version) {
             (Ok(given), _) => given.or(default).ok_or(NacosError::Missing { name, kind: "int" }),
             // Nacos reads an invalid number as 0, which is the first page or an empty one.
-            (Err(_), Generation::V1) => Ok(0),
+            (Err(_), ApiVersion::V1) => Ok(0),
             (Err(fault), _) => Err(fault),
         }
     }
@@ -250,7 +250,7 @@ impl<'a> Call<'a> {
     /// The instance with all values that an operator may set.
     pub(super) fn settings(&self) -> Result<Instance, NacosError> {
         let (ip, port) = self.address()?;
-        let enabled = if self.generation == Generation::V1 { self.flag("enable", true)? } else { true };
+        let enabled = if self.version == ApiVersion::V1 { self.flag("enable", true)? } else { true };
         let instance = Instance {
             ip: CompactString::from(ip),
             port,
@@ -269,7 +269,7 @@ impl<'a> Call<'a> {
         let mut instance = self.settings()?;
         instance.healthy = self.flag("healthy", true)?;
         // Only the v1 API supports id generators.
-        if self.generation == Generation::V1 {
+        if self.version == ApiVersion::V1 {
             instance.id = InstanceId::generated(&instance.metadata)?;
         }
         Ok((ClientId::address(&instance.ip, instance.port), Box::new(instance)))

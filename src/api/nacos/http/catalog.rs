@@ -10,16 +10,15 @@ use serde_json::json;
 
 use crate::{
     api::nacos::http::{
-        Answer, Call,
-        Generation::{V1, V2, V3},
-        NacosError, Route, Step, instance,
-        instance::{ONE_CLUSTER, Publisher},
+        ApiVersion::{V1, V2, V3},
+        NacosAnswer, NacosCall, NacosError, NextStep, Route, instance,
+        instance::{ONE_CLUSTER, PublishedInstance},
         operation::{
             Method::{Any, Get},
             Operation, Param,
             param::{CLUSTER, GROUP, HEALTHY_ONLY, NAMESPACE, PAGE, PAGE_SIZE, SERVICE, STRONG},
         },
-        page::{Page, Paged},
+        page::{PageRange, PagedList},
     },
     engine::{
         acl::OperationId,
@@ -91,8 +90,8 @@ const CONSOLE_INSTANCES: Operation = Operation::new(OperationId::ListAllInstance
     .params(&[SERVICE, NAMESPACE, GROUP, ONE_CLUSTER, HEALTHY_ONLY, PAGE, PAGE_SIZE, STRONG])
     .faults(&[404, 503]);
 
-fn services(call: &Call<'_>) -> Result<Step, NacosError> {
-    let v1 = call.generation == V1;
+fn services(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
+    let v1 = call.version == V1;
     // In the v1 API numbers below 1 mean 1.
     let page = if v1 { call.required_page(1)? } else { call.page()? };
     let filled = call.read_flag(if v1 { HIDE_EMPTY.name } else { HIDE_EMPTY_3.name })?;
@@ -113,27 +112,28 @@ fn services(call: &Call<'_>) -> Result<Step, NacosError> {
     Ok(if call.read_flag(WITH_INSTANCES.name)? {
         let read: Vec<ServiceWithInstances> = found.map(ServiceWithInstances::from).collect();
         let shown: Vec<_> = read.iter().map(|whole| whole.shown(v1)).collect();
-        if v1 { Answer::json(&shown) } else { Answer::json(&Paged::new(page, count, shown)) }
+        if v1 { NacosAnswer::json(&shown) } else { NacosAnswer::json(&PagedList::new(page, count, shown)) }
     } else {
-        let shown: Vec<Summary> = found.map(|(service, view)| Summary::new(&service.key, view.summary())).collect();
+        let shown: Vec<CatalogEntry> =
+            found.map(|(service, view)| CatalogEntry::new(&service.key, view.summary())).collect();
         if v1 {
-            Answer::json(&SummaryList { count, service_list: shown })
+            NacosAnswer::json(&CatalogPage { count, service_list: shown })
         } else {
-            Answer::json(&Paged::new(page, count, shown))
+            NacosAnswer::json(&PagedList::new(page, count, shown))
         }
     })
 }
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct SummaryList {
+struct CatalogPage {
     count: usize,
-    service_list: Vec<Summary>,
+    service_list: Vec<CatalogEntry>,
 }
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Summary {
+struct CatalogEntry {
     name: String,
     group_name: String,
     cluster_count: usize,
@@ -143,7 +143,7 @@ struct Summary {
     trigger_flag: String,
 }
 
-impl Summary {
+impl CatalogEntry {
     fn new(service: &ServiceKey, summary: ServiceSummary) -> Self {
         let ServiceSummary { clusters, instances, healthy, threshold } = summary;
         let protects = instances > 0 && healthy as f64 / instances as f64 <= threshold.unwrap_or(0.0);
@@ -162,7 +162,7 @@ impl Summary {
 struct ServiceWithInstances {
     service: Arc<ServiceKey>,
     detail: ServiceDetail,
-    instances: Vec<Publisher>,
+    instances: Vec<PublishedInstance>,
 }
 
 /// A service in a list with instances. Nacos leaves some members null there.
@@ -204,7 +204,7 @@ enum HostView<'a> {
 
 impl From<(Arc<Service>, ServiceView)> for ServiceWithInstances {
     fn from((service, view): (Arc<Service>, ServiceView)) -> Self {
-        Self { service: service.key.clone(), detail: view.detail(), instances: Publisher::all(&view) }
+        Self { service: service.key.clone(), detail: view.detail(), instances: PublishedInstance::all(&view) }
     }
 }
 
@@ -256,7 +256,7 @@ impl<'a> HostView<'a> {
     }
 }
 
-fn service(call: &Call<'_>) -> Result<Step, NacosError> {
+fn service(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     if call.given("serviceName").is_none() {
         return Err(NacosError::absent("service @@ is not found!"));
     }
@@ -273,7 +273,7 @@ fn service(call: &Call<'_>) -> Result<Step, NacosError> {
             "metadata": MetadataJson(&settings.metadata),
         })
     };
-    Ok(Answer::json(&json!({
+    Ok(NacosAnswer::json(&json!({
         "service": {
             "name": service.name,
             "groupName": service.group,
@@ -289,9 +289,9 @@ fn absent(service: &ServiceKey) -> NacosError {
     NacosError::absent(format!("service {} is not found!", service.grouped()))
 }
 
-fn instances(call: &Call<'_>) -> Result<Step, NacosError> {
+fn instances(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     call.required_single("serviceName", "String")?;
-    if call.generation == V1 {
+    if call.version == V1 {
         call.required_single("clusterName", "String")?;
     }
     let page = call.required_page(0)?;
@@ -299,7 +299,7 @@ fn instances(call: &Call<'_>) -> Result<Step, NacosError> {
         return Err(NacosError::validation("pageSize is negative"));
     }
     let service = call.service()?;
-    if call.generation == V1 {
+    if call.version == V1 {
         return instances_of_cluster(call, page);
     }
     let is = |wanted: Option<bool>, value: bool| wanted.is_none_or(|wanted| wanted == value);
@@ -310,23 +310,23 @@ fn instances(call: &Call<'_>) -> Result<Step, NacosError> {
     let count = chosen.len();
     let chosen = page.of(chosen);
     if chosen.is_empty() {
-        return Ok(Answer::json(&json!({"count": count})));
+        return Ok(NacosAnswer::json(&json!({"count": count})));
     }
-    Ok(Answer::json(&Instances { instances: hosts(&service, &chosen), count }))
+    Ok(NacosAnswer::json(&CatalogInstancesV2 { instances: hosts(&service, &chosen), count }))
 }
 
 /// The response in the v2 API.
 #[derive(Serialize)]
-struct Instances<'a> {
+struct CatalogInstancesV2<'a> {
     instances: Vec<wire::Host<'a>>,
     count: usize,
 }
 
-fn hosts<'a>(service: &'a ServiceKey, instances: &'a [Publisher]) -> Vec<wire::Host<'a>> {
+fn hosts<'a>(service: &'a ServiceKey, instances: &'a [PublishedInstance]) -> Vec<wire::Host<'a>> {
     instances.iter().map(|it| it.host(service)).collect()
 }
 
-fn instances_of_cluster(call: &Call<'_>, page: Page) -> Result<Step, NacosError> {
+fn instances_of_cluster(call: &NacosCall<'_>, page: PageRange) -> Result<NextStep, NacosError> {
     #[derive(Serialize)]
     struct List<'a> {
         list: Vec<wire::Host<'a>>,
@@ -338,10 +338,10 @@ fn instances_of_cluster(call: &Call<'_>, page: Page) -> Result<Step, NacosError>
     if page.number == 0 {
         chosen.clear();
     }
-    Ok(Answer::json(&List { list: hosts(&service, &page.of(chosen)), count }))
+    Ok(NacosAnswer::json(&List { list: hosts(&service, &page.of(chosen)), count }))
 }
 
-fn console_instances(call: &Call<'_>) -> Result<Step, NacosError> {
+fn console_instances(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let page = call.console_page()?;
     let (service, chosen) = instance::listed(call)?;
     let count = chosen.len();
@@ -349,5 +349,5 @@ fn console_instances(call: &Call<'_>) -> Result<Step, NacosError> {
     let items = hosts(&service, &chosen);
     // Nacos computes the number of pages correctly only in this list.
     let pages_available = count.div_ceil(page.size);
-    Ok(Answer::json(&Paged { pages_available, ..Paged::new(page, count, items) }))
+    Ok(NacosAnswer::json(&PagedList { pages_available, ..PagedList::new(page, count, items) }))
 }

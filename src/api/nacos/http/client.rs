@@ -4,9 +4,8 @@ use serde_json::{Value, json};
 
 use crate::{
     api::nacos::http::{
-        Answer, Call,
-        Generation::{V1, V2, V3},
-        NacosError, Route, Step,
+        ApiVersion::{V1, V2, V3},
+        NacosAnswer, NacosCall, NacosError, NextStep, Route,
         operation::{
             Method::Get,
             Operation, Param,
@@ -66,14 +65,14 @@ const SUBSCRIBERS: Operation = Operation::new(OperationId::ListSubscribingClient
 
 const RESPONSIBLE: Operation = Operation::new(OperationId::GetResponsibleNode, responsible).params(&[IP, PORT]);
 
-fn clients(call: &Call<'_>) -> Result<Step, NacosError> {
+fn clients(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let all = call.api.reader(&call.authorize(AllServices(None))?).complete()?.clients();
     let ids: Vec<String> = all.map(|client| client.id.to_string()).collect();
-    Ok(Answer::json(&ids))
+    Ok(NacosAnswer::json(&ids))
 }
 
 /// The client that the request is for: its id, its details, and when it last changed.
-fn found(call: &Call<'_>) -> Result<(ClientId, ClientDetail, Millis), NacosError> {
+fn found(call: &NacosCall<'_>) -> Result<(ClientId, ClientDetail, Millis), NacosError> {
     let given =
         call.params.get(CLIENT_ID.name).ok_or(NacosError::MissingSingle { name: CLIENT_ID.name, kind: "String" })?;
     let id = ClientId::from(given);
@@ -87,7 +86,7 @@ fn found(call: &Call<'_>) -> Result<(ClientId, ClientDetail, Millis), NacosError
     }
 }
 
-fn client(call: &Call<'_>) -> Result<Step, NacosError> {
+fn client(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let (id, detail, updated) = found(call)?;
     let (ip, port) = id.host_port();
     let connected = !id.is_address();
@@ -97,7 +96,7 @@ fn client(call: &Call<'_>) -> Result<Step, NacosError> {
         "lastUpdatedTime": updated,
         "clientType": if connected { "connection" } else { "ipPort" },
         "clientIp": ip,
-        "clientPort": if call.generation == V2 { port.to_string().into() } else { Value::from(port) },
+        "clientPort": if call.version == V2 { port.to_string().into() } else { Value::from(port) },
     });
     let of_connection = [
         ("connectType", "GRPC"),
@@ -107,16 +106,16 @@ fn client(call: &Call<'_>) -> Result<Step, NacosError> {
     for (name, value) in of_connection {
         if connected {
             shown[name] = value.into();
-        } else if call.generation == V3 {
+        } else if call.version == V3 {
             shown[name] = Value::Null;
         }
     }
-    Ok(Answer::json(&shown))
+    Ok(NacosAnswer::json(&shown))
 }
 
 /// One service of a client, with what the client publishes or subscribes to there.
-fn service_of(call: &Call<'_>, service: &ServiceKey, publisher: Value, subscriber: Value) -> Value {
-    if call.generation == V3 {
+fn service_of(call: &NacosCall<'_>, service: &ServiceKey, publisher: Value, subscriber: Value) -> Value {
+    if call.version == V3 {
         return json!({
             "namespaceId": service.namespace,
             "groupName": service.group,
@@ -134,41 +133,41 @@ fn service_of(call: &Call<'_>, service: &ServiceKey, publisher: Value, subscribe
     shown
 }
 
-fn published(call: &Call<'_>) -> Result<Step, NacosError> {
+fn published(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let (_, detail, _) = found(call)?;
     let instances = detail.publishes.iter().flat_map(|(service, content)| {
         content.instances().iter().map(move |instance| service_of(call, service, place(call, instance), Value::Null))
     });
-    Ok(Answer::json(&instances.collect::<Vec<_>>()))
+    Ok(NacosAnswer::json(&instances.collect::<Vec<_>>()))
 }
 
 /// The address of an instance.
-fn place(call: &Call<'_>, instance: &Instance) -> Value {
+fn place(call: &NacosCall<'_>, instance: &Instance) -> Value {
     let Instance { ip, port, cluster, .. } = instance;
-    if call.generation == V3 {
+    if call.version == V3 {
         return json!({"clientId": null, "ip": ip, "port": port, "clusterName": cluster});
     }
     json!({"ip": ip, "port": port, "cluster": cluster})
 }
 
-fn subscribed(call: &Call<'_>) -> Result<Step, NacosError> {
+fn subscribed(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let (id, ClientDetail { subscribes, .. }, _) = found(call)?;
     let (ip, port) = id.host_port();
     let address = format!("{ip}:{port}");
-    let subscriber = |of: &Attributes| match call.generation {
+    let subscriber = |of: &Attributes| match call.version {
         V3 => json!({"clientId": null, "appName": of.app, "agent": of.agent, "address": address}),
         _ => json!({"app": of.app, "agent": of.agent, "addr": address}),
     };
     let services =
         subscribes.iter().map(|(service, attributes)| service_of(call, service, Value::Null, subscriber(attributes)));
-    Ok(Answer::json(&services.collect::<Vec<_>>()))
+    Ok(NacosAnswer::json(&services.collect::<Vec<_>>()))
 }
 
-fn publishers(call: &Call<'_>) -> Result<Step, NacosError> {
+fn publishers(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let service = call.service()?;
     let (ip, port) = call.any_address()?;
     // The v3 API returns both kinds of instances.
-    let ephemeral = if call.generation == V2 { Some(call.flag("ephemeral", true)?) } else { None };
+    let ephemeral = if call.version == V2 { Some(call.flag("ephemeral", true)?) } else { None };
     let mut all = call.publishers(&service)?.unwrap_or_default();
     all.retain(|it| {
         ip.is_none_or(|ip| it.instance.ip == ip)
@@ -180,10 +179,10 @@ fn publishers(call: &Call<'_>) -> Result<Step, NacosError> {
         shown["clientId"] = it.client.as_str().into();
         shown
     });
-    Ok(Answer::json(&shown.collect::<Vec<_>>()))
+    Ok(NacosAnswer::json(&shown.collect::<Vec<_>>()))
 }
 
-fn subscribers(call: &Call<'_>) -> Result<Step, NacosError> {
+fn subscribers(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let service = call.service()?;
     let (wanted_ip, wanted_port) = call.any_address()?;
     let found = call.api.service(&call.authorize(&service)?)?;
@@ -195,22 +194,22 @@ fn subscribers(call: &Call<'_>) -> Result<Step, NacosError> {
             return None;
         }
         let (id, attributes) = (client.as_str(), subscription.attributes());
-        Some(if call.generation == V3 {
+        Some(if call.version == V3 {
             let address = format!("{ip}:{port}");
             json!({"clientId": id, "appName": attributes.app, "agent": attributes.agent, "address": address})
         } else {
             json!({"clientId": id, "ip": ip, "port": port})
         })
     });
-    Ok(Answer::json(&shown.collect::<Vec<_>>()))
+    Ok(NacosAnswer::json(&shown.collect::<Vec<_>>()))
 }
 
-fn responsible(call: &Call<'_>) -> Result<Step, NacosError> {
+fn responsible(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     call.required_single("ip", "String")?;
     call.required_single("port", "String")?;
     let (ip, port) = call.address()?;
     let cluster = call.api.cluster();
     let peer = cluster.peer(cluster.responsible(&ClientId::address(ip, port)));
     let address = peer.map_or(&cluster.address, |peer| &peer.address);
-    Ok(Answer::json(&json!({"responsibleServer": address})))
+    Ok(NacosAnswer::json(&json!({"responsibleServer": address})))
 }

@@ -1,4 +1,4 @@
-//! Reads, changes, lists and listens to configs (Nacos configurations).
+//! Reads, publishes, removes, lists and listens to configs.
 
 use std::time::Duration;
 
@@ -8,14 +8,14 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::{
     api::nacos::http::{
-        Answer, Call, Generation,
-        Generation::{V1, V2, V3},
-        NacosError, Route, Step,
+        ApiVersion,
+        ApiVersion::{V1, V2, V3},
+        NacosAnswer, NacosCall, NacosError, NextStep, Route,
         operation::{
             Method::{Delete, Get, Post},
             Operation, Param, param,
         },
-        page::{Page, Paged},
+        page::{PageRange, PagedList},
     },
     auth::{Authorized, Principal, TokenError},
     engine::acl::OperationId,
@@ -54,13 +54,13 @@ const PATTERN: Param = Param::text("dataId", "orders*", "Name of the configs. `*
 const GROUP_PATTERN: Param = Param::text("groupName", "*", "Group, in the same way. Default: all.");
 
 const GET: Operation =
-    Operation::new(OperationId::GetConfig, |call| Ok(Answer::json(&detail(&find(call)?, call.generation))))
+    Operation::new(OperationId::GetConfig, |call| Ok(NacosAnswer::json(&detail(&find(call)?, call.version))))
         .params(&[ID, GROUP, param::NAMESPACE, param::STRONG])
         .faults(&[404]);
 
 const GET_V2: Operation = Operation {
     params: &[ID, GROUP_V1, param::NAMESPACE, param::STRONG],
-    run: |call| Ok(Answer::json(&find(call)?.content)),
+    run: |call| Ok(NacosAnswer::json(&find(call)?.content)),
     ..GET
 };
 
@@ -80,7 +80,7 @@ const GET_V1: Operation = Operation {
         param::STRONG,
     ],
     run: |call| match call.given("search") {
-        None => Ok(Answer::Config(Box::new(find(call)?)).into()),
+        None => Ok(NacosAnswer::Config(Box::new(find(call)?)).into()),
         Some(_) => list(call, call.required_page(1)?),
     },
     ..GET
@@ -100,7 +100,7 @@ const REMOVE: Operation = Operation {
     faults: &[503, 504],
     run: |call| {
         let operation = ConfigOperation::Remove { key: key(call)?, by: call.principal.author() };
-        Ok(Step::propose_for(Proposal::Config(operation), Answer::of(&true)))
+        Ok(NextStep::propose_for(Proposal::Config(operation), NacosAnswer::of(&true)))
     },
 };
 
@@ -149,7 +149,7 @@ fn either<'a>(what: &str, values: [&'a str; 2]) -> Result<&'a str, NacosError> {
 }
 
 /// Namespace, group and name. Each version of the API has other names for the parameters.
-fn names<'a>(call: &Call<'a>) -> Result<[&'a str; 3], NacosError> {
+fn names<'a>(call: &NacosCall<'a>) -> Result<[&'a str; 3], NacosError> {
     let is_set = |name: &&str| {
         let headers = call.context.head.headers.get_all(*name).iter().map(|value| value.as_bytes());
         let mut values = call.params.all(name).map(str::as_bytes).chain(headers).map(<[u8]>::trim_ascii);
@@ -164,7 +164,7 @@ fn names<'a>(call: &Call<'a>) -> Result<[&'a str; 3], NacosError> {
 }
 
 /// The config that the request is for. Configs with illegal names cannot exist.
-fn key(call: &Call<'_>) -> Result<ConfigKey, NacosError> {
+fn key(call: &NacosCall<'_>) -> Result<ConfigKey, NacosError> {
     let [namespace, group, id] = names(call)?;
     if id.trim().is_empty() {
         return Err(NacosError::Missing { name: ID.name, kind: "String" });
@@ -172,11 +172,11 @@ fn key(call: &Call<'_>) -> Result<ConfigKey, NacosError> {
     Ok(ConfigKey::new(namespace, group, id)?)
 }
 
-fn find(call: &Call<'_>) -> Result<Config, NacosError> {
+fn find(call: &NacosCall<'_>) -> Result<Config, NacosError> {
     call.api.config(&call.authorize(key(call)?)?)?.ok_or_else(|| NacosError::not_found("config data not exist"))
 }
 
-fn publish(call: &Call<'_>) -> Result<Step, NacosError> {
+fn publish(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let key = key(call)?;
     let text = call.params.text(TEXT.name);
     if text.is_empty() {
@@ -191,13 +191,13 @@ fn publish(call: &Call<'_>) -> Result<Step, NacosError> {
         .try_fold(header.trim(), |known, more| either(EXPECTED.name, [known, more.trim()]))?;
     let expected = (!expected.is_empty()).then(|| expected.into());
     let operation = ConfigOperation::Publish { config, expected };
-    Ok(Step::propose_for(Proposal::Config(operation), Answer::of(&true)))
+    Ok(NextStep::propose_for(Proposal::Config(operation), NacosAnswer::of(&true)))
 }
 
 /// A config in the form of the API. Only v1 lists have texts.
-fn detail(config: &Config, generation: Generation) -> Value {
+fn detail(config: &Config, version: ApiVersion) -> Value {
     let Config { key, format, md5, revision, changed, content } = config;
-    if generation == V1 {
+    if version == V1 {
         return json!({
             "id": revision.to_string(),
             "dataId": key.id,
@@ -226,13 +226,13 @@ fn detail(config: &Config, generation: Generation) -> Value {
     })
 }
 
-fn list(call: &Call<'_>, page: Page) -> Result<Step, NacosError> {
+fn list(call: &NacosCall<'_>, page: PageRange) -> Result<NextStep, NacosError> {
     let [namespace, group, id] = names(call)?;
     let (count, found) = call.api.configs(&call.authorize(ConfigSearch::new(namespace, group, id)?)?, page.range())?;
     let (mut bytes, mut items) = (0, Vec::new());
     for config in found {
-        let mut item = detail(&config, call.generation);
-        if call.generation == V1 {
+        let mut item = detail(&config, call.version);
+        if call.version == V1 {
             bytes += config.content.len();
         } else {
             item.as_object_mut().map(|item| item.remove("content"));
@@ -242,11 +242,11 @@ fn list(call: &Call<'_>, page: Page) -> Result<Step, NacosError> {
         }
         items.push(item);
     }
-    Ok(Answer::json(&Paged::new(page, count, items)))
+    Ok(NacosAnswer::json(&PagedList::new(page, count, items)))
 }
 
 /// A config that the sender listens to.
-struct Listening {
+struct ListenedConfig {
     key: Authorized<ConfigKey>,
     md5: CompactString,
     /// The answer repeats the namespace only if the request has it.
@@ -254,18 +254,18 @@ struct Listening {
 }
 
 /// Clients ask again at once after an error. So configs that the user may not read are just left out.
-fn read_listening(text: &str, principal: &Principal) -> impl Iterator<Item = Listening> {
+fn read_listening(text: &str, principal: &Principal) -> impl Iterator<Item = ListenedConfig> {
     text.split('\u{1}').filter_map(|entry| {
         let mut words = entry.split('\u{2}');
         let (id, group, md5, namespace) = (words.next()?, words.next()?, words.next()?, words.next());
         let key = ConfigKey::new(namespace.unwrap_or_default(), group, id).ok()?;
         let key = principal.filter(OperationId::GetConfig, key)?;
-        Some(Listening { key, md5: md5.into(), namespace: namespace.map(CompactString::from) })
+        Some(ListenedConfig { key, md5: md5.into(), namespace: namespace.map(CompactString::from) })
     })
 }
 
 /// Answers which configs differ from what the sender has. If none does, waits for a change.
-fn listen(call: &Call<'_>) -> Result<Step, NacosError> {
+fn listen(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let given = call
         .params
         .get("Listening-Configs")
@@ -275,7 +275,7 @@ fn listen(call: &Call<'_>) -> Result<Step, NacosError> {
     }
     let until = Instant::now() + call.context.caller.poll.unwrap_or_default().min(LONGEST_POLL);
     let (api, principal, given) = (call.context.api.clone(), call.principal.clone(), given.to_owned());
-    Ok(Step::wait(async move {
+    Ok(NextStep::wait(async move {
         let (mut watch, mut changed) = (api.connections.config_watches().begin(), String::new());
         while changed.is_empty() {
             // The permissions may have changed during the wait.
@@ -291,14 +291,14 @@ fn listen(call: &Call<'_>) -> Result<Step, NacosError> {
                 }
             }
         }
-        Ok(Answer::Text(form_urlencoded::byte_serialize(changed.as_bytes()).collect::<String>().into()))
+        Ok(NacosAnswer::Text(form_urlencoded::byte_serialize(changed.as_bytes()).collect::<String>().into()))
     }))
 }
 
 /// The longest wait for a change. Clients wait for 30 s.
 const LONGEST_POLL: Duration = Duration::from_millis(29_500);
 
-fn shown(one: &Listening) -> String {
+fn shown(one: &ListenedConfig) -> String {
     let namespace = one.namespace.as_ref().map(|namespace| format!("\u{2}{namespace}")).unwrap_or_default();
     format!("{}\u{2}{}{namespace}\u{1}", one.key.id, one.key.group)
 }

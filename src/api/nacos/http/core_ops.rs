@@ -4,9 +4,8 @@ use serde_json::{Value, json};
 
 use crate::{
     api::nacos::http::{
-        Answer, Call,
-        Generation::{V1, V2, V3},
-        NacosError, Route, Step,
+        ApiVersion::{V1, V2, V3},
+        NacosAnswer, NacosCall, NacosError, NextStep, Route,
         answer::rest,
         json_body,
         members::rest_fault,
@@ -67,12 +66,12 @@ pub(super) const GROUPS: [&str; 4] = [
 const DISABLED: [&str; 3] = ["resetRaftCluster", "removePeers", "changePeers"];
 
 /// A supported Raft command.
-enum Command {
+enum RaftCommand {
     Snapshot,
     Change(MemberChange),
 }
 
-fn raft(call: &Call<'_>) -> Result<Step, NacosError> {
+fn raft(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let body = json_body::read(call)?;
     let text = |name| json_body::text(call, body.as_ref(), name);
     let (group, command) = (text("groupId").filter(|group| !group.is_empty()), text("command"));
@@ -81,7 +80,7 @@ fn raft(call: &Call<'_>) -> Result<Step, NacosError> {
     }
     let command = command.unwrap_or_default();
     // The v1 and v2 APIs report an error in the body, with status 200.
-    let refused = |why: String| match call.generation {
+    let refused = |why: String| match call.version {
         V1 | V2 => Ok(rest_fault(500, &why)),
         V3 => Err(NacosError::validation(why)),
     };
@@ -108,25 +107,25 @@ fn raft(call: &Call<'_>) -> Result<Step, NacosError> {
                     return refused(format!("{this} makes no snapshot on {asked}; send the command to {asked} itself"));
                 }
             }
-            Command::Snapshot
+            RaftCommand::Snapshot
         }
-        "transferLeader" => Command::Change(MemberChange::Transfer(Some(member()?))),
-        "removePeer" => Command::Change(MemberChange::Remove(member()?)),
+        "transferLeader" => RaftCommand::Change(MemberChange::Transfer(Some(member()?))),
+        "removePeer" => RaftCommand::Change(MemberChange::Remove(member()?)),
         disabled if DISABLED.contains(&disabled) => {
             let text = format!("{disabled} is not supported; use `roster cluster join` and `roster cluster remove`");
             return Err(NacosError::disabled(&text));
         }
         unknown => return refused(format!("Not support command : {unknown}")),
     };
-    let (consensus, generation) = (call.api.group.clone(), call.generation);
-    Ok(Step::wait(async move {
+    let (consensus, version) = (call.api.group.clone(), call.version);
+    Ok(NextStep::wait(async move {
         match command {
-            Command::Snapshot => consensus.snapshot().await?,
-            Command::Change(change) => {
+            RaftCommand::Snapshot => consensus.snapshot().await?,
+            RaftCommand::Change(change) => {
                 consensus.change_members(change).await?;
             }
         }
-        Ok(if generation == V3 { Answer::of(&Value::Null) } else { Answer::bare(&rest(&Value::Null)) })
+        Ok(if version == V3 { NacosAnswer::of(&Value::Null) } else { NacosAnswer::bare(&rest(&Value::Null)) })
     }))
 }
 
@@ -134,23 +133,23 @@ fn illegal_member(fault: impl std::fmt::Display) -> NacosError {
     NacosError::validation(format!("value is to be the main address of a node: {fault}"))
 }
 
-fn ids(call: &Call<'_>) -> Result<Step, NacosError> {
-    Ok(match call.generation {
-        V1 => Answer::rest(&json!({})),
-        V2 => Answer::rest(&json!([])),
-        V3 => Answer::json(&json!([])),
+fn ids(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
+    Ok(match call.version {
+        V1 => NacosAnswer::rest(&json!({})),
+        V2 => NacosAnswer::rest(&json!([])),
+        V3 => NacosAnswer::json(&json!([])),
     })
 }
 
-fn log(call: &Call<'_>) -> Result<Step, NacosError> {
+fn log(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let body = json_body::read(call)?;
     let text = |name| json_body::text(call, body.as_ref(), name).filter(|text| !text.is_empty());
     let logger = text("logName").ok_or_else(|| NacosError::lacking("logName"))?;
     let level = text("logLevel").ok_or_else(|| NacosError::lacking("logLevel"))?;
     call.api.set_log_level(logger, level);
-    Ok(match call.generation {
-        V1 => Answer::Text("200".into()).into(),
-        V2 => Answer::rest(&Value::Null),
-        V3 => Answer::json(&Value::Null),
+    Ok(match call.version {
+        V1 => NacosAnswer::Text("200".into()).into(),
+        V2 => NacosAnswer::rest(&Value::Null),
+        V3 => NacosAnswer::json(&Value::Null),
     })
 }

@@ -10,7 +10,7 @@ use serde_json::json;
 use crate::{
     api::{
         http::{STARTING, group_status, json_response},
-        nacos::http::Generation,
+        nacos::http::ApiVersion,
     },
     auth::AuthError,
     cluster::raft::GroupError,
@@ -55,7 +55,7 @@ pub(super) enum NacosError {
     /// A namespace with this id exists already.
     NamespaceExists(CompactString),
     /// A heartbeat of an unknown instance. The v3 API answers it with status 200.
-    BeatOfNobody,
+    UnknownInstance,
 }
 
 impl NacosError {
@@ -111,7 +111,7 @@ impl NacosError {
     }
 
     /// The service does not exist, in operations of the console.
-    pub(super) fn no_service_to_see(text: String) -> Self {
+    pub(super) fn no_console_service(text: String) -> Self {
         Self::Refused(StatusCode::NOT_FOUND, 21_008, "service not exist", text)
     }
 
@@ -158,8 +158,8 @@ impl NacosError {
     }
 
     /// The response in this version of the API.
-    pub(super) fn render(self, generation: Generation) -> Response {
-        let v1 = generation == Generation::V1;
+    pub(super) fn render(self, version: ApiVersion) -> Response {
+        let v1 = version == ApiVersion::V1;
         match self {
             // Nacos checks these parameters before its handlers run, and answers with plain text in all versions.
             NacosError::Illegal(illegal) => (StatusCode::BAD_REQUEST, format!("{illegal}\r\n")).into_response(),
@@ -177,13 +177,13 @@ impl NacosError {
                 "request parameter '{name}' for method parameter type {kind} is present but converted to null"
             )),
             NacosError::Forbidden(why) => {
-                Self::Refused(StatusCode::FORBIDDEN, 10_403, "access denied", why.to_string()).render(generation)
+                Self::Refused(StatusCode::FORBIDDEN, 10_403, "access denied", why.to_string()).render(version)
             }
             NacosError::Refused(status, _, _, why) if v1 => text(status, why),
             NacosError::Refused(status, code, message, why) => enveloped(status, code, message, Some(&why)),
             NacosError::IllegalNamespace(_) | NacosError::NamespaceExists(_) if v1 => json_response(&false.into()),
             NacosError::IllegalNamespace(why) => illegal_namespace(&why),
-            NacosError::NamespaceExists(id) if generation == Generation::V2 => {
+            NacosError::NamespaceExists(id) if version == ApiVersion::V2 => {
                 illegal_namespace(&format!("the namespaceId is existed, namespaceId: {id}"))
             }
             NacosError::NamespaceExists(id) => {
@@ -191,7 +191,7 @@ impl NacosError {
                 let why = format!("namespaceId [{id}] {default}already exist.");
                 enveloped(StatusCode::BAD_REQUEST, 22_002, "namespace already exist", Some(&why))
             }
-            NacosError::BeatOfNobody => enveloped(StatusCode::OK, 21_003, "instance not found", None),
+            NacosError::UnknownInstance => enveloped(StatusCode::OK, 21_003, "instance not found", None),
         }
     }
 }

@@ -12,7 +12,7 @@ use crate::{
         http::{Api, caller},
         nacos::{
             http,
-            http::{Generation, NacosError, prometheus},
+            http::{ApiVersion, NacosError, prometheus},
         },
     },
     model::{ServerStatus, Switches},
@@ -21,26 +21,26 @@ use crate::{
 };
 
 /// Paths that return lists, in addition to the v1 API.
-const GUARDED: [(&str, Generation); 5] = [
-    ("/v2/ns/", Generation::V2),
-    ("/v3/client/ns/", Generation::V3),
-    ("/v3/admin/ns/", Generation::V3),
-    ("/v3/console/ns/", Generation::V3),
-    (prometheus::ROOT, Generation::V1),
+const GUARDED: [(&str, ApiVersion); 5] = [
+    ("/v2/ns/", ApiVersion::V2),
+    ("/v3/client/ns/", ApiVersion::V3),
+    ("/v3/admin/ns/", ApiVersion::V3),
+    ("/v3/console/ns/", ApiVersion::V3),
+    (prometheus::ROOT, ApiVersion::V1),
 ];
 
 /// The refusal of a request, or `None` if its handler may answer it. This is a function and not a layer of the router, because
 /// a layer would cost each request more than the function does.
 pub(crate) fn refusal(api: &Api, request: &Request) -> Option<Response> {
     let phase = api.cluster().phase;
-    let (generation, refusal) = if http::is_v1(api, request.uri()) {
-        (Generation::V1, refused_by(&api.switches(), phase, request)?)
+    let (version, refusal) = if http::is_v1(api, request.uri()) {
+        (ApiVersion::V1, refused_by(&api.switches(), phase, request)?)
     } else {
         // Console paths are also served at the root.
         let path = request.uri().path();
         refused_while(phase, api.settings.context.strip(path).unwrap_or(path))?
     };
-    let counter = api.metrics.http("refused", generation.name(), UNKNOWN);
+    let counter = api.metrics.http("refused", version.name(), UNKNOWN);
     counter.begin(request.method().as_str()).answered(refusal.status().as_u16());
     Some(refusal)
 }
@@ -51,16 +51,16 @@ pub(super) fn status(switches: &Switches, phase: Phase) -> ServerStatus {
 }
 
 /// Refuses requests to lists of the v2 and v3 APIs while the node is loading. No switch affects these APIs.
-fn refused_while(phase: Phase, path: &str) -> Option<(Generation, Response)> {
+fn refused_while(phase: Phase, path: &str) -> Option<(ApiVersion, Response)> {
     if phase != Phase::Loading {
         return None;
     }
-    let (_, generation) = GUARDED.into_iter().find(|(beginning, _)| path.starts_with(beginning))?;
-    (!says_status(path)).then(|| (generation, NacosError::starting().render(generation)))
+    let (_, version) = GUARDED.into_iter().find(|(beginning, _)| path.starts_with(beginning))?;
+    (!is_status_path(path)).then(|| (version, NacosError::starting().render(version)))
 }
 
 /// Whether the path returns the status and the number of instances. These paths are always served.
-fn says_status(path: &str) -> bool {
+fn is_status_path(path: &str) -> bool {
     ["/operator/metrics", "/ops/metrics"].iter().any(|end| path.trim_end_matches('/').ends_with(end))
 }
 
@@ -72,7 +72,7 @@ fn refused_by(switches: &Switches, phase: Phase, request: &Request) -> Option<Re
     let reads = request.method() == Method::GET;
     // Other servers are always served. Otherwise a Nacos cluster could never start.
     let is_server = || caller::agent(request.headers()).starts_with("Nacos-Server");
-    let answers = status.serves(reads) || (phase == Phase::Loading && says_status(request.uri().path()));
+    let answers = status.serves(reads) || (phase == Phase::Loading && is_status_path(request.uri().path()));
     if !answers && !is_server() {
         let text = format!("server is {}now, please try again later!", status.name());
         return Some((StatusCode::SERVICE_UNAVAILABLE, text).into_response());
@@ -120,8 +120,8 @@ mod tests {
             "/v3/admin/ns/service/list",
             "/v3/console/ns/service/list",
         ] {
-            let (generation, refused) = refused_while(Phase::Loading, path).expect(path);
-            assert_eq!((refused.status(), generation == Generation::V1), (StatusCode::SERVICE_UNAVAILABLE, false));
+            let (version, refused) = refused_while(Phase::Loading, path).expect(path);
+            assert_eq!((refused.status(), version == ApiVersion::V1), (StatusCode::SERVICE_UNAVAILABLE, false));
             let body: serde_json::Value = serde_json::from_str(&text(refused).await).expect("JSON");
             assert_eq!(body["data"], "server is STARTING now, please try again later!");
             assert!(refused_while(Phase::Serving, path).is_none());

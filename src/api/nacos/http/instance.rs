@@ -7,9 +7,9 @@ use serde_json::{Value, json};
 
 use crate::{
     api::nacos::http::{
-        Answer, Call, Generation,
-        Generation::{V1, V2, V3},
-        NacosError, Route, Step, beat,
+        ApiVersion,
+        ApiVersion::{V1, V2, V3},
+        NacosAnswer, NacosCall, NacosError, NextStep, Route, beat,
         operation::{
             Method::{Delete, Get, Post},
             Operation, Param,
@@ -106,37 +106,41 @@ const LIST_ALL: Operation = Operation::new(OperationId::ListAllInstances, list_a
     .faults(&[404, 503]);
 
 /// Registers an instance. For an ephemeral one this also counts as a heartbeat.
-pub(super) fn register(call: &Call<'_>) -> Result<Step, NacosError> {
+pub(super) fn register(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let service = call.service()?;
     let (client, instance) = call.instance()?;
     if call.ephemeral()? {
-        return Ok(Step::write(Input::write(client, service, WriteOperation::RegisterBeating(instance))));
+        return Ok(NextStep::write(Input::write(client, service, WriteOperation::RegisterBeating(instance))));
     }
-    Ok(Step::propose(Proposal::Instance(PersistentOperation::Register { service, instance })))
+    Ok(NextStep::propose(Proposal::Instance(PersistentOperation::Register { service, instance })))
 }
 
-fn deregister(call: &Call<'_>) -> Result<Step, NacosError> {
+fn deregister(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let service = call.service()?;
     let (ip, port) = call.address()?;
     if call.ephemeral()? {
-        return Ok(Step::write(Input::deregister(ClientId::address(ip, port), service, call.principal.requester())));
+        return Ok(NextStep::write(Input::deregister(
+            ClientId::address(ip, port),
+            service,
+            call.principal.requester(),
+        )));
     }
     Ok(deregister_persistent(service, ip, port))
 }
 
-fn detail(call: &Call<'_>) -> Result<Step, NacosError> {
+fn detail(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let service = call.service()?;
     let (ip, port) = call.address()?;
     let cluster = call.given("clusterName").unwrap_or(DEFAULT_CLUSTER);
     let found = call.find(&service, (ip, port, cluster))?;
-    Ok(match call.generation {
-        V3 => Answer::json(&found.host(&service)),
-        _ => Answer::json(&shown(call.generation, &service, &found.instance)),
+    Ok(match call.version {
+        V3 => NacosAnswer::json(&found.host(&service)),
+        _ => NacosAnswer::json(&to_json(call.version, &service, &found.instance)),
     })
 }
 
 /// Only persistent instances can be removed, as in Nacos 3.2.2. The client of an ephemeral one would register it again.
-fn console_deregister(call: &Call<'_>) -> Result<Step, NacosError> {
+fn console_deregister(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let service = call.service()?;
     let (ip, port) = call.address()?;
     if call.flag("ephemeral", false)? {
@@ -146,19 +150,19 @@ fn console_deregister(call: &Call<'_>) -> Result<Step, NacosError> {
     Ok(deregister_persistent(service, ip, port))
 }
 
-fn deregister_persistent(service: ServiceKey, ip: &str, port: u16) -> Step {
-    Step::propose(Proposal::Instance(PersistentOperation::Deregister { service, ip: ip.into(), port }))
+fn deregister_persistent(service: ServiceKey, ip: &str, port: u16) -> NextStep {
+    NextStep::propose(Proposal::Instance(PersistentOperation::Deregister { service, ip: ip.into(), port }))
 }
 
 /// Lists all instances, including disabled ones. Protection does not change their health.
-fn list_all(call: &Call<'_>) -> Result<Step, NacosError> {
+fn list_all(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let (service, instances) = listed(call)?;
     let hosts: Vec<_> = instances.iter().map(|it| it.host(&service)).collect();
-    Ok(Answer::json(&hosts))
+    Ok(NacosAnswer::json(&hosts))
 }
 
 /// The service of the request and its instances, sorted by cluster. If the request names a cluster, only its instances.
-pub(super) fn listed(call: &Call<'_>) -> Result<(ServiceKey, Vec<Publisher>), NacosError> {
+pub(super) fn listed(call: &NacosCall<'_>) -> Result<(ServiceKey, Vec<PublishedInstance>), NacosError> {
     let service = call.service()?;
     let cluster = call.given_cluster()?;
     let healthy_only = call.read_flag("healthyOnly")?;
@@ -173,8 +177,8 @@ pub(super) fn listed(call: &Call<'_>) -> Result<(ServiceKey, Vec<Publisher>), Na
     Ok((service, chosen))
 }
 
-fn shown(generation: Generation, service: &ServiceKey, instance: &Instance) -> Value {
-    let name = if generation == V1 { "service" } else { "serviceName" };
+fn to_json(version: ApiVersion, service: &ServiceKey, instance: &Instance) -> Value {
+    let name = if version == V1 { "service" } else { "serviceName" };
     let metadata: serde_json::Map<String, Value> =
         instance.metadata.iter().map(|(key, value)| (key.to_owned(), value.into())).collect();
     json!({
@@ -190,16 +194,16 @@ fn shown(generation: Generation, service: &ServiceKey, instance: &Instance) -> V
 }
 
 /// Lists the instances that clients can use.
-fn list(call: &Call<'_>) -> Result<Step, NacosError> {
+fn list(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let service = call.authorize(call.service()?)?;
-    let clusters = match call.generation {
+    let clusters = match call.version {
         V1 => call.legal_clusters(call.params.text("clusters"))?,
-        Generation::V2 | V3 => call.params.text("clusterName"),
+        ApiVersion::V2 | V3 => call.params.text("clusterName"),
     };
     ClusterFilter::check_length(clusters)?;
     let healthy_only = call.read_flag("healthyOnly")?;
     // The v3 API accepts this parameter and ignores it.
-    let healthy_only = healthy_only && call.generation != V3;
+    let healthy_only = healthy_only && call.version != V3;
     let now = call.api.connections.runtime().clock().now();
     if let Some((found, _)) = call.api.service(&service)? {
         found.note_read(now.tick + call.api.switches().push_cache());
@@ -216,19 +220,19 @@ fn list(call: &Call<'_>) -> Result<Step, NacosError> {
             call.api.query(&service, Some(&consumer), selection)?
         }
     };
-    if call.generation == V3 {
-        return Ok(Answer::Data(list.hosts).into());
+    if call.version == V3 {
+        return Ok(NacosAnswer::Data(list.hosts).into());
     }
-    Ok(Answer::Data(ServiceInfo { service: &service, clusters, list: &list }.to_grouped_json()).into())
+    Ok(NacosAnswer::Data(ServiceInfo { service: &service, clusters, list: &list }.to_grouped_json()).into())
 }
 
 /// An instance with the client that publishes it.
-pub(super) struct Publisher {
+pub(super) struct PublishedInstance {
     pub(super) client: ClientId,
     pub(super) instance: Instance,
 }
 
-impl Publisher {
+impl PublishedInstance {
     /// All instances of a service, in the order of lists.
     pub(super) fn all(view: &ServiceView) -> Vec<Self> {
         let visible = view.visible();
@@ -246,14 +250,18 @@ impl Publisher {
     }
 }
 
-impl Call<'_> {
+impl NacosCall<'_> {
     /// Finds one instance of a service.
-    pub(super) fn find(&self, service: &ServiceKey, address: (&str, u16, &str)) -> Result<Publisher, NacosError> {
+    pub(super) fn find(
+        &self,
+        service: &ServiceKey,
+        address: (&str, u16, &str),
+    ) -> Result<PublishedInstance, NacosError> {
         let (ip, port, cluster) = address;
         let address = Address { ip: ip.into(), port, cluster: cluster.into() };
         match self.api.service(&self.authorize(service)?)?.filter(|(_, view)| view.instances > 0) {
             Some((_, view)) => match view.instance(&address) {
-                Some((client, instance)) => Ok(Publisher { client, instance }),
+                Some((client, instance)) => Ok(PublishedInstance { client, instance }),
                 None => Err(NacosError::not_found("no matched ip found!")),
             },
             None => {
@@ -264,8 +272,8 @@ impl Call<'_> {
     }
 
     /// All instances of a service. `None` if the service does not exist.
-    pub(super) fn publishers(&self, service: &ServiceKey) -> Result<Option<Vec<Publisher>>, NacosError> {
+    pub(super) fn publishers(&self, service: &ServiceKey) -> Result<Option<Vec<PublishedInstance>>, NacosError> {
         let found = self.api.service(&self.authorize(service)?)?.filter(|(_, view)| view.listed);
-        Ok(found.map(|(_, view)| Publisher::all(&view)))
+        Ok(found.map(|(_, view)| PublishedInstance::all(&view)))
     }
 }

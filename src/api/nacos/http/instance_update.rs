@@ -5,10 +5,9 @@ use serde_json::{Value, json};
 
 use crate::{
     api::nacos::http::{
-        Answer, Call,
-        Generation::{V1, V2, V3},
-        NacosError, Route, Step,
-        instance::Publisher,
+        ApiVersion::{V1, V2, V3},
+        NacosAnswer, NacosCall, NacosError, NextStep, Route,
+        instance::PublishedInstance,
         operation::{
             Method::{Delete, Patch, Put},
             Operation, Param,
@@ -82,17 +81,17 @@ const MERGE: Operation = Operation::new(OperationId::AddInstancesMetadata, merge
 const REMOVE: Operation =
     Operation::new(OperationId::RemoveInstancesMetadata, remove).params(BATCH).faults(&[503, 504]);
 
-fn replace(call: &Call<'_>) -> Result<Step, NacosError> {
+fn replace(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     replace_one(call, true)
 }
 
 /// In the console API instances are persistent by default.
-fn console_replace(call: &Call<'_>) -> Result<Step, NacosError> {
+fn console_replace(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     replace_one(call, false)
 }
 
 /// Replaces all that is set on an instance. `ephemeral` is the default kind, which only appears in the error text.
-fn replace_one(call: &Call<'_>, ephemeral: bool) -> Result<Step, NacosError> {
+fn replace_one(call: &NacosCall<'_>, ephemeral: bool) -> Result<NextStep, NacosError> {
     let service = call.service()?;
     let instance = call.settings()?;
     if call.detail(&service)?.is_none() {
@@ -103,7 +102,7 @@ fn replace_one(call: &Call<'_>, ephemeral: bool) -> Result<Step, NacosError> {
              name='{name}', ephemeral={ephemeral}, revision=0}}"
         )));
     }
-    let enabled = call.given("enabled").or(call.given("enable").filter(|_| call.generation == V1));
+    let enabled = call.given("enabled").or(call.given("enable").filter(|_| call.version == V1));
     let amendment = Amendment {
         weight: call.given("weight").map_or(Amended::Unset, |_| Amended::Set(instance.weight)),
         enabled: enabled.map_or(Amended::Unset, |_| Amended::Set(instance.enabled)),
@@ -113,15 +112,15 @@ fn replace_one(call: &Call<'_>, ephemeral: bool) -> Result<Step, NacosError> {
     Ok(propose(MetadataOperation::Override { service, amendments: vec![(address(&instance), amendment)] }))
 }
 
-fn amend(call: &Call<'_>) -> Result<Step, NacosError> {
+fn amend(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let service = call.grouped_service()?;
-    if call.generation == V2 {
+    if call.version == V2 {
         for (name, kind) in REQUIRED_2 {
             call.required_single(name, kind)?;
         }
     }
     let (ip, port) = call.address()?;
-    let cluster = match call.generation {
+    let cluster = match call.version {
         V2 => call.legal_clusters(call.given("cluster").unwrap_or(DEFAULT_CLUSTER))?,
         _ => call.cluster()?,
     };
@@ -139,23 +138,23 @@ fn amend(call: &Call<'_>) -> Result<Step, NacosError> {
         ..Amendment::default()
     };
     let operation = MetadataOperation::Override { service, amendments: vec![(address(&shown), amendment)] };
-    Ok(match call.generation {
+    Ok(match call.version {
         // This operation returns plain text in the v2 API.
-        V2 => Step::propose_for(Proposal::Metadata(operation), Answer::Text("ok".into())),
+        V2 => NextStep::propose_for(Proposal::Metadata(operation), NacosAnswer::Text("ok".into())),
         _ => propose(operation),
     })
 }
 
-fn merge(call: &Call<'_>) -> Result<Step, NacosError> {
+fn merge(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     batch(call, AmendedMetadata::Merge)
 }
 
-fn remove(call: &Call<'_>) -> Result<Step, NacosError> {
+fn remove(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     batch(call, AmendedMetadata::Remove)
 }
 
 /// Changes the metadata of many instances. Instances that do not exist are skipped, also if the whole service does not exist.
-fn batch(call: &Call<'_>, metadata: fn(Metadata) -> AmendedMetadata) -> Result<Step, NacosError> {
+fn batch(call: &NacosCall<'_>, metadata: fn(Metadata) -> AmendedMetadata) -> Result<NextStep, NacosError> {
     let service = call.service()?;
     call.required("metadata", "String")?;
     let labels = call.metadata()?;
@@ -166,13 +165,13 @@ fn batch(call: &Call<'_>, metadata: fn(Metadata) -> AmendedMetadata) -> Result<S
     }
     let amendment = Amendment { metadata: metadata(labels), ..Amendment::default() };
     let amendments = all.iter().map(|it| (address(&it.instance), amendment.clone())).collect();
-    let shown = |it: &Publisher| {
+    let shown = |it: &PublishedInstance| {
         let Instance { ip, port, cluster, .. } = &it.instance;
         format!("{ip}:{port}:unknown:{cluster}:{}", if it.is_ephemeral() { "ephemeral" } else { "persist" })
     };
     let updated: Vec<String> = all.iter().map(shown).collect();
     let proposal = Proposal::Metadata(MetadataOperation::Override { service, amendments });
-    Ok(Step::propose_for(proposal, Answer::of(&json!({"updated": updated}))))
+    Ok(NextStep::propose_for(proposal, NacosAnswer::of(&json!({"updated": updated}))))
 }
 
 /// Reads the list of instances to change. An empty result means all instances. The port may be a number or a string.

@@ -2,22 +2,22 @@
 
 use serde_json::Value;
 
-use crate::api::nacos::http::{Call, NacosError};
+use crate::api::nacos::http::{NacosCall, NacosError};
 
 /// The JSON body. `None` if there is no body or it is not JSON.
-pub(super) fn read(call: &Call<'_>) -> Result<Option<Value>, NacosError> {
+pub(super) fn read(call: &NacosCall<'_>) -> Result<Option<Value>, NacosError> {
     Ok(call.params.json().map_err(NacosError::validation)?.cloned())
 }
 
 /// The JSON body, or else the JSON in the parameter `name`.
-pub(super) fn value(call: &Call<'_>, name: &str) -> Result<Option<Value>, NacosError> {
+pub(super) fn value(call: &NacosCall<'_>, name: &str) -> Result<Option<Value>, NacosError> {
     let given = || call.params.get(name).map(serde_json::from_str).transpose();
     read(call)?
         .map_or_else(|| given().map_err(|fault| NacosError::validation(fault.to_string())), |body| Ok(Some(body)))
 }
 
 /// A string from the JSON body, or else from the parameters.
-pub(super) fn text<'a>(call: &'a Call<'_>, body: Option<&'a Value>, name: &str) -> Option<&'a str> {
+pub(super) fn text<'a>(call: &'a NacosCall<'_>, body: Option<&'a Value>, name: &str) -> Option<&'a str> {
     match body {
         Some(body) => body.get(name)?.as_str(),
         None => call.params.get(name),

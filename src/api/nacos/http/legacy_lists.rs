@@ -6,9 +6,8 @@ use serde_json::json;
 
 use crate::{
     api::nacos::http::{
-        Answer, Call,
-        Generation::{V1, V2},
-        NacosError, Route, Step,
+        ApiVersion::{V1, V2},
+        NacosAnswer, NacosCall, NacosError, NextStep, Route,
         operation::{Method::Get, Operation, Param, param::NAMESPACE},
     },
     engine::acl::OperationId,
@@ -35,17 +34,17 @@ const NAMES: Operation = Operation::new(OperationId::ListAllServiceNames, names)
     Param::text("expr", "orders", "Only services whose name contains this; `*` matches anything."),
 ]);
 
-fn statuses(call: &Call<'_>) -> Result<Step, NacosError> {
+fn statuses(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let key = call.required_single("key", "String")?;
     let (namespace, grouped) = key.split_once("##").unwrap_or(("", key));
     let (group, name) = grouped.split_once("@@").unwrap_or(("", grouped));
     let all = call.publishers(&ServiceKey::new(namespace, group, name)?)?.unwrap_or_default();
     let ips: Vec<_> =
         all.iter().map(|it| format!("{}:{}_{}", it.instance.ip, it.instance.port, it.instance.healthy)).collect();
-    Ok(Answer::bare(&json!({"ips": ips})).into())
+    Ok(NacosAnswer::bare(&json!({"ips": ips})).into())
 }
 
-fn names(call: &Call<'_>) -> Result<Step, NacosError> {
+fn names(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let given = call.params.text("namespaceId").trim();
     let namespace = if given.is_empty() { None } else { Some(ServiceKey::new(given, "", "")?.namespace) };
     let pattern = call.params.text("expr").trim();
@@ -65,5 +64,5 @@ fn names(call: &Call<'_>) -> Result<Step, NacosError> {
             count += 1;
         }
     }
-    Ok(Answer::json(&json!({"META-INF/services": names, "count": count})))
+    Ok(NacosAnswer::json(&json!({"META-INF/services": names, "count": count})))
 }

@@ -5,9 +5,9 @@ use serde_json::{Map, Value, json};
 
 use crate::{
     api::nacos::http::{
-        Answer, Call, Generation,
-        Generation::{V2, V3},
-        NacosError, Route, Step,
+        ApiVersion,
+        ApiVersion::{V2, V3},
+        NacosAnswer, NacosCall, NacosError, NextStep, Route,
         operation::{
             Method::{Get, Post},
             Operation, Param,
@@ -57,32 +57,32 @@ const BALANCE: Operation = Operation::new(OperationId::BalanceConnections, balan
     )])
     .faults(&[503]);
 
-fn current(call: &Call<'_>) -> Result<Step, NacosError> {
+fn current(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let shown = |(id, version): (ClientId, String)| {
         let id = id.to_string();
         (id.clone(), json!({"connectionId": id, "version": version}))
     };
     let all = Value::Object(call.api.connections.list().into_iter().map(shown).collect::<Map<_, _>>());
-    Ok(bare_in_v2(call.generation, &all).into())
+    Ok(bare_in_v2(call.version, &all).into())
 }
 
 /// The v2 API does not wrap these responses.
-fn bare_in_v2(generation: Generation, data: &Value) -> Answer {
-    if generation == V2 { Answer::bare(data) } else { Answer::of(data) }
+fn bare_in_v2(version: ApiVersion, data: &Value) -> NacosAnswer {
+    if version == V2 { NacosAnswer::bare(data) } else { NacosAnswer::of(data) }
 }
 
-fn done(generation: Generation) -> Answer {
-    if generation == V2 { Answer::Text("success".into()) } else { Answer::of(&Value::Null) }
+fn done(version: ApiVersion) -> NacosAnswer {
+    if version == V2 { NacosAnswer::Text("success".into()) } else { NacosAnswer::of(&Value::Null) }
 }
 
-fn cluster(call: &Call<'_>) -> Result<Step, NacosError> {
-    let (ops, generation) = (call.api.ops.clone(), call.generation);
+fn cluster(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
+    let (ops, version) = (call.api.ops.clone(), call.version);
     let members = 1 + ops.cluster().peers.len();
-    Ok(Step::wait(async move { Ok(bare_in_v2(generation, &summed_up(&ops.connection_counts().await, members))) }))
+    Ok(NextStep::wait(async move { Ok(bare_in_v2(version, &summary(&ops.connection_counts().await, members))) }))
 }
 
 /// The totals of the nodes that responded. `members` is the number of all nodes.
-fn summed_up(nodes: &[(CompactString, ConnectionsAnswer)], members: usize) -> Value {
+fn summary(nodes: &[(CompactString, ConnectionsAnswer)], members: usize) -> Value {
     let node = |(address, node): &(CompactString, ConnectionsAnswer)| {
         json!({
             "address": address,
@@ -108,35 +108,35 @@ fn summed_up(nodes: &[(CompactString, ConnectionsAnswer)], members: usize) -> Va
     })
 }
 
-fn reload(call: &Call<'_>) -> Result<Step, NacosError> {
+fn reload(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let given = call.single("count", "Integer")?;
     let count = NacosError::parsed(given.trim())?;
     call.api.connections.reset_surplus(count, target(call)?);
-    Ok(done(call.generation).into())
+    Ok(done(call.version).into())
 }
 
-fn reload_one(call: &Call<'_>) -> Result<Step, NacosError> {
+fn reload_one(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let id = call.single("connectionId", "String")?;
     call.api.connections.reset(&ClientId::from(id), target(call)?);
-    Ok(done(call.generation).into())
+    Ok(done(call.version).into())
 }
 
-fn balance(call: &Call<'_>) -> Result<Step, NacosError> {
+fn balance(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     // The maintainer SDK uses the second name.
     let factor = ["loaderFactor", "loaderFactorStr"].into_iter().find_map(|name| call.given(name));
     let factor = factor.map(NacosError::parsed::<f64>).transpose()?.unwrap_or(0.1);
-    let (ops, generation) = (call.api.ops.clone(), call.generation);
-    Ok(Step::wait(async move {
+    let (ops, version) = (call.api.ops.clone(), call.version);
+    Ok(NextStep::wait(async move {
         if !ops.balance_connections(factor).await {
             let text = "not all nodes say how many connections they have; nothing was changed, try again later";
             return Err(NacosError::unavailable(text.to_owned()));
         }
-        Ok(done(generation))
+        Ok(done(version))
     }))
 }
 
 /// Host and port of the node that clients shall connect to, if the request names one.
-fn target<'a>(call: &'a Call<'_>) -> Result<Option<(&'a str, &'a str)>, NacosError> {
+fn target<'a>(call: &'a NacosCall<'_>) -> Result<Option<(&'a str, &'a str)>, NacosError> {
     let given = call.params.text("redirectAddress").trim();
     if given.is_empty() {
         return Ok(None);

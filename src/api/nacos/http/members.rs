@@ -5,9 +5,9 @@ use serde_json::{Map, Value, json};
 
 use crate::{
     api::nacos::http::{
-        Answer, Call, Generation,
-        Generation::{V1, V2, V3},
-        NacosError, Route, Step,
+        ApiVersion,
+        ApiVersion::{V1, V2, V3},
+        NacosAnswer, NacosCall, NacosError, NextStep, Route,
         core_ops::GROUPS,
         json_body,
         operation::{
@@ -77,31 +77,31 @@ const STATES: [&str; 5] = ["STARTING", "UP", "SUSPICIOUS", "DOWN", "ISOLATION"];
 
 /// A node of the cluster, as operators see it.
 #[derive(Debug, PartialEq, Eq)]
-struct Member {
+struct NacosMember {
     address: CompactString,
     state: &'static str,
     /// When this node last heard from it; 0 for never.
     refreshed: Millis,
 }
 
-impl Call<'_> {
+impl NacosCall<'_> {
     fn now(&self) -> Millis {
         self.api.connections.runtime().clock().now().wall
     }
 
-    fn this_member(&self) -> Member {
-        Member::this(&self.api.cluster(), self.now())
+    fn this_member(&self) -> NacosMember {
+        NacosMember::this(&self.api.cluster(), self.now())
     }
 
-    fn members(&self) -> Vec<Member> {
+    fn members(&self) -> Vec<NacosMember> {
         members(&self.api.cluster(), &self.api.connections.runtime().members(), self.now())
     }
 }
 
 /// All nodes, sorted by address.
-fn members(cluster: &Cluster, others: &[MemberDetail], now: Millis) -> Vec<Member> {
-    let mut all: Vec<Member> = others.iter().map(|other| Member::other(other, now)).collect();
-    all.push(Member::this(cluster, now));
+fn members(cluster: &Cluster, others: &[MemberDetail], now: Millis) -> Vec<NacosMember> {
+    let mut all: Vec<NacosMember> = others.iter().map(|other| NacosMember::other(other, now)).collect();
+    all.push(NacosMember::this(cluster, now));
     all.sort_unstable_by(|one, other| one.address.cmp(&other.address));
     all
 }
@@ -121,7 +121,7 @@ pub(super) fn host_and_port(address: &str) -> (&str, &str) {
     (host.trim_start_matches('[').trim_end_matches(']'), port)
 }
 
-impl Member {
+impl NacosMember {
     fn this(cluster: &Cluster, now: Millis) -> Self {
         Self { address: cluster.address.clone(), state: state(Regard::Up, cluster.phase), refreshed: now }
     }
@@ -132,7 +132,7 @@ impl Member {
     }
 
     /// The node as JSON. `raft` is the result of [`raft_groups`].
-    fn shown(&self, generation: Generation, raft: &Value) -> Value {
+    fn shown(&self, version: ApiVersion, raft: &Value) -> Value {
         let (host, port) = host_and_port(&self.address);
         json!({
             "ip": host,
@@ -144,7 +144,7 @@ impl Member {
                 "raftMetaData": {"metaDataMap": raft},
                 // In Nacos, operators use this port to name nodes in Raft commands. Roster uses the main port for that.
                 "raftPort": port,
-                "version": generation.release(),
+                "version": version.release(),
                 "readyToUpgrade": true,
                 "supportGrayModel": true,
             },
@@ -172,35 +172,35 @@ fn raft_groups(status: &Status) -> Value {
 }
 
 /// A response about nodes. The v1 API wraps it in a `RestResult`.
-fn answer(call: &Call<'_>, data: &Value) -> Step {
-    if call.generation == V1 { Answer::rest(data) } else { Answer::json(data) }
+fn answer(call: &NacosCall<'_>, data: &Value) -> NextStep {
+    if call.version == V1 { NacosAnswer::rest(data) } else { NacosAnswer::json(data) }
 }
 
 /// An error in the wrapper of the v1 API, with status 200.
-pub(super) fn rest_fault(code: u16, message: &str) -> Step {
-    Answer::bare(&json!({"code": code, "message": message, "data": null})).into()
+pub(super) fn rest_fault(code: u16, message: &str) -> NextStep {
+    NacosAnswer::bare(&json!({"code": code, "message": message, "data": null})).into()
 }
 
-fn this(call: &Call<'_>) -> Result<Step, NacosError> {
+fn this(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let raft = raft_groups(&call.api.group.status());
-    Ok(answer(call, &call.this_member().shown(call.generation, &raft)))
+    Ok(answer(call, &call.this_member().shown(call.version, &raft)))
 }
 
-fn health(call: &Call<'_>) -> Result<Step, NacosError> {
+fn health(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     Ok(answer(call, &call.this_member().state.into()))
 }
 
-fn addresses(call: &Call<'_>) -> Result<Step, NacosError> {
+fn addresses(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let all: Value = call.members().iter().map(|member| member.address.as_str()).collect();
     Ok(answer(call, &all))
 }
 
-fn search(call: &Call<'_>) -> Result<Step, NacosError> {
+fn search(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let keyword = call.params.text("keyword").trim();
     chosen(call, |member| member.address.contains(keyword))
 }
 
-fn list(call: &Call<'_>) -> Result<Step, NacosError> {
+fn list(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let beginning = call.params.text("address").trim();
     let given = call.params.text("state").trim();
     let state = STATES.into_iter().find(|state| state.eq_ignore_ascii_case(given));
@@ -210,14 +210,14 @@ fn list(call: &Call<'_>) -> Result<Step, NacosError> {
     chosen(call, |member| member.address.starts_with(beginning) && state.is_none_or(|state| state == member.state))
 }
 
-fn chosen(call: &Call<'_>, is_chosen: impl Fn(&Member) -> bool) -> Result<Step, NacosError> {
+fn chosen(call: &NacosCall<'_>, is_chosen: impl Fn(&NacosMember) -> bool) -> Result<NextStep, NacosError> {
     let (members, raft) = (call.members(), raft_groups(&call.api.group.status()));
-    let shown = members.iter().filter(|member| is_chosen(member)).map(|member| member.shown(call.generation, &raft));
+    let shown = members.iter().filter(|member| is_chosen(member)).map(|member| member.shown(call.version, &raft));
     Ok(answer(call, &shown.collect()))
 }
 
 /// Answers whether all given nodes are members. It changes nothing.
-fn update(call: &Call<'_>) -> Result<Step, NacosError> {
+fn update(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let Some(Value::Array(nodes)) = json_body::value(call, NODES.name)?.filter(|nodes| *nodes != json!([])) else {
         return Err(NacosError::lacking(NODES.name));
     };
@@ -229,22 +229,22 @@ fn update(call: &Call<'_>) -> Result<Step, NacosError> {
             node["address"] == *member.address || node["ip"] == *host && port == own_port.parse().ok()
         })
     };
-    Ok(Answer::json(&json!(nodes.iter().all(is_member))))
+    Ok(NacosAnswer::json(&json!(nodes.iter().all(is_member))))
 }
 
-fn leave(call: &Call<'_>) -> Result<Step, NacosError> {
-    let path = if call.generation == V1 { "/v1/core/cluster/server/leave" } else { "/v2/core/cluster/nodes" };
+fn leave(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
+    let path = if call.version == V1 { "/v1/core/cluster/server/leave" } else { "/v2/core/cluster/nodes" };
     Ok(rest_fault(405, &format!("{path} API not allow to use temporarily.")))
 }
 
-fn lookup(call: &Call<'_>) -> Result<Step, NacosError> {
-    match (call.present("type")?, call.generation) {
-        ("file", V1) => Ok(Answer::rest(&Value::Null)),
-        ("file", _) => Ok(Answer::json(&json!(true))),
+fn lookup(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
+    match (call.present("type")?, call.version) {
+        ("file", V1) => Ok(NacosAnswer::rest(&Value::Null)),
+        ("file", _) => Ok(NacosAnswer::json(&json!(true))),
         ("address-server", _) => Err(NacosError::disabled("nodes are not looked up at an address server")),
-        (unknown, generation) => {
+        (unknown, version) => {
             let text = format!("The addressing mode exists : {unknown}, just support : [[file, address-server]]");
-            if generation == V1 { Ok(rest_fault(500, &text)) } else { Err(NacosError::validation(text)) }
+            if version == V1 { Ok(rest_fault(500, &text)) } else { Err(NacosError::validation(text)) }
         }
     }
 }
@@ -322,7 +322,7 @@ mod tests {
     fn the_host_may_be_a_name_or_an_ipv6_address() {
         assert_eq!(host_and_port("n1:8848"), ("n1", "8848"));
         assert_eq!(host_and_port("[::1]:7"), ("::1", "7"));
-        let member = Member { address: "n1:8848".into(), state: "UP", refreshed: 1 };
+        let member = NacosMember { address: "n1:8848".into(), state: "UP", refreshed: 1 };
         let shown = member.shown(V3, &json!({}));
         assert_eq!((&shown["ip"], &shown["port"]), (&json!("n1"), &json!(8848)));
     }

@@ -45,7 +45,7 @@ use serde_json::json;
 use crate::{
     api::http::{
         Api, ContextPath, HttpSettings,
-        caller::Caller,
+        caller::CallerHeaders,
         context::Context,
         json_response,
         params::Params,
@@ -54,16 +54,16 @@ use crate::{
     engine::acl::OperationId,
     model::CONSISTENCY,
 };
-use answer::Answer;
-use call::Call;
+use answer::NacosAnswer;
+use call::NacosCall;
 use error::NacosError;
 pub(crate) use guard::refusal;
+use operation::NextStep;
 pub(crate) use operation::Operation;
-use operation::Step;
 
 /// A version of the Nacos API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Generation {
+pub(crate) enum ApiVersion {
     /// Responses are plain text or JSON without a wrapper.
     V1,
     /// JSON responses are wrapped in an object with `code`, `message` and `data`.
@@ -100,13 +100,13 @@ pub(crate) fn routes() -> impl Iterator<Item = &'static Route> {
     AREAS.into_iter().flatten()
 }
 
-impl Generation {
+impl ApiVersion {
     /// The name in metrics.
     pub(crate) fn name(self) -> &'static str {
         match self {
-            Generation::V1 => "v1",
-            Generation::V2 => "v2",
-            Generation::V3 => "v3",
+            ApiVersion::V1 => "v1",
+            ApiVersion::V2 => "v2",
+            ApiVersion::V3 => "v3",
         }
     }
 }
@@ -128,16 +128,11 @@ pub(crate) fn is_enabled(route: &Route, settings: &HttpSettings) -> bool {
 }
 
 /// Runs an operation, and encodes its result for this version of the API.
-pub(crate) async fn respond(
-    context: &Context,
-    route: &Route,
-    generation: Generation,
-    operation: &Operation,
-) -> Response {
-    match perform(Call::new(context, route, generation), operation).await {
-        Ok(answer) => answer.render(generation),
+pub(crate) async fn respond(context: &Context, route: &Route, version: ApiVersion, operation: &Operation) -> Response {
+    match perform(NacosCall::new(context, route, version), operation).await {
+        Ok(answer) => answer.render(version),
         Err(NacosError::Forbidden(why)) if context.operation != OperationId::Login => context.refusal(&why),
-        Err(fault) => fault.render(generation),
+        Err(fault) => fault.render(version),
     }
 }
 
@@ -152,17 +147,17 @@ pub(crate) fn read_as_node(api: &Arc<Api>, id: OperationId, params: Params) -> O
         })
     };
     let (route, version, operation) =
-        [Generation::V3, Generation::V2, Generation::V1].into_iter().find_map(in_version)?;
-    let head = (Request::new(()).into_parts().0, Caller::default());
+        [ApiVersion::V3, ApiVersion::V2, ApiVersion::V1].into_iter().find_map(in_version)?;
+    let head = (Request::new(()).into_parts().0, CallerHeaders::default());
     let context = Context::new(api.clone(), id, head, params, api.authorizer.node());
-    match (operation.run)(&Call::new(&context, route, version)) {
-        Ok(Step::Answer(Answer::Data(body) | Answer::Bare(body))) => Some(body),
+    match (operation.run)(&NacosCall::new(&context, route, version)) {
+        Ok(NextStep::Answer(NacosAnswer::Data(body) | NacosAnswer::Bare(body))) => Some(body),
         _ => None,
     }
 }
 
-async fn perform(call: Call<'_>, operation: &Operation) -> Result<Answer, NacosError> {
-    let Call { api, context, params, principal, .. } = call;
+async fn perform(call: NacosCall<'_>, operation: &Operation) -> Result<NacosAnswer, NacosError> {
+    let NacosCall { api, context, params, principal, .. } = call;
     if operation.params.iter().any(|param| param.name == CONSISTENCY) {
         api.catch_up(params.text(CONSISTENCY).parse()?).await?;
     }
@@ -174,10 +169,10 @@ async fn perform(call: Call<'_>, operation: &Operation) -> Result<Answer, NacosE
     let step = (operation.run)(&call)?;
     drop(turn);
     match step {
-        Step::Answer(answer) => Ok(answer),
-        Step::Write(input, then) => then(Box::pin(context.write(*input)).await?),
-        Step::Propose(proposal, then) => then(Box::pin(context.propose(*proposal)).await?),
-        Step::Wait(answer) => answer.await,
+        NextStep::Answer(answer) => Ok(answer),
+        NextStep::Write(input, then) => then(Box::pin(context.write(*input)).await?),
+        NextStep::Propose(proposal, then) => then(Box::pin(context.propose(*proposal)).await?),
+        NextStep::Wait(answer) => answer.await,
     }
 }
 

@@ -7,9 +7,8 @@ use uuid::Uuid;
 
 use crate::{
     api::nacos::http::{
-        Answer, Call,
-        Generation::{V1, V2, V3},
-        NacosError, Route, Step,
+        ApiVersion::{V1, V2, V3},
+        NacosAnswer, NacosCall, NacosError, NextStep, Route,
         operation::{
             Method::{Delete, Get, Post, Put},
             Operation, Param,
@@ -69,14 +68,14 @@ const LIST_OR_ONE: Operation = Operation::new(OperationId::ListNamespaces, list_
     ])
     .faults(&[404]);
 
-const DETAIL: Operation = Operation::new(OperationId::GetNamespace, |call| detail(call)).params(&[ID]).faults(&[404]);
+const DETAIL: Operation = Operation::new(OperationId::GetNamespace, detail).params(&[ID]).faults(&[404]);
 
 const COUNT: Operation =
-    Operation::new(OperationId::ExistsNamespace, |call| Ok(Answer::json(&json!(u8::from(call.exists(ID.name)?)))))
+    Operation::new(OperationId::ExistsNamespace, |call| Ok(NacosAnswer::json(&json!(u8::from(call.exists(ID.name)?)))))
         .params(&[ID]);
 
 const EXISTS: Operation =
-    Operation::new(OperationId::ExistsNamespace, |call| Ok(Answer::json(&json!(call.exists(CUSTOM_ID.name)?))))
+    Operation::new(OperationId::ExistsNamespace, |call| Ok(NacosAnswer::json(&json!(call.exists(CUSTOM_ID.name)?))))
         .params(&[CUSTOM_ID]);
 
 const CREATE: Operation =
@@ -103,33 +102,33 @@ const UPDATE_V1: Operation =
 
 const DELETE: Operation = Operation::new(OperationId::DeleteNamespace, delete).params(&[ID]);
 
-fn list(call: &Call<'_>) -> Result<Step, NacosError> {
+fn list(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let all = call.context.reader()?.namespaces()?;
-    let default = shown_default(if call.generation == V3 { DEFAULT_NAMESPACE } else { "" });
-    let all: Value = [default].into_iter().chain(all.values().map(|namespace| shown(call, namespace))).collect();
-    Ok(if call.generation == V1 { Answer::rest(&all) } else { Answer::json(&all) })
+    let default = shown_default(if call.version == V3 { DEFAULT_NAMESPACE } else { "" });
+    let all: Value = [default].into_iter().chain(all.values().map(|namespace| to_json(call, namespace))).collect();
+    Ok(if call.version == V1 { NacosAnswer::rest(&all) } else { NacosAnswer::json(&all) })
 }
 
-fn list_or_one(call: &Call<'_>) -> Result<Step, NacosError> {
+fn list_or_one(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     if call.params.text("show") == "all" {
         return detail(call);
     }
     if call.read_flag("checkNamespaceIdExist")? {
-        return Ok(Answer::json(&json!(call.exists(CUSTOM_ID.name)?)));
+        return Ok(NacosAnswer::json(&json!(call.exists(CUSTOM_ID.name)?)));
     }
     list(call)
 }
 
-fn detail(call: &Call<'_>) -> Result<Step, NacosError> {
+fn detail(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let id = call.checked(ID.name, call.single(ID.name, "String")?)?;
     if is_default(id) {
-        return Ok(Answer::json(&shown_default(if call.generation == V3 { id } else { "" })));
+        return Ok(NacosAnswer::json(&shown_default(if call.version == V3 { id } else { "" })));
     }
     let namespace = call.namespace(id)?.ok_or_else(|| NacosError::no_namespace(id))?;
-    Ok(Answer::json(&shown(call, &namespace)))
+    Ok(NacosAnswer::json(&to_json(call, &namespace)))
 }
 
-fn create(call: &Call<'_>, id: &str) -> Result<Step, NacosError> {
+fn create(call: &NacosCall<'_>, id: &str) -> Result<NextStep, NacosError> {
     let name = legal_name(call.checked(NAME.name, call.present(NAME.name)?)?)?;
     let id = match id.trim() {
         "" => Uuid::new_v4().to_string(),
@@ -139,23 +138,23 @@ fn create(call: &Call<'_>, id: &str) -> Result<Step, NacosError> {
     Ok(propose(NamespaceOperation::Create(namespace)))
 }
 
-fn update(call: &Call<'_>, id: &Param, name: &Param) -> Result<Step, NacosError> {
+fn update(call: &NacosCall<'_>, id: &Param, name: &Param) -> Result<NextStep, NacosError> {
     let id = call.checked(id.name, call.present(id.name)?)?;
     let name = legal_name(call.checked(name.name, call.present(name.name)?)?)?;
     let namespace = Namespace { id: id.into(), name: name.into(), description: description(call)? };
     Ok(propose(NamespaceOperation::Update(namespace)))
 }
 
-fn delete(call: &Call<'_>) -> Result<Step, NacosError> {
+fn delete(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let id = call.checked(ID.name, call.single(ID.name, "String")?)?;
     Ok(propose(NamespaceOperation::Delete(id.into())))
 }
 
-fn propose(operation: NamespaceOperation) -> Step {
-    Step::propose_for(Proposal::Namespace(operation), Answer::of(&json!(true)))
+fn propose(operation: NamespaceOperation) -> NextStep {
+    NextStep::propose_for(Proposal::Namespace(operation), NacosAnswer::of(&json!(true)))
 }
 
-impl Call<'_> {
+impl NacosCall<'_> {
     fn namespace(&self, id: &str) -> Result<Option<Namespace>, NacosError> {
         Ok(self.context.reader()?.namespaces()?.get(id).cloned())
     }
@@ -183,7 +182,7 @@ fn is_default(id: &str) -> bool {
     id.is_empty() || id == DEFAULT_NAMESPACE
 }
 
-/// Checks the id of a new namespace. On most routes [`Call::checked`] has refused invalid ids before, with another text.
+/// Checks the id of a new namespace. On most routes [`NacosCall::checked`] has refused invalid ids before, with another text.
 fn legal_id(id: &str) -> Result<&str, NacosError> {
     if id.len() > limits::NAMESPACE_V3 {
         return Err(NacosError::IllegalNamespace(format!("too long namespaceId, over {}", limits::NAMESPACE_V3)));
@@ -199,7 +198,7 @@ fn legal_name(name: &str) -> Result<&str, NacosError> {
     Ok(name)
 }
 
-fn description(call: &Call<'_>) -> Result<Option<compact_str::CompactString>, NacosError> {
+fn description(call: &NacosCall<'_>) -> Result<Option<compact_str::CompactString>, NacosError> {
     let given = call.params.get(DESCRIPTION.name);
     match given.filter(|given| given.chars().count() > limits::NAMESPACE_DESCRIPTION) {
         None => Ok(given.map(Into::into)),
@@ -214,9 +213,9 @@ fn shown_default(id: &str) -> Value {
     entry(id, DEFAULT_NAMESPACE, Some("Default Namespace"), 0)
 }
 
-fn shown(call: &Call<'_>, namespace: &Namespace) -> Value {
+fn to_json(call: &NacosCall<'_>, namespace: &Namespace) -> Value {
     // Both numbers mean that an operator created the namespace.
-    let kind = if call.generation == V3 { 1 } else { 2 };
+    let kind = if call.version == V3 { 1 } else { 2 };
     entry(&namespace.id, &namespace.name, namespace.description.as_deref(), kind)
 }
 

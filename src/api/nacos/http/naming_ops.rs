@@ -4,9 +4,8 @@ use serde_json::{Value, json};
 
 use crate::{
     api::nacos::http::{
-        Answer, Call,
-        Generation::{V1, V2, V3},
-        NacosError, Route, Step, guard,
+        ApiVersion::{V1, V2, V3},
+        NacosAnswer, NacosCall, NacosError, NextStep, Route, guard,
         operation::{
             Method::{Get, Put},
             Operation, Param,
@@ -47,11 +46,11 @@ const LOG: Operation = Operation::new(OperationId::SetLogLevel, log).params(&[
     Param::text("logLevel", "INFO", "`ERROR`, `WARN`, `INFO`, `DEBUG`, `TRACE` or `OFF`.").required(),
 ]);
 
-fn metrics(call: &Call<'_>) -> Result<Step, NacosError> {
+fn metrics(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let only_status = call.given("onlyStatus").is_none() || call.read_flag("onlyStatus")?;
     let status = guard::status(&call.api.switches(), call.api.cluster().phase).name();
     if only_status {
-        return Ok(Answer::json(&json!({"status": status})));
+        return Ok(NacosAnswer::json(&json!({"status": status})));
     }
     let Stats { size, copies, .. } = call.api.connections.runtime().stats();
     let mut all = json!({
@@ -67,20 +66,20 @@ fn metrics(call: &Call<'_>) -> Result<Step, NacosError> {
     // In a cluster, the number of clients that this node is responsible for is not counted.
     if copies == 0 {
         all["responsibleClientCount"] = size.clients.into();
-        if call.generation == V1 {
+        if call.version == V1 {
             all["responsibleInstanceCount"] = size.instances.into();
         }
     }
-    if call.generation != V3 {
+    if call.version != V3 {
         let Usage { cpu, load, memory } = call.api.metrics.usage();
         for (name, value) in [("cpu", cpu), ("load", load), ("mem", memory)] {
             all[name] = value.into();
         }
     }
-    Ok(Answer::json(&all))
+    Ok(NacosAnswer::json(&all))
 }
 
-fn pushes(call: &Call<'_>) -> Result<Step, NacosError> {
+fn pushes(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let pushes = call.api.connections.runtime().stats().pushes;
     let share = |part: u64| if pushes.sent == 0 { 0.0 } else { part as f64 / pushes.sent as f64 };
     let mut all = json!({
@@ -93,11 +92,11 @@ fn pushes(call: &Call<'_>) -> Result<Step, NacosError> {
         let average = pushes.acked_millis.checked_div(pushes.acked).map_or(Value::Null, Value::from);
         all["detail"] = json!({"avgPushCost": average, "maxPushCost": pushes.slowest_ack});
     }
-    Ok(Answer::json(&all))
+    Ok(NacosAnswer::json(&all))
 }
 
-fn log(call: &Call<'_>) -> Result<Step, NacosError> {
+fn log(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let (logger, level) = (call.single("logName", "String")?, call.single("logLevel", "String")?);
     call.api.set_log_level(logger, level);
-    Ok(Answer::Done.into())
+    Ok(NacosAnswer::Done.into())
 }

@@ -4,7 +4,7 @@ use std::pin::Pin;
 
 pub(super) use crate::api::http::route::{Method, Param, param};
 use crate::{
-    api::nacos::http::{Answer, Call, NacosError},
+    api::nacos::http::{NacosAnswer, NacosCall, NacosError},
     engine::{
         acl::OperationId,
         node::{Input, Reply},
@@ -13,44 +13,44 @@ use crate::{
 };
 
 /// What is left to do after an operation has read its parameters.
-pub(super) enum Step {
+pub(super) enum NextStep {
     /// Nothing: this is the result.
-    Answer(Answer),
+    Answer(NacosAnswer),
     /// Change what a client publishes. The node that is responsible for the client does this.
-    Write(Box<Input>, Then),
+    Write(Box<Input>, Continuation),
     /// Propose a change to the Raft group.
-    Propose(Box<Proposal>, Then),
+    Propose(Box<Proposal>, Continuation),
     /// Wait for the responses of other nodes.
-    Wait(Pin<Box<dyn Future<Output = Result<Answer, NacosError>> + Send>>),
+    Wait(Pin<Box<dyn Future<Output = Result<NacosAnswer, NacosError>> + Send>>),
 }
 
 /// Converts the reply of the node to the result.
-pub(super) type Then = Box<dyn FnOnce(Reply) -> Result<Answer, NacosError> + Send>;
+pub(super) type Continuation = Box<dyn FnOnce(Reply) -> Result<NacosAnswer, NacosError> + Send>;
 
-impl Step {
+impl NextStep {
     /// A change of what a client publishes, with the response `ok`.
     pub(super) fn write(input: Input) -> Self {
-        Self::Write(Box::new(input), Box::new(|_| Ok(Answer::Done)))
+        Self::Write(Box::new(input), Box::new(|_| Ok(NacosAnswer::Done)))
     }
 
     /// A result that depends on other nodes.
-    pub(super) fn wait(answer: impl Future<Output = Result<Answer, NacosError>> + Send + 'static) -> Self {
+    pub(super) fn wait(answer: impl Future<Output = Result<NacosAnswer, NacosError>> + Send + 'static) -> Self {
         Self::Wait(Box::pin(answer))
     }
 
     /// A proposal with the response `ok`.
     pub(super) fn propose(proposal: Proposal) -> Self {
-        Self::propose_for(proposal, Answer::Done)
+        Self::propose_for(proposal, NacosAnswer::Done)
     }
 
     /// A proposal with another response.
-    pub(super) fn propose_for(proposal: Proposal, answer: Answer) -> Self {
+    pub(super) fn propose_for(proposal: Proposal, answer: NacosAnswer) -> Self {
         Self::Propose(Box::new(proposal), Box::new(|_| Ok(answer)))
     }
 }
 
-impl From<Answer> for Step {
-    fn from(answer: Answer) -> Self {
+impl From<NacosAnswer> for NextStep {
+    fn from(answer: NacosAnswer) -> Self {
         Self::Answer(answer)
     }
 }
@@ -64,12 +64,12 @@ pub(crate) struct Operation {
     /// HTTP statuses of errors, in addition to 400 for wrong parameters. For the OpenAPI description.
     pub(crate) faults: &'static [u16],
     /// The function that handles a request.
-    pub(super) run: fn(&Call<'_>) -> Result<Step, NacosError>,
+    pub(super) run: fn(&NacosCall<'_>) -> Result<NextStep, NacosError>,
 }
 
 impl Operation {
     /// An operation without parameters and errors.
-    pub(super) const fn new(id: OperationId, run: fn(&Call<'_>) -> Result<Step, NacosError>) -> Self {
+    pub(super) const fn new(id: OperationId, run: fn(&NacosCall<'_>) -> Result<NextStep, NacosError>) -> Self {
         Self { id, params: &[], faults: &[], run }
     }
 

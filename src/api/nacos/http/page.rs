@@ -4,21 +4,21 @@ use std::ops::Range;
 
 use serde::Serialize;
 
-use crate::api::nacos::http::{Call, NacosError};
+use crate::api::nacos::http::{NacosCall, NacosError};
 
 /// Default page size of the v3 API.
 const DEFAULT_SIZE: i32 = 100;
 
 /// The requested page.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Page {
+pub(super) struct PageRange {
     /// Page number, from 1. Where 0 is allowed, it means the first page too.
     pub(super) number: usize,
     /// Entries per page.
     pub(super) size: usize,
 }
 
-impl Page {
+impl PageRange {
     /// The positions of its entries in the whole list.
     pub(super) fn range(self) -> Range<usize> {
         let start = self.number.saturating_sub(1).saturating_mul(self.size);
@@ -34,33 +34,33 @@ impl Page {
 /// A page in the form of the v3 API.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Paged<T> {
+pub(super) struct PagedList<T> {
     pub(super) total_count: usize,
     pub(super) page_number: usize,
     pub(super) pages_available: usize,
     pub(super) page_items: Vec<T>,
 }
 
-impl<T> Paged<T> {
+impl<T> PagedList<T> {
     /// Creates the page. If the last page is full, `pages_available` is one too high, as in Nacos.
-    pub(super) fn new(page: Page, count: usize, items: Vec<T>) -> Self {
+    pub(super) fn new(page: PageRange, count: usize, items: Vec<T>) -> Self {
         let available = if count == 0 { 0 } else { count / page.size + 1 };
         Self { total_count: count, page_number: page.number, pages_available: available, page_items: items }
     }
 }
 
-impl Call<'_> {
+impl NacosCall<'_> {
     /// The requested page in the v3 API.
-    pub(super) fn page(&self) -> Result<Page, NacosError> {
+    pub(super) fn page(&self) -> Result<PageRange, NacosError> {
         let number = self.integer("pageNo")?.unwrap_or(1);
         let number = positive("pageNo", number)?;
-        Ok(Page { number, size: self.size()? })
+        Ok(PageRange { number, size: self.size()? })
     }
 
     /// The requested page in the console API, where the page number may be 0.
-    pub(super) fn console_page(&self) -> Result<Page, NacosError> {
+    pub(super) fn console_page(&self) -> Result<PageRange, NacosError> {
         let number = self.integer("pageNo")?.unwrap_or(1);
-        Ok(Page { number: usize::try_from(number).unwrap_or(0), size: self.size()? })
+        Ok(PageRange { number: usize::try_from(number).unwrap_or(0), size: self.size()? })
     }
 
     fn size(&self) -> Result<usize, NacosError> {
@@ -68,12 +68,12 @@ impl Call<'_> {
     }
 
     /// The requested page where both numbers are required. Numbers below `least` become `least`.
-    pub(super) fn required_page(&self, least: usize) -> Result<Page, NacosError> {
+    pub(super) fn required_page(&self, least: usize) -> Result<PageRange, NacosError> {
         let required = |name| -> Result<usize, NacosError> {
             self.required_single(name, "int")?;
             Ok(self.integer(name)?.map_or(least, |given| usize::try_from(given).unwrap_or(0).max(least)))
         };
-        Ok(Page { number: required("pageNo")?, size: required("pageSize")? })
+        Ok(PageRange { number: required("pageNo")?, size: required("pageSize")? })
     }
 }
 
@@ -89,7 +89,7 @@ mod tests {
 
     #[test]
     fn pages_start_at_one_and_are_empty_after_the_end() {
-        let of = |number, size| Page { number, size }.of(vec!['a', 'b', 'c']);
+        let of = |number, size| PageRange { number, size }.of(vec!['a', 'b', 'c']);
         assert_eq!(of(1, 2), ['a', 'b']);
         assert_eq!(of(2, 2), ['c']);
         assert_eq!(of(0, 2), ['a', 'b']);
@@ -100,7 +100,8 @@ mod tests {
 
     #[test]
     fn a_full_last_page_counts_as_two() {
-        let available = |count, size| Paged::<()>::new(Page { number: 1, size }, count, Vec::new()).pages_available;
+        let available =
+            |count, size| PagedList::<()>::new(PageRange { number: 1, size }, count, Vec::new()).pages_available;
         assert_eq!([available(0, 2), available(1, 2), available(4, 2), available(4, 3)], [0, 1, 3, 2]);
     }
 }

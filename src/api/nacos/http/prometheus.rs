@@ -7,9 +7,8 @@ use serde::Serialize;
 
 use crate::{
     api::nacos::http::{
-        Answer, Call,
-        Generation::V1,
-        NacosError, Route, Step,
+        ApiVersion::V1,
+        NacosAnswer, NacosCall, NacosError, NextStep, Route,
         operation::{
             Method::Get,
             Operation, Param,
@@ -44,12 +43,12 @@ const TARGETS_OF_SERVICE: Operation = Operation::new(OperationId::ListTargetsOfN
 
 /// One target with its labels.
 #[derive(Serialize)]
-struct Target {
+struct PrometheusTarget {
     targets: [String; 1],
     labels: BTreeMap<String, CompactString>,
 }
 
-impl Target {
+impl PrometheusTarget {
     fn new(instance: &Instance) -> Self {
         let address = if instance.ip.contains(':') && !instance.ip.starts_with('[') {
             format!("[{}]:{}", instance.ip, instance.port)
@@ -113,12 +112,12 @@ fn escaped(key: &str) -> String {
     name
 }
 
-fn namespace(call: &Call<'_>) -> Result<CompactString, NacosError> {
+fn namespace(call: &NacosCall<'_>) -> Result<CompactString, NacosError> {
     Ok(ServiceKey::new(call.params.text(NAMESPACE.name), "", "")?.namespace)
 }
 
 /// The instances of the chosen services as targets, including unhealthy and disabled ones.
-fn targets(call: &Call<'_>, namespace: Option<CompactString>, name: Option<&str>) -> Result<Step, NacosError> {
+fn targets(call: &NacosCall<'_>, namespace: Option<CompactString>, name: Option<&str>) -> Result<NextStep, NacosError> {
     let mut targets = Vec::new();
     let search = NamePatterns {
         within: call.authorize(AllServices(namespace))?,
@@ -129,18 +128,18 @@ fn targets(call: &Call<'_>, namespace: Option<CompactString>, name: Option<&str>
     for (_, view) in
         call.api.matching_services(&search)?.filter(|(service, _)| name.is_none_or(|name| service.key.name == name))
     {
-        targets.extend(view.visible().map(|(_, instance)| Target::new(&instance)));
+        targets.extend(view.visible().map(|(_, instance)| PrometheusTarget::new(&instance)));
     }
-    Ok(Answer::json(&targets))
+    Ok(NacosAnswer::json(&targets))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn target(metadata: &[(&str, &str)]) -> Target {
+    fn target(metadata: &[(&str, &str)]) -> PrometheusTarget {
         let metadata = metadata.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect();
-        Target::new(&Instance { ip: "10.0.0.1".into(), port: 80, metadata, ..Instance::default() })
+        PrometheusTarget::new(&Instance { ip: "10.0.0.1".into(), port: 80, metadata, ..Instance::default() })
     }
 
     /// The labels of one instance, except its cluster.
@@ -190,7 +189,7 @@ mod tests {
     #[test]
     fn an_ipv6_address_is_written_in_brackets() {
         assert_eq!(target(&[]).targets, ["10.0.0.1:80"]);
-        let target = Target::new(&Instance { ip: "fe80::1".into(), port: 80, ..Instance::default() });
+        let target = PrometheusTarget::new(&Instance { ip: "fe80::1".into(), port: 80, ..Instance::default() });
         assert_eq!(target.targets, ["[fe80::1]:80"]);
     }
 }

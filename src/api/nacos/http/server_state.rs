@@ -4,9 +4,9 @@ use serde_json::{Value, json};
 
 use crate::{
     api::nacos::http::{
-        Answer, Call, Generation,
-        Generation::{V1, V2, V3},
-        NacosError, Route, Step,
+        ApiVersion,
+        ApiVersion::{V1, V2, V3},
+        NacosAnswer, NacosCall, NacosError, NextStep, Route,
         members::host_and_port,
         operation::{Method::Get, Operation, Param},
     },
@@ -34,9 +34,9 @@ pub(super) const ROUTES: &[Route] = &[
     Route::nacos(Get, "/v3/console/health/readiness", V3, &READINESS),
 ];
 
-const STATE: Operation = Operation::new(OperationId::GetServerState, |call| Ok(Answer::json(&state(call))));
+const STATE: Operation = Operation::new(OperationId::GetServerState, |call| Ok(NacosAnswer::json(&state(call))));
 
-const CONSOLE_STATE: Operation = Operation { run: |call| Ok(Answer::bare(&state(call)).into()), ..STATE };
+const CONSOLE_STATE: Operation = Operation { run: |call| Ok(NacosAnswer::bare(&state(call)).into()), ..STATE };
 
 const ANNOUNCEMENT: Operation = Operation::new(OperationId::GetAnnouncement, announcement).params(&[Param::text(
     "language",
@@ -45,17 +45,17 @@ const ANNOUNCEMENT: Operation = Operation::new(OperationId::GetAnnouncement, ann
 )]);
 
 const GUIDE: Operation = Operation::new(OperationId::GetGuide, |call| {
-    Ok(if call.generation == V1 { Answer::rest(&Value::Null) } else { Answer::json(&Value::Null) })
+    Ok(if call.version == V1 { NacosAnswer::rest(&Value::Null) } else { NacosAnswer::json(&Value::Null) })
 });
 
-const LIVENESS: Operation = Operation::new(OperationId::IsLive, |call| Ok(fine(call)));
+const LIVENESS: Operation = Operation::new(OperationId::IsLive, |call| Ok(healthy_answer(call)));
 
 const READINESS: Operation = Operation::new(OperationId::IsReady, readiness).faults(&[500]);
 
 const LANGUAGES: [&str; 2] = ["zh-CN", "en-US"];
 const TEXT: &str = "Roster serves the naming API of Nacos. There is no configuration management.";
 
-impl Generation {
+impl ApiVersion {
     /// The Nacos version that this API version imitates. Clients and consoles choose their requests by it.
     pub(super) fn release(self) -> &'static str {
         match self {
@@ -66,12 +66,12 @@ impl Generation {
 }
 
 /// All values are strings. Those about configurations are the defaults of Nacos, because consoles read some of them.
-fn state(call: &Call<'_>) -> Value {
+fn state(call: &NacosCall<'_>) -> Value {
     let cluster = call.api.cluster();
     let mode = if cluster.peers.is_empty() { "standalone" } else { "cluster" };
     let needs_login = (call.api.authorizer.mode() == AuthMode::On).to_string();
     json!({
-        "version": call.generation.release(),
+        "version": call.version.release(),
         "standalone_mode": mode,
         "startup_mode": mode,
         "function_mode": "naming",
@@ -99,29 +99,29 @@ fn state(call: &Call<'_>) -> Value {
     })
 }
 
-fn announcement(call: &Call<'_>) -> Result<Step, NacosError> {
+fn announcement(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let language = call.params.get("language").unwrap_or(LANGUAGES[0]);
     let text = if LANGUAGES.contains(&language) { json!(TEXT) } else { Value::Null };
-    Ok(match call.generation {
-        V1 => Answer::rest(&text),
+    Ok(match call.version {
+        V1 => NacosAnswer::rest(&text),
         V2 | V3 if text.is_null() => {
             let message = format!("Unsupported language: {language}");
-            Answer::bare(&json!({"code": 30_000, "message": message, "data": null})).into()
+            NacosAnswer::bare(&json!({"code": 30_000, "message": message, "data": null})).into()
         }
-        V2 | V3 => Answer::json(&text),
+        V2 | V3 => NacosAnswer::json(&text),
     })
 }
 
-fn fine(call: &Call<'_>) -> Step {
-    match call.generation {
-        V1 => Answer::Text("OK".into()).into(),
-        V2 | V3 => Answer::Done.into(),
+fn healthy_answer(call: &NacosCall<'_>) -> NextStep {
+    match call.version {
+        V1 => NacosAnswer::Text("OK".into()).into(),
+        V2 | V3 => NacosAnswer::Done.into(),
     }
 }
 
-fn readiness(call: &Call<'_>) -> Result<Step, NacosError> {
+fn readiness(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     if call.api.is_ready() {
-        return Ok(fine(call));
+        return Ok(healthy_answer(call));
     }
     Err(NacosError::server_error("naming not in readiness".to_owned()))
 }

@@ -4,9 +4,8 @@ use serde_json::{Map, Value, json};
 
 use crate::{
     api::nacos::http::{
-        Answer, Call,
-        Generation::{V1, V2, V3},
-        NacosError, Route, Step,
+        ApiVersion::{V1, V2, V3},
+        NacosAnswer, NacosCall, NacosError, NextStep, Route,
         operation::{
             Method::{Delete, Get, Post, Put},
             Operation, Param,
@@ -87,8 +86,8 @@ const CONSOLE_DETAIL: Operation = Operation { faults: &[404], run: console_detai
 
 const SELECTOR_TYPES: Operation = Operation::new(OperationId::ListSelectorTypes, selector_types);
 
-fn names(call: &Call<'_>) -> Result<Step, NacosError> {
-    let (names, page, size) = match call.generation {
+fn names(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
+    let (names, page, size) = match call.version {
         V1 => ("doms", call.number("pageNo", None)?, call.number("pageSize", None)?),
         _ => ("services", call.number("pageNo", Some(1))?, call.number("pageSize", Some(20))?),
     };
@@ -96,41 +95,41 @@ fn names(call: &Call<'_>) -> Result<Step, NacosError> {
     let size = usize::try_from(size).map_err(|_| NacosError::validation(format!("fromIndex(0) > toIndex({size})")))?;
     let group = call.authorize(call.group()?)?;
     let (count, page) = call.api.reader(&group).complete()?.names(&group, page, size);
-    Ok(Answer::json(&json!({"count": count, names: page})))
+    Ok(NacosAnswer::json(&json!({"count": count, names: page})))
 }
 
-fn create(call: &Call<'_>) -> Result<Step, NacosError> {
-    let service = if call.generation == V1 { call.single_service()? } else { call.service()? };
-    let ephemeral = call.generation != V1 && call.flag("ephemeral", false)?;
+fn create(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
+    let service = if call.version == V1 { call.single_service()? } else { call.service()? };
+    let ephemeral = call.version != V1 && call.flag("ephemeral", false)?;
     let threshold = call.threshold(true)?;
     let metadata = call.service_metadata(threshold)?;
     Ok(propose(MetadataOperation::Create { service, ephemeral, metadata }))
 }
 
-fn update(call: &Call<'_>) -> Result<Step, NacosError> {
+fn update(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let service = call.service()?;
-    if call.generation == V1 {
+    if call.version == V1 {
         call.required("protectThreshold", "float")?;
     }
-    let threshold = call.threshold(call.generation != V1)?;
+    let threshold = call.threshold(call.version != V1)?;
     let metadata = call.service_metadata(threshold)?;
     Ok(propose(MetadataOperation::Update { service, metadata }))
 }
 
-fn console_update(call: &Call<'_>) -> Result<Step, NacosError> {
+fn console_update(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let service = call.service()?;
     match call.detail(&service)? {
         Some(_) => update(call),
-        None => Err(NacosError::no_service_to_see(format!("service {} not found!", service.grouped()))),
+        None => Err(NacosError::no_console_service(format!("service {} not found!", service.grouped()))),
     }
 }
 
-fn remove(call: &Call<'_>) -> Result<Step, NacosError> {
+fn remove(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let service = call.single_service()?;
     Ok(propose(MetadataOperation::Remove { service }))
 }
 
-fn detail(call: &Call<'_>) -> Result<Step, NacosError> {
+fn detail(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let service = call.single_service()?;
     let Some(detail) = call.detail(&service)? else {
         let (namespace, name) = (&service.namespace, service.grouped());
@@ -139,7 +138,7 @@ fn detail(call: &Call<'_>) -> Result<Step, NacosError> {
     Ok(shown(call, &service, &detail))
 }
 
-fn console_detail(call: &Call<'_>) -> Result<Step, NacosError> {
+fn console_detail(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let service = call.service()?;
     match call.detail(&service)? {
         Some(detail) => Ok(shown(call, &service, &detail)),
@@ -147,19 +146,19 @@ fn console_detail(call: &Call<'_>) -> Result<Step, NacosError> {
     }
 }
 
-fn selector_types(call: &Call<'_>) -> Result<Step, NacosError> {
-    Ok(match call.generation {
-        V1 => Answer::rest(&json!(wire::SELECTOR_TYPES)),
-        _ => Answer::json(&json!(wire::SELECTOR_TYPES)),
+fn selector_types(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
+    Ok(match call.version {
+        V1 => NacosAnswer::rest(&json!(wire::SELECTOR_TYPES)),
+        _ => NacosAnswer::json(&json!(wire::SELECTOR_TYPES)),
     })
 }
 
 /// A proposal to change the settings of a service, with the response `ok`.
-pub(super) fn propose(operation: MetadataOperation) -> Step {
-    Step::propose(Proposal::Metadata(operation))
+pub(super) fn propose(operation: MetadataOperation) -> NextStep {
+    NextStep::propose(Proposal::Metadata(operation))
 }
 
-impl Call<'_> {
+impl NacosCall<'_> {
     /// The settings of a service that lists show.
     pub(super) fn detail(&self, service: &ServiceKey) -> Result<Option<ServiceDetail>, NacosError> {
         Ok(self.listed(service)?.map(|view| view.detail()))
@@ -209,18 +208,18 @@ impl From<SelectorError> for NacosError {
     }
 }
 
-fn shown(call: &Call<'_>, service: &ServiceKey, detail: &ServiceDetail) -> Step {
+fn shown(call: &NacosCall<'_>, service: &ServiceKey, detail: &ServiceDetail) -> NextStep {
     let (set, clusters) = (&detail.metadata, &detail.clusters);
     let threshold = set.protect_threshold.unwrap_or(0.0);
     let (metadata, selector) = (MetadataJson(&set.metadata), SelectorJson(&set.selector));
-    if call.generation == V1 {
+    if call.version == V1 {
         let clusters: Vec<Value> = clusters
             .iter()
             .map(|(name, set)| {
                 json!({"name": name, "healthChecker": call.checker(set), "metadata": MetadataJson(&set.metadata)})
             })
             .collect();
-        return Answer::json(&json!({
+        return NacosAnswer::json(&json!({
             "namespaceId": service.namespace,
             "groupName": service.group,
             "name": service.name,
@@ -230,10 +229,10 @@ fn shown(call: &Call<'_>, service: &ServiceKey, detail: &ServiceDetail) -> Step 
             "clusters": clusters,
         }));
     }
-    let namespace = if call.generation == V2 { "namespace" } else { "namespaceId" };
+    let namespace = if call.version == V2 { "namespace" } else { "namespaceId" };
     let clusters: Map<String, Value> =
         clusters.iter().map(|(name, set)| (name.to_string(), cluster(call, name, set))).collect();
-    Answer::json(&json!({
+    NacosAnswer::json(&json!({
         namespace: service.namespace,
         "serviceName": service.name,
         "groupName": service.group,
@@ -245,14 +244,14 @@ fn shown(call: &Call<'_>, service: &ServiceKey, detail: &ServiceDetail) -> Step 
     }))
 }
 
-fn cluster(call: &Call<'_>, name: &str, set: &ClusterMetadata) -> Value {
+fn cluster(call: &NacosCall<'_>, name: &str, set: &ClusterMetadata) -> Value {
     let mut cluster = json!({
         "clusterName": name,
         "healthChecker": call.checker(set),
         "metadata": MetadataJson(&set.metadata),
         "hosts": null,
     });
-    if call.generation == V3 {
+    if call.version == V3 {
         cluster["healthyCheckPort"] = set.check_port.into();
         cluster["useInstancePortForCheck"] = set.use_instance_port.into();
     }

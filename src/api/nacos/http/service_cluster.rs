@@ -4,9 +4,8 @@ use serde_json::{Map, Value, json};
 
 use crate::{
     api::nacos::http::{
-        Answer, Call,
-        Generation::{V1, V2, V3},
-        NacosError, Route, Step,
+        ApiVersion::{V1, V2, V3},
+        NacosAnswer, NacosCall, NacosError, NextStep, Route,
         call::port,
         operation::{
             Method::{Any, Get, Put},
@@ -58,7 +57,7 @@ const CHECKERS: Operation = Operation::new(OperationId::ListHealthCheckers, chec
 
 const GREETING: Operation = Operation::new(OperationId::Greet, greet);
 
-fn update(call: &Call<'_>) -> Result<Step, NacosError> {
+fn update(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let service = call.service()?;
     let cluster = call.legal_clusters(call.required("clusterName", "String")?)?;
     let check_port = port(call.required("checkPort", "Integer")?)?;
@@ -67,7 +66,7 @@ fn update(call: &Call<'_>) -> Result<Step, NacosError> {
     let (checker, pace) = wire::decode_checker(call.required("healthChecker", "String")?)
         .map_err(|illegal| NacosError::validation(illegal.to_string()))?;
     if call.detail(&service)?.is_none() {
-        return Err(match call.generation {
+        return Err(match call.version {
             V1 => NacosError::validation(format!("service not found:{}", service.grouped())),
             _ => NacosError::bad_request(format!(
                 "service not found groupName: {},serviceName: {}",
@@ -79,8 +78,8 @@ fn update(call: &Call<'_>) -> Result<Step, NacosError> {
     Ok(propose(MetadataOperation::UpdateCluster { service, cluster: cluster.into(), metadata }))
 }
 
-fn find(call: &Call<'_>) -> Result<Step, NacosError> {
-    let v1 = call.generation == V1;
+fn find(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
+    let v1 = call.version == V1;
     let healthy = ["healthy", "valid"].into_iter().find(|name| v1 && call.given(name).is_some());
     if !v1 {
         call.required("healthy", "Boolean")?;
@@ -94,11 +93,14 @@ fn find(call: &Call<'_>) -> Result<Step, NacosError> {
     let set = detail.as_ref().and_then(|detail| Some((detail.ephemeral, &detail.clusters.get(cluster)?.checker)));
     match set {
         // The health of an ephemeral instance depends on its heartbeats, so there is nothing to change.
-        Some((true, HealthChecker::None)) => Ok(Answer::Done.into()),
+        Some((true, HealthChecker::None)) => Ok(NacosAnswer::Done.into()),
         // The instance is found by IP and port when the change is applied. This node may not know the instance yet.
-        Some((false, HealthChecker::None)) => {
-            Ok(Step::propose(Proposal::Instance(PersistentOperation::Health { service, ip: ip.into(), port, healthy })))
-        }
+        Some((false, HealthChecker::None)) => Ok(NextStep::propose(Proposal::Instance(PersistentOperation::Health {
+            service,
+            ip: ip.into(),
+            port,
+            healthy,
+        }))),
         _ => {
             let text = format!("health check is still working, service: {}, cluster: {cluster}", service.grouped());
             Err(NacosError::bad_request(text))
@@ -106,7 +108,7 @@ fn find(call: &Call<'_>) -> Result<Step, NacosError> {
     }
 }
 
-fn checkers(call: &Call<'_>) -> Result<Step, NacosError> {
+fn checkers(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let http = HealthChecker::Http { path: "".into(), headers: "".into(), expected_response_code: 200 };
     let mysql = HealthChecker::Mysql { user: None, password: None, command: None };
     let all = [HealthChecker::Tcp, http, mysql, HealthChecker::None];
@@ -121,11 +123,11 @@ fn checkers(call: &Call<'_>) -> Result<Step, NacosError> {
         })
         .collect();
     let by_type = Value::Object(by_type);
-    Ok(if call.generation == V1 { Answer::bare(&by_type).into() } else { Answer::json(&by_type) })
+    Ok(if call.version == V1 { NacosAnswer::bare(&by_type).into() } else { NacosAnswer::json(&by_type) })
 }
 
-fn greet(call: &Call<'_>) -> Result<Step, NacosError> {
+fn greet(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let services = call.api.connections.runtime().stats().size.services;
     let greeting = format!("Hello! I am Roster and healthy! total services: {services}");
-    Ok(Answer::bare(&json!({"msg": greeting})).into())
+    Ok(NacosAnswer::bare(&json!({"msg": greeting})).into())
 }

@@ -4,15 +4,15 @@ use serde::Serialize;
 
 use crate::{
     api::nacos::http::{
-        Answer, Call, Generation,
-        Generation::{V1, V3},
-        NacosError, Route, Step,
+        ApiVersion,
+        ApiVersion::{V1, V3},
+        NacosAnswer, NacosCall, NacosError, NextStep, Route,
         operation::{
             Method::Get,
             Operation, Param,
             param::{GROUP, NAMESPACE, PAGE, PAGE_SIZE, SERVICE},
         },
-        page::{Page, Paged},
+        page::{PageRange, PagedList},
     },
     engine::acl::OperationId,
     ops::{
@@ -42,32 +42,32 @@ const SUBSCRIBERS: Operation = Operation::new(OperationId::ListSubscribers, subs
 /// Default page size of the v1 API.
 const SIZE_V1: i32 = 1_000;
 
-fn subscribers(call: &Call<'_>) -> Result<Step, NacosError> {
-    let generation = call.generation;
-    let wanted = SubscriberQuery { service: call.service()?, patterns: generation == V1 };
+fn subscribers(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
+    let version = call.version;
+    let wanted = SubscriberQuery { service: call.service()?, patterns: version == V1 };
     call.authorize(AllServices(Some(wanted.service.namespace.clone())))?;
-    let page = if generation == V1 {
+    let page = if version == V1 {
         let number = |name, default| -> Result<usize, NacosError> {
             Ok(usize::try_from(call.number(name, Some(default))?).unwrap_or(0))
         };
-        Page { number: number("pageNo", 1)?, size: number("pageSize", SIZE_V1)? }
+        PageRange { number: number("pageNo", 1)?, size: number("pageSize", SIZE_V1)? }
     } else {
         call.page()?
     };
     let of_all_nodes = call.given(AGGREGATION.name).is_none() || call.read_flag(AGGREGATION.name)?;
     let mut all = call.api.local_subscribers(call.principal, &wanted)?;
     if !of_all_nodes {
-        return Ok(shown(generation, page, all).into());
+        return Ok(to_json(version, page, all).into());
     }
     let ops = call.api.ops.clone();
-    Ok(Step::wait(async move {
+    Ok(NextStep::wait(async move {
         all.extend(ops.remote_subscribers(&wanted).await);
-        Ok(shown(generation, page, all))
+        Ok(to_json(version, page, all))
     }))
 }
 
-fn shown(generation: Generation, page: Page, mut all: Vec<SubscriberSummary>) -> Answer {
-    if generation != V1 {
+fn to_json(version: ApiVersion, page: PageRange, mut all: Vec<SubscriberSummary>) -> NacosAnswer {
+    if version != V1 {
         // The cluster filter is not part of this response.
         all.iter_mut().for_each(|one| one.clusters.clear());
     }
@@ -75,10 +75,13 @@ fn shown(generation: Generation, page: Page, mut all: Vec<SubscriberSummary>) ->
     // A client that polls may be known to several nodes. Each connection is a subscriber of its own.
     all.dedup_by(|a, b| a.port != 0 && a == b);
     let (count, chosen) = (all.len(), page.of(all));
-    if generation == V1 {
-        return Answer::of(&SubscriberListV1 { subscribers: chosen.iter().map(SubscriberV1::new).collect(), count });
+    if version == V1 {
+        return NacosAnswer::of(&SubscriberListV1 {
+            subscribers: chosen.iter().map(SubscriberV1::new).collect(),
+            count,
+        });
     }
-    Answer::of(&Paged::new(page, count, chosen.iter().map(SubscriberV3::new).collect()))
+    NacosAnswer::of(&PagedList::new(page, count, chosen.iter().map(SubscriberV3::new).collect()))
 }
 
 #[derive(Serialize)]

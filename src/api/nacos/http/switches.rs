@@ -5,9 +5,9 @@ use serde_json::{Value, json};
 
 use crate::{
     api::nacos::http::{
-        Answer, Call, Generation,
-        Generation::{V1, V2, V3},
-        NacosError, Route, Step,
+        ApiVersion,
+        ApiVersion::{V1, V2, V3},
+        NacosAnswer, NacosCall, NacosError, NextStep, Route,
         operation::{
             Method::{Get, Put},
             Operation, Param,
@@ -38,12 +38,12 @@ const SET: Operation = Operation::new(OperationId::SetSwitch, set).params(&[
     Param::boolean("debug", "false", "Change only this node."),
 ]);
 
-fn show(call: &Call<'_>) -> Result<Step, NacosError> {
+fn show(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let switches = call.context.reader()?.committed_switches()?;
-    Ok(Answer::json(&shown(call.generation, &switches)))
+    Ok(NacosAnswer::json(&shown(call.version, &switches)))
 }
 
-fn set(call: &Call<'_>) -> Result<Step, NacosError> {
+fn set(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let (entry, value) = (call.single("entry", "String")?, call.single("value", "String")?);
     let this_node_only = call.read_flag("debug")?;
     let switch = read(entry, value).map_err(NacosError::validation)?;
@@ -51,9 +51,9 @@ fn set(call: &Call<'_>) -> Result<Step, NacosError> {
         tracing::info!(switch = entry, value, "this switch was stored, but it has no effect in Roster");
     }
     Ok(match switch {
-        None => Answer::Done.into(),
-        Some(switch) if this_node_only => Step::write(Input::Switch(switch)),
-        Some(switch) => Step::propose(Proposal::Switch(switch)),
+        None => NacosAnswer::Done.into(),
+        Some(switch) if this_node_only => NextStep::write(Input::Switch(switch)),
+        Some(switch) => NextStep::propose(Proposal::Switch(switch)),
     })
 }
 
@@ -161,7 +161,7 @@ fn read_limited_urls(value: &str) -> Option<Value> {
 }
 
 /// All switches under the names that a generation has for them.
-fn shown(generation: Generation, switches: &Switches) -> Value {
+fn shown(version: ApiVersion, switches: &Switches) -> Value {
     let mut all = json!({
         "name": "00-00---000-NACOS_SWITCH_DOMAIN-000---00-00",
         "checksum": null,
@@ -172,7 +172,7 @@ fn shown(generation: Generation, switches: &Switches) -> Value {
     });
     for (name, value) in switches.iter() {
         let name = match name.strip_prefix("pushVersionOf") {
-            Some(language) if generation != V3 => format!("push{}Version", language.replace("Cs", "CS")),
+            Some(language) if version != V3 => format!("push{}Version", language.replace("Cs", "CS")),
             _ => name.to_owned(),
         };
         all[name] = value.clone();
@@ -249,7 +249,7 @@ mod tests {
 
     #[test]
     fn names_of_versions_differ_by_generation() {
-        let names = |generation| shown(generation, &Switches::default()).as_object().expect("an object").len();
+        let names = |version| shown(version, &Switches::default()).as_object().expect("an object").len();
         assert_eq!((names(V1), names(V2), names(V3)), (34, 34, 34));
         assert_eq!(shown(V2, &Switches::default())["pushCSharpVersion"], "0.9.0");
         assert_eq!(shown(V3, &Switches::default())["pushVersionOfCsharp"], "0.9.0");

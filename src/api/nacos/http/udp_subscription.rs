@@ -4,7 +4,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use crate::{
-    api::nacos::http::{Call, Generation, NacosError},
+    api::nacos::http::{ApiVersion, NacosCall, NacosError},
     model::{Attributes, Switches},
 };
 
@@ -19,16 +19,16 @@ const PUSHABLE: [(&str, &str); 6] = [
     ("Nacos-DNS:v", "pushVersionOfPython"),
 ];
 
-impl Call<'_> {
+impl NacosCall<'_> {
     /// The address for pushes to the caller of a list. `None` if it gets no pushes.
     pub(super) fn udp_address(&self) -> Result<Option<SocketAddr>, NacosError> {
         if !takes_pushes(&self.context.caller.agent, &self.api.switches()) {
             return Ok(None);
         }
-        let (ip, port) = match self.generation {
-            Generation::V1 => ("clientIP", "udpPort"),
-            Generation::V2 => ("ip", "port"),
-            Generation::V3 => return Ok(None),
+        let (ip, port) = match self.version {
+            ApiVersion::V1 => ("clientIP", "udpPort"),
+            ApiVersion::V2 => ("ip", "port"),
+            ApiVersion::V3 => return Ok(None),
         };
         let given = self.params.text(port).trim();
         let port: i32 = match given {
