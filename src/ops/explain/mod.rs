@@ -10,7 +10,7 @@ mod end;
 pub(crate) mod report;
 mod sentence;
 #[cfg(test)]
-mod story_test;
+mod timeline_test;
 
 use std::{collections::BTreeMap, sync::Arc};
 
