@@ -246,7 +246,7 @@ fn list(call: &NacosCall<'_>, page: PageRange) -> Result<NextStep, NacosError> {
 }
 
 /// A config that the sender listens to.
-struct ListenedConfig {
+struct PolledConfig {
     key: Authorized<ConfigKey>,
     md5: CompactString,
     /// The answer repeats the namespace only if the request has it.
@@ -254,13 +254,13 @@ struct ListenedConfig {
 }
 
 /// Clients ask again at once after an error. So configs that the user may not read are just left out.
-fn read_listening(text: &str, principal: &Principal) -> impl Iterator<Item = ListenedConfig> {
+fn read_listening(text: &str, principal: &Principal) -> impl Iterator<Item = PolledConfig> {
     text.split('\u{1}').filter_map(|entry| {
         let mut words = entry.split('\u{2}');
         let (id, group, md5, namespace) = (words.next()?, words.next()?, words.next()?, words.next());
         let key = ConfigKey::new(namespace.unwrap_or_default(), group, id).ok()?;
         let key = principal.filter(OperationId::GetConfig, key)?;
-        Some(ListenedConfig { key, md5: md5.into(), namespace: namespace.map(CompactString::from) })
+        Some(PolledConfig { key, md5: md5.into(), namespace: namespace.map(CompactString::from) })
     })
 }
 
@@ -298,7 +298,7 @@ fn listen(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
 /// The longest wait for a change. Clients wait for 30 s.
 const LONGEST_POLL: Duration = Duration::from_millis(29_500);
 
-fn shown(one: &ListenedConfig) -> String {
+fn shown(one: &PolledConfig) -> String {
     let namespace = one.namespace.as_ref().map(|namespace| format!("\u{2}{namespace}")).unwrap_or_default();
     format!("{}\u{2}{}{namespace}\u{1}", one.key.id, one.key.group)
 }
