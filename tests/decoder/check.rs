@@ -142,9 +142,9 @@ fn accepted(request: &Request) {
 fn about_configs(request: &ConfigRequest) {
     match request {
         ConfigRequest::Query(key) | ConfigRequest::Remove(key) => config(key),
-        ConfigRequest::Publish { key, text, .. } => {
+        ConfigRequest::Publish { key, content, .. } => {
             config(key);
-            assert!(!text.is_empty());
+            assert!(!content.is_empty());
         }
         ConfigRequest::Listen(all) | ConfigRequest::Ignore(all) => all.iter().for_each(|one| config(&one.key)),
     }

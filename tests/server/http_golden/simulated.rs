@@ -7,7 +7,7 @@ use roster::{
     engine::node::Output,
     runtime::{
         Runtime,
-        probe::{Checker, ProbeTargets},
+        probe::{ProbeTargets, Prober},
     },
 };
 use tokio::{runtime::Builder, task::JoinSet};
@@ -59,7 +59,7 @@ pub fn on_node_of<T, F: Future<Output = T>>(
     paused.block_on(async {
         let (handlers, runtime) = Handlers::start(group);
         tokio::spawn(async move {
-            let checker = Checker::new(runtime.clone(), ProbeTargets::Loopback);
+            let checker = Prober::new(runtime.clone(), ProbeTargets::Loopback);
             let deliver = |output| {
                 if let Output::Probe(check) = output {
                     checker.begin(*check);
