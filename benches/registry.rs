@@ -16,7 +16,7 @@ use roster::{
     },
     model::{Attributes, ClientId, CloseReason, NodeId, Now, Published, Tick},
     ops::search::{SearchIndex, SearchQuery},
-    wire::List,
+    wire::EncodedList,
 };
 
 const NOW: Now = Now { tick: Tick(0), wall: 1_700_000_000_000 };
@@ -59,7 +59,7 @@ fn register(service: usize, number: usize, version: u64) -> Input {
     Input::write(client(service, number), cluster::service(service), WriteOperation::Register(content))
 }
 
-fn query(node: &Node, service: usize) -> List {
+fn query(node: &Node, service: usize) -> EncodedList {
     let service = cluster::service(service);
     node.reader().query(NOW, &service, Selection::default(), usize::MAX).expect("nothing to refuse")
 }

@@ -14,7 +14,7 @@ use criterion::{BenchmarkId, Criterion, Throughput};
 use prost::Message;
 use roster::{
     proto::{Metadata, Payload, google::protobuf::Any},
-    wire::{self, List, RequestType, ServiceInfo},
+    wire::{self, EncodedList, RequestType, ServiceInfo},
 };
 
 fn main() {
@@ -65,7 +65,7 @@ fn encode(criterion: &mut Criterion) {
         };
         let encoded = array();
         let stamp = 1_700_000_000_000;
-        let list = List { hosts: encoded.clone(), count: hosts, stamp, protected: false, cache: 10_000 };
+        let list = EncodedList { hosts: encoded.clone(), count: hosts, stamp, protected: false, cache: 10_000 };
         let info = ServiceInfo { service: &key, clusters: "", list: &list };
         group.throughput(Throughput::Bytes(encoded.len() as u64));
         group.bench_function(BenchmarkId::new("hosts", hosts), |bencher| bencher.iter(array));

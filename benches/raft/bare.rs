@@ -29,7 +29,7 @@ use parking_lot::Mutex;
 use roster::{
     cluster::raft::{
         store::Store,
-        types::{Command, LogId, Member, SnapshotMeta, StoredMembership, TypeConfig, Vote},
+        types::{LogId, RaftCommand, RaftMember, SnapshotMeta, StoredMembership, TypeConfig, Vote},
     },
     model::{Proposal, ProposalId},
     wire::raft::encode_command,
@@ -59,7 +59,7 @@ impl Proposer for Leader {
     async fn propose_one(&self, proposal: Proposal) -> bool {
         let number = self.numbers.fetch_add(1, Ordering::Relaxed);
         let command = encode_command(&ProposalId { origin: 1, number, oldest: number }, &proposal);
-        self.raft.client_write(Command(command)).await.is_ok()
+        self.raft.client_write(RaftCommand(command)).await.is_ok()
     }
 }
 
@@ -81,7 +81,7 @@ impl Bare {
             members.lock().insert(id, raft);
         }
         let raft = members.lock()[&1].clone();
-        raft.initialize(ids.map(|id| (id, Member::default())).collect::<BTreeMap<_, _>>()).await?;
+        raft.initialize(ids.map(|id| (id, RaftMember::default())).collect::<BTreeMap<_, _>>()).await?;
         raft.wait(None).current_leader(1, "it was the first").await?;
         Ok(Self { leader: Leader { raft, numbers: Arc::default() }, stop, threads })
     }
@@ -193,7 +193,7 @@ struct Line {
 impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = Line;
 
-    async fn new_client(&mut self, target: u64, _: &Member) -> Line {
+    async fn new_client(&mut self, target: u64, _: &RaftMember) -> Line {
         Line { members: self.0.clone(), target }
     }
 }

@@ -34,12 +34,12 @@ use crate::{
     auth::{
         audit::{AuditEntry, AuditTrail},
         password::Passwords,
-        permission_check::Identity,
+        permission_check::PrincipalKind,
         revocation::UdpSubscriptions,
     },
     cluster::raft::{Consensus, GroupError, PROPOSALS},
     engine::{
-        acl::{AccessRules, OperationId, Session, Target},
+        acl::{AccessRules, AccessTarget, OperationId, Session},
         node::NodeError,
     },
     model::{AccessOperation, Proposal, User, limits},
@@ -112,7 +112,7 @@ pub enum AuthError {
 
 /// The result of a login.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Login {
+pub struct IssuedToken {
     /// The token for further requests.
     pub token: String,
     /// Whether the user may do everything.
@@ -230,19 +230,25 @@ impl Authorizer {
 
     fn principal(self: &Arc<Self>, address: IpAddr, session: impl FnOnce() -> Result<Session, AuthError>) -> Principal {
         let identity = match self.mode {
-            AuthMode::Off => Identity::Trusted,
-            _ => session().map_or_else(|why| Identity::Anonymous(Box::new(why)), Identity::User),
+            AuthMode::Off => PrincipalKind::Trusted,
+            _ => session().map_or_else(|why| PrincipalKind::Anonymous(Box::new(why)), PrincipalKind::User),
         };
         Principal { authorizer: self.clone(), identity, address: address.to_canonical() }
     }
 
     /// A node of the cluster. It may do everything, because it has authorized the request that it works for.
     pub fn node(self: &Arc<Self>) -> Principal {
-        Principal { authorizer: self.clone(), identity: Identity::Trusted, address: Ipv4Addr::UNSPECIFIED.into() }
+        Principal { authorizer: self.clone(), identity: PrincipalKind::Trusted, address: Ipv4Addr::UNSPECIFIED.into() }
     }
 
     /// Records that a request lacks a permission. Returns the error if permissions are needed.
-    fn refuse(&self, error: AuthError, operation: OperationId, target: &Target, from: IpAddr) -> Result<(), AuthError> {
+    fn refuse(
+        &self,
+        error: AuthError,
+        operation: OperationId,
+        target: &AccessTarget,
+        from: IpAddr,
+    ) -> Result<(), AuthError> {
         if self.mode == AuthMode::On {
             self.runtime.reader().committed_access()?;
         }
@@ -262,19 +268,19 @@ impl Authorizer {
 
     /// Issues a token for a user. The token is genuine even while no permissions are needed, so that it stays valid when they
     /// are. Unknown users then get a text instead, because their clients must work, too.
-    pub async fn log_in(&self, user: &str, password: &str, from: IpAddr) -> Result<Login, AuthError> {
+    pub async fn log_in(&self, user: &str, password: &str, from: IpAddr) -> Result<IssuedToken, AuthError> {
         let error = match self.issue_token(user, password, from).await {
             Ok(login) => return Ok(login),
             Err(error) => error,
         };
         if self.mode != AuthMode::Off {
             let name = &user[..user.floor_char_boundary(limits::ACCOUNT_NAME)];
-            self.refuse(error, OperationId::Login, &Target::Account(name.into()), from)?;
+            self.refuse(error, OperationId::Login, &AccessTarget::Account(name.into()), from)?;
         }
-        Ok(Login { token: NO_TOKEN.into(), is_admin: true })
+        Ok(IssuedToken { token: NO_TOKEN.into(), is_admin: true })
     }
 
-    async fn issue_token(&self, user: &str, password: &str, from: IpAddr) -> Result<Login, AuthError> {
+    async fn issue_token(&self, user: &str, password: &str, from: IpAddr) -> Result<IssuedToken, AuthError> {
         let session = self.check_password(user, password, from).await?;
         let rules = self.rules();
         let keys = match rules.keys() {
@@ -287,7 +293,7 @@ impl Authorizer {
         };
         let nonce = getrandom::u64().map_err(PasswordError::from)?;
         let token = token::issue(&keys, &session, nonce, self.runtime.clock().now().wall)?;
-        Ok(Login { token, is_admin: rules.is_admin(user) })
+        Ok(IssuedToken { token, is_admin: rules.is_admin(user) })
     }
 
     /// A user with a new password, which `by` has chosen.

@@ -61,13 +61,13 @@ pub fn check_new_password(password: &str) -> Result<(), PasswordError> {
 }
 
 /// Identifies a login and the hash that it was checked against.
-type Fingerprint = [u8; 32];
+type LoginDigest = [u8; 32];
 
 /// Checks passwords, and remembers the results for a while.
 pub struct Passwords {
     /// A random key for the fingerprints. So the memory of this process contains no password that can be guessed offline.
     key: hmac::Key,
-    checked: Mutex<HashMap<Fingerprint, (bool, Tick)>>,
+    checked: Mutex<HashMap<LoginDigest, (bool, Tick)>>,
     /// One password is checked at a time. Addresses take turns, and within an address the names of users do.
     queue: FairQueue,
     names: KeyedLock<(IpAddr, CompactString)>,
@@ -128,7 +128,7 @@ impl Passwords {
         hashed.map(|hash| hash.to_string()).map_err(|error| PasswordError::System(error.to_string()))
     }
 
-    fn fingerprint(&self, parts: [&str; 3]) -> Fingerprint {
+    fn fingerprint(&self, parts: [&str; 3]) -> LoginDigest {
         let mut context = hmac::Context::with_key(&self.key);
         for part in parts {
             context.update(&part.len().to_le_bytes());
@@ -139,7 +139,7 @@ impl Passwords {
     }
 
     /// The result of an earlier check.
-    fn remembered(&self, now: Tick, fingerprint: &Fingerprint) -> Option<bool> {
+    fn remembered(&self, now: Tick, fingerprint: &LoginDigest) -> Option<bool> {
         self.checked.lock().get(fingerprint).filter(|(_, until)| *until > now).map(|(is_right, _)| *is_right)
     }
 

@@ -8,7 +8,7 @@ use crate::{
     auth::{AuthError, AuthMode, Authorizer, TokenError, audit::AuditEntry},
     cluster::raft::GroupError,
     engine::{
-        acl::{Need, OperationId, Protected, Session, Target, Visibility},
+        acl::{AccessTarget, Need, OperationId, Protected, Session, Visibility},
         node::{Input, Poll},
     },
     model::{ChangedBy, Requester, ServiceKey},
@@ -43,22 +43,22 @@ impl<T: fmt::Display> fmt::Display for Authorized<T> {
 }
 
 impl Protected for Input {
-    fn target(&self) -> Target {
+    fn target(&self) -> AccessTarget {
         match self {
             Self::Write(write) => write.service.target(),
-            _ => Target::Server,
+            _ => AccessTarget::Server,
         }
     }
 }
 
 impl Protected for Poll {
-    fn target(&self) -> Target {
+    fn target(&self) -> AccessTarget {
         self.service.target()
     }
 }
 
 #[derive(Clone)]
-pub(super) enum Identity {
+pub(super) enum PrincipalKind {
     /// The request has no valid login, for this reason.
     Anonymous(Box<AuthError>),
     User(Session),
@@ -70,7 +70,7 @@ pub(super) enum Identity {
 #[derive(Clone)]
 pub struct Principal {
     pub(super) authorizer: Arc<Authorizer>,
-    pub(super) identity: Identity,
+    pub(super) identity: PrincipalKind,
     pub(super) address: IpAddr,
 }
 
@@ -101,17 +101,17 @@ impl Principal {
     /// Refuses a sender without a login if the operation needs one. This comes before the work of decoding a request.
     pub fn require_login(&self, operation: OperationId) -> Result<(), AuthError> {
         if self.is_restricted() && self.session().is_none() {
-            self.authorize(operation, Target::Server)?;
+            self.authorize(operation, AccessTarget::Server)?;
         }
         Ok(())
     }
 
     fn decide(&self, operation: OperationId, value: &impl Protected) -> Result<(), AuthError> {
         let session = match &self.identity {
-            Identity::Trusted => return Ok(()),
-            _ if operation.need() == Need::Nothing && value.target() == Target::Server => return Ok(()),
-            Identity::Anonymous(why) => return Err(AuthError::clone(why)),
-            Identity::User(session) => session,
+            PrincipalKind::Trusted => return Ok(()),
+            _ if operation.need() == Need::Nothing && value.target() == AccessTarget::Server => return Ok(()),
+            PrincipalKind::Anonymous(why) => return Err(AuthError::clone(why)),
+            PrincipalKind::User(session) => session,
         };
         let rules = self.authorizer.rules();
         if !rules.is_valid(session) {
@@ -124,7 +124,7 @@ impl Principal {
     }
 
     pub(super) fn is_restricted(&self) -> bool {
-        self.authorizer.mode == AuthMode::On && !matches!(self.identity, Identity::Trusted)
+        self.authorizer.mode == AuthMode::On && !matches!(self.identity, PrincipalKind::Trusted)
     }
 
     /// Whether the login has ended since it was checked.
@@ -141,8 +141,8 @@ impl Principal {
     /// The login. `None` says nothing about what the sender may do.
     pub fn session(&self) -> Option<&Session> {
         match &self.identity {
-            Identity::User(session) => Some(session),
-            Identity::Anonymous(_) | Identity::Trusted => None,
+            PrincipalKind::User(session) => Some(session),
+            PrincipalKind::Anonymous(_) | PrincipalKind::Trusted => None,
         }
     }
 
@@ -180,7 +180,7 @@ impl Principal {
     }
 
     /// An entry of the audit trail for what the sender does now, without details.
-    pub fn audit_entry(&self, operation: OperationId, target: &Target) -> AuditEntry {
+    pub fn audit_entry(&self, operation: OperationId, target: &AccessTarget) -> AuditEntry {
         let (at, user, from) = (self.authorizer.runtime.clock().now().wall, self.user(), self.address);
         let (operation, target) = (operation.name().into(), target.to_string().into());
         let (agent, request, before, after, status) = Default::default();

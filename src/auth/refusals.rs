@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::{
     auth::{AuthError, audit::AuditEntry},
-    engine::acl::{OperationId, Target},
+    engine::acl::{AccessTarget, OperationId},
     model::{Millis, Now, Tick},
 };
 
@@ -39,17 +39,17 @@ pub struct Refusal {
 }
 
 /// From where, which operation, for what, and why.
-type Kind = (IpAddr, &'static str, String, String);
+type RefusalKey = (IpAddr, &'static str, String, String);
 
 #[derive(Default)]
-pub(super) struct Refusals(Mutex<BTreeMap<Kind, Refusal>>);
+pub(super) struct Refusals(Mutex<BTreeMap<RefusalKey, Refusal>>);
 
 fn user(why: &AuthError) -> Option<CompactString> {
     if let AuthError::Denied(user) = why { Some(user.clone()) } else { None }
 }
 
 /// Forgets the oldest refusal of the caller that has the most. Returns its address and its user.
-fn make_room(all: &mut BTreeMap<Kind, Refusal>) -> Option<(IpAddr, Option<CompactString>)> {
+fn make_room(all: &mut BTreeMap<RefusalKey, Refusal>) -> Option<(IpAddr, Option<CompactString>)> {
     let mut callers = BTreeMap::new();
     for (kind, refusal) in &*all {
         let age = Reverse((refusal.last_tick, kind));
@@ -63,7 +63,7 @@ fn make_room(all: &mut BTreeMap<Kind, Refusal>) -> Option<(IpAddr, Option<Compac
 
 impl Refusals {
     /// Remembers a refusal, and logs it if it is new or was not logged for a while.
-    pub(super) fn note(&self, now: Now, why: &AuthError, operation: OperationId, target: &Target, from: IpAddr) {
+    pub(super) fn note(&self, now: Now, why: &AuthError, operation: OperationId, target: &AccessTarget, from: IpAddr) {
         let target = target.to_string();
         let key = (from, operation.name(), target.clone(), why.to_string());
         let mut all = self.0.lock();
@@ -139,7 +139,7 @@ mod tests {
     fn repeated_refusals_are_counted_and_their_number_is_bounded() {
         let (refusals, now) = (Refusals::default(), Now { tick: Tick(5), wall: 7 });
         let note = |from: [u8; 4]| {
-            refusals.note(now, &AuthError::NoLogin, OperationId::ListInstances, &Target::Server, from.into());
+            refusals.note(now, &AuthError::NoLogin, OperationId::ListInstances, &AccessTarget::Server, from.into());
         };
         note([10, 0, 0, 1]);
         note([10, 0, 0, 1]);
@@ -155,7 +155,7 @@ mod tests {
     fn one_caller_hides_neither_earlier_nor_later_refusals() {
         let refusals = Refusals::default();
         let note = |at: u64, host: u8| {
-            let (now, target) = (Now { tick: Tick(at), wall: at }, Target::Account(at.to_string().into()));
+            let (now, target) = (Now { tick: Tick(at), wall: at }, AccessTarget::Account(at.to_string().into()));
             refusals.note(now, &AuthError::NoLogin, OperationId::Login, &target, [127, 0, 0, host].into());
         };
         note(0, 1);

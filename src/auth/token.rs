@@ -74,11 +74,11 @@ pub fn issue(keys: &TokenKeys, session: &Session, nonce: u64, now: Millis) -> Re
 
 /// Remembers valid tokens, because clients send theirs with each request. A check costs as much as a fifth of a registration.
 #[derive(Default)]
-pub(super) struct VerifiedTokens(Mutex<Verified>);
+pub(super) struct VerifiedTokens(Mutex<TokenCache>);
 
 /// Valid tokens, each with its session and its end.
 #[derive(Default)]
-struct Verified {
+struct TokenCache {
     /// The keys with which they were checked.
     keys: Option<Arc<TokenKeys>>,
     sessions: HashMap<String, (Session, Millis)>,
@@ -90,7 +90,7 @@ impl VerifiedTokens {
         {
             let mut verified = self.0.lock();
             if verified.keys.as_ref() != Some(keys) {
-                *verified = Verified { keys: Some(keys.clone()), sessions: HashMap::new() };
+                *verified = TokenCache { keys: Some(keys.clone()), sessions: HashMap::new() };
             }
             if let Some((session, until)) = verified.sessions.get(token)
                 && *until > now

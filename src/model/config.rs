@@ -7,7 +7,7 @@ use md5::{Digest, Md5};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::model::{DEFAULT_GROUP, DEFAULT_NAMESPACE, Millis, Param, ParamError, check_param, name::or_default};
+use crate::model::{DEFAULT_GROUP, DEFAULT_NAMESPACE, Millis, ParamError, ParamName, check_param, name::or_default};
 
 /// Names a config.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -24,9 +24,9 @@ impl ConfigKey {
     /// Checks the parts. Blank ones are replaced by their defaults, and `id` must not be blank.
     pub fn new(namespace: &str, group: &str, id: &str) -> Result<Self, ParamError> {
         let (namespace, group) = (or_default(namespace, DEFAULT_NAMESPACE), or_default(group, DEFAULT_GROUP));
-        check_param(Param::Namespace, namespace)?;
-        check_param(Param::Config, id)?;
-        check_param(Param::Group, group)?;
+        check_param(ParamName::Namespace, namespace)?;
+        check_param(ParamName::Config, id)?;
+        check_param(ParamName::Group, group)?;
         if id.trim().is_empty() {
             return Err(ParamError::Blank("dataId"));
         }

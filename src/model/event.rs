@@ -32,7 +32,7 @@ pub enum EventKind {
     /// A client registered an instance. `published` identifies the registration on all nodes.
     Registered { client: ClientId, agent: CompactString, published: HybridTime, cause: Cause },
     /// A client registered an instance again, with something else.
-    Changed { client: ClientId, published: HybridTime, changes: Changes, cause: Cause },
+    Changed { client: ClientId, published: HybridTime, changes: InstanceDiff, cause: Cause },
     /// Heartbeats of an instance are missing, or it sends them again.
     Health { client: ClientId, healthy: bool, cause: Cause },
     /// A registration ended.
@@ -60,7 +60,7 @@ pub enum EventKind {
         missed: u32,
     },
     /// Something happened to the member with this main address, as this node sees it.
-    Member(CompactString, MemberChange),
+    Member(CompactString, MemberEvent),
     /// The node serves clients from now on.
     Started,
     /// The node begins to stop.
@@ -109,7 +109,7 @@ impl EventKind {
 
 /// What a client registers differently than before.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Changes {
+pub struct InstanceDiff {
     /// The weight before, and now.
     pub weight: Option<(f64, f64)>,
     /// Whether it is enabled now.
@@ -120,7 +120,7 @@ pub struct Changes {
 
 /// What happened to another member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum MemberChange {
+pub enum MemberEvent {
     /// It is not heard, or does not hear this node.
     Suspect,
     /// Most members miss it.

@@ -42,7 +42,7 @@ pub use committed::{CommittedChange, CommittedKey, CommittedValue};
 pub use config::{ChangedBy, Config, ConfigError, ConfigKey, ConfigOperation, FormerConfig};
 pub use consistency::{CONSISTENCY, Consistency, ConsistencyError};
 pub use error::RegistryError;
-pub use event::{Changes, Event, EventKind, MemberChange};
+pub use event::{Event, EventKind, InstanceDiff, MemberEvent};
 pub use fingerprint::Fingerprint;
 pub use host_port::{HostPort, HostPortError};
 pub use instance::{HeartBeat, IdGeneratorError, Instance, InstanceError, InstanceId, Published};
@@ -50,17 +50,17 @@ pub use language::Language;
 pub(crate) use language::phrase;
 pub use metadata::Metadata;
 pub use name::{
-    DEFAULT_CLUSTER, DEFAULT_GROUP, DEFAULT_NAMESPACE, Param, ParamError, ServiceKey, check_param, check_port,
+    DEFAULT_CLUSTER, DEFAULT_GROUP, DEFAULT_NAMESPACE, ParamError, ParamName, ServiceKey, check_param, check_port,
 };
 pub use name_pattern::NamePattern;
 pub use namespace::{Namespace, NamespaceOperation};
 pub use node_id::{Incarnation, NodeId, NodeIdError};
 pub use probe::{HealthStatus, HttpProbeError, InstanceHealth, Probe, ProbePace, ProbePaceError, ProbeResult};
-pub use proposal::{Forgotten, MetadataOperation, Outcome, PersistentOperation, Proposal, ProposalId};
+pub use proposal::{ExpiredValue, MetadataOperation, Outcome, PersistentOperation, Proposal, ProposalId};
 pub use publication::{Publication, PublicationId, PublicationState, Version};
 pub use service_metadata::{
     Address, Amended, AmendedMetadata, Amendment, ClusterMetadata, HealthChecker, Override, Selector, ServiceMetadata,
 };
 pub use steady::{SteadyClock, SteadyTime};
 pub use switches::{SWITCHES, ServerStatus, Switch, SwitchKind, Switches};
-pub use time::{HybridClock, HybridTime, Merged, Millis, Now, SharedClock, Tick};
+pub use time::{ClockMerge, HybridClock, HybridTime, Millis, Now, SharedClock, Tick};

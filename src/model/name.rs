@@ -33,9 +33,9 @@ impl ServiceKey {
     pub fn new(namespace: &str, group: &str, name: &str) -> Result<Self, ParamError> {
         let namespace = or_default(namespace, DEFAULT_NAMESPACE);
         let group = or_default(group, DEFAULT_GROUP);
-        check_param(Param::Namespace, namespace)?;
-        check_param(Param::Service, name)?;
-        check_param(Param::Group, group)?;
+        check_param(ParamName::Namespace, namespace)?;
+        check_param(ParamName::Service, name)?;
+        check_param(ParamName::Group, group)?;
         Ok(Self { namespace: namespace.into(), group: group.into(), name: name.into() })
     }
 
@@ -65,7 +65,7 @@ pub(super) fn or_default<'a>(value: &'a str, default: &'a str) -> &'a str {
 
 /// A parameter with a rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Param {
+pub enum ParamName {
     /// Namespace id.
     Namespace,
     /// Name of a namespace for people.
@@ -99,22 +99,22 @@ pub enum ParamError {
     Port,
 }
 
-impl Param {
+impl ParamName {
     fn rule(self) -> (&'static str, usize, fn(&str) -> bool) {
         match self {
-            Param::Namespace => ("namespaceId/tenant", limits::NAMESPACE, |value| value.chars().all(is_word)),
-            Param::NamespaceName => ("namespaceShowName", limits::NAMESPACE_NAME, is_show_name),
-            Param::Service => ("serviceName", limits::SERVICE_NAME, is_service_name),
-            Param::Group => ("group", limits::GROUP, |value| value.chars().all(is_group_char)),
-            Param::Config => ("dataId", limits::CONFIG, |value| value.chars().all(is_group_char)),
-            Param::Cluster => ("cluster", limits::CLUSTER, |value| value.chars().all(is_word)),
-            Param::Ip => ("ip", limits::IP, |value| !value.chars().any(is_space_or_ideograph)),
+            ParamName::Namespace => ("namespaceId/tenant", limits::NAMESPACE, |value| value.chars().all(is_word)),
+            ParamName::NamespaceName => ("namespaceShowName", limits::NAMESPACE_NAME, is_show_name),
+            ParamName::Service => ("serviceName", limits::SERVICE_NAME, is_service_name),
+            ParamName::Group => ("group", limits::GROUP, |value| value.chars().all(is_group_char)),
+            ParamName::Config => ("dataId", limits::CONFIG, |value| value.chars().all(is_group_char)),
+            ParamName::Cluster => ("cluster", limits::CLUSTER, |value| value.chars().all(is_word)),
+            ParamName::Ip => ("ip", limits::IP, |value| !value.chars().any(is_space_or_ideograph)),
         }
     }
 }
 
 /// Checks one parameter. Blank values are legal: callers check those that are required.
-pub fn check_param(param: Param, value: &str) -> Result<(), ParamError> {
+pub fn check_param(param: ParamName, value: &str) -> Result<(), ParamError> {
     if value.trim().is_empty() {
         return Ok(());
     }
@@ -163,7 +163,7 @@ fn is_service_name(name: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn legal(param: Param, value: &str) -> bool {
+    fn legal(param: ParamName, value: &str) -> bool {
         check_param(param, value).is_ok()
     }
 
@@ -177,29 +177,33 @@ mod tests {
     #[test]
     fn service_names_follow_the_recorded_edges() {
         for name in ["x@", "中", "é#$%/:*", " x", "x,y", "providers:a.B:1.0:"] {
-            assert!(legal(Param::Service, name), "{name:?}");
+            assert!(legal(ParamName::Service, name), "{name:?}");
         }
         for name in ["@x", "a@@b", "a b", "中文", "x\t", "x@@", "\nx"] {
-            assert!(!legal(Param::Service, name), "{name:?}");
+            assert!(!legal(ParamName::Service, name), "{name:?}");
         }
     }
 
     #[test]
     fn lengths_are_counted_as_java_does() {
-        assert!(legal(Param::Service, &"s".repeat(512)));
+        assert!(legal(ParamName::Service, &"s".repeat(512)));
         assert_eq!(
-            check_param(Param::Service, &"s".repeat(513)).expect_err("long").to_string(),
+            check_param(ParamName::Service, &"s".repeat(513)).expect_err("long").to_string(),
             "Param 'serviceName' is illegal, the param length should not exceed 512."
         );
-        assert!(!legal(Param::Service, &"😀".repeat(257)), "a supplementary character is two units");
+        assert!(!legal(ParamName::Service, &"😀".repeat(257)), "a supplementary character is two units");
     }
 
     #[test]
     fn the_other_alphabets() {
-        assert!(legal(Param::Namespace, "no-such_ns9") && !legal(Param::Namespace, "a.b"));
-        assert!(legal(Param::Group, "a-b_c:d.e") && !legal(Param::Group, "a/b"));
-        assert!(legal(Param::Cluster, "c_1-2") && !legal(Param::Cluster, "c.1") && !legal(Param::Cluster, "c,d"));
-        assert!(legal(Param::Ip, "host.example") && legal(Param::Ip, "::1") && !legal(Param::Ip, "a b"));
+        assert!(legal(ParamName::Namespace, "no-such_ns9") && !legal(ParamName::Namespace, "a.b"));
+        assert!(legal(ParamName::Group, "a-b_c:d.e") && !legal(ParamName::Group, "a/b"));
+        assert!(
+            legal(ParamName::Cluster, "c_1-2")
+                && !legal(ParamName::Cluster, "c.1")
+                && !legal(ParamName::Cluster, "c,d")
+        );
+        assert!(legal(ParamName::Ip, "host.example") && legal(ParamName::Ip, "::1") && !legal(ParamName::Ip, "a b"));
     }
 
     #[test]

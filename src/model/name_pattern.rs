@@ -11,13 +11,13 @@ pub struct NamePattern {
     pub namespace: CompactString,
     /// The whole pattern as the client wrote it. Messages repeat it.
     pub text: CompactString,
-    group: Part,
-    name: Part,
+    group: PatternPart,
+    name: PatternPart,
 }
 
 /// What a group or a name must look like.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-enum Part {
+enum PatternPart {
     Anything,
     Is(CompactString),
     StartsWith(CompactString),
@@ -31,7 +31,7 @@ impl NamePattern {
     pub fn new(text: &str) -> Self {
         let mut parts = text.split(">>");
         let (namespace, group, name) = (parts.next(), parts.next(), parts.next());
-        let part = |text: Option<&str>| text.map_or(Part::Nothing, Part::new);
+        let part = |text: Option<&str>| text.map_or(PatternPart::Nothing, PatternPart::new);
         Self {
             namespace: namespace.unwrap_or_default().into(),
             text: text.into(),
@@ -42,7 +42,7 @@ impl NamePattern {
 
     /// What comes before all patterns of a namespace.
     pub fn first(namespace: &str) -> Self {
-        let (group, name) = (Part::Anything, Part::Anything);
+        let (group, name) = (PatternPart::Anything, PatternPart::Anything);
         Self { namespace: namespace.into(), text: CompactString::default(), group, name }
     }
 
@@ -53,11 +53,11 @@ impl NamePattern {
 
     /// The only group that it matches, if there is only one.
     pub fn group(&self) -> Option<&str> {
-        if let Part::Is(group) = &self.group { Some(group) } else { None }
+        if let PatternPart::Is(group) = &self.group { Some(group) } else { None }
     }
 }
 
-impl Part {
+impl PatternPart {
     fn new(text: &str) -> Self {
         let inner = text.trim_matches('*');
         if inner.contains('*') {

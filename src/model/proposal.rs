@@ -23,7 +23,7 @@ pub enum Proposal {
     /// Sets a switch on all nodes.
     Switch(Switch),
     /// Removes settings that are not used any more.
-    Forget(Vec<Forgotten>),
+    Forget(Vec<ExpiredValue>),
     /// Changes users, roles, permissions or token keys.
     Access(AccessOperation),
     /// Changes a config.
@@ -68,7 +68,7 @@ pub enum MetadataOperation {
 
 /// Settings that are not used any more. They stay if they were changed since they were proposed.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Forgotten {
+pub struct ExpiredValue {
     /// Their key.
     pub key: CommittedKey,
     /// Their fingerprint when they were proposed.

@@ -90,7 +90,7 @@ pub type SharedClock = Arc<Mutex<HybridClock>>;
 
 /// What a clock does with the time of another node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Merged {
+pub enum ClockMerge {
     /// The clock is not behind it any more.
     Followed,
     /// The clock follows as far as its ceiling allows. It needs a ceiling of at least this.
@@ -133,18 +133,18 @@ impl HybridClock {
     }
 
     /// Follows the time of another node, unless that is more than `most` ahead of the wall clock.
-    pub fn merge(&mut self, now: Now, told: Millis, most: Millis) -> Merged {
+    pub fn merge(&mut self, now: Now, told: Millis, most: Millis) -> ClockMerge {
         let here = self.now(now);
         // Not `here`, which stands at the ceiling after a pause. A message that waited meanwhile must not set the base back.
         if told <= here.max(self.run_on(now)) {
-            return Merged::Followed;
+            return ClockMerge::Followed;
         }
         if told > now.wall.saturating_add(most) {
-            return Merged::Skewed;
+            return ClockMerge::Skewed;
         }
         self.last = here.max(told.min(self.reach()));
         self.base = (self.last, now.tick);
-        if told > self.reach() { Merged::NeedsCeiling(told) } else { Merged::Followed }
+        if told > self.reach() { ClockMerge::NeedsCeiling(told) } else { ClockMerge::Followed }
     }
 
     /// A stamp that is not below `floor`, unless that is above the ceiling. Only a service that changes and is read thousands
@@ -199,10 +199,10 @@ mod tests {
         let mut clock = HybridClock::above(0, Tick(0));
         clock.raise_ceiling(40_000);
         clock.now(at(0, 5_000));
-        assert_eq!(clock.merge(at(10, 5_010), 35_000, 60_000), Merged::Followed);
+        assert_eq!(clock.merge(at(10, 5_010), 35_000, 60_000), ClockMerge::Followed);
         assert!(clock.now(at(1_010, 6_010)) >= 35_999);
-        assert_eq!(clock.merge(at(1_010, 6_010), 99_000, 60_000), Merged::Skewed);
-        assert_eq!(clock.merge(at(1_010, 6_010), 50_000, 60_000), Merged::NeedsCeiling(50_000));
+        assert_eq!(clock.merge(at(1_010, 6_010), 99_000, 60_000), ClockMerge::Skewed);
+        assert_eq!(clock.merge(at(1_010, 6_010), 50_000, 60_000), ClockMerge::NeedsCeiling(50_000));
         assert_eq!(clock.now(at(1_010, 6_010)), 38_000);
     }
 

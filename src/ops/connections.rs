@@ -8,13 +8,13 @@ use crate::{
         scatter_gather::{NodeResponses, OtherNodes},
     },
     proto::operator::{ConnectionsAnswer, ConnectionsRequest},
-    runtime::metrics::Usage,
+    runtime::metrics::MachineUsage,
 };
 
 impl Ops {
     /// The number of clients that are connected to this node, and the load of its machine.
     pub(super) fn local_connections(&self) -> ConnectionsAnswer {
-        let Usage { cpu, load, .. } = self.metrics.usage();
+        let MachineUsage { cpu, load, .. } = self.metrics.usage();
         ConnectionsAnswer { count: self.connections.len() as u64, cpu, load }
     }
 

@@ -18,7 +18,7 @@ use crate::{
     model::{Address, HybridTime, MetadataOperation, Millis, Proposal, ServiceKey},
     ops::{Ops, OpsError},
     proto::operator::{DrainAnswer, DrainRequest, Waiting},
-    wire::peer::{Regard, encode_service},
+    wire::peer::{MemberState, encode_service},
 };
 
 /// How long a node waits for its subscribers before it answers what is left. Shorter than the timeout between nodes.
@@ -222,7 +222,7 @@ impl Ops {
     /// Nodes that went down lately. Their clients may still be looking for another node.
     fn recently_down(&self) -> impl Iterator<Item = CompactString> {
         let members = self.connections.runtime().members().into_iter();
-        let down = members.filter(|member| member.peer.state == Regard::Down);
+        let down = members.filter(|member| member.peer.state == MemberState::Down);
         down.filter(|member| member.heard.is_some_and(|ago| ago < FAILOVER_MILLIS)).map(|member| member.peer.address)
     }
 
@@ -251,15 +251,16 @@ impl Ops {
         let now = runtime.clock().tick();
         let mut progress =
             DrainAnswer { known: true, readers: drained.read_until.since(now), ..DrainAnswer::default() };
-        let discovering = self.connections.discovery_readers().unaware(&service.key, drained.before);
+        let discovering = self.connections.discovery_readers().unacked(&service.key, drained.before);
         progress.count = discovering.len() as u64;
         let of_xds =
             |client: Arc<str>| Waiting { client: client.to_string(), agent: "xDS".into(), ..Waiting::default() };
         progress.waiting.extend(discovering.into_iter().take(MAX_LISTED).map(of_xds));
         let mut after = None;
         loop {
-            let asked = Input::Unaware { service: ServiceKey::clone(&drain.service), before: drained.before, after };
-            let Reply::Unaware(some, next) = runtime.handle(asked)? else {
+            let asked =
+                Input::FindUnacked { service: ServiceKey::clone(&drain.service), before: drained.before, after };
+            let Reply::Unacked(some, next) = runtime.handle(asked)? else {
                 unreachable!("the answer to this question")
             };
             progress.count += some.len() as u64;

@@ -7,13 +7,13 @@ use compact_str::CompactString;
 use crate::{
     auth::Authorized,
     engine::{
-        acl::{Place, Protected, Target},
+        acl::{AccessTarget, Protected, ResourcePath},
         node::{Input, NodeError, Poll, Reader, Reply},
         registry::{Selection, Service, ServiceView, StateHash, Views},
     },
     model::{ClientId, Config, ConfigKey, FormerConfig, ParamError, ServiceKey, Switches, matches_pattern},
     ops::Ops,
-    wire::List,
+    wire::EncodedList,
 };
 
 /// All services of a namespace, or of all namespaces.
@@ -27,14 +27,14 @@ pub(crate) struct ConfigSearch<'a> {
 }
 
 impl Protected for AllServices {
-    fn target(&self) -> Target {
-        Target::Services(self.0.as_deref().map_or_else(Place::everything, Place::namespace))
+    fn target(&self) -> AccessTarget {
+        AccessTarget::Services(self.0.as_deref().map_or_else(ResourcePath::everything, ResourcePath::namespace))
     }
 }
 
 impl Protected for ConfigSearch<'_> {
-    fn target(&self) -> Target {
-        Target::Configs(Place::namespace(&self.namespace))
+    fn target(&self) -> AccessTarget {
+        AccessTarget::Configs(ResourcePath::namespace(&self.namespace))
     }
 }
 
@@ -96,7 +96,7 @@ impl Ops {
         service: &Authorized<ServiceKey>,
         consumer: Option<&ClientId>,
         selection: Selection,
-    ) -> Result<List, NodeError> {
+    ) -> Result<EncodedList, NodeError> {
         let now = self.connections.runtime().clock().now();
         match consumer {
             Some(consumer) => self.unchecked().query_for(consumer, now, service, selection, usize::MAX),
@@ -105,7 +105,7 @@ impl Ops {
     }
 
     /// The list of a service, and its changes over UDP.
-    pub(crate) fn poll(&self, poll: Authorized<Poll>) -> Result<List, NodeError> {
+    pub(crate) fn poll(&self, poll: Authorized<Poll>) -> Result<EncodedList, NodeError> {
         let runtime = self.connections.runtime();
         let Reply::Snapshot(polled) = runtime.handle(Input::Poll(poll.into_inner()))? else {
             unreachable!("a poll is answered with a list")

@@ -12,11 +12,11 @@ use tokio::{task::JoinSet, time::timeout};
 use tonic::{Response, Status, transport::Channel};
 
 use crate::{
-    cluster::peer::{Calls, FORWARD_DEADLINE, MESSAGE_BYTES, Peers},
+    cluster::peer::{FORWARD_DEADLINE, MESSAGE_BYTES, PeerDialer, Peers},
     engine::membership::{Cluster, Peer},
     ops::{Gathered, Ops},
     proto::operator::operator_client::OperatorClient,
-    wire::peer::Regard,
+    wire::peer::MemberState,
 };
 
 /// The other nodes of the cluster, as this node saw them when the operation began.
@@ -45,12 +45,12 @@ impl OtherNodes {
 
     /// The nodes that are not down.
     pub(super) fn alive(&self) -> impl Iterator<Item = &Peer> {
-        self.cluster.peers.iter().filter(|peer| peer.state != Regard::Down)
+        self.cluster.peers.iter().filter(|peer| peer.state != MemberState::Down)
     }
 
     /// The addresses of the nodes that are down.
     pub(super) fn down(&self) -> Vec<CompactString> {
-        let down = self.cluster.peers.iter().filter(|peer| peer.state == Regard::Down);
+        let down = self.cluster.peers.iter().filter(|peer| peer.state == MemberState::Down);
         down.map(|peer| peer.address.clone()).collect()
     }
 

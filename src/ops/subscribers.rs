@@ -172,8 +172,8 @@ impl Ops {
         let (now, before) = (runtime.clock().tick(), HybridTime(view.revision.0.saturating_sub(1)));
         let (mut named, mut late, mut after) = (Vec::new(), 0, None);
         loop {
-            let asked = Input::Unaware { service: ServiceKey::clone(service), before, after };
-            let Reply::Unaware(some, next) = runtime.handle(asked)? else {
+            let asked = Input::FindUnacked { service: ServiceKey::clone(service), before, after };
+            let Reply::Unacked(some, next) = runtime.handle(asked)? else {
                 unreachable!("the answer to this question")
             };
             late += some.len();

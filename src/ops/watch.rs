@@ -18,7 +18,7 @@ use crate::{
     engine::{
         acl::{AccessRules, Visibility},
         registry,
-        registry::{News, RevisionError, Scope, Service, ServiceView, StateHash, WatchEvent, Watcher},
+        registry::{RevisionError, Service, ServiceView, StateHash, WatchEvent, WatchScope, WatchUpdate, Watcher},
     },
     model::{Address, HealthStatus, Instance, ServiceKey, ServiceMetadata, limits},
     runtime::{
@@ -138,7 +138,7 @@ pub struct Watch {
     principal: Principal,
     rules: Arc<AccessRules>,
     watcher: Watcher,
-    changes: connection::Watch<Arc<ServiceKey>>,
+    changes: connection::KeyWatch<Arc<ServiceKey>>,
     events: VecDeque<WatchEvent>,
     telling: Option<ServiceInTransit>,
     /// Why the watch would begin anew now.
@@ -177,7 +177,7 @@ impl Watches {
     }
 
     /// Begins a watch. Waits until this node has the lists of the cluster.
-    pub async fn begin(&self, scope: Scope, known: WatchStart, principal: Principal) -> Result<Watch, WatchError> {
+    pub async fn begin(&self, scope: WatchScope, known: WatchStart, principal: Principal) -> Result<Watch, WatchError> {
         let permit = self.free.take(principal.party(), 1).ok_or(WatchError::TooMany)?;
         let runtime = self.connections.runtime().clone();
         let mut cluster = runtime.cluster_changes();
@@ -278,7 +278,7 @@ impl Watch {
             self.reason = "the permissions of the user changed";
         }
         self.rules = rules;
-        let News { events, state } = self.watcher.next(self.runtime.reader().views());
+        let WatchUpdate { events, state } = self.watcher.next(self.runtime.reader().views());
         if state.is_some() || events.is_empty() {
             self.quiet_until = Instant::now() + PAUSE;
         }

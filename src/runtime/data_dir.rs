@@ -12,7 +12,7 @@ use thiserror::Error;
 
 use crate::{
     model::NodeId,
-    runtime::{clock_ceiling::CeilingFile, journal::PublicationsFile, node_id, node_id::NodeIdError},
+    runtime::{clock_ceiling::CeilingFile, journal::PublicationsFile, node_id, node_id::NodeIdFileError},
 };
 
 /// The permissions of the group and of others.
@@ -81,7 +81,7 @@ impl DataDir {
     }
 
     /// The id of the node. It is created at the first start and never changes.
-    pub fn node_id(&self) -> Result<NodeId, NodeIdError> {
+    pub fn node_id(&self) -> Result<NodeId, NodeIdFileError> {
         node_id::load_or_draw(&self.path)
     }
 }

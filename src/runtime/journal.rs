@@ -79,12 +79,12 @@ pub enum PublicationsFileError {
 pub(super) struct PublicationsFile {
     path: PathBuf,
     /// `None` before the first write and after a failed one. The next write then creates a new file.
-    journal: Mutex<Option<Journal>>,
+    journal: Mutex<Option<JournalFile>>,
 }
 
 /// The open file.
 #[derive(Debug)]
-struct Journal {
+struct JournalFile {
     file: File,
     bytes: u64,
     /// Bytes of the publications that are not outdated.
@@ -149,9 +149,9 @@ impl PublicationsFile {
         Ok(())
     }
 
-    fn store_anew(&self, batches: impl Iterator<Item = JournalBatch>) -> io::Result<Journal> {
+    fn store_anew(&self, batches: impl Iterator<Item = JournalBatch>) -> io::Result<JournalFile> {
         let beside = durable::beside(&self.path);
-        let mut journal = Journal { file: File::create(&beside)?, bytes: 0, live: 0, lengths: Vec::new() };
+        let mut journal = JournalFile { file: File::create(&beside)?, bytes: 0, live: 0, lengths: Vec::new() };
         let written = journal.write(batches).and_then(|()| durable::move_to(&beside, &self.path));
         if written.is_err() {
             // The disk may be full. If the file cannot be removed, the next try overwrites it.
@@ -161,7 +161,7 @@ impl PublicationsFile {
     }
 }
 
-impl Journal {
+impl JournalFile {
     fn write(&mut self, mut batches: impl Iterator<Item = JournalBatch>) -> io::Result<()> {
         batches.try_for_each(|batch| self.append(&batch))?;
         self.file.sync_data()

@@ -36,7 +36,7 @@ pub use clock_ceiling::CeilingError;
 pub use data_dir::{DataDir, DataDirError};
 pub use journal::PublicationsFileError;
 pub use log::{Log, LogError};
-pub use node_id::{NodeIdError, draw_bits};
+pub use node_id::{NodeIdFileError, draw_bits};
 pub use sources::{FairLimit, LogLimit, Source};
 
 use crate::{

@@ -15,7 +15,7 @@ const NAME: &str = "node-id";
 
 /// Why the id of the node cannot be read or created.
 #[derive(Debug, Error)]
-pub enum NodeIdError {
+pub enum NodeIdFileError {
     /// The disk reports an error.
     #[error("cannot access the node id file {path}: {cause}")]
     Io {
@@ -39,11 +39,11 @@ pub enum NodeIdError {
 }
 
 /// Reads the id of the node. Creates it if there is none.
-pub(super) fn load_or_draw(dir: &Path) -> Result<NodeId, NodeIdError> {
+pub(super) fn load_or_draw(dir: &Path) -> Result<NodeId, NodeIdFileError> {
     let path = dir.join(NAME);
-    let failed = |cause| NodeIdError::Io { path: path.clone(), cause };
+    let failed = |cause| NodeIdFileError::Io { path: path.clone(), cause };
     if let Some(line) = durable::read(&path).map_err(failed)? {
-        return parse(&line).ok_or(NodeIdError::Damaged { path });
+        return parse(&line).ok_or(NodeIdFileError::Damaged { path });
     }
     let id = NodeId(draw_bits()?);
     durable::replace(dir, NAME, |file| file.write_all(render(id).as_bytes())).map_err(failed)?;
@@ -86,7 +86,7 @@ mod tests {
         for text in ["", "roster-node-id 1 17 00000000\n", &whole.replace("0017", "0018"), &whole[..20]] {
             fs::write(dir.path().join(NAME), text).expect("writes");
             let error = load_or_draw(dir.path()).expect_err("damaged");
-            assert!(matches!(error, NodeIdError::Damaged { .. }), "{text:?}");
+            assert!(matches!(error, NodeIdFileError::Damaged { .. }), "{text:?}");
             assert!(error.to_string().contains("remove it to start as a new node"), "{error}");
         }
     }

@@ -11,11 +11,11 @@ use parking_lot::{Mutex, MutexGuard};
 use crate::{engine::node::Node, model::Tick, runtime::Clock};
 
 pub(super) struct NodeLock {
-    locked: Mutex<Locked>,
+    locked: Mutex<LockedNode>,
     longest_hold: AtomicU64,
 }
 
-pub(super) struct Locked {
+pub(super) struct LockedNode {
     pub(super) node: Node,
     /// When the dispatcher wakes by itself.
     pub(super) armed: Option<Tick>,
@@ -23,7 +23,7 @@ pub(super) struct Locked {
 
 impl NodeLock {
     pub(super) fn new(node: Node) -> Self {
-        Self { locked: Mutex::new(Locked { node, armed: None }), longest_hold: AtomicU64::new(0) }
+        Self { locked: Mutex::new(LockedNode { node, armed: None }), longest_hold: AtomicU64::new(0) }
     }
 
     pub(super) fn hold<'a>(&'a self, clock: &'a Clock) -> Hold<'a> {
@@ -42,7 +42,7 @@ impl NodeLock {
 pub(super) struct Hold<'a> {
     /// First, so that it is dropped before the lock is free.
     monitor: Monitor<'a>,
-    guard: MutexGuard<'a, Locked>,
+    guard: MutexGuard<'a, LockedNode>,
 }
 
 impl Hold<'_> {
@@ -54,15 +54,15 @@ impl Hold<'_> {
 }
 
 impl Deref for Hold<'_> {
-    type Target = Locked;
+    type Target = LockedNode;
 
-    fn deref(&self) -> &Locked {
+    fn deref(&self) -> &LockedNode {
         &self.guard
     }
 }
 
 impl DerefMut for Hold<'_> {
-    fn deref_mut(&mut self) -> &mut Locked {
+    fn deref_mut(&mut self) -> &mut LockedNode {
         &mut self.guard
     }
 }

@@ -28,14 +28,14 @@ impl From<IpAddr> for Source {
 /// Limits work in progress. New work never waits: the source that has most loses its oldest.
 pub struct FairLimit {
     most: usize,
-    running: Mutex<Running>,
+    running: Mutex<RunningWork>,
 }
 
 /// The work of one source by its number. Dropping a guard cancels the work.
 type Work = BTreeMap<u64, DropGuard>;
 
 #[derive(Default)]
-struct Running {
+struct RunningWork {
     by_source: BTreeMap<Source, Work>,
     /// How much each source has, and its oldest work. The last one loses next.
     order: BTreeSet<(usize, Reverse<u64>, Source)>,
@@ -43,7 +43,7 @@ struct Running {
     last_number: u64,
 }
 
-impl Running {
+impl RunningWork {
     fn change<T>(&mut self, source: Source, change: impl FnOnce(&mut Work) -> T) {
         let place = |work: &Work| work.keys().next().map(|oldest| (work.len(), Reverse(*oldest), source));
         let mut work = self.by_source.remove(&source).unwrap_or_default();
@@ -109,10 +109,10 @@ const LOGGED_PROBLEMS: usize = 16;
 
 /// Limits how often problems of callers are logged.
 #[derive(Default)]
-pub struct LogLimit(Mutex<Logged>);
+pub struct LogLimit(Mutex<LoggedProblems>);
 
 #[derive(Default)]
-struct Logged {
+struct LoggedProblems {
     since: Option<Instant>,
     problems: HashMap<Source, HashSet<u64>>,
 }
@@ -120,7 +120,7 @@ struct Logged {
 impl LogLimit {
     /// Whether to log a problem now.
     pub fn allows(&self, source: Source, problem: impl Hash) -> bool {
-        let Logged { since, problems } = &mut *self.0.lock();
+        let LoggedProblems { since, problems } = &mut *self.0.lock();
         if since.is_none_or(|since| since.elapsed() >= REPEAT) {
             problems.clear();
             *since = Some(Instant::now());

@@ -128,7 +128,7 @@ impl OutputDelivery {
             Output::Push(push) if push.client.is_address() => self.udp.deliver(push),
             Output::Push(push) => self.connections.deliver(StreamPush::List(push)),
             Output::ConfigPush(push) => self.connections.deliver(StreamPush::Config(push)),
-            Output::NamePush(push) => self.connections.deliver(StreamPush::Names(push)),
+            Output::FuzzyPush(push) => self.connections.deliver(StreamPush::Names(push)),
             Output::ServiceChanged(key) => self.connections.service_watches().changed(&key),
             Output::ConfigChanged(key) => self.connections.config_watches().changed(&key),
             Output::LargeList(list) => {
@@ -149,7 +149,7 @@ impl OutputDelivery {
             Output::Ceiling(ceiling) => self.runtime.ask_ceiling(ceiling),
             Output::Resumed(millis) => {
                 tracing::warn!(millis, "this node did not run for a while; clients may have moved to other nodes");
-                self.connections.probe_all();
+                self.connections.detect_all();
             }
             Output::Loaded => {
                 tracing::info!("loaded: this node has the instances that the other nodes know");

@@ -9,10 +9,10 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use crate::{
     engine::membership::{Cluster, Peer},
-    model::{EventKind, MemberChange, limits},
+    model::{EventKind, MemberEvent, limits},
     ops::recorder::FlightRecorder,
     runtime::Runtime,
-    wire::peer::Regard,
+    wire::peer::MemberState,
 };
 
 /// Interval for checking whether expiries are delayed. The node retries them more often, so each check sees all that are still
@@ -21,7 +21,7 @@ const LOOK: Duration = Duration::from_millis(2 * limits::SELF_PRESERVATION_RETRY
 
 /// A change of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Event {
+enum ClusterEvent {
     Suspect(CompactString),
     Down(CompactString),
     Up(CompactString),
@@ -37,38 +37,41 @@ enum Event {
     Removed(CompactString),
 }
 
-impl Event {
+impl ClusterEvent {
     fn log(&self) {
         match self {
-            Event::Suspect(peer) => {
+            ClusterEvent::Suspect(peer) => {
                 tracing::warn!(%peer, "a node is suspect: no heartbeats arrive from it, or it gets none from this node");
             }
-            Event::Down(peer) => tracing::warn!(%peer, "a node is down"),
-            Event::Up(peer) => tracing::warn!(%peer, "a node is up again"),
-            Event::Restarted(peer) => tracing::warn!(%peer, "a node restarted or was replaced by another one"),
-            Event::ClockDiffers(peer) => {
+            ClusterEvent::Down(peer) => tracing::warn!(%peer, "a node is down"),
+            ClusterEvent::Up(peer) => tracing::warn!(%peer, "a node is up again"),
+            ClusterEvent::Restarted(peer) => tracing::warn!(%peer, "a node restarted or was replaced by another one"),
+            ClusterEvent::ClockDiffers(peer) => {
                 tracing::warn!(%peer, "the clock of a node differs from the clock of this node; correct the wrong one");
             }
-            Event::ClockAgrees(peer) => tracing::warn!(%peer, "the clock of a node is right again"),
-            Event::HoldingBack(tries) => {
+            ClusterEvent::ClockAgrees(peer) => tracing::warn!(%peer, "the clock of a node is right again"),
+            ClusterEvent::HoldingBack(tries) => {
                 tracing::warn!(tries, "expiries are delayed: too many instances of a service would expire at once");
             }
-            Event::Added(peer) => tracing::info!(%peer, "a node joined the cluster"),
-            Event::Removed(peer) => tracing::info!(%peer, "a node was removed from the cluster"),
-            Event::LetGo => tracing::warn!("expiries are no longer delayed"),
+            ClusterEvent::Added(peer) => tracing::info!(%peer, "a node joined the cluster"),
+            ClusterEvent::Removed(peer) => tracing::info!(%peer, "a node was removed from the cluster"),
+            ClusterEvent::LetGo => tracing::warn!("expiries are no longer delayed"),
         }
     }
 
     /// The event for the flight recorder, if that keeps it.
     fn recorded(&self) -> Option<EventKind> {
         let (peer, change) = match self {
-            Event::Suspect(peer) => (peer, MemberChange::Suspect),
-            Event::Down(peer) => (peer, MemberChange::Down),
-            Event::Up(peer) => (peer, MemberChange::Up),
-            Event::Restarted(peer) => (peer, MemberChange::Restarted),
-            Event::Added(peer) => (peer, MemberChange::Joined),
-            Event::Removed(peer) => (peer, MemberChange::Removed),
-            Event::ClockDiffers(_) | Event::ClockAgrees(_) | Event::HoldingBack(_) | Event::LetGo => return None,
+            ClusterEvent::Suspect(peer) => (peer, MemberEvent::Suspect),
+            ClusterEvent::Down(peer) => (peer, MemberEvent::Down),
+            ClusterEvent::Up(peer) => (peer, MemberEvent::Up),
+            ClusterEvent::Restarted(peer) => (peer, MemberEvent::Restarted),
+            ClusterEvent::Added(peer) => (peer, MemberEvent::Joined),
+            ClusterEvent::Removed(peer) => (peer, MemberEvent::Removed),
+            ClusterEvent::ClockDiffers(_)
+            | ClusterEvent::ClockAgrees(_)
+            | ClusterEvent::HoldingBack(_)
+            | ClusterEvent::LetGo => return None,
         };
         Some(EventKind::Member(peer.clone(), change))
     }
@@ -86,40 +89,40 @@ struct ClusterLog {
 
 impl ClusterLog {
     fn new(cluster: Arc<Cluster>, held_back: u64) -> Self {
-        let is_up = |peer: &&Peer| peer.state == Regard::Up;
+        let is_up = |peer: &&Peer| peer.state == MemberState::Up;
         let known = cluster.peers.iter().filter(is_up).map(|peer| peer.told.clone()).collect();
         Self { cluster, known, held_back, holding: false }
     }
 
-    fn members(&mut self, cluster: Arc<Cluster>) -> Vec<Event> {
+    fn members(&mut self, cluster: Arc<Cluster>) -> Vec<ClusterEvent> {
         let mut events = Vec::new();
         let found = |among: &Cluster, one: &Peer| among.peers.iter().position(|peer| peer.told == one.told);
         for gone in self.cluster.peers.iter().filter(|before| found(&cluster, before).is_none()) {
             self.known.remove(&gone.told);
-            events.push(Event::Removed(gone.address.clone()));
+            events.push(ClusterEvent::Removed(gone.address.clone()));
         }
         for now in &cluster.peers {
             let peer = || now.address.clone();
             let was_known = self.known.contains(&now.told);
-            if now.state == Regard::Up {
+            if now.state == MemberState::Up {
                 self.known.insert(now.told.clone());
             }
             let Some(before) = found(&self.cluster, now).map(|place| &self.cluster.peers[place]) else {
-                events.push(Event::Added(peer()));
+                events.push(ClusterEvent::Added(peer()));
                 continue;
             };
             if was_known && before.incarnation != now.incarnation {
-                events.push(Event::Restarted(peer()));
+                events.push(ClusterEvent::Restarted(peer()));
             } else if was_known && before.state != now.state {
                 events.push(match now.state {
-                    Regard::Suspect => Event::Suspect(peer()),
-                    Regard::Down => Event::Down(peer()),
-                    Regard::Up => Event::Up(peer()),
+                    MemberState::Suspect => ClusterEvent::Suspect(peer()),
+                    MemberState::Down => ClusterEvent::Down(peer()),
+                    MemberState::Up => ClusterEvent::Up(peer()),
                 });
             }
             match (before.skewed, now.skewed) {
-                (false, true) => events.push(Event::ClockDiffers(peer())),
-                (true, false) => events.push(Event::ClockAgrees(peer())),
+                (false, true) => events.push(ClusterEvent::ClockDiffers(peer())),
+                (true, false) => events.push(ClusterEvent::ClockAgrees(peer())),
                 _ => {}
             }
         }
@@ -127,12 +130,12 @@ impl ClusterLog {
         events
     }
 
-    fn held_back(&mut self, all: u64) -> Option<Event> {
+    fn held_back(&mut self, all: u64) -> Option<ClusterEvent> {
         let tries = all - std::mem::replace(&mut self.held_back, all);
         let was = std::mem::replace(&mut self.holding, tries > 0);
         match (was, self.holding) {
-            (false, true) => Some(Event::HoldingBack(tries)),
-            (true, false) => Some(Event::LetGo),
+            (false, true) => Some(ClusterEvent::HoldingBack(tries)),
+            (true, false) => Some(ClusterEvent::LetGo),
             _ => None,
         }
     }
@@ -154,12 +157,12 @@ pub(super) async fn log_changes(runtime: Arc<Runtime>, recorder: Option<Arc<Flig
                 let Ok(()) = changed else { return };
                 let cluster = changes.borrow_and_update().clone();
                 let events = log.members(cluster);
-                events.iter().for_each(Event::log);
+                events.iter().for_each(ClusterEvent::log);
                 if let Some(recorder) = &recorder {
-                    recorder.note(events.iter().filter_map(Event::recorded).collect()).await;
+                    recorder.note(events.iter().filter_map(ClusterEvent::recorded).collect()).await;
                 }
             }
-            _ = looks.tick() => log.held_back(runtime.stats().held_back).iter().for_each(Event::log),
+            _ = looks.tick() => log.held_back(runtime.stats().held_back).iter().for_each(ClusterEvent::log),
         }
     }
 }
@@ -172,7 +175,7 @@ mod tests {
         wire::peer::Phase,
     };
 
-    fn cluster(life: Option<u64>, state: Regard, skewed: bool) -> Arc<Cluster> {
+    fn cluster(life: Option<u64>, state: MemberState, skewed: bool) -> Arc<Cluster> {
         let incarnation = life.map(|since| Incarnation { node: NodeId(2), since });
         let peer = Peer { incarnation, state, phase: Phase::Serving, skewed, ..Peer::unheard("n2:1".into()) };
         let this = Incarnation { node: NodeId(1), since: 1 };
@@ -181,18 +184,24 @@ mod tests {
 
     #[test]
     fn each_change_of_a_member_is_logged_once() {
-        let mut log = ClusterLog::new(cluster(None, Regard::Down, false), 0);
+        let mut log = ClusterLog::new(cluster(None, MemberState::Down, false), 0);
         let peer = || CompactString::from("n2:1");
         let steps = [
-            (cluster(Some(1), Regard::Down, false), vec![]),
-            (cluster(Some(1), Regard::Suspect, false), vec![]),
-            (cluster(Some(1), Regard::Up, false), vec![]),
-            (cluster(Some(1), Regard::Up, false), vec![]),
-            (cluster(Some(1), Regard::Suspect, true), vec![Event::Suspect(peer()), Event::ClockDiffers(peer())]),
-            (cluster(Some(1), Regard::Down, true), vec![Event::Down(peer())]),
-            (cluster(Some(1), Regard::Up, false), vec![Event::Up(peer()), Event::ClockAgrees(peer())]),
-            (cluster(Some(2), Regard::Down, false), vec![Event::Restarted(peer())]),
-            (cluster(Some(2), Regard::Up, false), vec![Event::Up(peer())]),
+            (cluster(Some(1), MemberState::Down, false), vec![]),
+            (cluster(Some(1), MemberState::Suspect, false), vec![]),
+            (cluster(Some(1), MemberState::Up, false), vec![]),
+            (cluster(Some(1), MemberState::Up, false), vec![]),
+            (
+                cluster(Some(1), MemberState::Suspect, true),
+                vec![ClusterEvent::Suspect(peer()), ClusterEvent::ClockDiffers(peer())],
+            ),
+            (cluster(Some(1), MemberState::Down, true), vec![ClusterEvent::Down(peer())]),
+            (
+                cluster(Some(1), MemberState::Up, false),
+                vec![ClusterEvent::Up(peer()), ClusterEvent::ClockAgrees(peer())],
+            ),
+            (cluster(Some(2), MemberState::Down, false), vec![ClusterEvent::Restarted(peer())]),
+            (cluster(Some(2), MemberState::Up, false), vec![ClusterEvent::Up(peer())]),
         ];
         for (step, (now, events)) in steps.into_iter().enumerate() {
             assert_eq!(log.members(now), events, "step {step}");
@@ -201,34 +210,35 @@ mod tests {
 
     #[test]
     fn added_and_removed_members_are_logged() {
-        let with = |peers: &[(&str, Regard)]| {
-            let mut cluster = (*cluster(None, Regard::Down, false)).clone();
-            let peer = |(told, state): &(&str, Regard)| Peer { state: *state, ..Peer::unheard((*told).into()) };
+        let with = |peers: &[(&str, MemberState)]| {
+            let mut cluster = (*cluster(None, MemberState::Down, false)).clone();
+            let peer = |(told, state): &(&str, MemberState)| Peer { state: *state, ..Peer::unheard((*told).into()) };
             cluster.peers = peers.iter().map(peer).collect();
             Arc::new(cluster)
         };
-        let mut log = ClusterLog::new(with(&[("n2:1", Regard::Up), ("n3:1", Regard::Suspect)]), 0);
-        let events = log.members(with(&[("n3:1", Regard::Suspect), ("n4:1", Regard::Down)]));
-        assert_eq!(events, [Event::Removed("n2:1".into()), Event::Added("n4:1".into())]);
-        let events = log.members(with(&[("n3:1", Regard::Down), ("n4:1", Regard::Up), ("n2:1", Regard::Down)]));
-        assert_eq!(events, [Event::Added("n2:1".into())], "none of them was up before");
-        let events = log.members(with(&[("n4:1", Regard::Down), ("n2:1", Regard::Up)]));
-        assert_eq!(events, [Event::Removed("n3:1".into()), Event::Down("n4:1".into())]);
+        let mut log = ClusterLog::new(with(&[("n2:1", MemberState::Up), ("n3:1", MemberState::Suspect)]), 0);
+        let events = log.members(with(&[("n3:1", MemberState::Suspect), ("n4:1", MemberState::Down)]));
+        assert_eq!(events, [ClusterEvent::Removed("n2:1".into()), ClusterEvent::Added("n4:1".into())]);
+        let events =
+            log.members(with(&[("n3:1", MemberState::Down), ("n4:1", MemberState::Up), ("n2:1", MemberState::Down)]));
+        assert_eq!(events, [ClusterEvent::Added("n2:1".into())], "none of them was up before");
+        let events = log.members(with(&[("n4:1", MemberState::Down), ("n2:1", MemberState::Up)]));
+        assert_eq!(events, [ClusterEvent::Removed("n3:1".into()), ClusterEvent::Down("n4:1".into())]);
     }
 
     #[test]
     fn delayed_expiries_are_logged_at_the_start_and_at_the_end() {
-        let mut log = ClusterLog::new(cluster(None, Regard::Down, false), 3);
+        let mut log = ClusterLog::new(cluster(None, MemberState::Down, false), 3);
         let told = [3, 3, 7, 9, 12, 12, 12, 13].map(|all| log.held_back(all));
         let expected = [
             None,
             None,
-            Some(Event::HoldingBack(4)),
+            Some(ClusterEvent::HoldingBack(4)),
             None,
             None,
-            Some(Event::LetGo),
+            Some(ClusterEvent::LetGo),
             None,
-            Some(Event::HoldingBack(1)),
+            Some(ClusterEvent::HoldingBack(1)),
         ];
         assert_eq!(told, expected);
     }

@@ -42,7 +42,7 @@ use crate::{
     model::EventKind,
     ops::{operator_service, recorder::FlightRecorder},
     runtime::{
-        CeilingError, DataDir, DataDirError, Log, NodeIdError, Runtime, connection::Connections, metrics::Metrics,
+        CeilingError, DataDir, DataDirError, Log, NodeIdFileError, Runtime, connection::Connections, metrics::Metrics,
         tls::TlsError,
     },
     server::{
@@ -95,7 +95,7 @@ pub enum StartError {
     Thread(io::Error),
     /// The file with the id of the node cannot be read or written.
     #[error(transparent)]
-    Identity(#[from] NodeIdError),
+    Identity(#[from] NodeIdFileError),
     /// The address of another node is invalid.
     #[error(transparent)]
     Peer(#[from] AddressError),
@@ -144,7 +144,7 @@ struct Signals {
 }
 
 /// When the node stops, it closes its connections in this many groups.
-const FAN_OUT_SLICES: usize = 10;
+const RESET_SLICES: usize = 10;
 /// How long to wait until the other nodes know that this node leaves.
 const LEAVING: Duration = Duration::from_secs(2);
 /// Interval for the upkeep of the metrics recorder.
@@ -207,9 +207,9 @@ impl Server {
         tasks.spawn(until(stopped.clone(), runtime.write_journal(data.clone())));
         tasks.spawn(cluster::serve(peers.clone(), cluster_port, member_services, ended.clone()));
         tasks.spawn(until_ended(ended.clone(), peers.dial()));
-        tasks.spawn(until(stopped.clone(), keep_access(settings, auth.clone(), connections.clone())));
+        tasks.spawn(until(stopped.clone(), spawn_auth_tasks(settings, auth.clone(), connections.clone())));
         for certificate in certificate.into_iter().chain(node_certificate) {
-            tasks.spawn(until(stopped.clone(), certificate.keep()));
+            tasks.spawn(until(stopped.clone(), certificate.run()));
         }
         let raft = group.spawn(ended.clone()).map_err(StartError::Thread)?;
         // The ports open only after the applied Raft state was loaded. Otherwise lists could lack persistent instances.
@@ -269,7 +269,7 @@ impl Server {
         if timeout(LEAVING, self.signals.left.cancelled()).await.is_err() {
             tracing::warn!("not all members know that this node leaves; they will find out");
         }
-        self.connections.drain(FAN_OUT_SLICES, self.grace / FAN_OUT_SLICES as u32).await;
+        self.connections.reset_gradually(RESET_SLICES, self.grace / RESET_SLICES as u32).await;
         self.record(Vec::new()).await;
         if let Err(error) = runtime.store_publications_now(&self.data).await {
             tracing::warn!(%error, "what clients published is not kept");
@@ -355,7 +355,7 @@ async fn until_ended(ended: CancellationToken, work: impl Future<Output = ()>) {
 }
 
 /// Creates the first admin, applies changes of permissions to connected clients, and notes who is refused.
-fn keep_access(
+fn spawn_auth_tasks(
     settings: &ServerSettings,
     authorizer: Arc<Authorizer>,
     connections: Arc<Connections>,

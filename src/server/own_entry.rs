@@ -31,7 +31,7 @@ pub enum OwnEntryError {
     Loopback(HostPort, IpAddr),
     /// No entry belongs to this node.
     #[error("none of --peers is this node, which listens on {0}{1}; set its own entry with --advertise")]
-    NotFound(SocketAddr, Unresolved),
+    NotFound(SocketAddr, UnresolvedHosts),
     /// Several entries belong to this node.
     #[error("{0} and {1} of --peers both are this node; set its own entry with --advertise")]
     Ambiguous(HostPort, HostPort),
@@ -39,9 +39,9 @@ pub enum OwnEntryError {
 
 /// Host names that could not be resolved.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Unresolved(Vec<CompactString>);
+pub struct UnresolvedHosts(Vec<CompactString>);
 
-impl std::fmt::Display for Unresolved {
+impl std::fmt::Display for UnresolvedHosts {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         if self.0.is_empty() { Ok(()) } else { write!(out, " (no address is known of {})", self.0.join(", ")) }
     }
@@ -57,7 +57,7 @@ pub(super) struct OwnEntry {
 }
 
 /// How to resolve addresses. Tests replace this.
-struct Facts<'a> {
+struct HostResolver<'a> {
     /// The IP addresses of a host.
     addresses: &'a dyn Fn(&HostPort) -> Vec<IpAddr>,
     /// Whether this machine has an IP address.
@@ -76,7 +76,7 @@ pub(super) async fn find(
     }
     let known = resolve(&cluster.peers).await;
     let addresses = |entry: &HostPort| known.get(&entry.host).cloned().unwrap_or_default();
-    let facts = Facts { addresses: &addresses, is_local: &is_local };
+    let facts = HostResolver { addresses: &addresses, is_local: &is_local };
     let own = choose(cluster, listening, &facts)?;
     let peers = cluster.peers.iter().filter(|peer| *peer != own);
     Ok(OwnEntry { address: own.to_compact_string(), peers: peers.map(HostPort::to_compact_string).collect() })
@@ -85,7 +85,7 @@ pub(super) async fn find(
 fn choose<'a>(
     cluster: &'a ClusterSettings,
     listening: SocketAddr,
-    facts: &Facts<'_>,
+    facts: &HostResolver<'_>,
 ) -> Result<&'a HostPort, OwnEntryError> {
     let host = listening.ip();
     let advertised = cluster.advertise.as_ref();
@@ -108,7 +108,7 @@ fn choose<'a>(
         (None, _) => {
             let unknown = cluster.peers.iter().filter(|peer| (facts.addresses)(peer).is_empty());
             let unknown = unknown.map(|peer| peer.host.clone()).collect();
-            Err(OwnEntryError::NotFound(listening, Unresolved(unknown)))
+            Err(OwnEntryError::NotFound(listening, UnresolvedHosts(unknown)))
         }
     }
 }
@@ -175,7 +175,7 @@ mod tests {
             entry.ip().or(named.map(IpAddr::from)).into_iter().collect()
         };
         let is_local = |address: IpAddr| address.is_loopback() || address == IpAddr::from([10, 0, 0, 2]);
-        let facts = Facts { addresses: &addresses, is_local: &is_local };
+        let facts = HostResolver { addresses: &addresses, is_local: &is_local };
         choose(&cluster, listening, &facts).map_or_else(|fault| fault.to_string(), |own| own.to_string())
     }
 

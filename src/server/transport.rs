@@ -73,7 +73,7 @@ struct HttpTimeouts {
 }
 
 /// What all requests on one connection share.
-struct Shared {
+struct ConnectionContext {
     connection: Arc<Connection>,
     /// The tick at which a connection for plain HTTP is closed. Each request moves it.
     until: AtomicU64,
@@ -103,8 +103,11 @@ impl App {
     pub(super) async fn serve(self: Arc<Self>, stream: ClientStream, peer: SocketAddr, local: SocketAddr) {
         let transport = self.connections.accept(peer, local);
         let connection = transport.connection();
-        let shared =
-            Arc::new(Shared { connection: connection.clone(), until: AtomicU64::new(0), unsent: Arc::default() });
+        let shared = Arc::new(ConnectionContext {
+            connection: connection.clone(),
+            until: AtomicU64::new(0),
+            unsent: Arc::default(),
+        });
         let (app, of) = (self.clone(), shared.clone());
         let service = service_fn(move |request: Request<Incoming>| {
             let (app, shared) = (app.clone(), of.clone());
@@ -146,7 +149,11 @@ impl App {
         }
     }
 
-    async fn answer(self: &Arc<Self>, mut request: Request<Incoming>, shared: &Arc<Shared>) -> Response<Body> {
+    async fn answer(
+        self: &Arc<Self>,
+        mut request: Request<Incoming>,
+        shared: &Arc<ConnectionContext>,
+    ) -> Response<Body> {
         let HttpTimeouts { request: usual, idle } = self.timeouts;
         request.extensions_mut().insert(shared.connection.clone());
         if Grpc::is_grpc(&request) {
@@ -201,7 +208,11 @@ impl App {
     }
 
     /// Closes an HTTP/2 connection on which a caller without a login does not read its responses.
-    fn count_unsent(&self, response: Response<Body>, Shared { connection, unsent, .. }: &Shared) -> Response<Body> {
+    fn count_unsent(
+        &self,
+        response: Response<Body>,
+        ConnectionContext { connection, unsent, .. }: &ConnectionContext,
+    ) -> Response<Body> {
         let is_trusted = matches!(response.extensions().get(), Some(Party::User(_) | Party::Address(_)));
         if is_trusted || connection.is_plain_http() || connection.is_discovery() {
             return response;
@@ -218,7 +229,7 @@ impl App {
     }
 
     /// Keeps a connection for plain HTTP open for at least this time.
-    fn allow(&self, shared: &Shared, time: Duration) {
+    fn allow(&self, shared: &ConnectionContext, time: Duration) {
         let until = self.connections.runtime().clock().tick() + time.as_millis() as u64;
         shared.until.store(until.0, Relaxed);
     }

@@ -4,7 +4,7 @@ use compact_str::CompactString;
 use serde::Deserialize;
 
 use crate::{
-    model::{DEFAULT_CLUSTER, Instance, InstanceId, Metadata, Param, ParamError, check_param, check_port, limits},
+    model::{DEFAULT_CLUSTER, Instance, InstanceId, Metadata, ParamError, ParamName, check_param, check_port, limits},
     wire::json,
 };
 
@@ -33,7 +33,7 @@ struct AddressForm {
 /// them, are ignored: the request around the beat says which service is meant.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct InstanceForm {
+struct BeatInstanceForm {
     #[serde(deserialize_with = "json::text")]
     cluster: CompactString,
     #[serde(deserialize_with = "json::optional_number")]
@@ -53,16 +53,16 @@ pub fn decode_beat(body: &[u8], most: usize) -> Result<Option<FullBeat>, String>
         return Err("the beat names no ip".to_owned());
     }
     let port = check_port(port.into()).map_err(|illegal| illegal.to_string())?;
-    let form = json::read::<InstanceForm>(body).map_err(unreadable);
+    let form = json::read::<BeatInstanceForm>(body).map_err(unreadable);
     let instance = form.and_then(|form| form.unwrap_or_default().into_instance(&ip, port, most));
     Ok(Some(FullBeat { ip, port, instance }))
 }
 
-impl InstanceForm {
+impl BeatInstanceForm {
     fn into_instance(self, ip: &str, port: u16, most: usize) -> Result<Instance, String> {
         let illegal = |fault: ParamError| fault.to_string();
-        check_param(Param::Ip, ip).map_err(illegal)?;
-        check_param(Param::Cluster, &self.cluster).map_err(illegal)?;
+        check_param(ParamName::Ip, ip).map_err(illegal)?;
+        check_param(ParamName::Cluster, &self.cluster).map_err(illegal)?;
         self.metadata.check_length(most).map_err(illegal)?;
         if self.ephemeral == Some(false) {
             return Err("only ephemeral instances beat".to_owned());

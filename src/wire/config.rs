@@ -30,14 +30,14 @@ pub enum ConfigRequest {
     /// Remove a config.
     Remove(ConfigKey),
     /// Listen to configs from now on, and ask which of them differ from what the client has.
-    Listen(Vec<Listening>),
+    Listen(Vec<ListenContext>),
     /// Do not listen to configs any more.
-    Ignore(Vec<Listening>),
+    Unlisten(Vec<ListenContext>),
 }
 
 /// A config that a client listens to.
 #[derive(Debug)]
-pub struct Listening {
+pub struct ListenContext {
     /// The config.
     pub key: ConfigKey,
     /// Its namespace, as the client wrote it. Answers and pushes repeat it, because clients compare it.
@@ -48,7 +48,7 @@ pub struct Listening {
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-struct Form {
+struct ConfigForm {
     #[serde(deserialize_with = "json::ignored_map")]
     headers: (),
     #[serde(deserialize_with = "json::text")]
@@ -101,7 +101,7 @@ struct ListeningForm {
 
 /// Reads the JSON `body` of a request about configs.
 pub(super) fn decode(request: RequestType, body: &[u8]) -> Result<ConfigRequest, RequestError> {
-    let form: Form =
+    let form: ConfigForm =
         json::read(body).map_err(|_| RequestError::malformed())?.ok_or(RequestError::state(502, "Invalid request"))?;
     let key = || ConfigKey::new(&form.tenant, &form.group, &form.data_id).map_err(RequestError::param);
     Ok(match request {
@@ -122,7 +122,7 @@ pub(super) fn decode(request: RequestType, body: &[u8]) -> Result<ConfigRequest,
             let contexts = form.config_listen_contexts.into_iter().flatten().filter_map(|context| context.0);
             let contexts = contexts.filter_map(ListeningForm::into_listening).collect();
             let listens = form.listen != Some(false);
-            if listens { ConfigRequest::Listen(contexts) } else { ConfigRequest::Ignore(contexts) }
+            if listens { ConfigRequest::Listen(contexts) } else { ConfigRequest::Unlisten(contexts) }
         }
         // No config has a variant with a tag.
         _ if !form.tag.is_empty() => return Err(absent()),
@@ -149,9 +149,9 @@ impl AdditionForm {
 
 impl ListeningForm {
     /// None if the name is illegal. Such a config never exists, and the client must still hear of the others.
-    fn into_listening(self) -> Option<Listening> {
+    fn into_listening(self) -> Option<ListenContext> {
         let key = ConfigKey::new(&self.tenant, &self.group, &self.data_id).ok()?;
-        Some(Listening { key, namespace: self.tenant, md5: self.md5 })
+        Some(ListenContext { key, namespace: self.tenant, md5: self.md5 })
     }
 }
 
@@ -164,7 +164,7 @@ fn absent() -> RequestError {
 pub fn config(config: Option<&Config>) -> Result<Body, RequestError> {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
-    struct Found<'a> {
+    struct ConfigQueryBody<'a> {
         result_code: u16,
         error_code: u16,
         success: bool,
@@ -175,7 +175,7 @@ pub fn config(config: Option<&Config>) -> Result<Body, RequestError> {
         beta: bool,
     }
     let config = config.ok_or_else(absent)?;
-    Ok(response::json(&Found {
+    Ok(response::json(&ConfigQueryBody {
         result_code: 200,
         error_code: 0,
         success: true,
@@ -189,40 +189,46 @@ pub fn config(config: Option<&Config>) -> Result<Body, RequestError> {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Named<'a> {
+struct ConfigKeyJson<'a> {
     data_id: &'a str,
     group: &'a str,
     tenant: &'a str,
 }
 
 /// The answer to a request to listen: the configs that differ from what the client has.
-pub fn changed_configs<'a>(changed: impl Iterator<Item = &'a Listening>) -> Body {
+pub fn changed_configs<'a>(changed: impl Iterator<Item = &'a ListenContext>) -> Body {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
-    struct Changed<'a> {
+    struct ChangedConfigsBody<'a> {
         result_code: u16,
         error_code: u16,
         success: bool,
-        changed_configs: Vec<Named<'a>>,
+        changed_configs: Vec<ConfigKeyJson<'a>>,
     }
-    let named = |one: &'a Listening| Named { data_id: &one.key.id, group: &one.key.group, tenant: &one.namespace };
+    let named =
+        |one: &'a ListenContext| ConfigKeyJson { data_id: &one.key.id, group: &one.key.group, tenant: &one.namespace };
     let changed_configs = changed.map(named).collect();
-    response::json(&Changed { result_code: 200, error_code: 0, success: true, changed_configs })
+    response::json(&ChangedConfigsBody { result_code: 200, error_code: 0, success: true, changed_configs })
 }
 
 /// Tells a listener that a config changed: `ConfigChangeNotifyRequest`. `namespace` is as the listener wrote it.
 pub fn notify_listener(request_id: u64, key: &ConfigKey, namespace: &str) -> Body {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
-    struct Notify<'a> {
+    struct ConfigNotifyBody<'a> {
         headers: Headers,
         request_id: String,
         module: &'a str,
         #[serde(flatten)]
-        config: Named<'a>,
+        config: ConfigKeyJson<'a>,
     }
-    let config = Named { data_id: &key.id, group: &key.group, tenant: namespace };
-    response::json(&Notify { headers: Headers {}, request_id: request_id.to_string(), module: "config", config })
+    let config = ConfigKeyJson { data_id: &key.id, group: &key.group, tenant: namespace };
+    response::json(&ConfigNotifyBody {
+        headers: Headers {},
+        request_id: request_id.to_string(),
+        module: "config",
+        config,
+    })
 }
 
 #[cfg(test)]

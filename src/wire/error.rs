@@ -8,7 +8,7 @@ use crate::wire::Body;
 
 /// Which response class carries the refusal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Shape {
+pub enum ResponseShape {
     /// `ErrorResponse`: SDKs retry, and reconnect when the code is 301.
     Error,
     /// The response class of the request itself: SDKs hand it to the caller.
@@ -19,7 +19,7 @@ pub enum Shape {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestError {
     /// The class that carries it.
-    pub shape: Shape,
+    pub shape: ResponseShape,
     /// `resultCode`.
     pub result: i32,
     /// `errorCode`.
@@ -42,17 +42,17 @@ struct ErrorBody<'a> {
 impl RequestError {
     /// A state of the transport or the server: `resultCode` 500 and `code` (grpc.md 3.3, first shape).
     pub fn state(code: i32, message: impl Into<Cow<'static, str>>) -> Self {
-        Self { shape: Shape::Error, result: 500, code, message: Some(message.into()) }
+        Self { shape: ResponseShape::Error, result: 500, code, message: Some(message.into()) }
     }
 
     /// What the real server throws: both codes are `code` (grpc.md 3.3, second shape).
     pub fn thrown(code: i32, message: impl Into<Cow<'static, str>>) -> Self {
-        Self { shape: Shape::Error, result: code, code, message: Some(message.into()) }
+        Self { shape: ResponseShape::Error, result: code, code, message: Some(message.into()) }
     }
 
     /// A refusal in the request's own response class (grpc.md 3.2).
     pub fn typed(code: i32, message: impl Into<Cow<'static, str>>) -> Self {
-        Self { shape: Shape::Typed, result: 500, code, message: Some(message.into()) }
+        Self { shape: ResponseShape::Typed, result: 500, code, message: Some(message.into()) }
     }
 
     /// A parameter that breaks the rules of [`crate::model::check_param`].

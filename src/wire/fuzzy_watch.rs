@@ -12,16 +12,16 @@ use crate::{
 
 /// A request about a pattern.
 #[derive(Debug)]
-pub struct NamesRequest {
+pub struct FuzzyWatchRequest {
     /// The pattern.
     pub pattern: Arc<NamePattern>,
     /// None to stop watching it.
-    pub watch: Option<NamesWatch>,
+    pub watch: Option<FuzzyWatchParams>,
 }
 
 /// How a client watches a pattern.
 #[derive(Debug)]
-pub struct NamesWatch {
+pub struct FuzzyWatchParams {
     /// The services that it knows already.
     pub known: Vec<ServiceKey>,
     /// Whether it waits until it has heard of all services.
@@ -30,7 +30,7 @@ pub struct NamesWatch {
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-struct Form {
+struct FuzzyWatchForm {
     #[serde(deserialize_with = "json::ignored_map")]
     headers: (),
     #[serde(deserialize_with = "json::optional_text")]
@@ -44,8 +44,8 @@ struct Form {
 }
 
 /// Reads the JSON `body` of a request.
-pub(super) fn decode(body: &[u8]) -> Result<NamesRequest, RequestError> {
-    let form: Form =
+pub(super) fn decode(body: &[u8]) -> Result<FuzzyWatchRequest, RequestError> {
+    let form: FuzzyWatchForm =
         json::read(body).map_err(|_| RequestError::malformed())?.ok_or(RequestError::state(502, "Invalid request"))?;
     let kind = form.watch_type.ok_or(RequestError::thrown(500, "The request has no watchType"))?;
     let text = form.group_key_pattern.ok_or(RequestError::thrown(500, "The request has no groupKeyPattern"))?;
@@ -56,11 +56,11 @@ pub(super) fn decode(body: &[u8]) -> Result<NamesRequest, RequestError> {
         "CANCEL_WATCH" => None,
         "WATCH" => {
             let known = form.received_group_keys.iter().filter_map(|text| service(text)).collect();
-            Some(NamesWatch { known, initial: form.initializing })
+            Some(FuzzyWatchParams { known, initial: form.initializing })
         }
         other => return Err(unsupported(other)),
     };
-    Ok(NamesRequest { pattern: Arc::new(NamePattern::new(&text)), watch })
+    Ok(FuzzyWatchRequest { pattern: Arc::new(NamePattern::new(&text)), watch })
 }
 
 /// Reads `namespace@@group@@name`. None if that is no legal name, so there is no such service.
@@ -72,12 +72,12 @@ fn service(text: &str) -> Option<ServiceKey> {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Named {
+struct ServiceChangeJson {
     service_key: String,
     changed_type: &'static str,
 }
 
-impl Named {
+impl ServiceChangeJson {
     fn new(service: &ServiceKey, exists: bool) -> Self {
         let changed_type = if exists { "ADD_SERVICE" } else { "DELETE_SERVICE" };
         Self { service_key: service.to_string(), changed_type }
@@ -95,13 +95,13 @@ pub fn notify_names(
 ) -> Body {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
-    struct Sync<'a> {
+    struct FuzzySyncBody<'a> {
         headers: Headers,
         request_id: String,
         module: &'a str,
         sync_type: &'a str,
         group_key_pattern: &'a str,
-        contexts: Vec<Named>,
+        contexts: Vec<ServiceChangeJson>,
         total_batch: usize,
         current_batch: usize,
     }
@@ -110,13 +110,13 @@ pub fn notify_names(
         (false, true) => "FUZZY_WATCH_INIT_NOTIFY",
         (false, false) => "FUZZY_WATCH_DIFF_SYNC_NOTIFY",
     };
-    response::json(&Sync {
+    response::json(&FuzzySyncBody {
         headers: Headers {},
         request_id: request_id.to_string(),
         module: "naming",
         sync_type,
         group_key_pattern: pattern,
-        contexts: services.iter().map(|service| Named::new(service, true)).collect(),
+        contexts: services.iter().map(|service| ServiceChangeJson::new(service, true)).collect(),
         total_batch,
         current_batch,
     })
@@ -126,20 +126,20 @@ pub fn notify_names(
 pub fn notify_name_changed(request_id: u64, service: &ServiceKey, exists: bool) -> Body {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
-    struct Change<'a> {
+    struct FuzzyChangeBody<'a> {
         headers: Headers,
         request_id: String,
         module: &'a str,
         sync_type: &'a str,
         #[serde(flatten)]
-        service: Named,
+        service: ServiceChangeJson,
     }
-    response::json(&Change {
+    response::json(&FuzzyChangeBody {
         headers: Headers {},
         request_id: request_id.to_string(),
         module: "naming",
         sync_type: "FUZZY_WATCH_RESOURCE_CHANGED",
-        service: Named::new(service, exists),
+        service: ServiceChangeJson::new(service, exists),
     })
 }
 

@@ -4,7 +4,7 @@ use compact_str::{CompactString, format_compact};
 use serde::Deserialize;
 
 use crate::{
-    model::{DEFAULT_CLUSTER, Instance, InstanceId, Metadata, Param, ServiceKey, check_param, check_port},
+    model::{DEFAULT_CLUSTER, Instance, InstanceId, Metadata, ParamName, ServiceKey, check_param, check_port},
     wire::{RequestError, json},
 };
 
@@ -52,8 +52,8 @@ impl Default for InstanceForm {
 impl InstanceForm {
     /// The parameter check of Nacos, in its order.
     pub(super) fn check_params(&self) -> Result<(), RequestError> {
-        check_param(Param::Cluster, &self.cluster_name).map_err(RequestError::param)?;
-        check_param(Param::Ip, &self.ip).map_err(RequestError::param)?;
+        check_param(ParamName::Cluster, &self.cluster_name).map_err(RequestError::param)?;
+        check_param(ParamName::Ip, &self.ip).map_err(RequestError::param)?;
         check_port(self.port.into()).map_err(RequestError::param).map(drop)
     }
 
@@ -111,6 +111,6 @@ impl InstanceForm {
 
     /// A batch is also checked for the service names inside its members, as in Nacos.
     pub(super) fn check_service_name(&self) -> Result<(), RequestError> {
-        check_param(Param::Service, &self.service_name).map_err(RequestError::param)
+        check_param(ParamName::Service, &self.service_name).map_err(RequestError::param)
     }
 }

@@ -22,14 +22,14 @@ mod setup;
 mod udp;
 
 pub use beat::{FullBeat, decode_beat};
-pub use config::{ConfigRequest, Listening, changed_configs, config, notify_listener};
-pub use error::{RequestError, Shape};
-pub use fuzzy_watch::{NamesRequest, NamesWatch, notify_name_changed, notify_names};
+pub use config::{ConfigRequest, ListenContext, changed_configs, config, notify_listener};
+pub use error::{RequestError, ResponseShape};
+pub use fuzzy_watch::{FuzzyWatchParams, FuzzyWatchRequest, notify_name_changed, notify_names};
 pub use push::{ack, client_detection, connect_reset, notify_subscriber, setup_ack};
 pub use request::{InstanceOperation, PersistentInstanceOperation, Request, decode};
 pub use request_type::RequestType;
 pub use response::{Body, batch_registered, deregistered, done, registered, server_check, service_list, service_view};
-pub use service_info::{Host, List, ServiceInfo, encode_host, room_for_hosts};
+pub use service_info::{EncodedList, HostJson, ServiceInfo, encode_host, room_for_hosts};
 pub use service_metadata::{
     CheckerJson, HealthCheckerError, MASK, MetadataJson, PaceForm, SELECTOR_TYPES, SelectorError, SelectorJson,
     decode_checker, decode_selector,

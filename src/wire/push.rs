@@ -28,22 +28,23 @@ pub fn client_detection(request_id: u64) -> Body {
 pub fn connect_reset(request_id: u64, target: Option<(&str, &str)>, connection: &str) -> Body {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
-    struct Reset<'a> {
+    struct ResetBody<'a> {
         headers: Headers,
         request_id: String,
         module: &'a str,
         #[serde(flatten)]
-        target: Option<Target<'a>>,
+        target: Option<ResetTarget<'a>>,
     }
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
-    struct Target<'a> {
+    struct ResetTarget<'a> {
         server_ip: &'a str,
         server_port: &'a str,
         connection_id: &'a str,
     }
-    let target = target.map(|(server_ip, server_port)| Target { server_ip, server_port, connection_id: connection });
-    response::json(&Reset { headers: Headers {}, request_id: request_id.to_string(), module: "internal", target })
+    let target =
+        target.map(|(server_ip, server_port)| ResetTarget { server_ip, server_port, connection_id: connection });
+    response::json(&ResetBody { headers: Headers {}, request_id: request_id.to_string(), module: "internal", target })
 }
 
 /// The empty object every request of the server must have as `headers`.
@@ -69,12 +70,12 @@ pub fn setup_ack() -> Body {
 pub fn ack(body: &[u8]) -> Option<(Option<u64>, bool)> {
     #[derive(Default, Deserialize)]
     #[serde(default, rename_all = "camelCase")]
-    struct Ack {
+    struct PushAck {
         #[serde(deserialize_with = "json::text")]
         request_id: CompactString,
         result_code: Option<i64>,
     }
-    let ack: Ack = json::read(body).ok()??;
+    let ack: PushAck = json::read(body).ok()??;
     Some((ack.request_id.parse().ok(), ack.result_code.is_none_or(|code| code == 200)))
 }
 

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use crate::{
     model::{
         AccessOperation, Action, Address, Amended, AmendedMetadata, Amendment, ChangedBy, ClusterMetadata,
-        CommittedKey, CommittedValue, Config, ConfigKey, ConfigOperation, Forgotten, FormerConfig, HealthChecker,
+        CommittedKey, CommittedValue, Config, ConfigKey, ConfigOperation, ExpiredValue, FormerConfig, HealthChecker,
         Instance, InstanceId, Metadata, MetadataOperation, Namespace, NamespaceOperation, Override, Permission,
         PersistentOperation, ProbePace, Proposal, ProposalId, RoleMember, Selector, ServiceKey, ServiceMetadata,
         Switch, TokenKeys, User,
@@ -131,7 +131,7 @@ fn proposals() -> Vec<Proposal> {
         AmendedMetadata::Remove(labels()),
     ];
     let amendments = all.map(|metadata| (address(), amended(metadata))).into();
-    let forgotten = Forgotten { key: CommittedKey::Override(service(), address()), was: 7 };
+    let forgotten = ExpiredValue { key: CommittedKey::Override(service(), address()), was: 7 };
     let mut proposals = vec![
         Proposal::Instance(PersistentOperation::Register { service: service(), instance: Box::new(instance()) }),
         Proposal::Instance(PersistentOperation::Deregister { service: service(), ip: ip(), port: 80 }),

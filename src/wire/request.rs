@@ -4,9 +4,9 @@ use compact_str::CompactString;
 use serde::Deserialize;
 
 use crate::{
-    model::{ClusterFilter, Instance, Param, Published, ServiceKey, check_param},
+    model::{ClusterFilter, Instance, ParamName, Published, ServiceKey, check_param},
     wire::{
-        ConfigRequest, NamesRequest, RequestError, RequestType, config, fuzzy_watch, instance::InstanceForm, json,
+        ConfigRequest, FuzzyWatchRequest, RequestError, RequestType, config, fuzzy_watch, instance::InstanceForm, json,
         json::Object,
     },
 };
@@ -52,7 +52,7 @@ pub enum Request {
     /// Read, change or listen to configs.
     Config(ConfigRequest),
     /// Watch which services exist.
-    Names(NamesRequest),
+    Names(FuzzyWatchRequest),
     /// Legal, but of a feature that is not there.
     NotImplemented(RequestType),
 }
@@ -108,7 +108,7 @@ pub enum PersistentInstanceOperation {
 /// All fields of all naming requests; each request reads its own.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-struct Form {
+struct RequestForm {
     #[serde(deserialize_with = "json::ignored_map")]
     headers: (),
     #[serde(deserialize_with = "json::text")]
@@ -145,7 +145,7 @@ pub fn decode(request: RequestType, body: &[u8]) -> Result<Request, RequestError
     if request == RequestType::NamingFuzzyWatch {
         return fuzzy_watch::decode(body).map(Request::Names);
     }
-    let form: Form =
+    let form: RequestForm =
         json::read(body).map_err(|_| RequestError::malformed())?.ok_or(RequestError::state(502, "Invalid request"))?;
     match request {
         RequestType::HealthCheck => Ok(Request::HealthCheck),
@@ -159,7 +159,7 @@ pub fn decode(request: RequestType, body: &[u8]) -> Result<Request, RequestError
     }
 }
 
-impl Form {
+impl RequestForm {
     fn service(&self) -> Result<ServiceKey, RequestError> {
         ServiceKey::new(&self.namespace, &self.group_name, &self.service_name).map_err(RequestError::param)
     }
@@ -276,15 +276,15 @@ pub(super) fn unsupported(operation: &str) -> RequestError {
 
 fn check_clusters(list: &str) -> Result<(), RequestError> {
     ClusterFilter::check_length(list).map_err(RequestError::param)?;
-    list.split(',').try_for_each(|cluster| check_param(Param::Cluster, cluster)).map_err(RequestError::param)
+    list.split(',').try_for_each(|cluster| check_param(ParamName::Cluster, cluster)).map_err(RequestError::param)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{model::limits, wire::Shape};
+    use crate::{model::limits, wire::ResponseShape};
 
-    fn refusal(request: RequestType, body: &str) -> (Shape, i32, i32, String) {
+    fn refusal(request: RequestType, body: &str) -> (ResponseShape, i32, i32, String) {
         let refusal = decode(request, body.as_bytes()).expect_err("refused");
         (refusal.shape, refusal.result, refusal.code, refusal.message.expect("a message").into_owned())
     }
@@ -298,14 +298,14 @@ mod tests {
     #[test]
     fn the_first_fault_in_order_is_reported() {
         let unreadable = refusal(RequestType::Instance, "{");
-        assert_eq!((unreadable.0, unreadable.1, unreadable.2), (Shape::Error, 500, 502));
+        assert_eq!((unreadable.0, unreadable.1, unreadable.2), (ResponseShape::Error, 500, 502));
         let param = refusal(RequestType::Instance, &register(r#"{"ip":"a b"}"#));
-        assert_eq!((param.0, param.1, param.2), (Shape::Typed, 500, 400));
+        assert_eq!((param.0, param.1, param.2), (ResponseShape::Typed, 500, 400));
         assert!(param.3.starts_with("Param check invalid:Param 'ip' is illegal, illegal"), "{}", param.3);
         let blank = refusal(RequestType::Instance, "{}");
-        assert_eq!((blank.0, blank.1, blank.2), (Shape::Error, 500, 500));
+        assert_eq!((blank.0, blank.1, blank.2), (ResponseShape::Error, 500, 500));
         let illegal = refusal(RequestType::Instance, &register(r#"{"clusterName":"c_1"}"#));
-        assert_eq!((illegal.0, illegal.1, illegal.2), (Shape::Error, 400, 400));
+        assert_eq!((illegal.0, illegal.1, illegal.2), (ResponseShape::Error, 400, 400));
         assert_eq!(refusal(RequestType::HealthCheck, "null").3, "Invalid request");
     }
 
@@ -360,7 +360,7 @@ mod tests {
         };
         assert!(query(limits::CLUSTERS).is_ok());
         let refusal = query(limits::CLUSTERS + 2).expect_err("too long");
-        assert_eq!((refusal.shape, refusal.code), (Shape::Typed, 400));
+        assert_eq!((refusal.shape, refusal.code), (ResponseShape::Typed, 400));
     }
 
     #[test]

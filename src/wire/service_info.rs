@@ -14,7 +14,7 @@ use crate::{
 
 /// The instances of a service, encoded for readers.
 #[derive(Clone, Debug)]
-pub struct List {
+pub struct EncodedList {
     /// The JSON array of hosts, shared with all who get the same.
     pub hosts: Bytes,
     /// How many hosts are in it.
@@ -35,12 +35,12 @@ pub struct ServiceInfo<'a> {
     /// The cluster filter exactly as the reader asked: older Java and C# clients build their cache key from it.
     pub clusters: &'a str,
     /// The list.
-    pub list: &'a List,
+    pub list: &'a EncodedList,
 }
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Head<'a, N> {
+struct ServiceInfoHead<'a, N> {
     name: N,
     group_name: &'a CompactString,
     clusters: &'a str,
@@ -56,7 +56,7 @@ struct Head<'a, N> {
 /// What stands before the hosts of a list in a datagram.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Front<'a, N> {
+struct UdpPrefix<'a, N> {
     name: N,
     clusters: &'a str,
     cache_millis: Millis,
@@ -65,7 +65,7 @@ struct Front<'a, N> {
 /// What stands behind them.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Back<'a> {
+struct UdpSuffix<'a> {
     last_ref_time: Millis,
     checksum: &'a str,
     #[serde(rename = "allIPs")]
@@ -86,7 +86,7 @@ pub(super) const ENVELOPE: usize = 256;
 
 /// How many bytes of hosts fit into a gRPC message of `limit` bytes for a reader that asked for these clusters.
 pub fn room_for_hosts(service: &ServiceKey, clusters: &str, limit: usize) -> usize {
-    let list = List { hosts: Bytes::new(), count: 0, stamp: Millis::MAX, protected: false, cache: Millis::MAX };
+    let list = EncodedList { hosts: Bytes::new(), count: 0, stamp: Millis::MAX, protected: false, cache: Millis::MAX };
     let around = ServiceInfo { service, clusters, list: &list };
     limit.saturating_sub(around.to_json().len() + ENVELOPE)
 }
@@ -105,7 +105,7 @@ impl ServiceInfo<'_> {
 
     /// Writes the object.
     fn write(&self, name: impl Serialize, out: &mut Vec<u8>) {
-        let head = Head {
+        let head = ServiceInfoHead {
             name,
             group_name: &self.service.group,
             clusters: self.clusters,
@@ -126,7 +126,7 @@ impl ServiceInfo<'_> {
     /// clients that search in texts may count on.
     pub(super) fn to_udp_json(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(self.size_hint());
-        let front = Front {
+        let front = UdpPrefix {
             name: format_args!("{}", self.service.grouped()),
             clusters: self.clusters,
             cache_millis: self.list.cache,
@@ -134,7 +134,7 @@ impl ServiceInfo<'_> {
         write_open(&mut out, &front);
         out.extend_from_slice(br#","hosts":"#);
         out.extend_from_slice(&self.list.hosts);
-        let back = Back {
+        let back = UdpSuffix {
             last_ref_time: self.list.stamp,
             checksum: "",
             all_ips: false,
@@ -166,7 +166,7 @@ impl ServiceInfo<'_> {
 /// One instance as lists show it.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Host<'a> {
+pub struct HostJson<'a> {
     #[serde(serialize_with = "display")]
     instance_id: DisplayId<'a>,
     ip: &'a str,
@@ -196,7 +196,7 @@ fn grouped<S: Serializer>(service: &&ServiceKey, to: S) -> Result<S::Ok, S::Erro
     to.collect_str(&service.grouped())
 }
 
-impl<'a> Host<'a> {
+impl<'a> HostJson<'a> {
     /// An instance of `service`. `healthy` is what readers are told.
     pub fn new(service: &'a ServiceKey, instance: &'a Instance, healthy: bool, ephemeral: bool) -> Self {
         let beat = instance.heart_beat();
@@ -221,7 +221,7 @@ impl<'a> Host<'a> {
 
 /// Appends one instance of `service` to an array under construction. `healthy` is what readers are told.
 pub fn encode_host(out: &mut Vec<u8>, service: &ServiceKey, instance: &Instance, healthy: bool, ephemeral: bool) {
-    serde_json::to_writer(out, &Host::new(service, instance, healthy, ephemeral))
+    serde_json::to_writer(out, &HostJson::new(service, instance, healthy, ephemeral))
         .expect("own types have text keys and finite numbers");
 }
 
@@ -238,7 +238,7 @@ mod tests {
         let (clusters, limit) = ("c1,c2", 10_000);
         let room = room_for_hosts(&service, clusters, limit);
         let hosts = Bytes::from(vec![b' '; room]);
-        let list = List { hosts, count: 0, stamp: Millis::MAX, protected: true, cache: Millis::MAX };
+        let list = EncodedList { hosts, count: 0, stamp: Millis::MAX, protected: true, cache: Millis::MAX };
         let info = ServiceInfo { service: &service, clusters, list: &list };
         let longest = "1234:1234:1234:1234:1234:1234:123.123.123.123";
         let push = payload("NotifySubscriberRequest", longest.into(), wire::notify_subscriber(u64::MAX, &info));

@@ -50,11 +50,11 @@ pub const SELECTOR_TYPES: [&str; 2] = ["label", "none"];
 pub fn decode_selector(text: &str) -> Result<Selector, SelectorError> {
     #[derive(Default, Deserialize)]
     #[serde(default)]
-    struct Form {
+    struct SelectorForm {
         r#type: Option<CompactString>,
         expression: Option<CompactString>,
     }
-    let form: Form = read(text).map_err(|_| SelectorError::Unreadable)?;
+    let form: SelectorForm = read(text).map_err(|_| SelectorError::Unreadable)?;
     match form.r#type.as_deref() {
         Some("none") => Ok(Selector::None),
         Some("label") => {
@@ -109,7 +109,7 @@ impl Serialize for SelectorJson<'_> {
 pub fn decode_checker(text: &str) -> Result<(HealthChecker, ProbePace), HealthCheckerError> {
     #[derive(Default, Deserialize)]
     #[serde(default, rename_all = "camelCase")]
-    struct Form {
+    struct CheckerForm {
         r#type: Option<CompactString>,
         path: Option<CompactString>,
         headers: Option<CompactString>,
@@ -121,7 +121,7 @@ pub fn decode_checker(text: &str) -> Result<(HealthChecker, ProbePace), HealthCh
         #[serde(flatten)]
         pace: PaceForm,
     }
-    let form: Form = read(text).map_err(|fault| HealthCheckerError::Unreadable(fault.to_string()))?;
+    let form: CheckerForm = read(text).map_err(|fault| HealthCheckerError::Unreadable(fault.to_string()))?;
     if [&form.pwd, &form.headers].into_iter().flatten().any(|secret| secret == MASK) {
         return Err(HealthCheckerError::Unreadable(format!("{MASK} stands for a hidden value; send the value itself")));
     }
@@ -218,32 +218,34 @@ impl Serialize for CheckerJson<'_> {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         #[derive(Serialize)]
         #[serde(tag = "type", rename_all = "UPPERCASE", rename_all_fields = "camelCase")]
-        enum Form<'a> {
+        enum TaggedChecker<'a> {
             Tcp,
             Http { path: &'a str, headers: &'a str, expected_response_code: u16 },
             Mysql { user: Option<&'a str>, pwd: Option<&'a str>, cmd: Option<&'a str> },
             None,
         }
         #[derive(Serialize)]
-        struct Whole<'a> {
+        struct CheckerWithPace<'a> {
             #[serde(flatten)]
-            checker: Form<'a>,
+            checker: TaggedChecker<'a>,
             #[serde(flatten)]
             pace: PaceForm,
         }
         let checker = match self.checker {
-            HealthChecker::Tcp => Form::Tcp,
-            HealthChecker::Http { path, headers, expected_response_code } => {
-                Form::Http { path, headers: self.masked(headers), expected_response_code: *expected_response_code }
-            }
-            HealthChecker::Mysql { user, password, command } => Form::Mysql {
+            HealthChecker::Tcp => TaggedChecker::Tcp,
+            HealthChecker::Http { path, headers, expected_response_code } => TaggedChecker::Http {
+                path,
+                headers: self.masked(headers),
+                expected_response_code: *expected_response_code,
+            },
+            HealthChecker::Mysql { user, password, command } => TaggedChecker::Mysql {
                 user: user.as_deref(),
                 pwd: password.as_deref().map(|password| self.masked(password)),
                 cmd: command.as_deref(),
             },
-            HealthChecker::None => Form::None,
+            HealthChecker::None => TaggedChecker::None,
         };
-        Whole { checker, pace: self.pace.into() }.serialize(to)
+        CheckerWithPace { checker, pace: self.pace.into() }.serialize(to)
     }
 }
 

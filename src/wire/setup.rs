@@ -29,7 +29,7 @@ impl Setup {
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-struct Form {
+struct SetupForm {
     #[serde(deserialize_with = "json::text")]
     client_version: CompactString,
     #[serde(deserialize_with = "json::text_map")]
@@ -46,7 +46,7 @@ struct AbilityForm {
 
 /// Reads a set-up. None when it does not read: it is then ignored, and the client may send a right one.
 pub fn decode_setup(body: &[u8]) -> Option<Setup> {
-    let form: Form = json::read(body).ok()??;
+    let form: SetupForm = json::read(body).ok()??;
     Some(Setup { client_version: form.client_version, labels: form.labels, negotiates: form.ability_table.0.is_some() })
 }
 

@@ -62,14 +62,14 @@ fn compressed(plain: &[u8]) -> Vec<u8> {
 pub fn decode_udp_ack(datagram: &[u8]) -> Option<u64> {
     #[derive(Default, Deserialize)]
     #[serde(default, rename_all = "camelCase")]
-    struct Ack {
+    struct UdpAck {
         #[serde(deserialize_with = "json::text")]
         r#type: CompactString,
         /// A text from Java, Go and C++, a number from Node and C#.
         #[serde(deserialize_with = "json::text")]
         last_ref_time: CompactString,
     }
-    let ack: Ack = json::read(datagram).ok()??;
+    let ack: UdpAck = json::read(datagram).ok()??;
     if ack.r#type != "push-ack" {
         return None;
     }
@@ -87,7 +87,7 @@ mod tests {
     use super::*;
     use crate::{
         model::{Instance, ServiceKey},
-        wire::{List, encode_host},
+        wire::{EncodedList, encode_host},
     };
 
     fn hosts(ports: std::ops::Range<u16>, label: impl Fn(u16) -> String) -> Bytes {
@@ -107,7 +107,7 @@ mod tests {
 
     fn datagram(number: u64, hosts: &Bytes) -> Result<Bytes, DatagramTooLargeError> {
         let service = ServiceKey::new("", "g", "order").expect("legal");
-        let list = List { hosts: hosts.clone(), count: 0, stamp: 7, protected: true, cache: 10_000 };
+        let list = EncodedList { hosts: hosts.clone(), count: 0, stamp: 7, protected: true, cache: 10_000 };
         udp_push(number, &ServiceInfo { service: &service, clusters: "c1,\"c2\"", list: &list })
     }
 

@@ -146,7 +146,7 @@ fn about_configs(request: &ConfigRequest) {
             config(key);
             assert!(!content.is_empty());
         }
-        ConfigRequest::Listen(all) | ConfigRequest::Ignore(all) => all.iter().for_each(|one| config(&one.key)),
+        ConfigRequest::Listen(all) | ConfigRequest::Unlisten(all) => all.iter().for_each(|one| config(&one.key)),
     }
 }
 
@@ -191,7 +191,7 @@ fn shown(service: &ServiceKey, instances: &[Instance]) {
         wire::encode_host(&mut hosts, service, instance, instance.healthy, true);
     }
     hosts.push(b']');
-    let list = wire::List { hosts: hosts.into(), count: 0, stamp: 1, protected: false, cache: 10_000 };
+    let list = wire::EncodedList { hosts: hosts.into(), count: 0, stamp: 1, protected: false, cache: 10_000 };
     let info = ServiceInfo { service, clusters: "", list: &list };
     let view = wire::service_view(&info, Some("success"));
     let view: Value = serde_json::from_slice(&view).expect("a list in JSON");

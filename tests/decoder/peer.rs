@@ -15,7 +15,8 @@ use roster::{
     },
     proto::{peer as proto, peer::Frame},
     wire::peer::{
-        Bucket, BucketContents, DIGEST_BUCKETS, Digest, Heartbeat, Known, Message, Phase, Regard, decode, encode,
+        Bucket, BucketContents, DIGEST_BUCKETS, Digest, Heartbeat, MemberGossip, MemberState, Message, Phase, decode,
+        encode,
     },
 };
 
@@ -72,7 +73,7 @@ pub fn samples() -> Vec<Vec<u8>> {
     let own = || ClientId::address("10.0.0.1", 80);
     let theirs = || ClientId::connection(EPOCH, ([10, 0, 0, 2], 80).into());
     let version = Version { time: SteadyTime(HybridTime::at(EPOCH).0), heard: HybridTime::at(EPOCH), node: NodeId(3) };
-    let known = Known { address: "n3:1".into(), life: Some(incarnation(3)), told: true };
+    let known = MemberGossip { address: "n3:1".into(), life: Some(incarnation(3)), told: true };
     let heartbeat = |phase, regard| {
         let (missed, lacks, known) = (vec![NodeId(3)], vec!["n3:1".into()], Some(vec![known.clone()]));
         Message::Heartbeat(Heartbeat {
@@ -93,8 +94,8 @@ pub fn samples() -> Vec<Vec<u8>> {
         state(own(), incarnation(2), false),
     ];
     let messages = [
-        heartbeat(Phase::Serving, Regard::Up),
-        heartbeat(Phase::Leaving, Regard::Suspect),
+        heartbeat(Phase::Serving, MemberState::Up),
+        heartbeat(Phase::Leaving, MemberState::Suspect),
         Message::Sync { number: 1, states },
         Message::SyncTaken { number: 1 },
         Message::Digest(Digest { number: 1, buckets: vec![Bucket::default(); DIGEST_BUCKETS].into() }),

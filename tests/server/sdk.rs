@@ -136,7 +136,7 @@ async fn a_client_that_reconnects_keeps_its_instances_and_subscriptions() {
     listener.told(&[(1, "a")]).await;
 
     // All connections end as when a node stops. The node keeps running, and both clients reconnect to it.
-    node.server().connections().drain(1, Duration::ZERO).await;
+    node.server().connections().reset_gradually(1, Duration::ZERO).await;
     assert_eq!(node.server().connections().runtime().stats().size.instances, 0, "removed at once");
     publisher.register_instance("bills".to_owned(), None, instance(9, "a")).await.ok();
     let back = async {

@@ -111,7 +111,7 @@ pub enum AtHost {
         push: PushNo,
         success: bool,
     },
-    ProbeAnswered {
+    DetectionAnswered {
         connection: u64,
         sent: Tick,
     },

@@ -6,7 +6,7 @@ use roster::{
     engine::{
         acl::Visibility,
         node::Input,
-        push::{NameNews, NamePush},
+        push::{FuzzyPush, FuzzyUpdate},
     },
     model::{ClientId, NamePattern, ServiceKey},
 };
@@ -24,9 +24,9 @@ fn pattern() -> NamePattern {
 
 impl World {
     /// A client that has just connected asks for all names.
-    pub fn watch_names(&mut self, host: usize, client: &ClientId) {
+    pub fn fuzzy_watch(&mut self, host: usize, client: &ClientId) {
         let pattern = Arc::new(pattern());
-        let watch = Input::WatchNames {
+        let watch = Input::FuzzyWatch {
             client: client.clone(),
             pattern: pattern.clone(),
             visibility: Visibility::Everything,
@@ -34,11 +34,11 @@ impl World {
         };
         self.feed(host, watch);
         let services = shown(&self.hosts[host]).into_iter().flatten().collect();
-        self.feed(host, Input::TellNames { client: client.clone(), pattern, services, last: true });
+        self.feed(host, Input::FuzzySync { client: client.clone(), pattern, services, last: true });
     }
 
     /// The client learns from a message, and answers it.
-    pub fn tell_names(&mut self, host: usize, push: &NamePush) {
+    pub fn tell_names(&mut self, host: usize, push: &FuzzyPush) {
         let Some(process) = &mut self.hosts[host].process else { return };
         let Some((connection, session)) = process.sessions.iter_mut().find(|(_, one)| one.id == push.client) else {
             return;
@@ -48,10 +48,10 @@ impl World {
             return;
         }
         match &push.news {
-            NameNews::Exist { services, .. } => session.names.extend(services.iter().cloned()),
-            NameNews::Changed { service, exists: true } => drop(session.names.insert(service.clone())),
-            NameNews::Changed { service, exists: false } => drop(session.names.remove(service)),
-            NameNews::Complete(_) => {}
+            FuzzyUpdate::Exist { services, .. } => session.names.extend(services.iter().cloned()),
+            FuzzyUpdate::Changed { service, exists: true } => drop(session.names.insert(service.clone())),
+            FuzzyUpdate::Changed { service, exists: false } => drop(session.names.remove(service)),
+            FuzzyUpdate::Complete(_) => {}
         }
         let (after, connection) = (client.delay(), *connection);
         self.later_at_host(after, host, AtHost::Ack { connection, push: push.number, success: true });

@@ -69,11 +69,11 @@ impl World {
                     self.feed(host, Input::Acked { client, push: Some(push), success });
                 }
             }
-            AtHost::ProbeAnswered { connection, sent } => {
+            AtHost::DetectionAnswered { connection, sent } => {
                 let Some(session) = self.session(host, connection) else { return };
                 session.unanswered = session.unanswered.filter(|resumed| sent < *resumed);
                 let (client, waiting) = (session.id.clone(), std::mem::take(&mut session.waiting));
-                self.feed(host, Input::ProbeAnswered { client, sent });
+                self.feed(host, Input::DetectionAnswered { client, sent });
                 waiting.iter().for_each(|request| self.asked(host, connection, request));
             }
             what => self.at_http(host, what),
@@ -110,7 +110,7 @@ impl World {
         let session =
             Session { client, id, last_arrival: self.now + after, sent, names, unanswered: None, waiting: Vec::new() };
         self.hosts[host].process.as_mut().expect("it serves").sessions.insert(connection, session);
-        self.watch_names(host, &watcher);
+        self.fuzzy_watch(host, &watcher);
         self.later_at_client(after, client, AtClient::Opened { connection });
     }
 
@@ -165,7 +165,7 @@ impl World {
         self.later_at_client(after, client, what(connection));
     }
 
-    pub fn probe_all(&mut self, host: usize) {
+    pub fn detect_all(&mut self, host: usize) {
         let sent = self.hosts[host].now(self.now).tick;
         let connections: Vec<u64> =
             self.hosts[host].process.iter().flat_map(|one| one.sessions.keys()).copied().collect();

@@ -5,7 +5,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use roster::{
-    engine::registry::{Scope, ServiceView, StateHash, Views, WatchEvent, Watcher},
+    engine::registry::{ServiceView, StateHash, Views, WatchEvent, WatchScope, Watcher},
     model::{Address, Instance, ServiceKey, ServiceMetadata},
 };
 
@@ -39,7 +39,7 @@ fn known(view: &ServiceView) -> Known {
 
 impl Watched {
     /// Begins to watch.
-    pub fn new(scope: Scope) -> Self {
+    pub fn new(scope: WatchScope) -> Self {
         Self { watcher: Watcher::new(scope), services: BTreeMap::new(), state: None, resets: 0 }
     }
 

@@ -262,8 +262,8 @@ impl World {
             Output::Ceiling(ceiling) => {
                 self.hosts[host].raise_ceiling(self.now, ceiling);
             }
-            Output::NamePush(push) => self.tell_names(host, &push),
-            Output::Resumed(_) => self.probe_all(host),
+            Output::FuzzyPush(push) => self.tell_names(host, &push),
+            Output::Resumed(_) => self.detect_all(host),
             Output::Loaded => {
                 self.hosts[host].keep_entries(self.now);
                 self.observe();

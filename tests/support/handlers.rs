@@ -18,7 +18,7 @@ use roster::{
         node::{Input, Membership, Reply},
         state_machine::State,
     },
-    model::{Forgotten, NodeId, Proposal, ProposalId},
+    model::{ExpiredValue, NodeId, Proposal, ProposalId},
     runtime::{DataDir, Runtime, connection::Connections, metrics::Metrics},
     server::settings::RawSettings,
 };
@@ -75,10 +75,10 @@ impl InstantConsensus {
     pub async fn forget(self: Arc<Self>) {
         loop {
             tokio::time::sleep(Duration::from_secs(5)).await;
-            let asked = self.runtime.handle(Input::Forgettable { after: None });
-            let Ok(Reply::Forgettable(keys, _)) = asked else { unreachable!("the reply to `Forgettable`") };
-            let was = |key| self.machine.lock().0.fingerprint(&key).map(|was| Forgotten { key, was });
-            let things: Vec<Forgotten> = keys.into_iter().filter_map(was).collect();
+            let asked = self.runtime.handle(Input::FindExpired { after: None });
+            let Ok(Reply::Expired(keys, _)) = asked else { unreachable!("the reply to `Forgettable`") };
+            let was = |key| self.machine.lock().0.fingerprint(&key).map(|was| ExpiredValue { key, was });
+            let things: Vec<ExpiredValue> = keys.into_iter().filter_map(was).collect();
             if !things.is_empty() {
                 self.propose(Proposal::Forget(things)).await.expect("never refused");
             }
@@ -89,7 +89,7 @@ impl InstantConsensus {
 #[tonic::async_trait]
 impl Consensus for InstantConsensus {
     async fn propose(&self, proposal: Proposal) -> Result<Reply, GroupError> {
-        let Reply::Judged(Some(proposal)) = self.runtime.handle(Input::Judge(Box::new(proposal)))? else {
+        let Reply::Validated(Some(proposal)) = self.runtime.handle(Input::Validate(Box::new(proposal)))? else {
             return Ok(Reply::Done);
         };
         let applied = {

@@ -26,7 +26,7 @@ use crate::{
     },
     engine::{
         node::{NodeError, Reader},
-        registry::{AnyCase, Service, ServiceView},
+        registry::{CaseInsensitiveMatch, Service, ServiceView},
     },
     model::{DEFAULT_GROUP, HybridTime, ServiceKey, Tick},
     wire::peer::Phase,
@@ -253,10 +253,10 @@ impl Resolver {
         let Some(namespace) = namespace else { return Ok(None) };
         let group = wanted.group.as_deref().unwrap_or(DEFAULT_GROUP);
         let mut found = reader.service_in_any_case(namespace, group, &wanted.name)?;
-        if let (AnyCase::NoGroup, Some(name)) = (&found, &wanted.otherwise) {
+        if let (CaseInsensitiveMatch::NoGroup, Some(name)) = (&found, &wanted.otherwise) {
             found = reader.service_in_any_case(namespace, DEFAULT_GROUP, name)?;
         }
-        let AnyCase::Service(service, other) = found else { return Ok(None) };
+        let CaseInsensitiveMatch::Service(service, other) = found else { return Ok(None) };
         if let Some(other) = other {
             self.warn_hidden(&service, &other);
         }

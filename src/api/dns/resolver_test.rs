@@ -15,7 +15,7 @@ use super::{DnsSettings, DnsTransport, QueryOutcome, ResolveContext, Resolver, Z
 use crate::{
     engine::{
         node::{Input, Membership, Node, NodeSettings, WriteOperation},
-        state_machine::Alone,
+        state_machine::StandaloneMachine,
         task::steps,
     },
     model::{
@@ -33,7 +33,7 @@ struct DnsFixture {
     now: Tick,
     phase: Phase,
     dice: Rng,
-    machine: Alone,
+    machine: StandaloneMachine,
 }
 
 /// An answer, decoded.
@@ -137,7 +137,14 @@ impl DnsFixture {
             queries_per_ip: None,
         };
         let (phase, dice) = (Phase::Serving, Rng::with_seed(1));
-        Self { node, answers: Resolver::new(&settings), now: Tick(0), phase, dice, machine: Alone::default() }
+        Self {
+            node,
+            answers: Resolver::new(&settings),
+            now: Tick(0),
+            phase,
+            dice,
+            machine: StandaloneMachine::default(),
+        }
     }
 
     fn handle(&mut self, input: Input) {

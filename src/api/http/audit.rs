@@ -9,7 +9,7 @@ use crate::{
         nacos::http::read_as_node,
     },
     auth::audit::{AuditEntry, differences},
-    engine::acl::{Place, Target},
+    engine::acl::{AccessTarget, ResourcePath},
     model::{Address, MetadataOperation, NamespaceOperation, PersistentOperation, Proposal, limits},
 };
 
@@ -18,7 +18,7 @@ const PARAMETERS: usize = 20;
 
 /// A change that the node is about to make.
 pub(crate) struct AuditedChange {
-    target: Target,
+    target: AccessTarget,
     request: Value,
     /// For the operation that shows what changes.
     params: Params,
@@ -27,15 +27,15 @@ pub(crate) struct AuditedChange {
 
 impl AuditedChange {
     /// Notes what is there before the change.
-    pub(crate) fn begin(context: &Context, target: &Target) -> Self {
+    pub(crate) fn begin(context: &Context, target: &AccessTarget) -> Self {
         let (mut request, mut params) = (context.params.without_secrets(), Params::default());
         hide_passwords(&mut request);
         if let Some(given) = request.as_object_mut().filter(|given| given.len() > PARAMETERS) {
             let known = || routes().filter(|route| route.operation == context.operation).flat_map(|route| route.params);
             given.retain(|name, _| known().any(|param| param.name == name));
         }
-        if let Target::Services(place) | Target::Configs(place) = target {
-            let Place { namespace, group, name } = place;
+        if let AccessTarget::Services(place) | AccessTarget::Configs(place) = target {
+            let ResourcePath { namespace, group, name } = place;
             for (param, value) in
                 [("namespaceId", namespace), ("groupName", group), ("serviceName", name), ("dataId", name)]
             {

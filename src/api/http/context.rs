@@ -29,7 +29,7 @@ use crate::{
     },
     auth::{AuthError, AuthMode, Authorized, Credentials, Principal},
     engine::{
-        acl::{Need, OperationId, Protected, Target},
+        acl::{AccessTarget, Need, OperationId, Protected},
         node::{Input, Reader, Reply},
     },
     model::Proposal,
@@ -100,7 +100,7 @@ impl Context {
             this.principal = this.api.authorizer.authenticate(login, address).await;
         }
         let authorized = match operation.need() {
-            Need::Nothing | Need::Login | Need::Admin => this.authorize(Target::Server).map(drop),
+            Need::Nothing | Need::Login | Need::Admin => this.authorize(AccessTarget::Server).map(drop),
             Need::Read(_) | Need::Write(_) | Need::OwnAccount => this.principal.require_login(operation),
         };
         authorized.map_err(|why| this.refusal(&why))?;
@@ -147,7 +147,7 @@ impl Context {
 
     /// For operations that are not about certain services or configs.
     pub(crate) fn reader(&self) -> Result<&Reader, AuthError> {
-        Ok(self.api.reader(&self.authorize(Target::Server)?))
+        Ok(self.api.reader(&self.authorize(AccessTarget::Server)?))
     }
 
     /// Changes what a client publishes, if the sender may.
@@ -178,7 +178,7 @@ impl Context {
     pub(crate) async fn close(mut self, mut response: Response) -> Response {
         if response.status().is_success()
             && !self.is_authorized.load(Relaxed)
-            && let Err(why) = self.authorize(Target::Server)
+            && let Err(why) = self.authorize(AccessTarget::Server)
         {
             return self.refusal(&why);
         }

@@ -41,7 +41,7 @@ pub use router::router;
 use crate::{
     auth::{AuthError, Authorized, Authorizer, PasswordError},
     cluster::{
-        peer::{FORWARD_DEADLINE, Forwarded, Peers},
+        peer::{FORWARD_DEADLINE, ForwardedReply, Peers},
         raft::{Consensus, GroupError, OPERATION_TIMEOUT},
     },
     engine::node::{Input, NodeError, Reply},
@@ -160,7 +160,7 @@ impl Api {
         };
         let began = runtime.clock().tick();
         match self.peers.forward(to, &write, FORWARD_DEADLINE).await {
-            Ok(Forwarded { result, state }) => {
+            Ok(ForwardedReply { result, state }) => {
                 // A registration that lost against an earlier one is done again here, or the caller would not read it.
                 let is_lost = state.is_some_and(|state| runtime.handle(Input::Learn(Arc::new(state))).is_err());
                 if !(is_lost && write.what.is_registration()) {

@@ -109,14 +109,14 @@ mod tests {
     use crate::{
         engine::membership::Peer,
         model::{Incarnation, NodeId},
-        wire::peer::{Phase, Regard},
+        wire::peer::{MemberState, Phase},
     };
 
     #[test]
     fn a_node_with_a_wrong_clock_is_listed_and_the_status_stays_up() {
         let this = Incarnation { node: NodeId(1), since: 1 };
         let peer = |address: &str, skewed| Peer {
-            state: Regard::Up,
+            state: MemberState::Up,
             phase: Phase::Serving,
             skewed,
             ..Peer::unheard(address.into())

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::{
     api::http::{ApiError, ApiResult, bad_request, context::Context, json_response},
     auth::{AuthError, Authorizer, KEY_BYTES, audit::AuditFilter, check_new_password},
-    engine::acl::{Session, Target},
+    engine::acl::{AccessTarget, Session},
     model::{AccessOperation, Proposal},
 };
 
@@ -94,7 +94,7 @@ struct PasswordBody {
 pub(crate) async fn set_password(context: &Context) -> ApiResult {
     let Context { api, principal, .. } = context;
     let PasswordBody { user, password, old_password } = context.body()?;
-    context.authorize(Target::Account(user.as_str().into()))?;
+    context.authorize(AccessTarget::Account(user.as_str().into()))?;
     check_new_password(&password).map_err(bad_request)?;
     if principal.user().is_some_and(|own| own == user) {
         api.authorizer.check_password(&user, &old_password, principal.address()).await.map_err(|why| match why {

@@ -10,7 +10,7 @@ use crate::{
         node::MemberDetail,
     },
     model::Incarnation,
-    wire::peer::{Phase, Regard},
+    wire::peer::{MemberState, Phase},
 };
 
 fn phase_name(phase: Phase) -> &'static str {
@@ -21,11 +21,11 @@ fn phase_name(phase: Phase) -> &'static str {
     }
 }
 
-fn state_name(state: Regard) -> &'static str {
+fn state_name(state: MemberState) -> &'static str {
     match state {
-        Regard::Up => "up",
-        Regard::Suspect => "suspect",
-        Regard::Down => "down",
+        MemberState::Up => "up",
+        MemberState::Suspect => "suspect",
+        MemberState::Down => "down",
     }
 }
 
@@ -105,7 +105,7 @@ mod tests {
             told: "n2:1".into(),
             address: "n2:1".into(),
             incarnation: Some(Incarnation { node: NodeId(2), since: 9 }),
-            state: Regard::Suspect,
+            state: MemberState::Suspect,
             phase: Phase::Leaving,
             skewed: true,
         };

@@ -18,7 +18,7 @@ use crate::{
         registry::Selection,
     },
     model::{
-        CONSISTENCY, ClientId, ClusterFilter, Instance, InstanceId, Metadata, MetadataOperation, Param,
+        CONSISTENCY, ClientId, ClusterFilter, Instance, InstanceId, Metadata, MetadataOperation, ParamName,
         PersistentOperation, Proposal, Published, ServiceKey, check_param, check_port, limits,
     },
     ops::reads::AllServices,
@@ -44,7 +44,7 @@ pub(crate) async fn instances(context: &Context) -> ApiResult {
     let Context { api, params, .. } = context;
     let service = context.service()?;
     let clusters = params.text("clusters");
-    clusters.split(',').try_for_each(|name| check_param(Param::Cluster, name)).map_err(bad_request)?;
+    clusters.split(',').try_for_each(|name| check_param(ParamName::Cluster, name)).map_err(bad_request)?;
     let healthy_only = params.flag("healthyOnly", false)?;
     api.catch_up(params.text(CONSISTENCY).parse().map_err(bad_request)?).await?;
     let selection = Selection { filter: ClusterFilter::parse(clusters), healthy_only, ..Selection::default() };
@@ -77,7 +77,7 @@ pub(crate) async fn register(context: &Context) -> ApiResult {
     if ip.trim().is_empty() {
         return Err(bad_request("Param 'ip' is blank"));
     }
-    check_param(Param::Ip, &ip).map_err(bad_request)?;
+    check_param(ParamName::Ip, &ip).map_err(bad_request)?;
     let (weight, healthy, enabled) = (weight.unwrap_or(1.0), healthy != Some(false), enabled != Some(false));
     if !limits::WEIGHTS.contains(&weight) {
         return Err(bad_request(format!("weight must be between 0 and {}", limits::WEIGHTS.end())));
@@ -102,7 +102,7 @@ pub(crate) async fn deregister(context: &Context) -> ApiResult {
     let Context { params, .. } = context;
     let service = context.service_key()?;
     let ip = params.required("ip")?;
-    check_param(Param::Ip, ip).map_err(bad_request)?;
+    check_param(ParamName::Ip, ip).map_err(bad_request)?;
     let port = params.required("port")?.parse().map_err(|_| bad_request("port must be a number"))?;
     let port = check_port(port).map_err(bad_request)?;
     let reply = if params.flag("ephemeral", true)? {

@@ -9,7 +9,8 @@ use crate::{
     api::http::{ApiError, ApiResult, bad_request, context::Context, json_response},
     engine::registry::ServiceView,
     model::{
-        ClusterMetadata, DEFAULT_CLUSTER, HealthChecker, MetadataOperation, Param, Proposal, check_param, check_port,
+        ClusterMetadata, DEFAULT_CLUSTER, HealthChecker, MetadataOperation, ParamName, Proposal, check_param,
+        check_port,
     },
     runtime::probe::parse_header,
     wire,
@@ -29,7 +30,7 @@ struct HealthCheckBody {
 
 pub(crate) fn cluster_name(given: &str) -> Result<CompactString, ApiError> {
     let name = if given.is_empty() { DEFAULT_CLUSTER } else { given };
-    check_param(Param::Cluster, name).map_err(bad_request)?;
+    check_param(ParamName::Cluster, name).map_err(bad_request)?;
     Ok(name.into())
 }
 

@@ -15,7 +15,7 @@ use crate::{
         registry::{ServiceView, address},
     },
     model::{Address, ClientId, Incarnation, Instance, Millis, PublicationId, ServiceKey},
-    wire::{Host, MetadataJson, SelectorJson},
+    wire::{HostJson, MetadataJson, SelectorJson},
 };
 
 /// The most instances on a page, and the default.
@@ -27,7 +27,7 @@ const USUAL: usize = 100;
 #[serde(rename_all = "camelCase")]
 struct InstanceDetailJson<'a> {
     #[serde(flatten)]
-    host: Host<'a>,
+    host: HostJson<'a>,
     /// Its health status from probes.
     health_reason: Option<CompactString>,
     health_since: Option<Millis>,
@@ -137,7 +137,7 @@ fn to_json<'a>(
     let status = view.status_at(address);
     let published = view.publisher_at(address).map(|publisher| publisher.publication.published).unwrap_or_default();
     InstanceDetailJson {
-        host: Host::new(service, instance, instance.healthy, !client.is_persistent()),
+        host: HostJson::new(service, instance, instance.healthy, !client.is_persistent()),
         health_reason: status.map(|status| status.reason.clone()),
         health_since: status.map(|status| status.since.millis()),
         drained: view.drained(address).is_some_and(|drained| drained.at >= published),

@@ -9,7 +9,7 @@ use tonic::{Request, Response, Status, async_trait};
 
 use crate::{
     auth::Principal,
-    engine::registry::{RevisionError, Scope},
+    engine::registry::{RevisionError, WatchScope},
     model::{Address, Metadata, ServiceKey, ServiceMetadata},
     ops::watch::{ServiceUpdate, WatchError, WatchMessage, WatchStart, WatchedInstance, Watches},
     proto::{
@@ -36,7 +36,7 @@ impl service_watch_server::ServiceWatch for ServiceWatch {
         // The client needs no other stream on this connection.
         request.extensions().get::<Arc<Connection>>().inspect(|connection| connection.set_discovery());
         let WatchRequest { namespace, group, service, revision } = request.into_inner();
-        let scope = Scope::parse(&namespace, &group, &service);
+        let scope = WatchScope::parse(&namespace, &group, &service);
         let scope = scope.map_err(|error| Status::invalid_argument(error.to_string()))?;
         let known: WatchStart =
             revision.parse().map_err(|error: RevisionError| Status::invalid_argument(error.to_string()))?;

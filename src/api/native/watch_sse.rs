@@ -12,10 +12,10 @@ use serde_json::json;
 
 use crate::{
     api::http::{ApiError, ApiResult, bad_request, context::Context},
-    engine::registry::Scope,
+    engine::registry::WatchScope,
     model::{Address, Millis, ServiceKey},
     ops::watch::{ServiceUpdate, WatchError, WatchMessage, WatchStart, WatchedInstance},
-    wire::{Host, MetadataJson},
+    wire::{HostJson, MetadataJson},
 };
 
 /// The header in which a client that was disconnected repeats the last revision.
@@ -57,7 +57,7 @@ struct ServiceUpdateJson<'a> {
 #[serde(rename_all = "camelCase")]
 struct WatchedHostJson<'a> {
     #[serde(flatten)]
-    host: Host<'a>,
+    host: HostJson<'a>,
     #[serde(skip_serializing_if = "Option::is_none")]
     health_reason: Option<&'a str>,
     /// Milliseconds since 1970.
@@ -84,7 +84,7 @@ impl<'a> From<&'a ServiceUpdate> for ServiceUpdateJson<'a> {
     fn from(update: &'a ServiceUpdate) -> Self {
         let ServiceUpdate { service, replace, settings, instances, removed } = update;
         let hosts = instances.iter().map(|WatchedInstance { instance, ephemeral, status }| WatchedHostJson {
-            host: Host::new(service, instance, instance.healthy, *ephemeral),
+            host: HostJson::new(service, instance, instance.healthy, *ephemeral),
             health_reason: status.as_ref().map(|status| &*status.reason),
             health_since: status.as_ref().map(|status| status.since.millis()),
         });
@@ -125,7 +125,7 @@ fn event(update: &WatchMessage) -> Event {
 pub(crate) async fn watch(context: &Context) -> ApiResult {
     let Context { api, params, .. } = context;
     let names = [params.text("namespace"), params.text("group"), params.text("service")];
-    let scope = Scope::parse(names[0], names[1], names[2]).map_err(bad_request)?;
+    let scope = WatchScope::parse(names[0], names[1], names[2]).map_err(bad_request)?;
     let last =
         context.head.headers.get(LAST_EVENT).and_then(|value| value.to_str().ok()).unwrap_or(params.text("revision"));
     let known: WatchStart = last.parse().map_err(bad_request)?;

@@ -19,7 +19,7 @@ use crate::{
     auth::Principal,
     model::{HybridTime, ServiceKey},
     proto::google::protobuf::Any,
-    runtime::connection::{DiscoveryReader, Watch},
+    runtime::connection::{DiscoveryReader, KeyWatch},
 };
 
 /// Pause between two responses with changes, so that many changes are sent together.
@@ -42,7 +42,7 @@ pub(super) struct VersionedResource {
 pub(super) struct XdsClient {
     source: Arc<ResourceSource>,
     pub(super) principal: Principal,
-    watch: Watch<Arc<ServiceKey>>,
+    watch: KeyWatch<Arc<ServiceKey>>,
     /// What the client has acknowledged.
     reader: DiscoveryReader,
     /// The names of endpoints, by service.

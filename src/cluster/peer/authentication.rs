@@ -63,7 +63,7 @@ impl Peers {
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
-        match timeout(PATIENCE, self.credentials.welcome(socket)).await.ok()? {
+        match timeout(PATIENCE, self.credentials.as_listener(socket)).await.ok()? {
             Ok((socket, caller)) => Some(Authenticated { socket, caller }),
             // For example a probe that only opens a connection.
             Err(HandshakeError::Ended(_)) => None,

@@ -11,25 +11,25 @@ use tower::{BoxError, Service, ServiceExt, service_fn};
 
 use crate::cluster::peer::{
     AddressError, Peers,
-    handshake::{Credentials, RemoteNode},
+    handshake::{NodeCredentials, RemoteNode},
     link::PATIENCE,
     tls::PeerStream,
 };
 
 /// Calls other nodes. They need not be members: a node that wants to join calls too.
-pub trait Calls: Send + Sync + 'static {
+pub trait PeerDialer: Send + Sync + 'static {
     /// A channel to the cluster port of the node with this main address. It connects when it is first used.
     fn channel(&self, address: &str) -> Result<Channel, AddressError>;
 }
 
-impl Calls for Peers {
+impl PeerDialer for Peers {
     fn channel(&self, address: &str) -> Result<Channel, AddressError> {
         self.channel_over(tcp(), address)
     }
 }
 
 impl Peers {
-    /// Like [`Calls::channel`], over any kind of connection.
+    /// Like [`PeerDialer::channel`], over any kind of connection.
     pub fn channel_over<C, S>(&self, connector: C, address: &str) -> Result<Channel, AddressError>
     where
         C: Service<Uri, Response = TokioIo<S>, Error: Into<BoxError>, Future: Send> + Clone + Send + Sync + 'static,
@@ -54,7 +54,7 @@ pub(super) fn tcp() -> HttpConnector {
 
 /// Opens a connection and does the handshake. Returns who answers.
 pub(super) async fn connect<C, S>(
-    credentials: &Credentials,
+    credentials: &NodeCredentials,
     connector: C,
     target: Uri,
 ) -> Result<(TokioIo<PeerStream<S>>, RemoteNode), BoxError>
@@ -63,6 +63,6 @@ where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     let socket = connector.oneshot(target).await.map_err(Into::into)?;
-    let (socket, node) = credentials.greet(socket.into_inner()).await?;
+    let (socket, node) = credentials.as_caller(socket.into_inner()).await?;
     Ok((TokioIo::new(socket), node))
 }

@@ -22,7 +22,7 @@ use crate::{
 
 /// The answer to a forwarded write.
 #[derive(Debug)]
-pub struct Forwarded {
+pub struct ForwardedReply {
     /// The reply or the refusal of the responsible node.
     pub result: Result<Reply, NodeError>,
     /// What the client publishes now. None if the responsible node does not know the client.
@@ -118,7 +118,7 @@ pub(super) fn encode_answer(
     Some(proto::ForwardAnswer { result: Some(outcome), state: state.map(encode_state) })
 }
 
-pub(super) fn decode_answer(answer: proto::ForwardAnswer) -> Result<Forwarded, MessageError> {
+pub(super) fn decode_answer(answer: proto::ForwardAnswer) -> Result<ForwardedReply, MessageError> {
     let result = match answer.result.ok_or(MessageError::Missing("a result"))? {
         Outcome::Done(_) => Ok(Reply::Done),
         Outcome::Deregistered(any) => Ok(Reply::Deregistered(any)),
@@ -127,7 +127,7 @@ pub(super) fn decode_answer(answer: proto::ForwardAnswer) -> Result<Forwarded, M
         Outcome::ClientGone(client) => Err(RegistryError::ClientGone(decode_client(&client)?).into()),
         Outcome::IsPersistent(service) => Err(RegistryError::IsPersistent(decode_service(Some(&service))?).into()),
     };
-    Ok(Forwarded { result, state: answer.state.map(decode_state).transpose()? })
+    Ok(ForwardedReply { result, state: answer.state.map(decode_state).transpose()? })
 }
 
 #[cfg(test)]
@@ -175,7 +175,7 @@ mod tests {
             let Err(again) = decode_answer(answer).expect("readable").result else { panic!("a refusal") };
             assert_eq!((again.to_string(), again), (refused.to_string(), refused));
         }
-        assert!(encode_answer(Ok(Reply::Judged(None)), None).is_none());
+        assert!(encode_answer(Ok(Reply::Validated(None)), None).is_none());
     }
 
     #[test]

@@ -124,7 +124,7 @@ pub struct RemoteNode {
 }
 
 /// How this node identifies itself, and what other nodes must know.
-pub(super) struct Credentials {
+pub(super) struct NodeCredentials {
     cluster: CompactString,
     /// The secret of the cluster.
     key: hmac::Key,
@@ -136,7 +136,7 @@ pub(super) struct Credentials {
 
 /// The two ends of a connection.
 #[derive(Clone, Copy)]
-enum Side {
+enum HandshakeSide {
     Caller = 1,
     Listener = 2,
 }
@@ -149,12 +149,12 @@ struct Hellos {
 
 impl Hellos {
     /// What a side confirms with its proof.
-    fn signed_by(&self, side: Side) -> Vec<u8> {
+    fn signed_by(&self, side: HandshakeSide) -> Vec<u8> {
         [&[side as u8], &(self.caller.len() as u64).to_be_bytes()[..], &self.caller, &self.listener].concat()
     }
 }
 
-impl Credentials {
+impl NodeCredentials {
     pub(super) fn new(settings: &PeerSettings, cluster: &Cluster) -> Self {
         Self {
             cluster: settings.cluster.clone(),
@@ -167,7 +167,7 @@ impl Credentials {
     }
 
     /// Does the handshake on a connection that this node opened. Returns who answers, and the connection for everything else.
-    pub(super) async fn greet<S>(&self, socket: S) -> Result<(PeerStream<S>, RemoteNode), HandshakeError>
+    pub(super) async fn as_caller<S>(&self, socket: S) -> Result<(PeerStream<S>, RemoteNode), HandshakeError>
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
@@ -180,14 +180,14 @@ impl Credentials {
         let listener = receive_hello(&mut socket).await?;
         let node = self.check(&listener)?;
         let hellos = Hellos { caller, listener };
-        send(&mut socket, Step::Proof(self.prove(Side::Caller, &hellos))).await?;
-        self.verify(Side::Listener, &hellos, &receive_proof(&mut socket).await?)?;
+        send(&mut socket, Step::Proof(self.prove(HandshakeSide::Caller, &hellos))).await?;
+        self.verify(HandshakeSide::Listener, &hellos, &receive_proof(&mut socket).await?)?;
         Ok((socket, node))
     }
 
     /// Does the handshake on a connection that another node opened. Returns who calls, and the connection for everything else.
     /// Tells the caller why it is refused.
-    pub(super) async fn welcome<S>(&self, socket: S) -> Result<(PeerStream<S>, RemoteNode), HandshakeError>
+    pub(super) async fn as_listener<S>(&self, socket: S) -> Result<(PeerStream<S>, RemoteNode), HandshakeError>
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
@@ -215,8 +215,8 @@ impl Credentials {
         let listener = self.hello()?;
         send(socket, Step::Hello(listener.clone())).await?;
         let hellos = Hellos { caller, listener };
-        self.verify(Side::Caller, &hellos, &receive_proof(socket).await?)?;
-        send(socket, Step::Proof(self.prove(Side::Listener, &hellos))).await?;
+        self.verify(HandshakeSide::Caller, &hellos, &receive_proof(socket).await?)?;
+        send(socket, Step::Proof(self.prove(HandshakeSide::Listener, &hellos))).await?;
         Ok(node)
     }
 
@@ -251,12 +251,12 @@ impl Credentials {
         Ok(RemoteNode { life, address: hello.address.into() })
     }
 
-    fn prove(&self, side: Side, hellos: &Hellos) -> Bytes {
+    fn prove(&self, side: HandshakeSide, hellos: &Hellos) -> Bytes {
         Bytes::copy_from_slice(hmac::sign(&self.key, &hellos.signed_by(side)).as_ref())
     }
 
     /// Checks the proof of the other side. Takes the same time for all wrong ones.
-    fn verify(&self, side: Side, hellos: &Hellos, proof: &[u8]) -> Result<(), HandshakeError> {
+    fn verify(&self, side: HandshakeSide, hellos: &Hellos, proof: &[u8]) -> Result<(), HandshakeError> {
         hmac::verify(&self.key, &hellos.signed_by(side), proof).map_err(|_| HandshakeError::Secret)
     }
 }
@@ -308,10 +308,10 @@ mod tests {
     use super::*;
     use crate::wire::peer::Phase;
 
-    fn credentials(id: u128, cluster: &str, secret: &str) -> Credentials {
+    fn credentials(id: u128, cluster: &str, secret: &str) -> NodeCredentials {
         let settings = PeerSettings { cluster: cluster.into(), secret: secret.into(), ..PeerSettings::default() };
         let this = Incarnation { node: NodeId(id), since: 5 };
-        Credentials::new(
+        NodeCredentials::new(
             &settings,
             &Cluster { this, address: "n:8848".into(), phase: Phase::Serving, peers: Vec::new() },
         )
@@ -319,11 +319,11 @@ mod tests {
 
     /// The results of the caller and of the listener.
     async fn shake(
-        caller: &Credentials,
-        listener: &Credentials,
+        caller: &NodeCredentials,
+        listener: &NodeCredentials,
     ) -> [Result<(Incarnation, CompactString), HandshakeError>; 2] {
         let (mut one, mut two) = duplex(10_000);
-        let (greeted, welcomed) = tokio::join!(caller.greet(&mut one), listener.welcome(&mut two));
+        let (greeted, welcomed) = tokio::join!(caller.as_caller(&mut one), listener.as_listener(&mut two));
         let of = |(_, node): (_, RemoteNode)| (node.life, node.address);
         [greeted.map(of), welcomed.map(of)]
     }
@@ -356,7 +356,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_node_that_cannot_recognize_others_refuses_them() {
-        let unprotected = Credentials { unprotected: true, ..credentials(2, "a", "") };
+        let unprotected = NodeCredentials { unprotected: true, ..credentials(2, "a", "") };
         let told = HandshakeError::Told(HandshakeError::Unprotected.to_string());
         assert_eq!(shake(&credentials(1, "a", ""), &unprotected).await, [Err(told), Err(HandshakeError::Unprotected)]);
         let hello = credentials(1, "a", "").hello().expect("random numbers");
@@ -378,13 +378,17 @@ mod tests {
     #[test]
     fn a_proof_is_only_valid_for_its_side_and_both_unchanged_hellos() {
         let (caller, listener) = (credentials(1, "a", "s"), credentials(2, "a", "s"));
-        let hello = |of: &Credentials| of.hello().expect("random numbers");
+        let hello = |of: &NodeCredentials| of.hello().expect("random numbers");
         let hellos = Hellos { caller: hello(&caller), listener: hello(&listener) };
-        let proof = caller.prove(Side::Caller, &hellos);
-        assert_eq!(listener.verify(Side::Caller, &hellos, &proof), Ok(()));
-        assert_eq!(caller.verify(Side::Listener, &hellos, &proof), Err(HandshakeError::Secret), "sent back");
-        assert_eq!(listener.verify(Side::Caller, &hellos, &proof[..31]), Err(HandshakeError::Secret), "too short");
-        assert_eq!(listener.verify(Side::Caller, &hellos, &[]), Err(HandshakeError::Secret), "empty");
+        let proof = caller.prove(HandshakeSide::Caller, &hellos);
+        assert_eq!(listener.verify(HandshakeSide::Caller, &hellos, &proof), Ok(()));
+        assert_eq!(caller.verify(HandshakeSide::Listener, &hellos, &proof), Err(HandshakeError::Secret), "sent back");
+        assert_eq!(
+            listener.verify(HandshakeSide::Caller, &hellos, &proof[..31]),
+            Err(HandshakeError::Secret),
+            "too short"
+        );
+        assert_eq!(listener.verify(HandshakeSide::Caller, &hellos, &[]), Err(HandshakeError::Secret), "empty");
 
         let changes: [fn(&mut proto::Hello); 6] = [
             |hello| hello.version += 1,
@@ -403,12 +407,16 @@ mod tests {
             let of_caller = Hellos { caller: changed(&hellos.caller), listener: hellos.listener.clone() };
             let of_listener = Hellos { caller: hellos.caller.clone(), listener: changed(&hellos.listener) };
             for changed in [of_caller, of_listener] {
-                assert_eq!(listener.verify(Side::Caller, &changed, &proof), Err(HandshakeError::Secret));
+                assert_eq!(listener.verify(HandshakeSide::Caller, &changed, &proof), Err(HandshakeError::Secret));
             }
         }
         let moved = [&*hellos.caller, &*hellos.listener].concat();
         let moved = Hellos { caller: moved.into(), listener: Bytes::new() };
-        assert_eq!(listener.verify(Side::Caller, &moved, &proof), Err(HandshakeError::Secret), "another border");
+        assert_eq!(
+            listener.verify(HandshakeSide::Caller, &moved, &proof),
+            Err(HandshakeError::Secret),
+            "another border"
+        );
     }
 
     #[tokio::test]
@@ -422,7 +430,7 @@ mod tests {
             send(&mut two, Step::Proof(proof)).await.expect("sent");
         };
         let caller = credentials(1, "a", "s");
-        let (greeted, ()) = tokio::join!(caller.greet(&mut one), impostor);
+        let (greeted, ()) = tokio::join!(caller.as_caller(&mut one), impostor);
         assert_eq!(greeted.map(|_| ()), Err(HandshakeError::Secret));
     }
 
@@ -437,7 +445,7 @@ mod tests {
             receive(&mut one).await
         };
         let listener = credentials(2, "a", "s");
-        let (answer, welcomed) = tokio::join!(guesser, listener.welcome(&mut two));
+        let (answer, welcomed) = tokio::join!(guesser, listener.as_listener(&mut two));
         assert!(matches!(answer, Err(HandshakeError::Told(_))), "{answer:?}");
         assert_eq!(welcomed.map(|_| ()), Err(HandshakeError::Secret));
     }
@@ -456,7 +464,7 @@ mod tests {
             let (mut one, mut two) = duplex(10_000);
             one.write_all(bytes).await.expect("sent");
             // `one` stays open, so nothing waits for more bytes.
-            let welcomed = credentials(2, "a", "s").welcome(&mut two).await.map(|_| ());
+            let welcomed = credentials(2, "a", "s").as_listener(&mut two).await.map(|_| ());
             assert_eq!(welcomed, Err(expected));
         }
     }

@@ -20,7 +20,7 @@ use crate::{
     cluster::peer::{
         Core, HandshakeError, KEEPALIVE, KEEPALIVE_PATIENCE, STREAM_WINDOW, TRANSPORT_WINDOW, is_refused,
         logged_once::LoggedOnce,
-        outgoing::{Outgoing, Queue, queue},
+        outgoing::{OutgoingStream, Queue, queue},
     },
     engine::node::Input,
     model::{Incarnation, NodeId},
@@ -35,7 +35,7 @@ const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(2);
 
 /// A gRPC client of a member.
-pub(super) type Client = PeerClient<Channel>;
+pub(super) type PeerChannelClient = PeerClient<Channel>;
 
 /// Why there is no stream to a member. The texts follow the word "member" in the log.
 #[derive(Debug, Error)]
@@ -81,27 +81,27 @@ impl From<Status> for LinkError {
 }
 
 /// A member, and the stream to it if there is one.
-pub(super) struct Link {
+pub(super) struct PeerLink {
     /// Main address of the member.
     pub(super) address: CompactString,
     endpoint: Endpoint,
     /// The node that last answered there.
     known: Mutex<Option<Incarnation>>,
-    up: Mutex<Option<Up>>,
+    up: Mutex<Option<OpenStream>>,
     /// Notified when the member connects to this node. Then it is up and can be dialled at once.
     called: Notify,
     logged: LoggedOnce,
 }
 
 /// An open stream.
-struct Up {
+struct OpenStream {
     peer: Incarnation,
     queue: Queue,
-    client: Client,
+    client: PeerChannelClient,
 }
 
 /// Marks the link as down when dropped, so also when its task is aborted.
-struct DownOnDrop<'a>(&'a Link);
+struct DownOnDrop<'a>(&'a PeerLink);
 
 impl Drop for DownOnDrop<'_> {
     fn drop(&mut self) {
@@ -110,7 +110,7 @@ impl Drop for DownOnDrop<'_> {
     }
 }
 
-impl Link {
+impl PeerLink {
     pub(super) fn new(address: CompactString, endpoint: Endpoint) -> Self {
         let (known, up) = (Mutex::default(), Mutex::default());
         Self { address, endpoint, known, up, called: Notify::new(), logged: LoggedOnce::default() }
@@ -141,7 +141,7 @@ impl Link {
     }
 
     /// A client of this node, if there is a stream to it.
-    pub(super) fn client(&self, to: NodeId) -> Option<Client> {
+    pub(super) fn client(&self, to: NodeId) -> Option<PeerChannelClient> {
         self.up.lock().as_ref().filter(|up| up.peer.node == to).map(|up| up.client.clone())
     }
 
@@ -163,10 +163,10 @@ impl Link {
     }
 
     /// Connects and keeps the stream. Never returns. If the future is dropped, the node is not told that the stream ended.
-    pub(super) async fn keep<D, F>(&self, core: &dyn Core, dial: D)
+    pub(super) async fn run<D, F>(&self, core: &dyn Core, dial: D)
     where
         D: Fn() -> F,
-        F: Future<Output = Result<(Incarnation, Client), LinkError>>,
+        F: Future<Output = Result<(Incarnation, PeerChannelClient), LinkError>>,
     {
         self.gauge(0.0);
         let mut pause = FIRST_PAUSE;
@@ -178,7 +178,7 @@ impl Link {
                 Err(_) => LinkError::Silent,
             };
             let vacant = matches!(error, LinkError::Unreachable { vacant: true, .. });
-            tell(core, Input::Unlinked { address: self.address.clone(), vacant });
+            feed_node(core, Input::Unlinked { address: self.address.clone(), vacant });
             if self.logged.is_new(&error.to_string()) {
                 tracing::warn!(peer = %self.address, "member {error}");
             }
@@ -193,15 +193,15 @@ impl Link {
     }
 
     /// Keeps a stream until it ends. Returns why.
-    async fn hold(&self, core: &dyn Core, peer: Incarnation, mut client: Client) -> LinkError {
+    async fn hold(&self, core: &dyn Core, peer: Incarnation, mut client: PeerChannelClient) -> LinkError {
         let cut = CancellationToken::new();
-        let (queue, outgoing): (Queue, Outgoing) = queue(cut.clone());
+        let (queue, outgoing): (Queue, OutgoingStream) = queue(cut.clone());
         *self.known.lock() = Some(peer);
         // Before `Input::Linked`, because the node may answer it with messages.
-        *self.up.lock() = Some(Up { peer, queue, client: client.clone() });
+        *self.up.lock() = Some(OpenStream { peer, queue, client: client.clone() });
         let _down = DownOnDrop(self);
         self.gauge(1.0);
-        tell(core, Input::Linked { address: self.address.clone(), peer });
+        feed_node(core, Input::Linked { address: self.address.clone(), peer });
         tracing::info!(peer = %self.address, id = %peer.node, "connected to a member");
         tokio::select! {
             () = cut.cancelled() => LinkError::TooSlow,
@@ -214,7 +214,7 @@ impl Link {
 }
 
 /// Gives the node an input that it never refuses.
-pub(super) fn tell(core: &dyn Core, input: Input) {
+pub(super) fn feed_node(core: &dyn Core, input: Input) {
     if let Err(rejection) = core.handle(input) {
         tracing::error!(%rejection, "the node refused information about its members");
     }

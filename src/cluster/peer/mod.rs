@@ -28,8 +28,8 @@ use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 use compact_str::CompactString;
 
 pub use authentication::{Authenticated, authenticate};
-pub use calls::Calls;
-pub use forward::{ForwardError, Forwarded};
+pub use calls::PeerDialer;
+pub use forward::{ForwardError, ForwardedReply};
 pub use handshake::{HandshakeError, RemoteNode};
 pub use peers::{AddressError, Peers};
 pub use refused::is_refused;
@@ -63,7 +63,7 @@ pub struct PeerSettings {
     /// Name of the cluster. Nodes with another name are refused.
     pub cluster: CompactString,
     /// The secret of the cluster. Nodes with another secret are refused.
-    pub secret: Secret,
+    pub secret: PeerSecret,
     /// The certificate of this node and the CA of the cluster. Then all connections use TLS.
     pub tls: Option<Arc<PeerTls>>,
     /// Other machines can connect, but there is neither a secret nor a certificate. Then all nodes are refused.
@@ -79,15 +79,15 @@ pub struct PeerSettings {
 
 /// The secret of the cluster. Empty if there is none. Its debug output hides it.
 #[derive(Clone, Default)]
-pub struct Secret(Box<str>);
+pub struct PeerSecret(Box<str>);
 
-impl From<&str> for Secret {
+impl From<&str> for PeerSecret {
     fn from(secret: &str) -> Self {
         Self(secret.into())
     }
 }
 
-impl fmt::Debug for Secret {
+impl fmt::Debug for PeerSecret {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str(if self.0.is_empty() { "none" } else { "***" })
     }

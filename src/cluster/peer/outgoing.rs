@@ -29,26 +29,26 @@ const BYTES: usize = 2 * MESSAGE_BYTES;
 
 /// The end of the queue where messages are added.
 pub(super) struct Queue {
-    messages: mpsc::Sender<Waiting>,
+    messages: mpsc::Sender<QueuedMessages>,
     bytes: Arc<AtomicUsize>,
     cut: CancellationToken,
 }
 
 /// The end of the queue that the gRPC stream reads. Encodes each message when it is sent.
-pub(super) struct Outgoing {
-    messages: mpsc::Receiver<Waiting>,
+pub(super) struct OutgoingStream {
+    messages: mpsc::Receiver<QueuedMessages>,
     bytes: Arc<AtomicUsize>,
     cut: CancellationToken,
 }
 
-struct Waiting {
+struct QueuedMessages {
     message: Message,
     weight: usize,
 }
 
 /// Why a message was not queued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Dropped {
+pub(super) enum DropReason {
     /// The queue is full. The stream is closed, so that the receiver notices the loss.
     Full,
     /// The stream has ended.
@@ -56,25 +56,28 @@ pub(super) enum Dropped {
 }
 
 /// Creates a queue. Cancelling `cut` ends the stream. The queue cancels it itself when it is full.
-pub(super) fn queue(cut: CancellationToken) -> (Queue, Outgoing) {
+pub(super) fn queue(cut: CancellationToken) -> (Queue, OutgoingStream) {
     let (sender, receiver) = mpsc::channel(MESSAGES);
     let bytes = Arc::<AtomicUsize>::default();
-    (Queue { messages: sender, bytes: bytes.clone(), cut: cut.clone() }, Outgoing { messages: receiver, bytes, cut })
+    (
+        Queue { messages: sender, bytes: bytes.clone(), cut: cut.clone() },
+        OutgoingStream { messages: receiver, bytes, cut },
+    )
 }
 
 impl Queue {
-    pub(super) fn offer(&self, message: Message) -> Result<(), Dropped> {
+    pub(super) fn offer(&self, message: Message) -> Result<(), DropReason> {
         if self.cut.is_cancelled() {
-            return Err(Dropped::Ended);
+            return Err(DropReason::Ended);
         }
         let weight = weight(&message);
         let waiting = self.bytes.fetch_add(weight, Relaxed);
         let offered = if waiting > 0 && waiting + weight > BYTES {
-            Err(Dropped::Full)
+            Err(DropReason::Full)
         } else {
-            self.messages.try_send(Waiting { message, weight }).map_err(|error| match error {
-                mpsc::error::TrySendError::Full(_) => Dropped::Full,
-                mpsc::error::TrySendError::Closed(_) => Dropped::Ended,
+            self.messages.try_send(QueuedMessages { message, weight }).map_err(|error| match error {
+                mpsc::error::TrySendError::Full(_) => DropReason::Full,
+                mpsc::error::TrySendError::Closed(_) => DropReason::Ended,
             })
         };
         if offered.is_err() {
@@ -84,14 +87,14 @@ impl Queue {
     }
 }
 
-impl Stream for Outgoing {
+impl Stream for OutgoingStream {
     type Item = proto::Frame;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<proto::Frame>> {
         loop {
             // Cancelling wakes nobody. That is not needed: a full queue always has a next message to wake the reader.
             let next = if self.cut.is_cancelled() { None } else { ready!(self.messages.poll_recv(context)) };
-            let Some(Waiting { message, weight }) = next else { return Poll::Ready(None) };
+            let Some(QueuedMessages { message, weight }) = next else { return Poll::Ready(None) };
             self.bytes.fetch_sub(weight, Relaxed);
             let frame = encode(&message);
             let bytes = frame.encoded_len();
@@ -147,7 +150,7 @@ mod tests {
         Message::SyncTaken { number }
     }
 
-    async fn next(outgoing: &mut Outgoing) -> Option<proto::Frame> {
+    async fn next(outgoing: &mut OutgoingStream) -> Option<proto::Frame> {
         std::future::poll_fn(|context| Pin::new(&mut *outgoing).poll_next(context)).await
     }
 
@@ -160,10 +163,10 @@ mod tests {
         }
         assert_eq!(next(&mut outgoing).await, Some(encode(&taken(0))));
         assert_eq!(queue.offer(taken(64)), Ok(()), "there is room again");
-        assert_eq!(queue.offer(taken(65)), Err(Dropped::Full));
+        assert_eq!(queue.offer(taken(65)), Err(DropReason::Full));
         assert!(cut.is_cancelled());
         assert_eq!(next(&mut outgoing).await, None, "nothing is sent behind a gap");
-        assert_eq!(queue.offer(taken(66)), Err(Dropped::Ended));
+        assert_eq!(queue.offer(taken(66)), Err(DropReason::Ended));
     }
 
     #[tokio::test]
@@ -171,7 +174,7 @@ mod tests {
         let huge = Message::Compared { number: 1, differ: vec![0; BYTES + 1] };
         let (queue, mut outgoing) = queue(CancellationToken::new());
         assert_eq!(queue.offer(huge.clone()), Ok(()));
-        assert_eq!(queue.offer(taken(1)), Err(Dropped::Full));
+        assert_eq!(queue.offer(taken(1)), Err(DropReason::Full));
         assert_eq!(next(&mut outgoing).await, None);
     }
 

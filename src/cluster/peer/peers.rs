@@ -21,12 +21,12 @@ use tower::{BoxError, service_fn};
 
 use crate::{
     cluster::peer::{
-        Core, ForwardError, Forwarded, HandshakeError, MESSAGE_BYTES, PeerSettings,
+        Core, ForwardError, ForwardedReply, HandshakeError, MESSAGE_BYTES, PeerSettings,
         calls::{connect, tcp},
         forward::{decode_answer, encode_write},
-        handshake::{Credentials, RemoteNode},
-        link::{Client, Link, LinkError, endpoint, tell},
-        outgoing::{Dropped, dropped},
+        handshake::{NodeCredentials, RemoteNode},
+        link::{LinkError, PeerChannelClient, PeerLink, endpoint, feed_node},
+        outgoing::{DropReason, dropped},
     },
     engine::node::{Input, Write},
     model::{Incarnation, NodeId},
@@ -43,9 +43,9 @@ pub struct AddressError(pub String);
 /// The other members and the streams to them.
 pub struct Peers {
     pub(super) core: Arc<dyn Core>,
-    pub(super) credentials: Arc<Credentials>,
+    pub(super) credentials: Arc<NodeCredentials>,
     /// One link for each member. A removed link has no stream, so an old copy of this list does no harm.
-    links: watch::Sender<Links>,
+    links: watch::Sender<PeerLinks>,
     /// Held while the members change, so that the node and the links see the changes in the same order.
     changing: Mutex<()>,
     offset: u16,
@@ -56,7 +56,7 @@ pub struct Peers {
     by_address: BTreeMap<String, Endpoint>,
 }
 
-type Links = Arc<[Arc<Link>]>;
+type PeerLinks = Arc<[Arc<PeerLink>]>;
 
 impl Peers {
     /// Creates links to the members in the settings. Does not connect yet.
@@ -65,9 +65,9 @@ impl Peers {
         let by_address = routes.collect::<Result<BTreeMap<_, _>, _>>()?;
         let by_id = by_address.iter().filter_map(|(node, target)| Some((node.parse().ok()?, target.clone())));
         let peers = Self {
-            credentials: Arc::new(Credentials::new(settings, &core.cluster())),
+            credentials: Arc::new(NodeCredentials::new(settings, &core.cluster())),
             offset: settings.offset,
-            links: watch::Sender::new(Links::default()),
+            links: watch::Sender::new(PeerLinks::default()),
             changing: Mutex::default(),
             refusals: LogLimit::default(),
             by_id: by_id.collect(),
@@ -84,7 +84,7 @@ impl Peers {
         let _changing = self.changing.lock();
         let links = self.links_to(members)?;
         // The node first: it ignores links to nodes that it does not know.
-        tell(&*self.core, Input::Membership { members: members.to_vec() });
+        feed_node(&*self.core, Input::Membership { members: members.to_vec() });
         self.links.send_if_modified(|before| {
             let is_other = !before.iter().map(Arc::as_ptr).eq(links.iter().map(Arc::as_ptr));
             *before = links;
@@ -94,7 +94,7 @@ impl Peers {
     }
 
     /// Links to these members. Links that exist already are reused.
-    fn links_to(&self, members: &[CompactString]) -> Result<Links, AddressError> {
+    fn links_to(&self, members: &[CompactString]) -> Result<PeerLinks, AddressError> {
         let own = self.core.cluster().address.clone();
         let others: BTreeSet<&CompactString> = members.iter().filter(|address| **address != own).collect();
         let before = self.links();
@@ -102,7 +102,7 @@ impl Peers {
             let known = before.iter().find(|link| link.address == *address);
             Ok(match known {
                 Some(link) => link.clone(),
-                None => Arc::new(Link::new(address.clone(), self.endpoint_of(address)?)),
+                None => Arc::new(PeerLink::new(address.clone(), self.endpoint_of(address)?)),
             })
         };
         others.into_iter().map(link).collect()
@@ -126,12 +126,12 @@ impl Peers {
         links.iter().find(|link| link.address == address)?.known().map(|known| known.node)
     }
 
-    fn links(&self) -> Links {
+    fn links(&self) -> PeerLinks {
         self.links.borrow().clone()
     }
 
     /// Is notified when the members change.
-    pub(super) fn changes(&self) -> watch::Receiver<Links> {
+    pub(super) fn changes(&self) -> watch::Receiver<PeerLinks> {
         self.links.subscribe()
     }
 
@@ -139,10 +139,10 @@ impl Peers {
     pub async fn dial(self: Arc<Self>) {
         let mut changes = self.links.subscribe();
         let mut tasks = JoinSet::new();
-        let mut kept: Vec<(Arc<Link>, AbortHandle)> = Vec::new();
+        let mut kept: Vec<(Arc<PeerLink>, AbortHandle)> = Vec::new();
         loop {
             let links = changes.borrow_and_update().clone();
-            let among = |one: &Arc<Link>| links.iter().any(|link| Arc::ptr_eq(link, one));
+            let among = |one: &Arc<PeerLink>| links.iter().any(|link| Arc::ptr_eq(link, one));
             let gone: Vec<_> = kept.extract_if(.., |(link, _)| !among(link)).collect();
             gone.iter().for_each(|(_, task)| task.abort());
             // A new link to the same address may start only after the old one has ended. Otherwise the node would see their
@@ -155,7 +155,7 @@ impl Peers {
             for link in links.iter() {
                 if !kept.iter().any(|(one, _)| Arc::ptr_eq(one, link)) {
                     let (peers, dialled) = (self.clone(), link.clone());
-                    let task = async move { dialled.keep(&*peers.core, || peers.open(&dialled)).await };
+                    let task = async move { dialled.run(&*peers.core, || peers.open(&dialled)).await };
                     kept.push((link.clone(), tasks.spawn(task)));
                 }
             }
@@ -172,27 +172,28 @@ impl Peers {
     /// Queues a message for a node, or drops it if that is not possible. The node repeats important messages. Never blocks.
     pub fn deliver(&self, to: NodeId, message: Message) {
         let mut message = Some(message);
-        let offer = |link: &Arc<Link>| link.with_queue(to, |queue| message.take().map(|message| queue.offer(message)));
+        let offer =
+            |link: &Arc<PeerLink>| link.with_queue(to, |queue| message.take().map(|message| queue.offer(message)));
         match self.links().iter().find_map(offer).flatten() {
             Some(Ok(())) => {}
-            Some(Err(Dropped::Full)) => dropped("full"),
-            Some(Err(Dropped::Ended)) | None => dropped("unlinked"),
+            Some(Err(DropReason::Full)) => dropped("full"),
+            Some(Err(DropReason::Ended)) | None => dropped("unlinked"),
         }
     }
 
     /// Forwards a write to the node that is responsible for the client.
-    pub async fn forward(&self, to: NodeId, write: &Write, deadline: Duration) -> Result<Forwarded, ForwardError> {
+    pub async fn forward(&self, to: NodeId, write: &Write, deadline: Duration) -> Result<ForwardedReply, ForwardError> {
         let answered = self.call(to, write, deadline).await;
         let result = match &answered {
-            Ok(Forwarded { result: Ok(_), .. }) => "ok",
-            Ok(Forwarded { result: Err(_), .. }) => "refused",
+            Ok(ForwardedReply { result: Ok(_), .. }) => "ok",
+            Ok(ForwardedReply { result: Err(_), .. }) => "refused",
             Err(error) => error.name(),
         };
         ::metrics::counter!(names::FORWARDS, "result" => result).increment(1);
         answered
     }
 
-    async fn call(&self, to: NodeId, write: &Write, deadline: Duration) -> Result<Forwarded, ForwardError> {
+    async fn call(&self, to: NodeId, write: &Write, deadline: Duration) -> Result<ForwardedReply, ForwardError> {
         let found = self.links().iter().find_map(|link| link.client(to));
         let mut client = found.ok_or(ForwardError::NotLinked(to))?;
         // After the deadline this node does the write itself, and the client goes on. The last third is for the skew of clocks.
@@ -227,7 +228,7 @@ impl Peers {
     }
 
     /// Connects to a member and checks who answers.
-    async fn open(&self, link: &Link) -> Result<(Incarnation, Client), LinkError> {
+    async fn open(&self, link: &PeerLink) -> Result<(Incarnation, PeerChannelClient), LinkError> {
         let cluster = self.core.cluster();
         let known = link.known().map(|known| known.node);
         let by_id = known.and_then(|node| self.by_id.get(&node).cloned());

@@ -71,8 +71,12 @@ where
     let authenticated = authenticate(peers.clone(), accepted);
     let stopped = CancellationToken::new();
     let gate = MemberGate(peers.clone());
-    let calls =
-        PeerService { peers, stopped: stopped.clone(), streams: Streams::default(), illegible: LoggedOnce::default() };
+    let calls = PeerService {
+        peers,
+        stopped: stopped.clone(),
+        streams: IncomingStreams::default(),
+        illegible: LoggedOnce::default(),
+    };
     let service = PeerServer::new(calls).max_decoding_message_size(MESSAGE_BYTES);
     let serving = Server::builder()
         .http2_keepalive_interval(Some(KEEPALIVE))
@@ -110,7 +114,7 @@ impl Interceptor for MemberGate {
 struct PeerService {
     peers: Arc<Peers>,
     stopped: CancellationToken,
-    streams: Streams,
+    streams: IncomingStreams,
     /// Messages that could not be decoded.
     illegible: LoggedOnce,
 }
@@ -195,9 +199,9 @@ fn caller<T>(request: &Request<T>) -> &RemoteNode {
 
 /// The newest stream of each node.
 #[derive(Default)]
-struct Streams(Mutex<BTreeMap<NodeId, Newest>>);
+struct IncomingStreams(Mutex<BTreeMap<NodeId, NewestStream>>);
 
-struct Newest {
+struct NewestStream {
     life: Incarnation,
     cut: CancellationToken,
     /// Counts the streams of this node, as long as there is one.
@@ -205,16 +209,16 @@ struct Newest {
 }
 
 /// A stream that is being read. Dropping it unregisters it.
-struct Reading<'a> {
-    streams: &'a Streams,
+struct StreamGuard<'a> {
+    streams: &'a IncomingStreams,
     node: NodeId,
     number: u64,
     cut: CancellationToken,
 }
 
-impl Streams {
+impl IncomingStreams {
     /// Registers a new stream and ends the older one of the same node.
-    fn begin(&self, life: Incarnation) -> Result<Reading<'_>, HandshakeError> {
+    fn begin(&self, life: Incarnation) -> Result<StreamGuard<'_>, HandshakeError> {
         let mut streams = self.0.lock();
         let before = streams.get(&life.node);
         if before.is_some_and(|before| before.life.since > life.since) {
@@ -222,14 +226,14 @@ impl Streams {
         }
         let number = before.map_or(0, |before| before.number + 1);
         let cut = CancellationToken::new();
-        if let Some(before) = streams.insert(life.node, Newest { life, cut: cut.clone(), number }) {
+        if let Some(before) = streams.insert(life.node, NewestStream { life, cut: cut.clone(), number }) {
             before.cut.cancel();
         }
-        Ok(Reading { streams: self, node: life.node, number, cut })
+        Ok(StreamGuard { streams: self, node: life.node, number, cut })
     }
 }
 
-impl Drop for Reading<'_> {
+impl Drop for StreamGuard<'_> {
     fn drop(&mut self) {
         let mut streams = self.streams.0.lock();
         if streams.get(&self.node).is_some_and(|newest| newest.number == self.number) {

@@ -13,7 +13,7 @@ use tokio_util::either::Either;
 
 use crate::{
     cluster::peer::HandshakeError,
-    runtime::tls::{Credentials, NODE_NAME, NodeCertificateError, is_node},
+    runtime::tls::{NODE_NAME, NodeCertificateError, TlsCredentials, is_node},
 };
 
 /// A connection between two nodes, with or without TLS.
@@ -81,7 +81,7 @@ struct Sides {
 }
 
 impl Sides {
-    fn new(credentials: &Credentials) -> Result<Self, NodeCertificateError> {
+    fn new(credentials: &TlsCredentials) -> Result<Self, NodeCertificateError> {
         let (caller, called) = credentials.between_nodes()?;
         Ok(Self { caller: Arc::new(caller), called: Arc::new(called) })
     }
@@ -89,12 +89,12 @@ impl Sides {
 
 impl PeerTls {
     /// An error says why other nodes would not accept the certificate.
-    pub fn new(credentials: &Credentials) -> Result<Self, NodeCertificateError> {
+    pub fn new(credentials: &TlsCredentials) -> Result<Self, NodeCertificateError> {
         Sides::new(credentials).map(|sides| Self(RwLock::new(sides)))
     }
 
     /// Uses a renewed certificate and CA for new connections. The others stay open.
-    pub fn renew(&self, credentials: &Credentials) -> Result<(), NodeCertificateError> {
+    pub fn renew(&self, credentials: &TlsCredentials) -> Result<(), NodeCertificateError> {
         *self.0.write() = Sides::new(credentials)?;
         Ok(())
     }
@@ -160,7 +160,11 @@ mod tests {
         }
 
         /// A new certificate, for a side that trusts `trusted`.
-        fn issue(&self, trusted: &Self, change: impl FnOnce(&mut CertificateParams)) -> (Credentials, RootCertStore) {
+        fn issue(
+            &self,
+            trusted: &Self,
+            change: impl FnOnce(&mut CertificateParams),
+        ) -> (TlsCredentials, RootCertStore) {
             let mut params = CertificateParams::new([NODE_NAME.to_owned()]).expect("a name");
             params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
             change(&mut params);
@@ -183,7 +187,7 @@ mod tests {
     }
 
     /// Calls with any certificate, or without one. A node would refuse to start with a wrong one.
-    fn caller(own: Option<&Credentials>, roots: RootCertStore) -> PeerTls {
+    fn caller(own: Option<&TlsCredentials>, roots: RootCertStore) -> PeerTls {
         let tls = Authority::new("ours").node();
         tls.0.write().caller = Arc::new(client(roots, own).expect("settings"));
         tls
@@ -196,12 +200,12 @@ mod tests {
             let settings = PeerSettings { tls: tls.map(Arc::new), ..PeerSettings::default() };
             let this = Incarnation { node: NodeId(ids.next().expect("endless")), since: 5 };
             let cluster = Cluster { this, address: "n:8848".into(), phase: Phase::Serving, peers: Vec::new() };
-            handshake::Credentials::new(&settings, &cluster)
+            handshake::NodeCredentials::new(&settings, &cluster)
         });
         let (one, two) = duplex(100_000);
         let (greeted, welcomed) = tokio::join!(
-            async { caller.greet(one).await.map(|(socket, _)| assert!(matches!(socket, Either::Right(_)))) },
-            async { called.welcome(two).await.map(|(socket, _)| assert!(matches!(socket, Either::Right(_)))) },
+            async { caller.as_caller(one).await.map(|(socket, _)| assert!(matches!(socket, Either::Right(_)))) },
+            async { called.as_listener(two).await.map(|(socket, _)| assert!(matches!(socket, Either::Right(_)))) },
         );
         [greeted, welcomed]
     }
@@ -262,7 +266,7 @@ mod tests {
     #[test]
     fn a_node_refuses_a_certificate_that_others_would_refuse() {
         let (ca, other) = (Authority::new("ours"), Authority::new("theirs"));
-        let new = |(own, _): (Credentials, _)| PeerTls::new(&own).map(|_| ()).map_err(|error| error.to_string());
+        let new = |(own, _): (TlsCredentials, _)| PeerTls::new(&own).map(|_| ()).map_err(|error| error.to_string());
         let nameless = new(ca.issue(&ca, |params| params.subject_alt_names.clear()));
         assert!(nameless.expect_err("a client").contains("lacks the subject alternative name"));
         assert!(new(other.issue(&ca, |_| {})).expect_err("another CA").contains("does not come from a CA"));

@@ -11,7 +11,7 @@ use parking_lot::RwLock;
 use tokio::sync::watch;
 
 use crate::{
-    cluster::raft::types::{Entry, LogId, Membership, SnapshotMeta, StoredMembership},
+    cluster::raft::types::{Entry, LogId, RaftMembership, SnapshotMeta, StoredMembership},
     engine::state_machine::{Pair, State},
     model::{CommittedChange, Outcome, Proposal, ProposalId},
     wire::raft::decode_command,
@@ -40,12 +40,12 @@ pub(super) struct Effects {
 /// A log entry whose proposal is decoded.
 pub(super) struct DecodedEntry {
     log_id: LogId,
-    payload: Payload,
+    payload: DecodedPayload,
 }
 
-enum Payload {
+enum DecodedPayload {
     Blank,
-    Members(Membership),
+    Members(RaftMembership),
     Proposal(ProposalId, Box<Proposal>),
 }
 
@@ -53,13 +53,13 @@ impl DecodedEntry {
     pub(super) fn decode(entry: Entry) -> io::Result<Self> {
         let log_id = entry.log_id;
         let payload = match entry.payload {
-            EntryPayload::Blank => Payload::Blank,
-            EntryPayload::Membership(members) => Payload::Members(members),
+            EntryPayload::Blank => DecodedPayload::Blank,
+            EntryPayload::Membership(members) => DecodedPayload::Members(members),
             EntryPayload::Normal(command) => {
                 let (id, proposal) = decode_command(&command.0).map_err(|error| {
                     io::Error::other(format!("this version of Roster cannot decode entry {log_id} of the log: {error}"))
                 })?;
-                Payload::Proposal(id, Box::new(proposal))
+                DecodedPayload::Proposal(id, Box::new(proposal))
             }
         };
         Ok(Self { log_id, payload })
@@ -69,12 +69,12 @@ impl DecodedEntry {
 impl AppliedState {
     pub(super) fn apply(&mut self, entry: DecodedEntry, effects: &mut Effects) {
         let answer = match entry.payload {
-            Payload::Blank => None,
-            Payload::Members(members) => {
+            DecodedPayload::Blank => None,
+            DecodedPayload::Members(members) => {
                 self.meta.last_membership = StoredMembership::new(Some(entry.log_id), members);
                 None
             }
-            Payload::Proposal(id, proposal) => {
+            DecodedPayload::Proposal(id, proposal) => {
                 let mut applied = self.state.apply(&id, *proposal);
                 effects.changes.append(&mut applied.changes);
                 effects.pairs.append(&mut applied.pairs);
@@ -92,14 +92,14 @@ impl AppliedState {
 
 /// The newest applied state, for all readers.
 #[derive(Debug)]
-pub struct SharedState {
+pub struct SharedAppliedState {
     /// Changed in place. While a reader keeps a clone, each change copies the parts of the map that it touches.
     current: RwLock<AppliedState>,
     /// Index of the last log entry whose changes the registry shows. 0 before the first.
     shown: watch::Sender<u64>,
 }
 
-impl SharedState {
+impl SharedAppliedState {
     pub(super) fn new(state: AppliedState) -> Self {
         let shown = watch::Sender::new(state.index());
         Self { current: RwLock::new(state), shown }

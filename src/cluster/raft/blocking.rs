@@ -39,19 +39,19 @@ pub(crate) mod simulated {
     }
 
     /// A thread that continues when it is told to. If this is dropped, the thread ends at its next pause.
-    struct Worker<T> {
+    struct BlockingThread<T> {
         go_on: Option<SyncSender<()>>,
         thread: Option<JoinHandle<T>>,
     }
 
-    impl<T> Worker<T> {
+    impl<T> BlockingThread<T> {
         fn end(&mut self) -> Option<thread::Result<T>> {
             self.go_on = None;
             self.thread.take().map(JoinHandle::join)
         }
     }
 
-    impl<T> Drop for Worker<T> {
+    impl<T> Drop for BlockingThread<T> {
         fn drop(&mut self) {
             // The simulated machine crashed.
             let _ = self.end();
@@ -68,7 +68,7 @@ pub(crate) mod simulated {
             PAUSE.set(None);
             done
         });
-        let mut worker = Worker { go_on: Some(go_on), thread: Some(thread) };
+        let mut worker = BlockingThread { go_on: Some(go_on), thread: Some(thread) };
         while pauses.recv().is_ok() {
             tokio::time::sleep(WRITING).await;
             let told = worker.go_on.as_ref().map(|go_on| go_on.send(()));

@@ -21,11 +21,11 @@ use crate::{
         peer::is_refused,
         raft::{
             blocking::off_thread,
-            group::{Group, Part, Running, STARTING},
-            identity::Identity,
+            group::{Group, Participation, RunningRaft, STARTING},
+            identity::MemberIdentity,
             membership::{ANSWER_MARGIN, MemberChangeError, OPERATION_TIMEOUT},
-            network::Client,
-            types::Member,
+            network::MemberClient,
+            types::RaftMember,
         },
     },
     model::NodeId,
@@ -46,7 +46,7 @@ const REMOVAL_CHECK: Duration = Duration::from_secs(2);
 struct NodeStatus {
     address: CompactString,
     /// None if it belongs to no group.
-    identity: Option<Identity>,
+    identity: Option<MemberIdentity>,
     has_data: bool,
     /// The nodes that it is to bootstrap a group with.
     initial_members: Vec<String>,
@@ -59,18 +59,18 @@ struct NodeStatus {
 }
 
 /// What a node without a vote does next.
-enum Step {
+enum BootstrapStep {
     /// Try again later. The text says what is missing.
     Wait(String),
     /// Ask the node at this address to let this one join.
     Join(CompactString),
     /// Found a group of these members.
-    Found(BTreeMap<u64, Member>),
+    Found(BTreeMap<u64, RaftMember>),
 }
 
 impl Group {
     /// Bootstraps or joins a group. Returns when this node votes.
-    pub(super) async fn found_or_join(&self) {
+    pub(super) async fn bootstrap_or_join(&self) {
         let mut pause = FIRST_PAUSE;
         let mut logged = String::new();
         loop {
@@ -88,24 +88,24 @@ impl Group {
                 continue;
             }
             match self.next_step(running.as_deref()).await {
-                Step::Wait(why) => {
+                BootstrapStep::Wait(why) => {
                     if why != logged {
                         tracing::info!(why, "this node is not a member of a raft group yet");
                         logged.clone_from(&why);
                     }
                     if running.is_none() {
-                        self.set_part(Part::Waiting(why));
+                        self.set_part(Participation::Waiting(why));
                     }
                 }
-                Step::Join(at) => self.ask_to_join(&at).await,
-                Step::Found(members) => self.bootstrap_group(running.as_deref(), members).await,
+                BootstrapStep::Join(at) => self.ask_to_join(&at).await,
+                BootstrapStep::Found(members) => self.bootstrap_group(running.as_deref(), members).await,
             }
             sleep(pause.mul_f64(self.jitter())).await;
             pause = LONGEST_PAUSE.min(pause * 2);
         }
     }
 
-    async fn next_step(&self, running: Option<&Running>) -> Step {
+    async fn next_step(&self, running: Option<&RunningRaft>) -> BootstrapStep {
         let own_address = self.address();
         let others: Vec<_> = self.bootstrap.seeds.iter().filter(|seed| **seed != own_address).cloned().collect();
         let clients = others.into_iter().map(|other| (other.clone(), self.client_at(&other)));
@@ -116,43 +116,43 @@ impl Group {
             }
             let own_group = running.map(|running| running.identity.group);
             if own_group.is_some() && member.identity.map(|theirs| theirs.group) == own_group {
-                return Step::Wait("this node was added to the group and waits for the leader".into());
+                return BootstrapStep::Wait("this node was added to the group and waits for the leader".into());
             }
             let known = if member.leader.is_empty() { &*member.address } else { &*member.leader };
-            return Step::Join(known.into());
+            return BootstrapStep::Join(known.into());
         }
         // Right after the start, openraft does not know yet whether this node votes.
-        if running.is_some_and(Running::has_data) {
-            return Step::Wait("this node has data of a group and waits for its leader".into());
+        if running.is_some_and(RunningRaft::has_data) {
+            return BootstrapStep::Wait("this node has data of a group and waits for its leader".into());
         }
         if !self.bootstrap.is_initial_member {
             let none = format!("none of {} is a member of a group", self.bootstrap.seeds.join(", "));
-            return Step::Wait(match silent.first() {
+            return BootstrapStep::Wait(match silent.first() {
                 Some((address, why)) => format!("{none}, and {address} does not answer: {why}"),
                 None => none,
             });
         }
         if let Some((address, why)) = silent.first() {
-            return Step::Wait(format!(
+            return BootstrapStep::Wait(format!(
                 "all nodes must answer before they found a group, and {address} does not answer: {why}"
             ));
         }
         let initial_members: Vec<String> = self.initial_members().iter().map(ToString::to_string).collect();
         if let Some(other) = answers.iter().find(|other| other.initial_members != initial_members) {
-            return Step::Wait(format!(
+            return BootstrapStep::Wait(format!(
                 "all nodes must be started with the same peers, and {} was started with {}",
                 other.address,
                 other.initial_members.join(", ")
             ));
         }
         if initial_members.first().is_some_and(|first| *first != own_address) {
-            return Step::Wait(format!("{} bootstraps the group", initial_members[0]));
+            return BootstrapStep::Wait(format!("{} bootstraps the group", initial_members[0]));
         }
-        let this = Member { address: own_address, node: self.disk_id };
-        let others = answers.into_iter().map(|other| Member { address: other.address, node: other.disk_id });
-        let mut members: Vec<Member> = others.chain([this]).collect();
+        let this = RaftMember { address: own_address, node: self.disk_id };
+        let others = answers.into_iter().map(|other| RaftMember { address: other.address, node: other.disk_id });
+        let mut members: Vec<RaftMember> = others.chain([this]).collect();
         members.sort_by(|a, b| a.address.cmp(&b.address));
-        Step::Found((1..).zip(members).collect())
+        BootstrapStep::Found((1..).zip(members).collect())
     }
 
     /// The disk id of the node at an address, and whether it has data of a group.
@@ -162,7 +162,7 @@ impl Group {
     }
 
     /// Returns when the group has removed this node. The other members stop sending anything to a removed node, so it has to ask.
-    pub(super) async fn removed_by_others(&self, running: &Running) {
+    pub(super) async fn removed_by_others(&self, running: &RunningRaft) {
         loop {
             sleep(REMOVAL_CHECK.mul_f64(self.jitter())).await;
             let own = running.identity;
@@ -220,12 +220,12 @@ impl Group {
     }
 
     /// Bootstraps a group in two calls: the first gives this node its identity and starts raft, the second initializes raft.
-    async fn bootstrap_group(&self, running: Option<&Running>, members: BTreeMap<u64, Member>) {
+    async fn bootstrap_group(&self, running: Option<&RunningRaft>, members: BTreeMap<u64, RaftMember>) {
         let own = members.iter().find(|(_, member)| member.node == self.disk_id);
         let (id, _) = own.expect("this node is one of the members");
         let Some(running) = running.filter(|running| running.identity.id == *id) else {
             match draw_bits() {
-                Ok(group) => self.store_identity(Identity { group, id: *id }).await,
+                Ok(group) => self.store_identity(MemberIdentity { group, id: *id }).await,
                 Err(error) => tracing::error!(%error, "cannot found a group without random numbers"),
             }
             return;
@@ -239,24 +239,28 @@ impl Group {
     }
 
     /// Takes the identity that a member gives this node. Fails if the node cannot take it.
-    pub(super) async fn accept_identity(&self, disk_id: NodeId, identity: Identity) -> Result<(), String> {
+    pub(super) async fn accept_identity(&self, disk_id: NodeId, identity: MemberIdentity) -> Result<(), String> {
         if disk_id != self.disk_id {
             return Err("another node is at this address now".into());
         }
         match self.part() {
-            Part::Running(running) if running.identity == identity => return Ok(()),
-            Part::Running(running) if running.has_data() => return Err("this node is another member already".into()),
-            Part::Running(_) | Part::Waiting(_) => {}
-            Part::Starting => return Err(STARTING.into()),
-            Part::Broken(why) => return Err(why),
-            Part::Removed => return Err("this node was removed; empty its directory before it joins again".into()),
+            Participation::Running(running) if running.identity == identity => return Ok(()),
+            Participation::Running(running) if running.has_data() => {
+                return Err("this node is another member already".into());
+            }
+            Participation::Running(_) | Participation::Waiting(_) => {}
+            Participation::Starting => return Err(STARTING.into()),
+            Participation::Broken(why) => return Err(why),
+            Participation::Removed => {
+                return Err("this node was removed; empty its directory before it joins again".into());
+            }
         }
         self.store_identity(identity).await;
         Ok(())
     }
 
     /// Stores the identity of this node. If it is a new one, raft is started with it.
-    async fn store_identity(&self, identity: Identity) {
+    async fn store_identity(&self, identity: MemberIdentity) {
         let _storing = self.storing_identity.lock().await;
         if self.running().is_ok_and(|running| running.identity != identity && running.has_data()) {
             tracing::error!("this node has data of a group, so it does not become another member");
@@ -279,7 +283,7 @@ impl Group {
 
 /// Asks all nodes at once for their status. Returns the answers, and why the other nodes did not answer; both sorted by address.
 async fn ask_all(
-    nodes: impl Iterator<Item = (CompactString, Result<Client, String>)>,
+    nodes: impl Iterator<Item = (CompactString, Result<MemberClient, String>)>,
 ) -> (Vec<NodeStatus>, Vec<(CompactString, String)>) {
     let mut requests = JoinSet::new();
     for (address, client) in nodes {
@@ -303,11 +307,11 @@ async fn ask_all(
     (answers, silent)
 }
 
-async fn status(mut client: Client, address: CompactString) -> Result<NodeStatus, String> {
+async fn status(mut client: MemberClient, address: CompactString) -> Result<NodeStatus, String> {
     let answered = timeout(STATUS_TIMEOUT, client.status(proto::StatusRequest {})).await;
     let answer = answered.map_err(|_| "no answer in time".to_owned())?;
     let answer = answer.map_err(|status| status.message().to_owned())?.into_inner();
-    let identity = answer.identity.map(|identity| Identity::decode(Some(identity))).transpose();
+    let identity = answer.identity.map(|identity| MemberIdentity::decode(Some(identity))).transpose();
     Ok(NodeStatus {
         address,
         identity: identity.map_err(|illegal| illegal.to_string())?,

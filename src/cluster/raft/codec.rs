@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use openraft::{EntryPayload, vote::RaftLeaderId};
 
 use crate::{
-    cluster::raft::types::{Command, Entry, LeaderId, LogId, Member, Membership, SnapshotMeta, StoredMembership, Vote},
+    cluster::raft::types::{
+        Entry, LeaderId, LogId, RaftCommand, RaftMember, RaftMembership, SnapshotMeta, StoredMembership, Vote,
+    },
     proto::{raft as proto, raft::entry::Payload},
     wire::peer::{MessageError, decode_node, encode_node},
 };
@@ -42,15 +44,15 @@ pub(super) fn decode_entry(entry: proto::Entry) -> Result<Entry, MessageError> {
     let id = entry.id.ok_or(MessageError::Missing("the id of an entry"))?;
     let payload = match entry.payload {
         None => EntryPayload::Blank,
-        Some(Payload::Command(bytes)) => EntryPayload::Normal(Command(bytes)),
+        Some(Payload::Command(bytes)) => EntryPayload::Normal(RaftCommand(bytes)),
         Some(Payload::Membership(membership)) => EntryPayload::Membership(decode_membership(membership)?),
     };
     Ok(Entry { log_id: decode_log_id(id), payload })
 }
 
-fn encode_membership(membership: &Membership) -> proto::Membership {
+fn encode_membership(membership: &RaftMembership) -> proto::Membership {
     let voters = |ids: &BTreeSet<u64>| proto::Voters { ids: ids.iter().copied().collect() };
-    let member = |(id, member): (&u64, &Member)| proto::Member {
+    let member = |(id, member): (&u64, &RaftMember)| proto::Member {
         id: *id,
         address: member.address.as_str().into(),
         node: Some(encode_node(member.node)),
@@ -61,14 +63,14 @@ fn encode_membership(membership: &Membership) -> proto::Membership {
     }
 }
 
-fn decode_membership(membership: proto::Membership) -> Result<Membership, MessageError> {
-    let member = |member: proto::Member| -> Result<(u64, Member), MessageError> {
+fn decode_membership(membership: proto::Membership) -> Result<RaftMembership, MessageError> {
+    let member = |member: proto::Member| -> Result<(u64, RaftMember), MessageError> {
         let node = decode_node(member.node.ok_or(MessageError::Missing("a node"))?);
-        Ok((member.id, Member { address: member.address.into(), node }))
+        Ok((member.id, RaftMember { address: member.address.into(), node }))
     };
     let members = membership.members.into_iter().map(member).collect::<Result<BTreeMap<_, _>, _>>()?;
     let configs = membership.configs.into_iter().map(|voters| voters.ids.into_iter().collect()).collect();
-    Membership::new(configs, members).map_err(|_| MessageError::Range("a membership"))
+    RaftMembership::new(configs, members).map_err(|_| MessageError::Range("a membership"))
 }
 
 pub(super) fn encode_stored_membership(stored: &StoredMembership) -> proto::StoredMembership {

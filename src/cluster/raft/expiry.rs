@@ -10,13 +10,13 @@ use std::time::Duration;
 use crate::{
     cluster::raft::{
         Consensus,
-        group::{Group, Running},
+        group::{Group, RunningRaft},
     },
     engine::{
         node::{Input, Reply},
         registry::ServiceNo,
     },
-    model::{CommittedKey, CommittedValue, Forgotten, Proposal},
+    model::{CommittedKey, CommittedValue, ExpiredValue, Proposal},
 };
 
 /// Pause between two searches. The same as that of Nacos (`ExpiredMetadataCleaner`).
@@ -28,7 +28,7 @@ const BATCH: usize = 256;
 
 impl Group {
     /// Removes unneeded settings while this node leads. Never returns.
-    pub(super) async fn forget(&self, running: &Running) {
+    pub(super) async fn forget(&self, running: &RunningRaft) {
         loop {
             tokio::time::sleep(PAUSE).await;
             if running.leader().is_some_and(|(id, _)| id == running.identity.id) {
@@ -38,17 +38,17 @@ impl Group {
     }
 
     /// Removes the overrides that have ended at this node. Never returns.
-    pub(super) async fn forget_ended(&self, running: &Running) {
+    pub(super) async fn forget_ended(&self, running: &RunningRaft) {
         loop {
             let ended = self.runtime.ended_overrides(BATCH).await;
             let state = running.shared.current().state;
             let unchanged = move |(key, at)| match state.get(&key)? {
                 CommittedValue::Override { value, .. } if value.at == at => {
-                    Some(Forgotten { was: state.fingerprint(&key)?, key })
+                    Some(ExpiredValue { was: state.fingerprint(&key)?, key })
                 }
                 _ => None,
             };
-            let things: Vec<Forgotten> = ended.into_iter().filter_map(unchanged).collect();
+            let things: Vec<ExpiredValue> = ended.into_iter().filter_map(unchanged).collect();
             if !things.is_empty()
                 && let Err(error) = self.propose(Proposal::Forget(things)).await
             {
@@ -58,13 +58,13 @@ impl Group {
         }
     }
 
-    async fn forget_unneeded(&self, running: &Running) {
+    async fn forget_unneeded(&self, running: &RunningRaft) {
         let mut after = None;
         loop {
             let (keys, next) = self.unneeded(after);
             let state = running.shared.current().state;
-            let was = |key: CommittedKey| state.fingerprint(&key).map(|was| Forgotten { key, was });
-            let things: Vec<Forgotten> = keys.into_iter().filter_map(was).collect();
+            let was = |key: CommittedKey| state.fingerprint(&key).map(|was| ExpiredValue { key, was });
+            let things: Vec<ExpiredValue> = keys.into_iter().filter_map(was).collect();
             for batch in things.chunks(BATCH) {
                 if let Err(error) = self.propose(Proposal::Forget(batch.to_vec())).await {
                     tracing::debug!(%error, "unneeded settings are not removed yet; trying again");
@@ -79,8 +79,8 @@ impl Group {
     }
 
     fn unneeded(&self, after: Option<ServiceNo>) -> (Vec<CommittedKey>, Option<ServiceNo>) {
-        match self.runtime.handle(Input::Forgettable { after }) {
-            Ok(Reply::Forgettable(keys, next)) => (keys, next),
+        match self.runtime.handle(Input::FindExpired { after }) {
+            Ok(Reply::Expired(keys, next)) => (keys, next),
             _ => (Vec::new(), None),
         }
     }

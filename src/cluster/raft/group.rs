@@ -22,18 +22,18 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
     cluster::{
-        peer::{Calls, Peers},
+        peer::{PeerDialer, Peers},
         raft::{
-            applied::SharedState,
-            identity::{Identity, IdentityFile, MemberIdentityError},
-            network::Client,
+            applied::SharedAppliedState,
+            identity::{IdentityFile, MemberIdentity, MemberIdentityError},
+            network::MemberClient,
             outbox::Outbox,
             proposal_ids::ProposalIds,
             recovery::Recovery,
             service,
             state_machine::StateMachine,
             store::{LogStore, Medium, OnDisk, Snapshots},
-            types::{Member, RaftMetrics, TypeConfig},
+            types::{RaftMember, RaftMetrics, TypeConfig},
         },
     },
     model::NodeId,
@@ -45,7 +45,7 @@ pub const PROPOSALS: usize = 4_096;
 /// The same for proposals that this node handles as the leader, whichever node they come from.
 const LEADER_PROPOSALS: usize = 16_384;
 
-/// The reason why a node refuses requests while it is [`Part::Starting`].
+/// The reason why a node refuses requests while it is [`Participation::Starting`].
 pub(super) const STARTING: &str = "this node has not read its stored data yet";
 
 /// Times and sizes of the raft group.
@@ -95,11 +95,11 @@ pub struct Bootstrap {
 pub(super) type Raft = openraft::Raft<TypeConfig, StateMachine>;
 
 /// A running raft, and what belongs to it.
-pub(super) struct Running {
+pub(super) struct RunningRaft {
     pub(super) raft: Raft,
-    pub(super) identity: Identity,
+    pub(super) identity: MemberIdentity,
     /// The applied state.
-    pub(super) shared: Arc<SharedState>,
+    pub(super) shared: Arc<SharedAppliedState>,
     pub(super) snapshots: Snapshots,
     pub(super) log: LogStore,
     /// When this node last accepted a message from a leader.
@@ -108,13 +108,13 @@ pub(super) struct Running {
 
 /// How this node takes part in the group.
 #[derive(Clone)]
-pub(super) enum Part {
+pub(super) enum Participation {
     /// The node has not read its stored data yet.
     Starting,
     /// The node is not a member yet. The text says why.
     Waiting(String),
     /// Raft runs.
-    Running(Arc<Running>),
+    Running(Arc<RunningRaft>),
     /// Raft stopped because its store or raft itself failed. The text says why. Only a restart changes this.
     Broken(String),
     /// The group removed this node.
@@ -129,13 +129,13 @@ pub struct Group {
     pub(super) disk_id: NodeId,
     pub(super) runtime: Arc<Runtime>,
     pub(super) peers: Arc<Peers>,
-    pub(super) calls: Arc<dyn Calls>,
+    pub(super) calls: Arc<dyn PeerDialer>,
     pub(super) medium: Arc<dyn Medium>,
     pub(super) bootstrap: Bootstrap,
     pub(super) settings: RaftSettings,
     /// Counts up. Its hashes are the random numbers of [`Group::jitter`].
     random: AtomicU64,
-    part: watch::Sender<Part>,
+    part: watch::Sender<Participation>,
     pub(super) recovery: Recovery,
     /// Notified when this node got another identity. Raft must then be started anew.
     pub(super) identity_changed: Notify,
@@ -151,7 +151,7 @@ pub struct Group {
     /// One permit for each further proposal that this node may handle as the leader.
     pub(super) leader_proposals: Semaphore,
     /// Open clients to other members.
-    pub(super) clients: Mutex<Vec<(Member, Client)>>,
+    pub(super) clients: Mutex<Vec<(RaftMember, MemberClient)>>,
     pub(super) outbox: Outbox,
 }
 
@@ -173,7 +173,7 @@ impl Group {
     pub(super) fn with(
         runtime: Arc<Runtime>,
         peers: Arc<Peers>,
-        calls: Arc<dyn Calls>,
+        calls: Arc<dyn PeerDialer>,
         medium: Arc<dyn Medium>,
         bootstrap: Bootstrap,
         settings: RaftSettings,
@@ -194,7 +194,7 @@ impl Group {
             bootstrap,
             settings,
             random: AtomicU64::new(random),
-            part: watch::Sender::new(Part::Starting),
+            part: watch::Sender::new(Participation::Starting),
             recovery: Recovery::default(),
             identity_changed: Notify::new(),
             storing_identity: tokio::sync::Mutex::default(),
@@ -238,47 +238,47 @@ impl Group {
         0.5 + f64::from((xxh3_64(&number.to_le_bytes()) >> 32) as u32) / f64::from(u32::MAX)
     }
 
-    pub(super) fn set_part(&self, part: Part) {
+    pub(super) fn set_part(&self, part: Participation) {
         self.part.send_replace(part);
     }
 
-    pub(super) fn part(&self) -> Part {
+    pub(super) fn part(&self) -> Participation {
         self.part.borrow().clone()
     }
 
-    pub(super) fn watch_part(&self) -> watch::Receiver<Part> {
+    pub(super) fn watch_part(&self) -> watch::Receiver<Participation> {
         self.part.subscribe()
     }
 
     /// Whether the group removed this node.
     pub fn is_removed(&self) -> bool {
-        matches!(self.part(), Part::Removed)
+        matches!(self.part(), Participation::Removed)
     }
 
     /// Whether this node can take part in the group again only after a restart.
     pub(super) fn is_out(&self) -> bool {
-        matches!(self.part(), Part::Broken(_) | Part::Removed)
+        matches!(self.part(), Participation::Broken(_) | Participation::Removed)
     }
 
     /// Returns when the group removes this node.
     pub async fn removed(&self) {
         // This fails only without a sender, and `self` holds it.
-        let _ = self.watch_part().wait_for(|part| matches!(part, Part::Removed)).await;
+        let _ = self.watch_part().wait_for(|part| matches!(part, Participation::Removed)).await;
     }
 
     /// The running raft, or the reason why there is none.
-    pub(super) fn running(&self) -> Result<Arc<Running>, String> {
+    pub(super) fn running(&self) -> Result<Arc<RunningRaft>, String> {
         match self.part() {
-            Part::Running(running) => Ok(running),
-            Part::Starting => Err(STARTING.into()),
-            Part::Waiting(why) => Err(why),
-            Part::Broken(why) => Err(why),
-            Part::Removed => Err("this node was removed from the group".into()),
+            Participation::Running(running) => Ok(running),
+            Participation::Starting => Err(STARTING.into()),
+            Participation::Waiting(why) => Err(why),
+            Participation::Broken(why) => Err(why),
+            Participation::Removed => Err("this node was removed from the group".into()),
         }
     }
 }
 
-impl Running {
+impl RunningRaft {
     pub(super) fn metrics(&self) -> RaftMetrics {
         self.raft.metrics().borrow_watched().clone()
     }
@@ -290,7 +290,7 @@ impl Running {
     }
 
     /// The leader that this node knows of. It may be dead.
-    pub(super) fn leader(&self) -> Option<(u64, Member)> {
+    pub(super) fn leader(&self) -> Option<(u64, RaftMember)> {
         // This runs for each proposal, so it does not clone all metrics.
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();

@@ -30,7 +30,7 @@ const DISK: &str = "disk";
 
 /// A member of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Identity {
+pub(super) struct MemberIdentity {
     /// Id of the group: 128 random bits, drawn when it was bootstrapped.
     pub(super) group: u128,
     /// Id of the member. No other node ever gets it.
@@ -116,7 +116,7 @@ impl IdentityFile {
         Ok(id)
     }
 
-    pub(super) fn load(&self) -> Result<Option<Identity>, MemberIdentityError> {
+    pub(super) fn load(&self) -> Result<Option<MemberIdentity>, MemberIdentityError> {
         Ok(self.read()?.map(|(identity, _)| identity))
     }
 
@@ -138,27 +138,27 @@ impl IdentityFile {
         }
     }
 
-    fn read(&self) -> Result<Option<(Identity, Stage)>, MemberIdentityError> {
+    fn read(&self) -> Result<Option<(MemberIdentity, Stage)>, MemberIdentityError> {
         let line = durable::read(&self.path()).map_err(|cause| self.failed(cause))?;
         line.map(|line| parse(&line).ok_or_else(|| MemberIdentityError::Damaged { path: self.path() })).transpose()
     }
 
     /// Stores an identity whose store does not exist yet. Durable when this returns.
-    pub(super) fn store(&self, identity: Identity) -> Result<(), MemberIdentityError> {
+    pub(super) fn store(&self, identity: MemberIdentity) -> Result<(), MemberIdentityError> {
         self.write(identity, Stage::New)
     }
 
     /// Records that the store exists. Durable when this returns.
-    pub(super) fn mark_used(&self, identity: Identity) -> Result<(), MemberIdentityError> {
+    pub(super) fn mark_used(&self, identity: MemberIdentity) -> Result<(), MemberIdentityError> {
         self.write(identity, Stage::Used)
     }
 
     /// Records that a recovery began. The node does not start until `store` is called. Durable when this returns.
-    pub(super) fn begin_recovery(&self, identity: Identity) -> Result<(), MemberIdentityError> {
+    pub(super) fn begin_recovery(&self, identity: MemberIdentity) -> Result<(), MemberIdentityError> {
         self.write(identity, Stage::Recovering)
     }
 
-    fn write(&self, identity: Identity, stage: Stage) -> Result<(), MemberIdentityError> {
+    fn write(&self, identity: MemberIdentity, stage: Stage) -> Result<(), MemberIdentityError> {
         let (_, stage) = Stage::ALL[stage as usize];
         let says = format!("roster-raft-identity 1 {:032x} {} {stage}", identity.group, identity.id);
         self.replace(NAME, &says).map_err(|cause| self.failed(cause))
@@ -182,15 +182,15 @@ impl IdentityFile {
     }
 }
 
-fn parse(line: &[u8]) -> Option<(Identity, Stage)> {
+fn parse(line: &[u8]) -> Option<(MemberIdentity, Stage)> {
     let mut parts = durable::unseal(line)?.strip_prefix("roster-raft-identity 1 ")?.split(' ');
     let (group, id, says) = (parts.next()?, parts.next()?, parts.next()?);
-    let identity = Identity { group: u128::from_str_radix(group, 16).ok()?, id: id.parse().ok()? };
+    let identity = MemberIdentity { group: u128::from_str_radix(group, 16).ok()?, id: id.parse().ok()? };
     let (stage, _) = Stage::ALL.into_iter().find(|(_, name)| *name == says)?;
     Some((identity, stage))
 }
 
-impl Identity {
+impl MemberIdentity {
     /// Encodes another member of the same group.
     pub(super) fn of_member(self, id: u64) -> proto::Identity {
         Self { id, ..self }.encode()
@@ -216,7 +216,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let file = IdentityFile::new(&dir.path().join("raft"));
         assert_eq!(file.load().expect("nothing there"), None);
-        let identity = Identity { group: 7, id: 1_003 };
+        let identity = MemberIdentity { group: 7, id: 1_003 };
         file.store(identity).expect("stored");
         assert_eq!((file.load().expect("there"), file.is_used().expect("there")), (Some(identity), false));
         file.mark_used(identity).expect("stored");

@@ -14,14 +14,14 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     cluster::raft::{
-        applied::SharedState,
+        applied::SharedAppliedState,
         blocking::off_thread,
-        group::{Group, Part, Raft, RaftSettings, Running},
-        identity::Identity,
+        group::{Group, Participation, Raft, RaftSettings, RunningRaft},
+        identity::MemberIdentity,
         network::Network,
         state_machine::ChangeListener,
         store::Store,
-        types::Member,
+        types::RaftMember,
     },
     engine::node::Input,
     model::CommittedChange,
@@ -38,7 +38,7 @@ const OWNED: &str = "owned";
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why raft stopped.
-enum End {
+enum StopReason {
     /// The server stops.
     Stopped,
     /// This node is another member now.
@@ -57,7 +57,9 @@ impl Group {
             let built = tokio::runtime::Builder::new_current_thread().enable_all().build();
             match built {
                 Ok(runtime) => runtime.block_on(group.run(stop)),
-                Err(error) => group.set_part(Part::Broken(format!("cannot start the async runtime of raft: {error}"))),
+                Err(error) => {
+                    group.set_part(Participation::Broken(format!("cannot start the async runtime of raft: {error}")))
+                }
             }
         })
     }
@@ -78,7 +80,7 @@ impl Group {
     /// Returns when the registry shows the stored state, or when there is none.
     pub async fn loaded(&self) {
         let mut part = self.watch_part();
-        let is_loaded = |part: &Part| !matches!(part, Part::Starting);
+        let is_loaded = |part: &Participation| !matches!(part, Participation::Starting);
         // Only `is_err` is kept: the value itself would lock the part.
         if tokio::time::timeout(LOAD_TIMEOUT, part.wait_for(is_loaded)).await.is_err() {
             tracing::warn!("reading the stored persistent instances takes long; the server starts without them");
@@ -108,14 +110,14 @@ impl Group {
             };
             let Some(identity) = identity else {
                 if self.identity_file().is_retired() {
-                    return self.set_part(Part::Removed);
+                    return self.set_part(Participation::Removed);
                 }
                 // From now on this node tells others that it has no data.
-                self.set_part(Part::Waiting("this node does not belong to a group yet".into()));
+                self.set_part(Participation::Waiting("this node does not belong to a group yet".into()));
                 tokio::select! {
                     () = stop.cancelled() => return,
                     () = self.identity_changed.notified() => continue,
-                    () = self.found_or_join() => continue,
+                    () = self.bootstrap_or_join() => continue,
                     () = self.recover() => continue,
                 }
             };
@@ -126,19 +128,21 @@ impl Group {
             let end = self.run_member(&running, &stop).await;
             // Change the part first, so that nobody uses raft while it stops.
             match &end {
-                End::Stopped => self.set_part(Part::Waiting("this node is stopping".into())),
-                End::IdentityChanged => self.set_part(Part::Waiting("this node is becoming another member".into())),
-                End::Broken(why) => self.set_broken(why.clone()),
-                End::Removed => self.set_removed(),
+                StopReason::Stopped => self.set_part(Participation::Waiting("this node is stopping".into())),
+                StopReason::IdentityChanged => {
+                    self.set_part(Participation::Waiting("this node is becoming another member".into()))
+                }
+                StopReason::Broken(why) => self.set_broken(why.clone()),
+                StopReason::Removed => self.set_removed(),
             }
             let had_data = running.has_data();
             if tokio::time::timeout(STOP_TIMEOUT, running.raft.shutdown()).await.is_err() {
                 tracing::warn!("raft did not stop in time");
             }
             match end {
-                End::Stopped | End::Broken(_) | End::Removed => return,
-                End::IdentityChanged if had_data => {}
-                End::IdentityChanged => {
+                StopReason::Stopped | StopReason::Broken(_) | StopReason::Removed => return,
+                StopReason::IdentityChanged if had_data => {}
+                StopReason::IdentityChanged => {
                     // The store has no data, but it names the old identity.
                     drop(running);
                     if let Err(error) = self.medium.clear() {
@@ -154,7 +158,7 @@ impl Group {
             why,
             "persistent instances cannot be changed through this node any more; ephemeral instances are not affected"
         );
-        self.set_part(Part::Broken(why));
+        self.set_part(Participation::Broken(why));
     }
 
     fn set_removed(&self) {
@@ -162,10 +166,10 @@ impl Group {
         if let Err(error) = self.identity_file().retire() {
             tracing::error!(%error, "cannot store that this node was removed; after a restart it would not know");
         }
-        self.set_part(Part::Removed);
+        self.set_part(Participation::Removed);
     }
 
-    async fn start(&self, identity: Identity) -> Result<Arc<Running>, String> {
+    async fn start(&self, identity: MemberIdentity) -> Result<Arc<RunningRaft>, String> {
         let medium = self.medium.clone();
         let opened = off_thread(move || medium.open()).await;
         let store = opened.map_err(|panic| panic.to_string())?.map_err(|error| error.to_string())?;
@@ -182,76 +186,76 @@ impl Group {
             raft.trigger().elect(false).await.map_err(|error| error.to_string())?;
         }
         let (snapshots, log) = (store.snapshots(), store.log());
-        let running = Arc::new(Running { raft, identity, shared, snapshots, log, followed: Mutex::default() });
-        self.set_part(Part::Running(running.clone()));
+        let running = Arc::new(RunningRaft { raft, identity, shared, snapshots, log, followed: Mutex::default() });
+        self.set_part(Participation::Running(running.clone()));
         Ok(running)
     }
 
     /// Fails if somebody emptied the store: the node may have forgotten its votes.
-    async fn check_store(&self, identity: Identity, store: &Store) -> Result<(), String> {
+    async fn check_store(&self, identity: MemberIdentity, store: &Store) -> Result<(), String> {
         let (file, text) = (self.identity_file(), |error: &dyn std::fmt::Display| error.to_string());
-        let is_owned = store.kept(OWNED).map_err(|error| text(&error))?.is_some();
+        let is_owned = store.value(OWNED).map_err(|error| text(&error))?.is_some();
         if file.is_used().map_err(|error| text(&error))? {
             return if is_owned { Ok(()) } else { Err(emptied(&self.bootstrap.dir)) };
         }
         if !is_owned {
-            store.keep(OWNED, bytes::Bytes::from_static(b"1")).await.map_err(|error| text(&error))?;
+            store.put_value(OWNED, bytes::Bytes::from_static(b"1")).await.map_err(|error| text(&error))?;
         }
         file.mark_used(identity).map_err(|error| text(&error))
     }
 
     /// Gives the stored state to the registry.
-    fn show(&self, shared: &SharedState) {
+    fn show(&self, shared: &SharedAppliedState) {
         let state = shared.current().state;
         let mut changes = state.changes().peekable();
         if changes.peek().is_none() {
             return;
         }
         while changes.peek().is_some() {
-            tell(&self.runtime, Input::Committed(changes.by_ref().take(CHANGES).collect()));
+            feed_node(&self.runtime, Input::Committed(changes.by_ref().take(CHANGES).collect()));
         }
         tracing::info!(count = state.count(), "restored persistent instances, settings and configs");
     }
 
     /// Does the work of a member until raft has to stop.
-    async fn run_member(&self, running: &Arc<Running>, stop: &CancellationToken) -> End {
+    async fn run_member(&self, running: &Arc<RunningRaft>, stop: &CancellationToken) -> StopReason {
         let become_voter = async {
-            self.found_or_join().await;
+            self.bootstrap_or_join().await;
             std::future::pending::<()>().await;
         };
         tokio::select! {
             biased;
-            () = stop.cancelled() => End::Stopped,
-            () = self.identity_changed.notified() => End::IdentityChanged,
+            () = stop.cancelled() => StopReason::Stopped,
+            () = self.identity_changed.notified() => StopReason::IdentityChanged,
             end = self.watch_members(running) => end,
-            () = self.removed_by_others(running) => End::Removed,
+            () = self.removed_by_others(running) => StopReason::Removed,
             // These never return.
-            () = become_voter => End::Stopped,
-            () = self.recover() => End::Stopped,
-            () = self.forget(running) => End::Stopped,
-            () = self.forget_ended(running) => End::Stopped,
-            () = self.leave_joint_configurations(running) => End::Stopped,
+            () = become_voter => StopReason::Stopped,
+            () = self.recover() => StopReason::Stopped,
+            () = self.forget(running) => StopReason::Stopped,
+            () = self.forget_ended(running) => StopReason::Stopped,
+            () = self.leave_joint_configurations(running) => StopReason::Stopped,
         }
     }
 
     /// Applies each change of the members to the cluster. Returns when this node is removed or raft fails.
-    async fn watch_members(&self, running: &Running) -> End {
+    async fn watch_members(&self, running: &RunningRaft) -> StopReason {
         let mut changes = running.raft.metrics();
-        let mut known: Option<BTreeMap<u64, Member>> = None;
+        let mut known: Option<BTreeMap<u64, RaftMember>> = None;
         // A node that joins first receives older memberships, which do not contain it.
         let mut was_member = false;
         let mut ticks = true;
         loop {
             let metrics = changes.borrow_watched().clone();
             if let Err(fatal) = &metrics.running_state {
-                return End::Broken(fatal.to_string());
+                return StopReason::Broken(fatal.to_string());
             }
-            let members: BTreeMap<u64, Member> =
+            let members: BTreeMap<u64, RaftMember> =
                 metrics.membership_config.nodes().map(|(id, member)| (*id, member.clone())).collect();
             let committed = metrics.committed_membership_config.membership();
             let is_member = members.contains_key(&running.identity.id);
             if was_member && !is_member && committed.get_node(&running.identity.id).is_none() {
-                return End::Removed;
+                return StopReason::Removed;
             }
             was_member |= is_member;
             // A leader without followers needs no heartbeats and no elections. They would be half of what an idle node does.
@@ -265,22 +269,22 @@ impl Group {
                 known = Some(members);
             }
             if changes.changed().await.is_err() {
-                return End::Broken("raft stopped unexpectedly".into());
+                return StopReason::Broken("raft stopped unexpectedly".into());
             }
         }
     }
 
     /// The members of the raft group are also the members of the cluster.
-    fn set_cluster_members(&self, members: &BTreeMap<u64, Member>) {
+    fn set_cluster_members(&self, members: &BTreeMap<u64, RaftMember>) {
         let addresses: Vec<CompactString> = members.values().map(|member| member.address.clone()).collect();
-        self.keep_clients(members);
+        self.retain_clients(members);
         if let Err(error) = self.peers.set_members(&addresses) {
             tracing::error!(%error, "cannot connect to a member");
         }
     }
 }
 
-fn is_only_voter(shared: &SharedState, id: u64) -> bool {
+fn is_only_voter(shared: &SharedAppliedState, id: u64) -> bool {
     shared.current().meta.last_membership.voter_ids().eq([id])
 }
 
@@ -293,7 +297,7 @@ fn emptied(dir: &Path) -> String {
 }
 
 /// Gives the node an input that it never refuses.
-pub(super) fn tell(runtime: &Runtime, input: Input) {
+pub(super) fn feed_node(runtime: &Runtime, input: Input) {
     let answer = runtime.handle(input);
     debug_assert!(answer.is_ok(), "the node refused {answer:?}");
 }
@@ -307,7 +311,7 @@ impl ChangeListener for RegistryListener {
     }
 }
 
-fn config(settings: &RaftSettings, identity: Identity) -> Config {
+fn config(settings: &RaftSettings, identity: MemberIdentity) -> Config {
     // Writing a snapshot takes a core for a while, so not all members write theirs at the same log entry.
     let snapshot_entries = settings.snapshot_entries + settings.snapshot_entries / 8 * (identity.id % 4);
     Config {

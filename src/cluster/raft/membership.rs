@@ -15,14 +15,14 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::{
     cluster::raft::{
         GroupError,
-        group::{Group, Running},
-        types::{Member, RaftMetrics, TypeConfig},
+        group::{Group, RunningRaft},
+        types::{RaftMember, RaftMetrics, TypeConfig},
     },
     proto::{
         raft as proto,
         raft::{change_answer::Result as Answer, change_request::Change},
     },
-    wire::peer::Regard,
+    wire::peer::MemberState,
 };
 
 /// The longest that a caller waits for a change of the members or for a backup.
@@ -125,7 +125,7 @@ impl Group {
     ///
     /// Openraft writes the second entry of a change only for a caller that still waits at the same leader. Until then the
     /// configuration is joint: it also needs a majority of the former voters, and so may not survive the loss of one node.
-    pub(super) async fn leave_joint_configurations(&self, running: &Running) {
+    pub(super) async fn leave_joint_configurations(&self, running: &RunningRaft) {
         let is_due =
             |metrics: &RaftMetrics| metrics.state.is_leader() && metrics.membership_config.get_joint_config().len() > 1;
         loop {
@@ -146,11 +146,16 @@ impl Group {
     /// Addresses of the members that are up. A dead member may have the whole log and still cannot lead.
     fn members_up(&self) -> BTreeSet<CompactString> {
         let cluster = self.runtime.cluster();
-        let up = cluster.peers.iter().filter(|peer| peer.state == Regard::Up);
+        let up = cluster.peers.iter().filter(|peer| peer.state == MemberState::Up);
         up.map(|peer| peer.told.clone()).collect()
     }
 
-    async fn join(&self, running: &Arc<Running>, address: &str, deadline: Instant) -> Result<u64, MemberChangeError> {
+    async fn join(
+        &self,
+        running: &Arc<RunningRaft>,
+        address: &str,
+        deadline: Instant,
+    ) -> Result<u64, MemberChangeError> {
         let (disk_id, has_data) = self.node_at(address).await?;
         let known = running.member_at(address);
         let id = match known {
@@ -165,7 +170,7 @@ impl Group {
                     tracing::info!(address, old, "removing the old member at this address: its directory was emptied");
                     running.remove(old).await?;
                 }
-                self.add(running, Member { address: address.into(), node: disk_id }).await?
+                self.add(running, RaftMember { address: address.into(), node: disk_id }).await?
             }
         };
         self.wait_until_up_to_date(running, id, deadline).await?;
@@ -176,7 +181,7 @@ impl Group {
     }
 
     /// Adds a member without a vote.
-    async fn add(&self, running: &Arc<Running>, member: Member) -> Result<u64, MemberChangeError> {
+    async fn add(&self, running: &Arc<RunningRaft>, member: RaftMember) -> Result<u64, MemberChangeError> {
         let blank = timeout(COMMIT_TIMEOUT, running.raft.write_blank()).await;
         let blank = blank.map_err(|_| MemberChangeError::no_majority())?.map_err(MemberChangeError::of_write)?;
         let id = FIRST_JOINED_ID + blank.log_id.index;
@@ -190,7 +195,7 @@ impl Group {
     /// to remove it again.
     async fn wait_until_up_to_date(
         &self,
-        running: &Running,
+        running: &RunningRaft,
         id: u64,
         deadline: Instant,
     ) -> Result<(), MemberChangeError> {
@@ -209,7 +214,7 @@ impl Group {
         Err(MemberChangeError::Refused(why.into()))
     }
 
-    async fn leave(&self, running: &Arc<Running>, address: &str) -> Result<u64, MemberChangeError> {
+    async fn leave(&self, running: &Arc<RunningRaft>, address: &str) -> Result<u64, MemberChangeError> {
         let (id, _) = running.member_at(address).ok_or_else(|| MemberChangeError::no_member(address))?;
         if id == running.identity.id {
             // The next leader removes this one.
@@ -222,7 +227,7 @@ impl Group {
     }
 
     /// Makes another member the leader: the one at `address`, or the most up-to-date one if that is empty.
-    async fn transfer(&self, running: &Arc<Running>, address: &str) -> Result<u64, MemberChangeError> {
+    async fn transfer(&self, running: &Arc<RunningRaft>, address: &str) -> Result<u64, MemberChangeError> {
         let to = if address.is_empty() {
             running
                 .most_up_to_date(&self.members_up())
@@ -265,8 +270,8 @@ impl Group {
     }
 }
 
-impl Running {
-    fn member_at(&self, address: &str) -> Option<(u64, Member)> {
+impl RunningRaft {
+    fn member_at(&self, address: &str) -> Option<(u64, RaftMember)> {
         let metrics = self.metrics();
         let found = metrics.membership_config.nodes().find(|(_, member)| member.address == address);
         found.map(|(id, member)| (*id, member.clone()))
@@ -294,7 +299,7 @@ impl Running {
         .await
     }
 
-    async fn commit_members(&self, change: ChangeMembers<u64, Member>) -> Result<(), MemberChangeError> {
+    async fn commit_members(&self, change: ChangeMembers<u64, RaftMember>) -> Result<(), MemberChangeError> {
         let before = *self.metrics().membership_config.log_id();
         let committed = timeout(COMMIT_TIMEOUT, self.raft.change_membership(change, false)).await;
         let error = match committed.map_err(|_| MemberChangeError::no_majority())? {

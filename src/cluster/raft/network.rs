@@ -20,14 +20,14 @@ use tonic::{Code, Request, Status, transport::Channel};
 
 use crate::{
     cluster::{
-        peer::{Calls, MESSAGE_BYTES},
+        peer::{MESSAGE_BYTES, PeerDialer},
         raft::{
             blocking::off_thread,
             codec::{decode_log_id, decode_vote, encode_entry, encode_log_id, encode_meta, encode_vote},
             group::Group,
-            identity::Identity,
+            identity::MemberIdentity,
             store::SnapshotData,
-            types::{LogId, Member, Snapshot, TypeConfig, Vote},
+            types::{LogId, RaftMember, Snapshot, TypeConfig, Vote},
         },
     },
     proto::{
@@ -38,7 +38,7 @@ use crate::{
 };
 
 /// A gRPC client of one member.
-pub(super) type Client = RaftClient<Channel>;
+pub(super) type MemberClient = RaftClient<Channel>;
 
 /// Size of the pieces in which a snapshot is sent.
 const PIECE_BYTES: usize = 256 * 1024;
@@ -47,7 +47,7 @@ const PIECES: usize = 4;
 /// How long a new member may take to accept its identity.
 const ASSIGN_TIMEOUT: Duration = Duration::from_secs(2);
 
-fn client(calls: &dyn Calls, address: &str) -> Result<Client, Status> {
+fn client(calls: &dyn PeerDialer, address: &str) -> Result<MemberClient, Status> {
     let channel = calls.channel(address);
     let channel = channel.map_err(|illegal| Status::invalid_argument(illegal.to_string()))?;
     Ok(RaftClient::new(channel).max_decoding_message_size(MESSAGE_BYTES).max_encoding_message_size(MESSAGE_BYTES))
@@ -56,12 +56,12 @@ fn client(calls: &dyn Calls, address: &str) -> Result<Client, Status> {
 /// Clients for requests that do not come from openraft.
 impl Group {
     /// A new client of the node at an address, member or not.
-    pub(super) fn client_at(&self, address: &str) -> Result<Client, String> {
+    pub(super) fn client_at(&self, address: &str) -> Result<MemberClient, String> {
         client(&*self.calls, address).map_err(|status| status.message().to_owned())
     }
 
     /// A client of a member. It is kept for the next request.
-    pub(super) fn client_of(&self, member: &Member) -> Result<Client, Status> {
+    pub(super) fn client_of(&self, member: &RaftMember) -> Result<MemberClient, Status> {
         let mut clients = self.clients.lock();
         if let Some((_, client)) = clients.iter().find(|(known, _)| known == member) {
             return Ok(client.clone());
@@ -72,29 +72,29 @@ impl Group {
     }
 
     /// Drops the clients of nodes that are not members any more.
-    pub(super) fn keep_clients(&self, members: &BTreeMap<u64, Member>) {
+    pub(super) fn retain_clients(&self, members: &BTreeMap<u64, RaftMember>) {
         self.clients.lock().retain(|(known, _)| members.values().any(|member| member == known));
     }
 
     /// Drops a client after an error, so that the next request opens a new connection.
-    pub(super) fn drop_client(&self, member: &Member) {
+    pub(super) fn drop_client(&self, member: &RaftMember) {
         self.clients.lock().retain(|(known, _)| known != member);
     }
 }
 
 /// Creates openraft's connections to members.
 pub(super) struct Network {
-    pub(super) calls: Arc<dyn Calls>,
-    pub(super) identity: Identity,
+    pub(super) calls: Arc<dyn PeerDialer>,
+    pub(super) identity: MemberIdentity,
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = MemberConnection;
 
-    async fn new_client(&mut self, target: u64, member: &Member) -> MemberConnection {
+    async fn new_client(&mut self, target: u64, member: &RaftMember) -> MemberConnection {
         MemberConnection {
             calls: self.calls.clone(),
-            target: Identity { id: target, ..self.identity },
+            target: MemberIdentity { id: target, ..self.identity },
             member: member.clone(),
             client: None,
             refused: String::new(),
@@ -104,16 +104,16 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 
 /// Openraft's connection to one member. Openraft uses separate ones for heartbeats, entries and snapshots.
 pub(super) struct MemberConnection {
-    calls: Arc<dyn Calls>,
-    target: Identity,
-    member: Member,
-    client: Option<Client>,
+    calls: Arc<dyn PeerDialer>,
+    target: MemberIdentity,
+    member: RaftMember,
+    client: Option<MemberClient>,
     /// Why the member last refused its identity. It is logged only when it changes.
     refused: String,
 }
 
 impl MemberConnection {
-    fn client(&mut self) -> Result<Client, Status> {
+    fn client(&mut self) -> Result<MemberClient, Status> {
         if self.client.is_none() {
             self.client = Some(client(&*self.calls, &self.member.address)?);
         }
@@ -128,7 +128,7 @@ impl MemberConnection {
     async fn call<T, F>(
         &mut self,
         patience: Duration,
-        call: impl FnOnce(Client) -> F,
+        call: impl FnOnce(MemberClient) -> F,
     ) -> Result<T, RPCError<TypeConfig>>
     where
         F: Future<Output = Result<tonic::Response<T>, Status>>,
@@ -199,7 +199,7 @@ impl RaftNetworkV2<TypeConfig> for MemberConnection {
             committed: rpc.leader_commit.as_ref().map(encode_log_id),
         };
         let patience = option.hard_ttl();
-        let append = |mut client: Client| async move { client.append(request(message, patience)).await };
+        let append = |mut client: MemberClient| async move { client.append(request(message, patience)).await };
         let answer = self.call(patience, append).await?;
         decode_append(answer).map_err(|illegal| illegible(&illegal))
     }
@@ -245,7 +245,7 @@ impl RaftNetworkV2<TypeConfig> for MemberConnection {
             to: *rpc.to_node_id(),
         };
         let patience = option.hard_ttl();
-        let transfer = |mut client: Client| async move { client.transfer(request(message, patience)).await };
+        let transfer = |mut client: MemberClient| async move { client.transfer(request(message, patience)).await };
         let answer = self.call(patience, transfer).await?;
         decode_transfer(answer, rpc.from_leader(), rpc.last_log_id()).map_err(|illegal| illegible(&illegal))
     }
@@ -265,7 +265,7 @@ impl MemberConnection {
             transfer: rpc.leadership_transfer,
             pre,
         };
-        let vote = |mut client: Client| async move { client.vote(request(message, patience)).await };
+        let vote = |mut client: MemberClient| async move { client.vote(request(message, patience)).await };
         let answer = self.call(patience, vote).await?;
         let vote = decode_vote(answer.vote).map_err(|illegal| illegible(&illegal))?;
         Ok(VoteResponse { vote, vote_granted: answer.granted, last_log_id: answer.last.map(decode_log_id) })
@@ -283,7 +283,7 @@ impl MemberConnection {
             meta: Some(encode_meta(&snapshot.meta)),
         };
         let pieces = pieces(head, snapshot.snapshot);
-        let send = |mut client: Client| async move { client.snapshot(request(pieces, patience)).await };
+        let send = |mut client: MemberClient| async move { client.snapshot(request(pieces, patience)).await };
         let answer = self.call(patience, send).await?;
         Ok(SnapshotResponse::new(decode_vote(answer.vote).map_err(|illegal| illegible(&illegal))?))
     }

@@ -15,10 +15,10 @@ use thiserror::Error;
 
 use crate::{
     cluster::raft::{
-        identity::{Identity, IdentityFile, MemberIdentityError},
+        identity::{IdentityFile, MemberIdentity, MemberIdentityError},
         state_machine::ChangeListener,
         store::{Store, StoreError, read_snapshot},
-        types::{Entry, LeaderId, LogId, Member, SnapshotMeta, TypeConfig, Vote},
+        types::{Entry, LeaderId, LogId, RaftMember, SnapshotMeta, TypeConfig, Vote},
     },
     model::{CommittedChange, NodeId},
     runtime::{DataDir, DataDirError, draw_bits, durable},
@@ -54,9 +54,9 @@ pub enum OfflineError {
 }
 
 /// Ignores all changes: a stopped node has no registry.
-struct Ignore;
+struct NoListener;
 
-impl ChangeListener for Ignore {
+impl ChangeListener for NoListener {
     fn committed(&self, _: Vec<CommittedChange>) {}
 }
 
@@ -90,14 +90,14 @@ pub async fn restore(backup: &Path, data: &Path, address: &str) -> Result<usize,
 /// Creates the store of a group with one member. The store is closed when this returns.
 async fn fill(dir: &Path, backup: &Path, address: &str) -> Result<usize, OfflineError> {
     let (state, _) = read_snapshot(backup)?;
-    let identity = Identity { group: draw_bits()?, id: 1 };
+    let identity = MemberIdentity { group: draw_bits()?, id: 1 };
     let store = Store::open(&dir.join("store"))?;
     let last = LogId::new(LeaderId { term: 1, node_id: identity.id }, 1);
     let members = alone(identity.id, address, IdentityFile::new(dir).disk_id()?)?;
     let meta = SnapshotMeta { last_log_id: Some(last), last_membership: StoredMembership::new(Some(last), members) };
     let things = state.count();
     let (meta, snapshot) = store.snapshots().write(state, meta).await?;
-    store.state_machine(std::sync::Arc::new(Ignore)).install_snapshot(&meta, snapshot).await?;
+    store.state_machine(std::sync::Arc::new(NoListener)).install_snapshot(&meta, snapshot).await?;
     let mut log = store.log();
     log.purge(last).await?;
     log.save_vote(&Vote::new(1, identity.id)).await?;
@@ -145,14 +145,14 @@ pub async fn recover(data: &Path, address: &str, dry_run: bool) -> Result<String
     let (flushed, durable) = TypeConfig::oneshot();
     log.append([entry], IOFlushed::signal(flushed)).await?;
     durable.await.map_err(std::io::Error::other)??;
-    file.store(Identity { group: draw_bits()?, ..identity })?;
+    file.store(MemberIdentity { group: draw_bits()?, ..identity })?;
     Ok(format!(
         "{summary}\nthis node is the only member of a new group now: start it, empty the others, and let them join"
     ))
 }
 
-fn alone(id: u64, address: &str, node: NodeId) -> Result<Membership<u64, Member>, OfflineError> {
-    let member = Member { address: CompactString::from(address), node };
+fn alone(id: u64, address: &str, node: NodeId) -> Result<Membership<u64, RaftMember>, OfflineError> {
+    let member = RaftMember { address: CompactString::from(address), node };
     Membership::new(vec![[id].into()], std::collections::BTreeMap::from([(id, member)]))
         .map_err(|error| OfflineError::Membership(error.to_string()))
 }

@@ -22,9 +22,9 @@ use crate::{
     cluster::{
         peer::is_refused,
         raft::{
-            group::{Group, Running},
+            group::{Group, RunningRaft},
             propose::Attempt,
-            types::{Command, Member},
+            types::{RaftCommand, RaftMember},
         },
     },
     proto::{raft as proto, raft::propose_result::Result as ProposeResult},
@@ -42,10 +42,10 @@ const WAITING: usize = 8_192;
 
 /// The proposals that wait, and how many requests are under way.
 #[derive(Default)]
-pub(super) struct Outbox(Mutex<Inner>);
+pub(super) struct Outbox(Mutex<OutboxState>);
 
 #[derive(Default)]
-struct Inner {
+struct OutboxState {
     waiting: VecDeque<QueuedProposal>,
     last_number: u64,
     under_way: usize,
@@ -59,7 +59,7 @@ struct QueuedProposal {
     result: oneshot::Sender<Attempt>,
 }
 
-impl Inner {
+impl OutboxState {
     /// The proposals of the next request. None if nothing waits or enough requests are under way.
     fn take_batch(&mut self) -> Option<Vec<QueuedProposal>> {
         let (mut batch, mut bytes) = (Vec::new(), 0);
@@ -77,9 +77,9 @@ impl Inner {
 }
 
 /// Counts one request as under way until it is dropped.
-struct UnderWay(Arc<Group>);
+struct InFlightGuard(Arc<Group>);
 
-impl Drop for UnderWay {
+impl Drop for InFlightGuard {
     fn drop(&mut self) {
         self.0.outbox.0.lock().under_way -= 1;
     }
@@ -121,12 +121,12 @@ impl Group {
     fn send_batch(&self) {
         let batch = self.outbox.0.lock().take_batch();
         if let Some(batch) = batch {
-            let under_way = UnderWay(self.arc());
+            let under_way = InFlightGuard(self.arc());
             tokio::spawn(self.arc().send(batch, under_way));
         }
     }
 
-    async fn send(self: Arc<Self>, batch: Vec<QueuedProposal>, under_way: UnderWay) {
+    async fn send(self: Arc<Self>, batch: Vec<QueuedProposal>, under_way: InFlightGuard) {
         let deadline = batch.iter().map(|proposal| proposal.deadline).max().expect("a batch is not empty");
         let commands = batch.iter().map(|proposal| proposal.command.clone()).collect();
         let result = self.propose_to_leader(commands, deadline).await;
@@ -178,9 +178,9 @@ impl Group {
 
     async fn forward_to_leader(
         &self,
-        running: &Running,
+        running: &RunningRaft,
         id: u64,
-        leader: &Member,
+        leader: &RaftMember,
         commands: Vec<Bytes>,
         patience: Duration,
     ) -> Result<Vec<Attempt>, Attempt> {
@@ -214,7 +214,7 @@ impl Group {
     /// cannot decode ends its part in the group.
     pub(super) async fn propose_for_another(
         &self,
-        running: &Running,
+        running: &RunningRaft,
         commands: Vec<Bytes>,
         patience: Duration,
     ) -> Vec<Attempt> {
@@ -239,7 +239,7 @@ impl Group {
     /// Writes commands to the log. If this node does not lead, each gets [`Attempt::NotLeader`].
     async fn propose_as_leader(
         &self,
-        running: &Running,
+        running: &RunningRaft,
         commands: Vec<Bytes>,
         patience: Duration,
     ) -> Result<Vec<Attempt>, Attempt> {
@@ -251,13 +251,13 @@ impl Group {
         #[cfg(feature = "failpoints")]
         if crate::engine::failpoints::Bug::AcknowledgeBeforeCommit.is_planted() {
             let raft = running.raft.clone();
-            let commands = commands.into_iter().map(Command).collect::<Vec<_>>();
+            let commands = commands.into_iter().map(RaftCommand).collect::<Vec<_>>();
             tokio::spawn(async move { raft.client_write_many(commands).await });
             return Ok(vec![Attempt::Committed(crate::model::Outcome::Done, 0); count]);
         }
         let mut attempts = Vec::with_capacity(count);
         let writing = async {
-            let mut written = running.raft.client_write_many(commands.into_iter().map(Command)).await?;
+            let mut written = running.raft.client_write_many(commands.into_iter().map(RaftCommand)).await?;
             while let Some(one) = written.try_next().await? {
                 attempts.push(match one {
                     Ok(written) => match written.response {
@@ -326,7 +326,7 @@ mod tests {
 
     #[tokio::test]
     async fn batches_stay_within_their_bounds() {
-        let mut inner = Inner::default();
+        let mut inner = OutboxState::default();
         let (proposals, mut callers): (Vec<_>, Vec<_>) = (0..600).map(|number| proposal(number, 10)).unzip();
         inner.waiting.extend(proposals);
         let (long, _caller) = proposal(600, BATCH_BYTES);

@@ -14,11 +14,11 @@ use crate::model::ProposalId;
 pub(super) struct ProposalIds {
     /// 128 random bits, drawn at the start of the process.
     run_id: u128,
-    pending: Mutex<Pending>,
+    pending: Mutex<PendingIds>,
 }
 
 #[derive(Default)]
-struct Pending {
+struct PendingIds {
     next: u64,
     /// Numbers whose callers still wait.
     numbers: BTreeSet<u64>,

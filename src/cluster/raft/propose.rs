@@ -20,13 +20,13 @@ use crate::{
     cluster::raft::{
         Consensus, GroupError, MemberChange, Status,
         blocking::off_thread,
-        group::{Group, Running},
+        group::{Group, RunningRaft},
         membership::OPERATION_TIMEOUT,
         metrics,
-        types::Member,
+        types::RaftMember,
     },
     engine::node::{Input, Reply},
-    model::{CommittedKey, Forgotten, MetadataOperation, Outcome, Proposal},
+    model::{CommittedKey, ExpiredValue, MetadataOperation, Outcome, Proposal},
     proto::{
         raft as proto,
         raft::{change_request::Change, read_index_answer},
@@ -151,7 +151,7 @@ impl Group {
             let why = self.running().err();
             return Err(GroupError::Unavailable(why.unwrap_or_else(|| BEHIND.into())));
         }
-        let Reply::Judged(Some(proposal)) = self.runtime.handle(Input::Judge(Box::new(proposal)))? else {
+        let Reply::Validated(Some(proposal)) = self.runtime.handle(Input::Validate(Box::new(proposal)))? else {
             // There is nothing to change.
             return Ok(Reply::Done);
         };
@@ -169,7 +169,7 @@ impl Group {
         let Ok(running) = self.running() else { return Ok(()) };
         let key = CommittedKey::Service(service.clone());
         let Some(was) = running.shared.current().state.fingerprint(&key) else { return Ok(()) };
-        let forget = Proposal::Forget(vec![Forgotten { key, was }]);
+        let forget = Proposal::Forget(vec![ExpiredValue { key, was }]);
         let pending = self.ids.next();
         self.commit(encode_command(&pending.id, &forget), deadline).await.map(drop)
     }
@@ -211,7 +211,7 @@ impl Group {
 
     /// Asks the leader for the index of the last committed log entry. A node that has applied it shows every change that was
     /// acknowledged before this call.
-    pub(super) async fn read_index(&self) -> Result<(Arc<Running>, u64), Attempt> {
+    pub(super) async fn read_index(&self) -> Result<(Arc<RunningRaft>, u64), Attempt> {
         let running = self.running().map_err(Attempt::Refused)?;
         let Some((id, leader)) = running.leader() else { return Err(Attempt::NotLeader(None)) };
         let asked = async {
@@ -229,7 +229,7 @@ impl Group {
         Ok((running, index))
     }
 
-    async fn request_read_index(&self, running: &Running, id: u64, leader: &Member) -> Result<u64, Attempt> {
+    async fn request_read_index(&self, running: &RunningRaft, id: u64, leader: &RaftMember) -> Result<u64, Attempt> {
         use read_index_answer::Result as Answer;
         let refused = |why: &str| Attempt::Refused(why.to_owned());
         let mut client = self.client_of(leader).map_err(|status| refused(status.message()))?;
@@ -248,7 +248,7 @@ impl Group {
     }
 }
 
-impl Running {
+impl RunningRaft {
     /// As the leader: the index of the last committed log entry, after a majority has confirmed that this node still leads.
     pub(super) async fn read_index(&self) -> Result<u64, Attempt> {
         match timeout(ATTEMPT_TIMEOUT, self.raft.get_read_log_id(ReadPolicy::ReadIndex)).await {

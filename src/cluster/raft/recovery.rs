@@ -12,7 +12,7 @@ use tokio::{
 };
 
 use crate::{
-    cluster::raft::{group::Group, lifecycle::tell},
+    cluster::raft::{group::Group, lifecycle::feed_node},
     engine::node::Input,
 };
 
@@ -51,7 +51,7 @@ impl Recovery {
 impl Group {
     pub(super) fn set_recovering(&self, recovering: bool) {
         if self.recovery.is_finished() == recovering {
-            tell(&self.runtime, Input::Recovering(recovering));
+            feed_node(&self.runtime, Input::Recovering(recovering));
             self.recovery.is_finished.send_replace(!recovering);
         }
     }

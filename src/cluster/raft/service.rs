@@ -17,8 +17,8 @@ use crate::{
         raft::{
             blocking::off_thread,
             codec::{decode_entry, decode_log_id, decode_meta, decode_vote, encode_log_id, encode_vote},
-            group::{Group, Part, Running, STARTING},
-            identity::Identity,
+            group::{Group, Participation, RunningRaft, STARTING},
+            identity::MemberIdentity,
             membership::OPERATION_TIMEOUT,
             outbox::encode_answer,
             propose::Attempt,
@@ -40,16 +40,18 @@ use crate::{
 };
 
 /// The service, for the cluster port.
-pub(super) fn server(group: Arc<Group>) -> RaftServer<Service> {
-    RaftServer::new(Service(group)).max_decoding_message_size(MESSAGE_BYTES).max_encoding_message_size(MESSAGE_BYTES)
+pub(super) fn server(group: Arc<Group>) -> RaftServer<RaftService> {
+    RaftServer::new(RaftService(group))
+        .max_decoding_message_size(MESSAGE_BYTES)
+        .max_encoding_message_size(MESSAGE_BYTES)
 }
 
-pub(super) struct Service(Arc<Group>);
+pub(super) struct RaftService(Arc<Group>);
 
-impl Service {
+impl RaftService {
     /// The running raft, if `target` is this member.
-    fn raft_of(&self, target: Option<proto::Identity>) -> Result<Arc<Running>, Status> {
-        let target = decoded(Identity::decode(target))?;
+    fn raft_of(&self, target: Option<proto::Identity>) -> Result<Arc<RunningRaft>, Status> {
+        let target = decoded(MemberIdentity::decode(target))?;
         let running = self.0.running().map_err(Status::failed_precondition)?;
         if running.identity != target {
             return Err(Status::failed_precondition("this node is another member, or belongs to another group"));
@@ -71,7 +73,7 @@ fn internal(error: impl std::fmt::Display) -> Status {
 }
 
 #[tonic::async_trait]
-impl Raft for Service {
+impl Raft for RaftService {
     async fn status(&self, _: Request<proto::StatusRequest>) -> Result<Response<proto::StatusAnswer>, Status> {
         let group = &self.0;
         let mut answer = proto::StatusAnswer {
@@ -80,12 +82,12 @@ impl Raft for Service {
             ..proto::StatusAnswer::default()
         };
         match group.part() {
-            Part::Starting => return Err(Status::unavailable(STARTING)),
+            Participation::Starting => return Err(Status::unavailable(STARTING)),
             // A node that is stopping, or is about to read its data again.
-            Part::Waiting(_) => answer.has_data = group.identity_file().is_used().unwrap_or(true),
+            Participation::Waiting(_) => answer.has_data = group.identity_file().is_used().unwrap_or(true),
             // There are files in the directory, whatever their state.
-            Part::Broken(_) | Part::Removed => answer.has_data = true,
-            Part::Running(running) => {
+            Participation::Broken(_) | Participation::Removed => answer.has_data = true,
+            Participation::Running(running) => {
                 answer.identity = Some(running.identity.encode());
                 answer.has_data = running.has_data();
                 answer.leader = running.leader().map_or_else(String::new, |(_, leader)| leader.address.into());
@@ -97,7 +99,7 @@ impl Raft for Service {
 
     async fn assign(&self, request: Request<proto::AssignRequest>) -> Result<Response<proto::AssignAnswer>, Status> {
         let request = request.into_inner();
-        let identity = decoded(Identity::decode(request.identity))?;
+        let identity = decoded(MemberIdentity::decode(request.identity))?;
         let node: NodeId = decode_node(request.node.ok_or_else(|| illegal(&MessageError::Missing("a node")))?);
         let refused = self.0.accept_identity(node, identity).await.err().unwrap_or_default();
         Ok(Response::new(proto::AssignAnswer { refused }))

@@ -18,7 +18,7 @@ use openraft::{
 
 use crate::{
     cluster::raft::{
-        applied::{AppliedState, DecodedEntry, SharedState},
+        applied::{AppliedState, DecodedEntry, SharedAppliedState},
         blocking::off_thread,
         store::{AppliedStore, LogStore, SnapshotData, Snapshots, StoreError},
         types::{LogId, SnapshotMeta, StoredMembership, TypeConfig},
@@ -40,7 +40,7 @@ pub struct StateMachine {
     log: LogStore,
     applied: Arc<AppliedStore>,
     snapshots: Snapshots,
-    shared: Arc<SharedState>,
+    shared: Arc<SharedAppliedState>,
     listener: Arc<dyn ChangeListener>,
 }
 
@@ -49,7 +49,7 @@ impl StateMachine {
         log: LogStore,
         applied: Arc<AppliedStore>,
         snapshots: Snapshots,
-        shared: Arc<SharedState>,
+        shared: Arc<SharedAppliedState>,
         listener: Arc<dyn ChangeListener>,
     ) -> Self {
         Self { log, applied, snapshots, shared, listener }

@@ -3,7 +3,7 @@
 use openraft::{Instant, ServerState};
 
 use crate::{
-    cluster::raft::group::{Group, Part, Running, STARTING},
+    cluster::raft::group::{Group, Participation, RunningRaft, STARTING},
     model::{Millis, NodeId},
 };
 
@@ -84,16 +84,20 @@ impl Group {
     /// The state of the group as this node sees it.
     pub fn status(&self) -> Status {
         match self.part() {
-            Part::Running(running) => Status { part: "member", why: String::new(), member: Some(running.status()) },
-            Part::Starting => Status { part: "waiting", why: STARTING.into(), member: None },
-            Part::Waiting(why) => Status { part: "waiting", why, member: None },
-            Part::Broken(why) => Status { part: "broken", why, member: None },
-            Part::Removed => Status { part: "removed", why: "the group removed this node".into(), member: None },
+            Participation::Running(running) => {
+                Status { part: "member", why: String::new(), member: Some(running.status()) }
+            }
+            Participation::Starting => Status { part: "waiting", why: STARTING.into(), member: None },
+            Participation::Waiting(why) => Status { part: "waiting", why, member: None },
+            Participation::Broken(why) => Status { part: "broken", why, member: None },
+            Participation::Removed => {
+                Status { part: "removed", why: "the group removed this node".into(), member: None }
+            }
         }
     }
 }
 
-impl Running {
+impl RunningRaft {
     fn status(&self) -> MemberStatus {
         let metrics = self.metrics();
         let applied = self.shared.current();

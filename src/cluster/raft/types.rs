@@ -13,45 +13,45 @@ openraft::declare_raft_types!(
     /// The async runtime draws random numbers from a seed, so that the simulation can repeat a run. All tasks of raft must be
     /// spawned within `DeterministicRng::scope`.
     pub TypeConfig:
-        D = Command,
+        D = RaftCommand,
         R = Option<Outcome>,
         NodeId = u64,
-        Node = Member,
+        Node = RaftMember,
         AsyncRuntime = DeterministicRng<TokioRuntime>,
 );
 
 /// An encoded proposal with its id. `wire::raft::decode_command` decodes it.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Command(pub Bytes);
+pub struct RaftCommand(pub Bytes);
 
 /// A member of the group. Members that do not vote yet are included.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Member {
+pub struct RaftMember {
     /// Its main address.
     pub address: CompactString,
     /// Id of its data directory. A node whose directory was emptied gets another one, and is another member.
     pub node: NodeId,
 }
 
-impl Default for Member {
+impl Default for RaftMember {
     fn default() -> Self {
         Self { address: CompactString::default(), node: NodeId(0) }
     }
 }
 
-impl fmt::Display for Member {
+impl fmt::Display for RaftMember {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str(&self.address)
     }
 }
 
-impl fmt::Debug for Command {
+impl fmt::Debug for RaftCommand {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, out)
     }
 }
 
-impl fmt::Display for Command {
+impl fmt::Display for RaftCommand {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "{} bytes", self.0.len())
     }
@@ -66,7 +66,7 @@ pub type LeaderId = openraft::type_config::alias::LeaderIdOf<TypeConfig>;
 /// An entry of the log.
 pub type Entry = openraft::type_config::alias::EntryOf<TypeConfig>;
 /// The members, and which of them vote.
-pub type Membership = openraft::Membership<u64, Member>;
+pub type RaftMembership = openraft::Membership<u64, RaftMember>;
 /// The members, with the id of the log entry that set them.
 pub type StoredMembership = openraft::type_config::alias::StoredMembershipOf<TypeConfig>;
 /// A snapshot: its metadata and its file.

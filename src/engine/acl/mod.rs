@@ -6,4 +6,4 @@ mod target;
 
 pub use operation::{Need, OperationId, Scope};
 pub use rules::{AccessRules, Session, Visibility};
-pub use target::{Place, Protected, Target};
+pub use target::{AccessTarget, Protected, ResourcePath};

@@ -7,7 +7,7 @@ use imbl::{OrdMap, OrdSet};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
-    engine::acl::{Need, OperationId, Place, Protected, Target},
+    engine::acl::{AccessTarget, Need, OperationId, Protected, ResourcePath},
     model::{
         ADMIN_ROLE, Action, CommittedChange, CommittedKey, CommittedValue, Fingerprint, Permission, ResourceKind,
         RoleMember, ServiceKey, TokenId, TokenKeys, User,
@@ -169,26 +169,26 @@ impl AccessRules {
     }
 
     /// Whether a user may do something.
-    pub fn allows(&self, user: &str, operation: OperationId, target: &Target) -> bool {
+    pub fn allows(&self, user: &str, operation: OperationId, target: &AccessTarget) -> bool {
         let permits = |action| match target {
-            Target::Services(place) => self.permits(user, action, ResourceKind::Services, place),
-            Target::Configs(place) => self.permits(user, action, ResourceKind::Configs, place),
-            Target::Account(_) | Target::Server => false,
+            AccessTarget::Services(place) => self.permits(user, action, ResourceKind::Services, place),
+            AccessTarget::Configs(place) => self.permits(user, action, ResourceKind::Configs, place),
+            AccessTarget::Account(_) | AccessTarget::Server => false,
         };
         let is_allowed = match operation.need() {
             Need::Nothing | Need::Login => match target {
-                Target::Server => self.users.contains_key(user),
+                AccessTarget::Server => self.users.contains_key(user),
                 _ => permits(Action::Read),
             },
             Need::Admin => false,
-            Need::OwnAccount => matches!(target, Target::Account(name) if name == user),
+            Need::OwnAccount => matches!(target, AccessTarget::Account(name) if name == user),
             Need::Read(_) => permits(Action::Read),
             Need::Write(_) => permits(Action::Write),
         };
         is_allowed || self.is_admin(user)
     }
 
-    fn permits(&self, user: &str, action: Action, kind: ResourceKind, place: &Place) -> bool {
+    fn permits(&self, user: &str, action: Action, kind: ResourceKind, place: &ResourcePath) -> bool {
         let roles = self.roles.get(user).into_iter().flatten();
         let mut permissions = roles.filter_map(|role| self.permissions.get(role)).flatten();
         let permits = |permission: &Permission| {
@@ -224,8 +224,12 @@ mod tests {
         rules
     }
 
-    fn place(group: &str) -> Target {
-        Target::Services(Place { group: group.into(), name: "orders".into(), ..Place::namespace("dev") })
+    fn place(group: &str) -> AccessTarget {
+        AccessTarget::Services(ResourcePath {
+            group: group.into(),
+            name: "orders".into(),
+            ..ResourcePath::namespace("dev")
+        })
     }
 
     #[test]
@@ -234,17 +238,19 @@ mod tests {
         let (read, write) = (OperationId::ListInstances, OperationId::RegisterInstance);
         assert!(rules.allows("ann", read, &place("other")) && rules.allows("ann", write, &place("shop")));
         assert!(!rules.allows("ann", write, &place("other")));
-        assert!(!rules.allows("ann", read, &Target::Services(Place::everything())));
+        assert!(!rules.allows("ann", read, &AccessTarget::Services(ResourcePath::everything())));
         assert!(!rules.allows("bob", read, &place("shop")));
         assert!(rules.allows("root", write, &place("shop")));
         let login = OperationId::GetCluster;
-        assert!(rules.allows("ann", login, &Target::Server) && !rules.allows("bob", login, &Target::Server));
+        assert!(
+            rules.allows("ann", login, &AccessTarget::Server) && !rules.allows("bob", login, &AccessTarget::Server)
+        );
     }
 
     #[test]
     fn only_admins_manage_the_accounts_of_others() {
         let rules = rules();
-        let account = |name: &str| Target::Account(name.into());
+        let account = |name: &str| AccessTarget::Account(name.into());
         assert!(!rules.allows("ann", OperationId::CreateUser, &account("ann")));
         assert!(rules.allows("ann", OperationId::SetPassword, &account("ann")));
         assert!(!rules.allows("ann", OperationId::SetPassword, &account("bob")));

@@ -15,12 +15,12 @@ use crate::{
 /// A value that only those with a permission may read or execute.
 pub trait Protected {
     /// All that it reads or changes.
-    fn target(&self) -> Target;
+    fn target(&self) -> AccessTarget;
 }
 
 /// The services or configs that an operation is for. `*` stands for all groups, or for everything in the group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct ResourcePath {
     /// Id of the namespace. `*` for all.
     pub namespace: CompactString,
     /// Name of the group.
@@ -29,7 +29,7 @@ pub struct Place {
     pub name: CompactString,
 }
 
-impl Place {
+impl ResourcePath {
     /// All namespaces.
     pub fn everything() -> Self {
         Self { namespace: "*".into(), group: "*".into(), name: "*".into() }
@@ -43,29 +43,29 @@ impl Place {
 
 /// What an operation is for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Target {
+pub enum AccessTarget {
     /// Services.
-    Services(Place),
+    Services(ResourcePath),
     /// Configs.
-    Configs(Place),
+    Configs(ResourcePath),
     /// The user with this name.
     Account(CompactString),
     /// The server.
     Server,
 }
 
-impl fmt::Display for Target {
+impl fmt::Display for AccessTarget {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Target::Services(place) => place.write(ResourceKind::Services, out),
-            Target::Configs(place) => place.write(ResourceKind::Configs, out),
-            Target::Account(name) => write!(out, "user {name}"),
-            Target::Server => out.write_str("the server"),
+            AccessTarget::Services(place) => place.write(ResourceKind::Services, out),
+            AccessTarget::Configs(place) => place.write(ResourceKind::Configs, out),
+            AccessTarget::Account(name) => write!(out, "user {name}"),
+            AccessTarget::Server => out.write_str("the server"),
         }
     }
 }
 
-impl From<&ServiceKey> for Place {
+impl From<&ServiceKey> for ResourcePath {
     /// A key without a name stands for its group.
     fn from(service: &ServiceKey) -> Self {
         let name = if service.name.trim().is_empty() { "*".into() } else { service.name.clone() };
@@ -73,44 +73,44 @@ impl From<&ServiceKey> for Place {
     }
 }
 
-impl From<&ConfigKey> for Place {
+impl From<&ConfigKey> for ResourcePath {
     fn from(ConfigKey { namespace, group, id }: &ConfigKey) -> Self {
         Self { namespace: namespace.clone(), group: group.clone(), name: id.clone() }
     }
 }
 
-impl Place {
+impl ResourcePath {
     fn write(&self, kind: ResourceKind, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "{}:{}:{}{}", self.namespace, self.group, kind.prefix(), self.name)
     }
 }
 
 impl<T: Protected> Protected for &T {
-    fn target(&self) -> Target {
+    fn target(&self) -> AccessTarget {
         T::target(self)
     }
 }
 
-impl Protected for Target {
-    fn target(&self) -> Target {
+impl Protected for AccessTarget {
+    fn target(&self) -> AccessTarget {
         self.clone()
     }
 }
 
 impl Protected for ServiceKey {
-    fn target(&self) -> Target {
-        Target::Services(self.into())
+    fn target(&self) -> AccessTarget {
+        AccessTarget::Services(self.into())
     }
 }
 
 impl Protected for ConfigKey {
-    fn target(&self) -> Target {
-        Target::Configs(self.into())
+    fn target(&self) -> AccessTarget {
+        AccessTarget::Configs(self.into())
     }
 }
 
 impl Protected for Proposal {
-    fn target(&self) -> Target {
+    fn target(&self) -> AccessTarget {
         use MetadataOperation::{Create, Drain, HealthCheck, Override, Protect, Remove, Update, UpdateCluster};
         use PersistentOperation::{Deregister, Health, Register};
         match self {
@@ -127,15 +127,15 @@ impl Protected for Proposal {
             ) => service.target(),
             Self::Config(ConfigOperation::Publish { config, .. }) => config.key.target(),
             Self::Config(ConfigOperation::Remove { key, .. }) => key.target(),
-            Self::Access(AccessOperation::SetPassword(user)) => Target::Account(user.name.clone()),
-            Self::Access(AccessOperation::LogOut(user, _)) => Target::Account(user.clone()),
-            Self::Access(_) | Self::Namespace(_) | Self::Switch(_) | Self::Forget(_) => Target::Server,
+            Self::Access(AccessOperation::SetPassword(user)) => AccessTarget::Account(user.name.clone()),
+            Self::Access(AccessOperation::LogOut(user, _)) => AccessTarget::Account(user.clone()),
+            Self::Access(_) | Self::Namespace(_) | Self::Switch(_) | Self::Forget(_) => AccessTarget::Server,
         }
     }
 }
 
 impl Protected for Request {
-    fn target(&self) -> Target {
+    fn target(&self) -> AccessTarget {
         match self {
             Self::Instance(service, _)
             | Self::PersistentInstance(service, _)
@@ -148,10 +148,10 @@ impl Protected for Request {
             ) => key.target(),
             // Their answers leave out what the user may not read.
             Self::Subscribe { subscribe: false, .. }
-            | Self::Config(ConfigRequest::Listen(_) | ConfigRequest::Ignore(_))
+            | Self::Config(ConfigRequest::Listen(_) | ConfigRequest::Unlisten(_))
             | Self::Names(_)
             | Self::HealthCheck
-            | Self::NotImplemented(_) => Target::Server,
+            | Self::NotImplemented(_) => AccessTarget::Server,
         }
     }
 }

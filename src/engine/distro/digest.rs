@@ -41,15 +41,15 @@ fn begin(id: &PublicationId) -> Fingerprint {
 
 /// Sums of hashes by bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Table(Box<[Bucket]>);
+pub(super) struct DigestTable(Box<[Bucket]>);
 
-impl Default for Table {
+impl Default for DigestTable {
     fn default() -> Self {
         Self(vec![Bucket::default(); DIGEST_BUCKETS].into())
     }
 }
 
-impl Table {
+impl DigestTable {
     pub(super) fn add(&mut self, bucket: u8, hash: u64) {
         let bucket = &mut self.0[usize::from(bucket)];
         bucket.count += 1;
@@ -132,11 +132,11 @@ mod tests {
 
     #[test]
     fn a_table_forgets_what_is_taken_out() {
-        let mut table = Table::default();
+        let mut table = DigestTable::default();
         table.add(3, 17);
         table.add(3, u64::MAX);
         table.subtract(3, 17);
         table.subtract(3, u64::MAX);
-        assert_eq!(table, Table::default());
+        assert_eq!(table, DigestTable::default());
     }
 }

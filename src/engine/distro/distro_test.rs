@@ -7,7 +7,7 @@ use crate::{
         registry::RegistryLimits,
     },
     model::{Attributes, ClientId, HybridTime, Instance, Millis, NodeId, Now, Publication, Published, ServiceKey},
-    wire::peer::{Bucket, BucketContents, Message, Phase, Regard},
+    wire::peer::{Bucket, BucketContents, MemberState, Message, Phase},
 };
 
 const WINDOW: Millis = MemberSettings::DEFAULT.sync_window;
@@ -67,7 +67,7 @@ fn members(others: &[Incarnation]) -> Members {
     members.phase = Phase::Serving;
     for life in others {
         let peer = &mut members.meet(&address(life), *life).expect("a member").peer;
-        (peer.state, peer.phase) = (Regard::Up, Phase::Serving);
+        (peer.state, peer.phase) = (MemberState::Up, Phase::Serving);
     }
     members.publish();
     members
@@ -182,9 +182,9 @@ impl Side {
     }
 
     /// As the node takes what is news.
-    pub(super) fn learn(&mut self, state: &PublicationState) -> Judgement {
-        let judgement = self.distro.judge(state, true, &self.registry);
-        if judgement == Judgement::Newer {
+    pub(super) fn learn(&mut self, state: &PublicationState) -> StateComparison {
+        let judgement = self.distro.compare_state(state, true, &self.registry);
+        if judgement == StateComparison::Newer {
             let client = &state.id.client;
             let location = self.change(|registry| {
                 registry.disconnect(client);
@@ -206,10 +206,10 @@ impl Side {
     /// A member comes or goes, which shows in the cluster too.
     pub(super) fn note(&mut self, transition: Transition) {
         let (life, state, phase) = match transition {
-            Transition::Returned(life) => (life, Regard::Up, Phase::Serving),
-            Transition::Leaving(life) => (life, Regard::Up, Phase::Leaving),
+            Transition::Returned(life) => (life, MemberState::Up, Phase::Serving),
+            Transition::Leaving(life) => (life, MemberState::Up, Phase::Leaving),
             Transition::Confirmed(life) | Transition::GivenUp(life) | Transition::Replaced(life) => {
-                (life, Regard::Down, Phase::Serving)
+                (life, MemberState::Down, Phase::Serving)
             }
         };
         let peer = &mut self.members.get_mut(life.node).expect("a member").peer;
@@ -218,7 +218,7 @@ impl Side {
         self.distro.follow(self.now, &self.registry, &mut self.members);
     }
 
-    pub(super) fn expire(&mut self) -> Vec<Due> {
+    pub(super) fn expire(&mut self) -> Vec<LeaseAction> {
         self.distro.expire(self.now, (&self.registry, &mut self.members), |_| true, later)
     }
 
@@ -269,12 +269,12 @@ impl Side {
     }
 
     /// Lets time pass from one due time to the next, and says what came due when.
-    pub(super) fn expire_until(&mut self, end: Tick) -> Vec<(Millis, Due)> {
+    pub(super) fn expire_until(&mut self, end: Tick) -> Vec<(Millis, LeaseAction)> {
         let (mut found, began) = (Vec::new(), self.now);
         while let Some(due) = self.next_due().filter(|due| *due <= end) {
             self.now = self.now.max(due);
             for due in self.expire() {
-                if let Due::Gone(id) = &due {
+                if let LeaseAction::Gone(id) = &due {
                     self.change(|registry| registry.disconnect(&id.client));
                 }
                 found.push((self.now.since(began), due));
@@ -301,7 +301,7 @@ pub(super) fn shown(id: &str, ports: &[u16]) -> ClientPorts {
 
 #[test]
 fn what_is_newer_counts_and_nothing_else() {
-    use Judgement::{Known, Newer, Older, Ours};
+    use StateComparison::{Known, Newer, Older, Ours};
     let mut side = Side::linked();
     assert_eq!(side.learn(&told("a", 5, OTHER, 1)), Newer);
     assert_eq!(side.learn(&told("a", 5, OTHER, 1)), Known);
@@ -313,8 +313,8 @@ fn what_is_newer_counts_and_nothing_else() {
     assert_eq!(side.learn(&told("a", 7, THIRD, 4)), Newer, "unless it is there again");
 
     let spoilt = told("a", 7, THIRD, 5);
-    assert_eq!(side.distro.judge(&spoilt, false, &side.registry), Known, "nobody but its owner");
-    assert_eq!(side.distro.judge(&spoilt, true, &side.registry), Newer, "corrects what has the same version");
+    assert_eq!(side.distro.compare_state(&spoilt, false, &side.registry), Known, "nobody but its owner");
+    assert_eq!(side.distro.compare_state(&spoilt, true, &side.registry), Newer, "corrects what has the same version");
 
     side.publish("own", instances([1]));
     assert_eq!(side.learn(&told("own", u64::MAX, OTHER, 2)), Ours, "nobody else has its connection");
@@ -350,7 +350,7 @@ fn marks_merge_and_the_newest_is_sent() {
 fn news_of_the_owner_replace_what_was_to_be_told() {
     let mut side = Side::linked();
     side.publish("10.0.0.1:1#true", instances([1]));
-    assert_eq!(side.learn(&told("10.0.0.1:1#true", u64::MAX, OTHER, 2)), Judgement::Newer);
+    assert_eq!(side.learn(&told("10.0.0.1:1#true", u64::MAX, OTHER, 2)), StateComparison::Newer);
     assert_eq!((side.sent(1), side.counts().pending), (vec![], 0));
 }
 
@@ -456,7 +456,10 @@ fn a_grave_is_kept_until_all_know_it() {
     side.disconnect("a");
     let dead = side.now;
     let version = side.distro.records.get(side.distro.records.find(&of("a")).expect("kept")).version();
-    assert_eq!(side.distro.judge(&told("a", version.time.0 - 1, OTHER, 1), true, &side.registry), Judgement::Older);
+    assert_eq!(
+        side.distro.compare_state(&told("a", version.time.0 - 1, OTHER, 1), true, &side.registry),
+        StateComparison::Older
+    );
     side.expire_until(dead + 3 * limits::TOMBSTONE_MILLIS);
     assert_eq!(side.counts().tombstones, 1, "a member was not told");
     side.link(1);

@@ -23,7 +23,7 @@ use crate::{
 
 /// A client whose publications this node gives up.
 #[derive(Debug)]
-pub(super) struct Detaching {
+pub(super) struct DetachingClient {
     client: ClientId,
     /// The last service that is done.
     after: Option<ServiceNo>,
@@ -47,12 +47,12 @@ impl Distro {
 
     /// Gives up the publications of a client whose connection ended. They stay until `lease_end`, as if this node had died.
     pub fn detach(&mut self, client: ClientId, lease_end: Tick) {
-        self.detaching.push_back(Detaching { client, after: None, lease_end });
+        self.detaching.push_back(DetachingClient { client, after: None, lease_end });
     }
 
     pub(super) fn detach_some(&mut self, now: Tick, registry: &Registry, members: &mut Members) {
         for _ in 0..limits::EXPIRED_PER_POLL {
-            let Some(Detaching { client, after, lease_end }) = self.detaching.front_mut() else { return };
+            let Some(DetachingClient { client, after, lease_end }) = self.detaching.front_mut() else { return };
             let client = registry.client_no(client);
             *after = client.and_then(|client| registry.next_published(client, *after));
             let Some(number) = after.zip(client).and_then(|location| self.records.at(location)) else {

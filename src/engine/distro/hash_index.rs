@@ -7,7 +7,7 @@ use hashbrown::HashTable;
 
 use crate::engine::distro::record::{Location, RecordNo};
 
-/// Parts of a [`Finder`]. One that grows reads and moves all its records, so there are many small ones.
+/// Parts of a [`HashIndex`]. One that grows reads and moves all its records, so there are many small ones.
 const PARTS: usize = 256;
 
 /// The hash of a location.
@@ -17,9 +17,9 @@ pub(super) fn hash_location(location: Location) -> u64 {
 
 /// Record numbers by hash. The low byte of a hash chooses the part.
 #[derive(Debug)]
-pub(super) struct Finder(Box<[HashTable<RecordNo>]>);
+pub(super) struct HashIndex(Box<[HashTable<RecordNo>]>);
 
-impl Default for Finder {
+impl Default for HashIndex {
     fn default() -> Self {
         Self((0..PARTS).map(|_| HashTable::new()).collect())
     }
@@ -31,7 +31,7 @@ fn split(hash: u64) -> (usize, u64) {
     (hash as usize % PARTS, hash.rotate_left(24))
 }
 
-impl Finder {
+impl HashIndex {
     pub(super) fn len(&self) -> usize {
         self.0.iter().map(HashTable::len).sum()
     }

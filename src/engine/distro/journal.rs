@@ -12,7 +12,7 @@ use crate::{
         task::DelayedTasks,
     },
     model::{Incarnation, Millis, PublicationState, Tick, limits},
-    wire::peer::Entry,
+    wire::peer::JournalEntry,
 };
 
 /// Some changes to the file of entries.
@@ -21,7 +21,7 @@ pub struct JournalBatch {
     /// Hybrid time when they were read.
     pub at: Millis,
     /// A lease in them is the hybrid time when it ends.
-    pub entries: Vec<Entry>,
+    pub entries: Vec<JournalEntry>,
     /// Whether to ask again at once.
     pub more: bool,
 }

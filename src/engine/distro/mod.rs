@@ -32,7 +32,7 @@ use std::{
 };
 
 pub use journal::JournalBatch;
-pub use ownership::{Due, LONGEST_LEASE_MILLIS, lease};
+pub use ownership::{LONGEST_LEASE_MILLIS, LeaseAction, lease};
 
 use crate::{
     engine::{
@@ -42,9 +42,9 @@ use crate::{
     },
     model::{Cause, ClientId, Incarnation, PublicationId, PublicationState, SteadyTime, Tick, Version, limits},
 };
-use handover::Detaching;
+use handover::DetachingClient;
 use ownership::{Lease, remaining_lease};
-use record::{Location, RecordNo, Records};
+use record::{Location, RecordNo, RecordTable};
 
 /// Numbers for operators.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -79,7 +79,7 @@ pub struct DistroCounts {
 
 /// How a state that came in compares with what is known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Judgement {
+pub enum StateComparison {
     /// It is about a client of this node, and only this node knows the state of that.
     Ours,
     /// It is known.
@@ -111,7 +111,7 @@ impl Task for Tombstone {}
 #[derive(Debug)]
 pub struct Distro {
     this: Incarnation,
-    records: Records,
+    records: RecordTable,
     /// Publications without a living owner, due at the end of their lease.
     orphans: DelayedTasks<RecordNo, Lease>,
     /// Publications that are gone, due when that may be forgotten.
@@ -119,7 +119,7 @@ pub struct Distro {
     /// Copies whose client is known by its address, due when this node may have to take them over.
     reviews: DelayedTasks<RecordNo, ()>,
     /// Clients whose publications this node gives up, some at a time.
-    detaching: VecDeque<Detaching>,
+    detaching: VecDeque<DetachingClient>,
     /// When lives of other nodes last said that they serve.
     served: BTreeMap<Incarnation, SteadyTime>,
     /// When lives of nodes ended. Leases run from then.
@@ -136,7 +136,7 @@ impl Distro {
     pub fn new(this: Incarnation) -> Self {
         Self {
             this,
-            records: Records::default(),
+            records: RecordTable::default(),
             orphans: DelayedTasks::default(),
             tombstones: DelayedTasks::default(),
             reviews: DelayedTasks::default(),
@@ -203,34 +203,34 @@ impl Distro {
         let Some(number) = self.records.at(location) else { return };
         let record = self.records.get(number);
         let (id, version) = (record.id.clone(), next(record.version()));
-        self.bury(now, &id, (version, self.this, cause.clone().into()), members);
+        self.add_tombstone(now, &id, (version, self.this, cause.clone().into()), members);
     }
 
     /// Compares a state with what is known. `from_owner`: whether its owner itself sent it.
-    pub fn judge(&self, state: &PublicationState, from_owner: bool, registry: &Registry) -> Judgement {
+    pub fn compare_state(&self, state: &PublicationState, from_owner: bool, registry: &Registry) -> StateComparison {
         let client = &state.id.client;
         let number = self.records.find(&state.id);
         let record = number.map(|number| self.records.get(number));
         if state.owner == self.this && !record.is_some_and(|record| record.owner().is_detached()) {
-            return Judgement::Ours;
+            return StateComparison::Ours;
         }
         let is_connected = || match record {
             Some(record) => record.owner() == self.this && record.location.is_some(),
             None => self.has_connection(client, registry),
         };
         if !client.is_address() && is_connected() {
-            return Judgement::Ours;
+            return StateComparison::Ours;
         }
-        let Some((number, record)) = number.zip(record) else { return Judgement::Newer };
+        let Some((number, record)) = number.zip(record) else { return StateComparison::Newer };
         match state.version.cmp(&record.version()) {
-            std::cmp::Ordering::Less => Judgement::Older,
-            std::cmp::Ordering::Greater => Judgement::Newer,
-            std::cmp::Ordering::Equal => self.judge_same_version(number, state, from_owner),
+            std::cmp::Ordering::Less => StateComparison::Older,
+            std::cmp::Ordering::Greater => StateComparison::Newer,
+            std::cmp::Ordering::Equal => self.compare_same_version(number, state, from_owner),
         }
     }
 
     /// Only clients cause new versions. Within one, a publication is first owned, then perhaps detached, and then its lease ends.
-    fn judge_same_version(&self, number: RecordNo, state: &PublicationState, from_owner: bool) -> Judgement {
+    fn compare_same_version(&self, number: RecordNo, state: &PublicationState, from_owner: bool) -> StateComparison {
         let record = self.records.get(number);
         let is_owned = !record.owner().is_detached();
         // The owner corrects a damaged copy, or returns after the lease.
@@ -240,14 +240,14 @@ impl Distro {
         let has_successor = state.ended == Some(Cause::Replaced) || state.successor.is_some();
         let is_replaced = has_successor && self.orphans.get(number).is_some();
         if is_corrected || is_detached || is_replaced {
-            Judgement::Newer
+            StateComparison::Newer
         } else if state.publication.is_some()
             && state.lease.is_some()
             && self.ended(&state.id) == Some(&Cause::Replaced)
         {
-            Judgement::Older
+            StateComparison::Older
         } else {
-            Judgement::Known
+            StateComparison::Known
         }
     }
 
@@ -274,7 +274,7 @@ impl Distro {
             self.settle(now, number, members.cluster(), |_, _| Some(lease_end));
         } else {
             let tombstone = Tombstone { cause: state.ended.clone(), successor: state.successor.clone() };
-            self.bury(now, id, (*version, *owner, tombstone), members);
+            self.add_tombstone(now, id, (*version, *owner, tombstone), members);
         }
         if let Some(number) = self.records.find(id) {
             // The owner tells the newer state itself.
@@ -285,7 +285,7 @@ impl Distro {
     /// The state of a publication, as other nodes are told it.
     pub fn state(&mut self, now: Tick, id: &PublicationId, registry: &Registry) -> Option<Arc<PublicationState>> {
         let number = self.records.find(id)?;
-        Some(self.make(now, number, registry))
+        Some(self.build_state(now, number, registry))
     }
 
     /// Why a publication ended, as far as this node knows and remembers it.
@@ -294,7 +294,7 @@ impl Distro {
     }
 
     /// A publication is gone, which is remembered until all members know it.
-    fn bury(
+    fn add_tombstone(
         &mut self,
         now: Tick,
         id: &PublicationId,

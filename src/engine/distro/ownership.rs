@@ -4,7 +4,7 @@ use crate::{
     engine::{
         distro::{
             Distro, Tombstone,
-            record::{Location, Record, RecordNo},
+            record::{Location, PublicationRecord, RecordNo},
         },
         membership::{Cluster, Members, Transition},
         registry::Registry,
@@ -51,7 +51,7 @@ impl Task for Lease {}
 
 /// What the caller of [`Distro::expire`] must do.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Due {
+pub enum LeaseAction {
     /// Remove a copy from the registry. Its lease is over.
     Gone(PublicationId),
     /// Expect the heartbeats of a publication, which this node owns now.
@@ -115,7 +115,7 @@ impl Distro {
         now: Tick,
         number: RecordNo,
         cluster: &Cluster,
-        lease: impl FnOnce(&Self, &Record) -> Option<Tick>,
+        lease: impl FnOnce(&Self, &PublicationRecord) -> Option<Tick>,
     ) {
         let record = self.records.get(number);
         if record.owner() == self.this || record.location.is_none() {
@@ -160,7 +160,7 @@ impl Distro {
     ) -> PublicationId {
         let record = self.records.get(number);
         let (id, version, owner) = (record.id.clone(), record.version(), record.owner());
-        self.bury(now, &id, (version, owner, tombstone), members);
+        self.add_tombstone(now, &id, (version, owner, tombstone), members);
         id
     }
 
@@ -189,7 +189,7 @@ impl Distro {
         (registry, members): (&Registry, &mut Members),
         mut may_go: impl FnMut(Location) -> bool,
         mut next: impl FnMut(Version) -> Version,
-    ) -> Vec<Due> {
+    ) -> Vec<LeaseAction> {
         self.looked = now;
         self.settle_some(now, members.cluster(), registry);
         self.detach_some(now, registry, members);
@@ -210,7 +210,7 @@ impl Distro {
                 self.orphans.add(number, Lease { extended }, now + limits::REPAIR_MILLIS);
             } else if may_go(location) {
                 self.counts.leases_over += 1;
-                due.push(Due::Gone(self.end_lease(now, number, Cause::LeaseOver(owner.node).into(), members)));
+                due.push(LeaseAction::Gone(self.end_lease(now, number, Cause::LeaseOver(owner.node).into(), members)));
             } else {
                 self.orphans.add(number, Lease { extended }, now + limits::SELF_PRESERVATION_RETRY_MILLIS);
             }
@@ -233,7 +233,7 @@ impl Distro {
         number: RecordNo,
         (registry, members): (&Registry, &mut Members),
         next: &mut impl FnMut(Version) -> Version,
-    ) -> Option<Due> {
+    ) -> Option<LeaseAction> {
         let record = self.records.get(number);
         let (location, owner, id) = (record.location?, record.owner(), record.id.clone());
         if owner == self.this {
@@ -256,7 +256,7 @@ impl Distro {
             return None;
         }
         self.claim(now, location, (registry, members), next);
-        Some(Due::TakenOver(location))
+        Some(LeaseAction::TakenOver(location))
     }
 
     /// When a node of a cluster runs again at the latest. Also without streams it must notice that it was paused.

@@ -33,7 +33,7 @@ fn leases_are_as_long_as_each_sdk_needs() {
     let over: BTreeMap<String, Millis> = over
         .into_iter()
         .map(|(after, due)| match due {
-            Due::Gone(id) => (id.client.to_string(), after),
+            LeaseAction::Gone(id) => (id.client.to_string(), after),
             other => panic!("{other:?}"),
         })
         .collect();
@@ -51,7 +51,7 @@ fn a_lease_ends_once_and_not_at_all_for_who_returns() {
     side.expire_until(began + 20_000);
     side.note(Transition::Confirmed(OTHER));
     let over = side.expire_until(began + 90_000);
-    assert_eq!(over, [(15_000, Due::Gone(of("a")))], "it runs from when it began to leave");
+    assert_eq!(over, [(15_000, LeaseAction::Gone(of("a")))], "it runs from when it began to leave");
 
     side.learn(&told("a", 6, OTHER, 1));
     side.note(Transition::Confirmed(OTHER));
@@ -60,7 +60,7 @@ fn a_lease_ends_once_and_not_at_all_for_who_returns() {
     assert_eq!((side.counts().orphans, side.expire_until(side.now + 90_000)), (0, vec![]));
 
     side.note(Transition::GivenUp(OTHER));
-    assert_eq!(side.expire_until(side.now + 1), [(0, Due::Gone(of("a")))], "they had three minutes");
+    assert_eq!(side.expire_until(side.now + 1), [(0, LeaseAction::Gone(of("a")))], "they had three minutes");
 }
 
 #[test]
@@ -69,13 +69,13 @@ fn a_lease_is_passed_on_with_what_is_left_of_it() {
     side.learn(&PublicationState { lease: Some(4_000), ..told("a", 5, life(9), 1) });
     side.now = side.now + 1_000;
     let distro = &side.distro;
-    side.members.all.iter_mut().for_each(|member| distro.tell(side.now, member, &of("a")));
+    side.members.all.iter_mut().for_each(|member| distro.send_state(side.now, member, &of("a")));
     let passed = side.poll().into_iter().find_map(|(_, message)| match message {
         Message::Sync { states, .. } => Some(states[0].lease),
         _ => None,
     });
     assert_eq!(passed, Some(Some(3_000)));
-    assert_eq!(side.expire_until(side.now + 9_000), [(3_000, Due::Gone(of("a")))]);
+    assert_eq!(side.expire_until(side.now + 9_000), [(3_000, LeaseAction::Gone(of("a")))]);
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn a_node_that_slept_gives_orphans_that_time_back() {
     assert_eq!(late, 59_500, "a heartbeat was due so long ago");
     side.members.overslept(side.now, late);
     side.distro.overslept(side.now, late);
-    assert_eq!(side.expire_until(side.now + 9_000), [(3_500, Due::Gone(of("a")))]);
+    assert_eq!(side.expire_until(side.now + 9_000), [(3_500, LeaseAction::Gone(of("a")))]);
 }
 
 /// A client known by its address that this node, or the member with the index, is responsible for while all are up.
@@ -106,17 +106,17 @@ fn the_responsible_node_takes_over_from_the_dead_and_from_the_living_when_it_kno
     let digest = Digest { number: 1, buckets: side.held(OTHER) };
     side.distro.compare(side.now, side.members.get_mut(OTHER.node).expect("a member"), OTHER, &digest);
     let due = side.expire_until(side.now + limits::REPAIR_MILLIS);
-    assert!(matches!(due[..], [(_, Due::TakenOver(_))]), "{due:?}");
+    assert!(matches!(due[..], [(_, LeaseAction::TakenOver(_))]), "{due:?}");
     assert_eq!(side.counts().claimed, 1);
-    let judgement = side.distro.judge(&told(&id, 5, OTHER, 1), true, &side.registry);
-    assert_eq!(judgement, Judgement::Older, "it goes on above what its owner said");
+    let judgement = side.distro.compare_state(&told(&id, 5, OTHER, 1), true, &side.registry);
+    assert_eq!(judgement, StateComparison::Older, "it goes on above what its owner said");
     assert_eq!(side.expire_until(side.now + 60_000), [], "once");
 
     let mut side = Side::linked();
     side.learn(&told(&id, 5, OTHER, 1));
     side.note(Transition::Confirmed(OTHER));
     let due = side.expire_until(side.now + limits::REPAIR_MILLIS);
-    assert!(matches!(due[..], [(_, Due::TakenOver(_))]), "{due:?}");
+    assert!(matches!(due[..], [(_, LeaseAction::TakenOver(_))]), "{due:?}");
     assert_eq!(side.counts().orphans, 0, "clients known by their address live by their beats");
 }
 

@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, sync::Arc};
 use crate::{
     engine::{
         distro::{
-            digest::{Table, bucket, hash_id},
-            hash_index::{Finder, hash_location},
+            digest::{DigestTable, bucket, hash_id},
+            hash_index::{HashIndex, hash_location},
             journal::DirtyRecords,
         },
         registry::{ClientNo, ServiceNo},
@@ -23,7 +23,7 @@ pub(super) type Location = (ServiceNo, ClientNo);
 
 /// What one client publishes for one service. There are millions of these, so each byte counts.
 #[derive(Debug)]
-pub(super) struct Record {
+pub(super) struct PublicationRecord {
     pub(super) id: PublicationId,
     /// None when the publication is gone. The record stays for a while, so that no older state brings it back.
     pub(super) location: Option<Location>,
@@ -36,7 +36,7 @@ pub(super) struct Record {
     hash: u64,
 }
 
-impl Record {
+impl PublicationRecord {
     pub(super) fn owner(&self) -> Incarnation {
         *self.owner
     }
@@ -53,24 +53,24 @@ impl Record {
 
 /// What one life of a node owns.
 #[derive(Debug, Default, PartialEq)]
-pub(super) struct Holdings {
+pub(super) struct OwnedRecords {
     /// The sums of the hashes that are known.
-    pub(super) table: Table,
+    pub(super) table: DigestTable,
     /// Publications.
     pub(super) count: usize,
 }
 
 /// What each life of a node owns, of all publications that are not gone.
-type Owners = BTreeMap<Arc<Incarnation>, Holdings>;
+type Owners = BTreeMap<Arc<Incarnation>, OwnedRecords>;
 
-fn add(owners: &mut Owners, record: &Record) {
+fn add(owners: &mut Owners, record: &PublicationRecord) {
     if record.location.is_some() {
         owners.entry(record.owner.clone()).or_default().count += 1;
     }
 }
 
 /// Takes out a record whose hash is taken out already.
-fn subtract(owners: &mut Owners, record: &Record) {
+fn subtract(owners: &mut Owners, record: &PublicationRecord) {
     if record.location.is_none() {
         return;
     }
@@ -82,7 +82,7 @@ fn subtract(owners: &mut Owners, record: &Record) {
 }
 
 /// Sets the hash of a record, and corrects the sums of its owner.
-fn set_hash(owners: &mut Owners, record: &mut Record, hash: Option<u64>) {
+fn set_hash(owners: &mut Owners, record: &mut PublicationRecord, hash: Option<u64>) {
     let before = record.hash();
     record.hash = hash.unwrap_or_default();
     if record.location.is_some() && before != hash {
@@ -95,12 +95,12 @@ fn set_hash(owners: &mut Owners, record: &mut Record, hash: Option<u64>) {
 
 /// All records, and the ways to find them.
 #[derive(Debug, Default)]
-pub(super) struct Records {
-    all: Slots<Record>,
+pub(super) struct RecordTable {
+    all: Slots<PublicationRecord>,
     /// By the hash of the id. Each part is one bucket of the digest.
-    by_id: Finder,
+    by_id: HashIndex,
     /// Those that are not gone, by the hash of the location.
-    by_location: Finder,
+    by_location: HashIndex,
     owners: Owners,
     /// Above all numbers that were ever used.
     end: RecordNo,
@@ -108,7 +108,7 @@ pub(super) struct Records {
     pub(super) dirty: DirtyRecords,
 }
 
-impl Records {
+impl RecordTable {
     pub(super) fn len(&self) -> usize {
         self.all.count()
     }
@@ -126,11 +126,11 @@ impl Records {
         self.by_location.find(hash_location(location), |number| self.get(number).location == Some(location))
     }
 
-    pub(super) fn try_get(&self, number: RecordNo) -> Option<&Record> {
+    pub(super) fn try_get(&self, number: RecordNo) -> Option<&PublicationRecord> {
         self.all.get(number.0 as usize)
     }
 
-    pub(super) fn get(&self, number: RecordNo) -> &Record {
+    pub(super) fn get(&self, number: RecordNo) -> &PublicationRecord {
         &self.all[number.0 as usize]
     }
 
@@ -142,7 +142,7 @@ impl Records {
     }
 
     /// All of them.
-    pub(super) fn all(&self) -> impl Iterator<Item = (RecordNo, &Record)> {
+    pub(super) fn all(&self) -> impl Iterator<Item = (RecordNo, &PublicationRecord)> {
         self.all.iter().map(|(slot, record)| (RecordNo(slot as u32), record))
     }
 
@@ -152,7 +152,7 @@ impl Records {
     }
 
     /// What a life of a node owns. None when it owns nothing.
-    pub(super) fn holdings(&self, owner: Incarnation) -> Option<&Holdings> {
+    pub(super) fn holdings(&self, owner: Incarnation) -> Option<&OwnedRecords> {
         self.owners.get(&owner)
     }
 
@@ -216,7 +216,8 @@ impl Records {
     /// Makes a record of something that is gone, to be corrected.
     fn insert(&mut self, id: &PublicationId, owner: &Arc<Incarnation>) -> RecordNo {
         let (written, heard) = Default::default();
-        let record = Record { id: id.clone(), location: None, written, heard, owner: owner.clone(), hash: 0 };
+        let record =
+            PublicationRecord { id: id.clone(), location: None, written, heard, owner: owner.clone(), hash: 0 };
         let number = RecordNo(u32::try_from(self.all.insert_with(|_| record)).expect("fewer than 2^32 publications"));
         self.end = self.end.max(RecordNo(number.0 + 1));
         self.by_id.insert(number, |number| hash_id(&self.all[number.0 as usize].id));

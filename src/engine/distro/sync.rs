@@ -76,7 +76,7 @@ impl Distro {
                 continue;
             }
             for number in self.successor(number).into_iter().chain([number]) {
-                let state = made.entry(number).or_insert_with(|| self.make(now, number, registry)).clone();
+                let state = made.entry(number).or_insert_with(|| self.build_state(now, number, registry)).clone();
                 instances += state.publication.as_ref().map_or(0, |publication| publication.content.weight());
                 states.push(state);
             }
@@ -87,7 +87,7 @@ impl Distro {
     }
 
     fn next_digest(&mut self, now: Tick, progress: &mut Progress, may: bool) -> Option<Message> {
-        if !progress.is_open(now) || progress.next_digest > now || !progress.is_drained() {
+        if !progress.is_open(now) || progress.next_digest > now || !progress.is_caught_up() {
             return None;
         }
         progress.next_digest = now + limits::VERIFY_MILLIS;
@@ -101,11 +101,11 @@ impl Distro {
     /// A member holds an older state than this node.
     pub fn correct(&mut self, now: Tick, member: &mut Member, id: &PublicationId) {
         self.counts.stale += 1;
-        self.tell(now, member, id);
+        self.send_state(now, member, id);
     }
 
     /// Sends a member the state of a publication, whoever owns it.
-    pub fn tell(&self, now: Tick, member: &mut Member, id: &PublicationId) {
+    pub fn send_state(&self, now: Tick, member: &mut Member, id: &PublicationId) {
         if let Some(number) = self.records.find(id) {
             member.progress.mark(now, number);
         }
@@ -124,13 +124,18 @@ impl Distro {
                 members.get_mut(from).into_iter().for_each(|member| member.progress.mark(now, number));
             } else if let Some(theirs) = theirs {
                 // It has been gone here for long. The version is just above theirs, so whoever knows better wins.
-                self.bury(now, &id, (theirs.silent(self.this.node), self.this, Cause::Unknown.into()), members);
+                self.add_tombstone(
+                    now,
+                    &id,
+                    (theirs.silent(self.this.node), self.this, Cause::Unknown.into()),
+                    members,
+                );
             }
         }
     }
 
     /// Makes a state, and records its hash.
-    pub(super) fn make(&mut self, now: Tick, number: RecordNo, registry: &Registry) -> Arc<PublicationState> {
+    pub(super) fn build_state(&mut self, now: Tick, number: RecordNo, registry: &Registry) -> Arc<PublicationState> {
         let state = self.read(now, number, registry);
         if self.records.get(number).hash().is_none() {
             self.records.set_hash(number, digest::fingerprint(&state));

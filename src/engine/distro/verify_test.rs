@@ -165,5 +165,5 @@ fn who_is_asked_for_what_is_long_gone_says_so_barely_later() {
     let theirs = Version { time: SteadyTime(7), heard: HybridTime(7), node: OTHER.node };
     side.distro.wanted(side.now, &mut side.members, OTHER.node, vec![(of("a"), Some(theirs)), (of("b"), None)]);
     assert_eq!(side.sent(0), [(1, vec![shown("a", &[])])]);
-    assert_eq!(side.learn(&told("a", 8, THIRD, 1)), Judgement::Newer, "whoever heard it later wins");
+    assert_eq!(side.learn(&told("a", 8, THIRD, 1)), StateComparison::Newer, "whoever heard it later wins");
 }

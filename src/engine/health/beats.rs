@@ -40,24 +40,24 @@ pub struct HealthCounts {
 }
 
 /// An instance that beats: a client publishes at most one for a service.
-type Key = (ServiceNo, ClientNo);
+type BeatKey = (ServiceNo, ClientNo);
 
 /// What is known of an instance that must beat.
 #[derive(Clone, Copy, Debug)]
-struct Beating {
+struct BeatState {
     /// When it beat last.
     last: Tick,
     /// Whether it came from another node and was not registered since. What is known of it may be old.
     inherited: bool,
 }
 
-impl Task for Beating {}
+impl Task for BeatState {}
 
 /// The heartbeats of a node.
 #[derive(Debug, Default)]
 pub struct Beats {
     /// Due no later than the silence of the instance counts. A beat does not move the due time.
-    beating: DelayedTasks<Key, Beating>,
+    beating: DelayedTasks<BeatKey, BeatState>,
     /// When this node last began to run again after a pause. All instances count as heard then.
     awake: Tick,
     /// When it last looked for silent instances.
@@ -81,13 +81,13 @@ impl Beats {
     pub fn watch(&mut self, now: Tick, service: ServiceNo, client: ClientNo, registry: &Registry) {
         let key = (service, client);
         let due = deadline(&published(registry, key).instances()[0], now);
-        self.beating.add(key, Beating { last: now, inherited: false }, due);
+        self.beating.add(key, BeatState { last: now, inherited: false }, due);
     }
 
     /// Expects beats of an instance that this node took over from another, which may not have told the newest.
     pub fn inherit(&mut self, now: Tick, service: ServiceNo, client: ClientNo, registry: &Registry) {
         self.watch(now, service, client, registry);
-        self.beating.add((service, client), Beating { last: now, inherited: true }, Tick(Millis::MAX));
+        self.beating.add((service, client), BeatState { last: now, inherited: true }, Tick(Millis::MAX));
     }
 
     /// Whether an instance came from another node and was not registered since.
@@ -164,7 +164,7 @@ impl Beats {
 }
 
 /// Who publishes an instance that beats, which is alone in its publication.
-fn published(registry: &Registry, (service, client): Key) -> Arc<Publisher> {
+fn published(registry: &Registry, (service, client): BeatKey) -> Arc<Publisher> {
     registry.publisher(service, client).expect("an instance that beats is published")
 }
 

@@ -32,7 +32,7 @@ impl Scene {
     }
 
     /// Publishes an instance with these times at tick 0 and expects beats of it.
-    fn watch(&mut self, port: u16, times: &[(&str, &str)]) -> Key {
+    fn watch(&mut self, port: u16, times: &[(&str, &str)]) -> BeatKey {
         let (client, service) = (ClientId::address("10.0.0.1", port), ServiceKey::new("", "", "s").expect("legal"));
         let metadata = times.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect();
         let instance = Instance { ip: "10.0.0.1".into(), port, metadata, ..Instance::default() };

@@ -11,5 +11,5 @@ mod probes;
 mod status_sync;
 
 pub use beats::{Beats, HealthCounts, Silence};
-pub use probes::{Flip, ProbeCounts, ProbeId, ProbeScheduler, ScheduledProbe};
-pub use status_sync::Spread;
+pub use probes::{HealthChange, ProbeCounts, ProbeId, ProbeScheduler, ScheduledProbe};
+pub use status_sync::StatusSync;

@@ -20,11 +20,11 @@ use crate::{
         task::{DelayedTasks, Task},
     },
     model::{ClientId, Instance, Millis, Probe, ProbePace, ProbeResult, ServiceKey, Switches, Tick, limits},
-    wire::peer::{Phase, Regard},
+    wire::peer::{MemberState, Phase},
 };
 
 /// An instance, by its place in what a client publishes for a service.
-type Key = (ServiceNo, ClientNo, u32);
+type ProbeKey = (ServiceNo, ClientNo, u32);
 
 /// A node that counts as dead has made no probes for so long. Nodes send a heartbeat every 500 ms, and the others wait 2 s for the
 /// next one.
@@ -33,7 +33,7 @@ const DEAD: Millis = 1_500;
 /// Identifies a probe. The result must have the same.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProbeId {
-    instance: Key,
+    instance: ProbeKey,
     /// Unique on this node.
     number: u64,
 }
@@ -51,7 +51,7 @@ pub struct ScheduledProbe {
 
 /// The health of an instance changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Flip {
+pub struct HealthChange {
     /// The service and the client that the instance belongs to.
     pub location: (ServiceNo, ClientNo),
     /// The place of the instance in what the client publishes.
@@ -120,7 +120,7 @@ impl ProbedInstance {
 #[derive(Debug)]
 pub struct ProbeScheduler {
     /// Due when the next moment of an instance is to be looked at.
-    instances: DelayedTasks<Key, ProbedInstance>,
+    instances: DelayedTasks<ProbeKey, ProbedInstance>,
     /// Publications with instances that are probed, and how many instances they have.
     publications: BTreeMap<(ServiceNo, ClientNo), u32>,
     is_enabled: bool,
@@ -241,7 +241,7 @@ impl ProbeScheduler {
             let died = |peer: &Peer| {
                 let before =
                     before.as_ref().and_then(|before| before.peers.iter().find(|known| known.told == peer.told));
-                peer.state == Regard::Down && before.is_some_and(|before| before.state != Regard::Down)
+                peer.state == MemberState::Down && before.is_some_and(|before| before.state != MemberState::Down)
             };
             self.silence = if cluster.peers.iter().any(died) { DEAD } else { 0 };
         }
@@ -309,7 +309,7 @@ impl ProbeScheduler {
     fn begin(
         &mut self,
         now: Tick,
-        instance: Key,
+        instance: ProbeKey,
         probed: &mut ProbedInstance,
         probe: Probe,
         late: Millis,
@@ -321,14 +321,14 @@ impl ProbeScheduler {
     }
 
     /// Takes the result of a probe. Returns the new health of the instance, if that changes. `node` is the address of this node.
-    pub fn judge(
+    pub fn record_result(
         &mut self,
         now: Tick,
         id: ProbeId,
         result: ProbeResult,
         registry: &Registry,
         node: &str,
-    ) -> Option<Flip> {
+    ) -> Option<HealthChange> {
         let probed = self.instances.get_mut(id.instance)?;
         let (_, until) = probed.running.take_if(|(number, _)| *number == id.number)?;
         let (passed, certain, found) = match result {
@@ -358,7 +358,7 @@ impl ProbeScheduler {
         self.counts.recovered += u64::from(passed);
         self.counts.unhealthy += u64::from(!passed);
         let reason = format_compact!("{found}, {needed} of {needed} from node {node}");
-        Some(Flip { location: (service, client), index: index as usize, healthy: passed, reason })
+        Some(HealthChange { location: (service, client), index: index as usize, healthy: passed, reason })
     }
 
     /// Panics when an instance is not probed although it should be, or the other way round.
@@ -385,7 +385,7 @@ impl ProbeScheduler {
 
 /// Whether this node does not hear most of the other members, although they may be alive.
 fn is_cut_off(cluster: &Cluster) -> bool {
-    let silent = cluster.peers.iter().filter(|peer| peer.state == Regard::Suspect).count();
+    let silent = cluster.peers.iter().filter(|peer| peer.state == MemberState::Suspect).count();
     silent * 2 > cluster.peers.len()
 }
 

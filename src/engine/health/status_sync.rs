@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    engine::registry::{Judged, Registry},
+    engine::registry::{Registry, StatusKey},
     model::{InstanceHealth, Millis, NodeId, Tick, limits},
     wire::peer::Message,
 };
@@ -20,36 +20,36 @@ const WAITING: usize = 64 * limits::HEALTH_STATUSES;
 
 /// What is to be told.
 #[derive(Debug, Default)]
-pub struct Spread {
+pub struct StatusSync {
     /// Found out by this node since the last poll.
     news: Vec<InstanceHealth>,
     /// When the next messages may be sent.
     next: Tick,
     /// Members whose health statuses differ from those of this node.
-    members: BTreeMap<NodeId, Difference>,
+    members: BTreeMap<NodeId, DivergedMember>,
 }
 
 /// A member that has other health statuses.
 #[derive(Debug)]
-struct Difference {
+struct DivergedMember {
     since: Tick,
     /// When this node last began to send all health statuses.
     sent: Option<Tick>,
     /// Where to go on with sending. None when all was sent.
-    next: Option<Option<Judged>>,
+    next: Option<Option<StatusKey>>,
 }
 
-impl Spread {
+impl StatusSync {
     /// This node found out something.
-    pub fn tell(&mut self, status: InstanceHealth) {
+    pub fn broadcast(&mut self, status: InstanceHealth) {
         if self.news.len() < WAITING {
             self.news.push(status);
         }
     }
 
     /// A member is connected. It may be new, so it gets all health statuses before it serves.
-    pub fn greet(&mut self, now: Tick, member: NodeId) {
-        self.members.insert(member, Difference { since: now, sent: Some(now), next: Some(None) });
+    pub fn member_connected(&mut self, now: Tick, member: NodeId) {
+        self.members.insert(member, DivergedMember { since: now, sent: Some(now), next: Some(None) });
     }
 
     /// Compares the digest of a member with that of this node.
@@ -58,7 +58,7 @@ impl Spread {
             self.members.remove(&member);
             return;
         }
-        let known = self.members.entry(member).or_insert(Difference { since: now, sent: None, next: None });
+        let known = self.members.entry(member).or_insert(DivergedMember { since: now, sent: None, next: None });
         let is_patient = now.since(known.since) < PATIENCE;
         let was_sent = known.sent.is_some_and(|sent| now.since(sent) < limits::VERIFY_MILLIS);
         if !is_patient && !was_sent && known.next.is_none() {
@@ -66,7 +66,7 @@ impl Spread {
         }
     }
 
-    /// When [`Spread::poll`] has something to do.
+    /// When [`StatusSync::poll`] has something to do.
     pub fn next_due(&self) -> Option<Tick> {
         let is_due = !self.news.is_empty() || self.members.values().any(|member| member.next.is_some());
         is_due.then_some(self.next)

@@ -5,7 +5,7 @@ use compact_str::CompactString;
 use crate::{
     engine::membership::responsible_node::responsible,
     model::{ClientId, Incarnation, NodeId},
-    wire::peer::{Phase, Regard},
+    wire::peer::{MemberState, Phase},
 };
 
 /// This node and the other members. A new one is made after each change.
@@ -31,7 +31,7 @@ pub struct Peer {
     /// Its id and life. None until it was heard of.
     pub incarnation: Option<Incarnation>,
     /// Whether this node hears it.
-    pub state: Regard,
+    pub state: MemberState,
     /// Whether it loads, serves or leaves.
     pub phase: Phase,
     /// Whether its clock differs much from the clock of this node.
@@ -46,7 +46,7 @@ impl Peer {
 
     /// Whether it can be responsible for clients. Dead, loading and leaving nodes cannot.
     pub(super) fn takes_clients(&self) -> bool {
-        self.state != Regard::Down && self.phase == Phase::Serving
+        self.state != MemberState::Down && self.phase == Phase::Serving
     }
 
     /// Its id, once it is known.
@@ -65,13 +65,13 @@ impl Cluster {
 
     /// Whether a life of a node goes on: the node is neither down nor leaving, and did not restart.
     pub fn is_alive(&self, life: Incarnation) -> bool {
-        let is_up = |peer: &Peer| peer.incarnation == Some(life) && peer.state != Regard::Down;
+        let is_up = |peer: &Peer| peer.incarnation == Some(life) && peer.state != MemberState::Down;
         life == self.this || self.peers.iter().any(|peer| is_up(peer) && peer.phase != Phase::Leaving)
     }
 
     /// Whether all clients have the same owners in both clusters.
     pub fn owns_alike(&self, other: &Self) -> bool {
-        let of = |peer: &Peer| (peer.incarnation, peer.state == Regard::Down, peer.phase);
+        let of = |peer: &Peer| (peer.incarnation, peer.state == MemberState::Down, peer.phase);
         self.phase == other.phase && self.peers.iter().map(of).eq(other.peers.iter().map(of))
     }
 
@@ -88,6 +88,6 @@ impl Cluster {
         }
         let responsible = self.responsible(client);
         let peer = self.peer(responsible)?;
-        (peer.state == Regard::Up).then_some(responsible)
+        (peer.state == MemberState::Up).then_some(responsible)
     }
 }

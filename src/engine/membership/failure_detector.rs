@@ -5,9 +5,9 @@ use std::{collections::BTreeSet, sync::Arc};
 use compact_str::CompactString;
 
 use crate::{
-    engine::membership::{Cluster, Peer, Progress, RecordNo, progress::Link},
+    engine::membership::{Cluster, Peer, Progress, RecordNo, progress::StreamState},
     model::{HybridTime, Incarnation, Millis, NodeId, Now, SteadyClock, Tick, limits},
-    wire::peer::{Heartbeat, Known, Message, Phase, Regard},
+    wire::peer::{Heartbeat, MemberGossip, MemberState, Message, Phase},
 };
 
 /// Times for watching members and for sending them changes, in milliseconds.
@@ -69,7 +69,7 @@ pub struct Member {
     /// The numbers of messages from it that are to be acknowledged once there is a stream to it.
     owed_acks: Vec<u64>,
     /// What it knows of the members that this node lacks while it loads. None if it is too old to say.
-    known: Option<Vec<Known>>,
+    known: Option<Vec<MemberGossip>>,
 }
 
 impl Member {
@@ -80,7 +80,7 @@ impl Member {
 
     /// Whether it is neither reached nor heard.
     pub fn is_away(&self) -> bool {
-        matches!(self.progress.link, Link::Refused | Link::Failed) && !self.is_heard()
+        matches!(self.progress.link, StreamState::Refused | StreamState::Failed) && !self.is_heard()
     }
 
     /// Whether it may miss what a node says: it does not hear the node, or does not reach it while it loads.
@@ -104,15 +104,15 @@ impl Member {
     }
 
     /// Sets how it is shown. Says whether it was down and is not any more.
-    fn show(&mut self, state: Regard, phase: Phase) -> Option<Transition> {
-        let returned = self.peer.state == Regard::Down && state != Regard::Down;
+    fn show(&mut self, state: MemberState, phase: Phase) -> Option<Transition> {
+        let returned = self.peer.state == MemberState::Down && state != MemberState::Down;
         (self.peer.state, self.peer.phase) = (state, phase);
         self.peer.incarnation.filter(|_| returned).map(Transition::Returned)
     }
 
     fn next_due(&self, settings: &MemberSettings) -> Option<Tick> {
         let silence = match self.missed_since {
-            _ if self.peer.state == Regard::Down => None,
+            _ if self.peer.state == MemberState::Down => None,
             Some(since) => Some(since + ALONE_MILLIS),
             None => self.heard.map(|at| at + settings.suspect),
         };
@@ -278,13 +278,13 @@ impl Members {
             for node in misses.difference(&member.misses) {
                 member.progress.scan(Some(*node), recent(time));
             }
-            (member.misses, member.is_deaf, phase) = (misses, heartbeat.regard != Regard::Up, heartbeat.phase);
+            (member.misses, member.is_deaf, phase) = (misses, heartbeat.regard != MemberState::Up, heartbeat.phase);
             member.peer.skewed = now.wall.abs_diff(heartbeat.wall) > self.settings.skew;
             member.known = heartbeat.known.clone();
             member.progress.set_lacks(now.tick, lacks.unwrap_or_default());
         }
         // Nothing can be said to a member that does not hear this node.
-        let state = if member.is_deaf { Regard::Suspect } else { Regard::Up };
+        let state = if member.is_deaf { MemberState::Suspect } else { MemberState::Up };
         self.transitions.extend(member.show(state, phase));
         if phase == Phase::Leaving && before != phase {
             self.transitions.extend(member.peer.incarnation.map(Transition::Leaving));
@@ -294,9 +294,9 @@ impl Members {
 
     /// Notes the members that another one knows to serve, and that this node lacks while it loads. They count as heard now and
     /// silent since. So their clients have an owner, and others pass on their changes.
-    fn hear_of(&mut self, now: Tick, known: &[Known]) {
+    fn hear_of(&mut self, now: Tick, known: &[MemberGossip]) {
         let lacks = self.lacks();
-        for Known { address, life, .. } in known.iter().filter(|known| lacks.contains(&known.address)) {
+        for MemberGossip { address, life, .. } in known.iter().filter(|known| lacks.contains(&known.address)) {
             let Some(life) = *life else { continue };
             let is_unheard = |member: &&Member| member.peer.incarnation != Some(life) || member.heard.is_none();
             let found = self.find(address, life).map(|index| &self.all[index]).filter(is_unheard);
@@ -304,16 +304,17 @@ impl Members {
             let said = found.peer.address.clone();
             let Some(member) = self.meet(&said, life) else { continue };
             (member.heard, member.missed_since) = (Some(now), Some(now));
-            let returned = member.show(Regard::Suspect, Phase::Serving);
+            let returned = member.show(MemberState::Suspect, Phase::Serving);
             self.transitions.extend(returned);
         }
     }
 
     /// What is known here of the members that another lacks. A node that loads itself knows nothing for certain.
-    fn look_up(&self, addresses: &[CompactString]) -> Vec<Known> {
+    fn look_up(&self, addresses: &[CompactString]) -> Vec<MemberGossip> {
         let life =
             |address: &CompactString| self.all.iter().find(|member| member.peer.told == address)?.peer.incarnation;
-        let known = |address: &CompactString| Known { address: address.clone(), life: life(address), told: false };
+        let known =
+            |address: &CompactString| MemberGossip { address: address.clone(), life: life(address), told: false };
         if self.phase == Phase::Serving { addresses.iter().map(known).collect() } else { Vec::new() }
     }
 
@@ -328,11 +329,11 @@ impl Members {
     /// may be alive, and this node may be the one that is cut off.
     pub fn can_do_without(&self, member: &Member) -> bool {
         let helps = |other: &&Member| other.peer.phase == Phase::Serving && other.progress.is_linked();
-        let told = |known: &Known| known.told && known.address == member.peer.told;
+        let told = |known: &MemberGossip| known.told && known.address == member.peer.told;
         let mut helpers = self.all.iter().filter(helps).peekable();
         member.is_away()
             && match helpers.peek() {
-                None => member.progress.link == Link::Refused && member.heard.is_none(),
+                None => member.progress.link == StreamState::Refused && member.heard.is_none(),
                 Some(_) => helpers.filter_map(|other| other.known.as_ref()).all(|known| known.iter().any(told)),
             }
     }
@@ -348,12 +349,12 @@ impl Members {
         for index in 0..self.all.len() {
             let most_miss = self.most_miss(&self.all[index]);
             let member = &mut self.all[index];
-            let Some(since) = member.missed_since.filter(|_| member.peer.state != Regard::Down) else { continue };
+            let Some(since) = member.missed_since.filter(|_| member.peer.state != MemberState::Down) else { continue };
             if !most_miss && now.since(since) < ALONE_MILLIS {
-                member.peer.state = Regard::Suspect;
+                member.peer.state = MemberState::Suspect;
                 continue;
             }
-            (member.peer.state, member.has_all) = (Regard::Down, None);
+            (member.peer.state, member.has_all) = (MemberState::Down, None);
             let transition = if most_miss { Transition::Confirmed } else { Transition::GivenUp };
             self.transitions.extend(member.peer.incarnation.map(transition));
         }
@@ -408,15 +409,15 @@ impl Members {
     /// What this node tells a member of itself and of others.
     pub(super) fn heartbeat(&self, to: &Member, now: Now, (time, status_digest): (Millis, u64)) -> Heartbeat {
         let regard = match to.peer.state {
-            Regard::Down => Regard::Down,
-            _ if to.is_heard() => Regard::Up,
-            _ => Regard::Suspect,
+            MemberState::Down => MemberState::Down,
+            _ if to.is_heard() => MemberState::Up,
+            _ => MemberState::Suspect,
         };
         // Said at once, so that the member does not take clients of a living node for orphans.
         let serves = |life: &Incarnation| {
             self.all.iter().any(|member| member.peer.incarnation == Some(*life) && member.peer.takes_clients())
         };
-        let known = |lack: &Known| Known { life: lack.life.filter(serves), ..lack.clone() };
+        let known = |lack: &MemberGossip| MemberGossip { life: lack.life.filter(serves), ..lack.clone() };
         Heartbeat {
             time,
             steady: self.clock.at(now.tick),

@@ -8,7 +8,7 @@ use proptest::{prelude::*, sample::Index};
 use super::*;
 use crate::{
     model::{Incarnation, Millis, NodeId, Now, SteadyTime, Tick},
-    wire::peer::{Heartbeat, Phase, Regard},
+    wire::peer::{Heartbeat, MemberState, Phase},
 };
 
 const SETTINGS: MemberSettings = MemberSettings::DEFAULT;
@@ -59,10 +59,10 @@ impl Watch {
 
     /// A heartbeat of the first life of a member.
     fn beat(&mut self, index: usize, missed: &[u128]) {
-        self.beat_with(index, missed, Regard::Up, Phase::Serving);
+        self.beat_with(index, missed, MemberState::Up, Phase::Serving);
     }
 
-    fn beat_with(&mut self, index: usize, missed: &[u128], regard: Regard, phase: Phase) {
+    fn beat_with(&mut self, index: usize, missed: &[u128], regard: MemberState, phase: Phase) {
         let missed = missed.iter().map(|node| NodeId(*node)).collect();
         let heartbeat = Heartbeat {
             time: 0,
@@ -103,7 +103,7 @@ impl Watch {
         }
     }
 
-    fn state(&self, index: usize) -> Regard {
+    fn state(&self, index: usize) -> MemberState {
         self.members.cluster().peers[index].state
     }
 
@@ -121,11 +121,11 @@ impl Watch {
 fn nobody_is_up_before_it_is_heard() {
     let mut watch = Watch::new(2);
     watch.pass(10 * MINUTE, &[], &[]);
-    assert_eq!((watch.state(0), watch.taken()), (Regard::Down, vec![]));
+    assert_eq!((watch.state(0), watch.taken()), (MemberState::Down, vec![]));
     watch.meet("n0:8848", life(0, 1));
-    assert_eq!((watch.state(0), watch.taken()), (Regard::Down, vec![]), "who was met was not heard yet");
+    assert_eq!((watch.state(0), watch.taken()), (MemberState::Down, vec![]), "who was met was not heard yet");
     watch.beat(0, &[]);
-    assert_eq!((watch.state(0), watch.taken()), (Regard::Up, vec![Transition::Returned(life(0, 1))]));
+    assert_eq!((watch.state(0), watch.taken()), (MemberState::Up, vec![Transition::Returned(life(0, 1))]));
 }
 
 #[test]
@@ -138,29 +138,29 @@ fn a_node_alone_serves_at_once() {
 fn silence_makes_suspect_and_a_word_ends_that() {
     let mut watch = Watch::up(2);
     watch.pass(SETTINGS.suspect - 10, &[1], &[]);
-    assert_eq!((watch.state(0), watch.missed()), (Regard::Up, vec![]));
+    assert_eq!((watch.state(0), watch.missed()), (MemberState::Up, vec![]));
     watch.pass(10, &[1], &[]);
-    assert_eq!((watch.state(0), watch.missed()), (Regard::Suspect, vec![0]));
-    assert_eq!(watch.heartbeat().regard, Regard::Suspect, "it is told so");
+    assert_eq!((watch.state(0), watch.missed()), (MemberState::Suspect, vec![0]));
+    assert_eq!(watch.heartbeat().regard, MemberState::Suspect, "it is told so");
     watch.hear(0, None);
-    assert_eq!((watch.state(0), watch.missed()), (Regard::Up, vec![]), "any message is a sign of life");
+    assert_eq!((watch.state(0), watch.missed()), (MemberState::Up, vec![]), "any message is a sign of life");
     assert_eq!(watch.taken(), [], "nothing became of it");
 }
 
 #[test]
 fn who_does_not_hear_this_node_is_suspect_and_never_down_by_that() {
-    for regard in [Regard::Suspect, Regard::Down] {
+    for regard in [MemberState::Suspect, MemberState::Down] {
         let mut watch = Watch::up(2);
         for _ in 0..1_000 {
             watch.now = watch.now + SETTINGS.heartbeat;
             watch.beat_with(0, &[], regard, Phase::Serving);
             watch.beat(1, &[0]);
-            assert_eq!(watch.state(0), Regard::Suspect);
+            assert_eq!(watch.state(0), MemberState::Suspect);
         }
         assert_eq!(watch.taken(), [], "another misses it, this node does not");
-        assert_eq!(watch.heartbeat().regard, Regard::Up, "or both would wait for the other for ever");
+        assert_eq!(watch.heartbeat().regard, MemberState::Up, "or both would wait for the other for ever");
         watch.beat(0, &[]);
-        assert_eq!((watch.state(0), watch.taken()), (Regard::Up, vec![]));
+        assert_eq!((watch.state(0), watch.taken()), (MemberState::Up, vec![]));
     }
 }
 
@@ -169,11 +169,11 @@ fn a_death_is_confirmed_by_most_within_five_seconds() {
     let mut watch = Watch::up(2);
     let died = watch.now;
     watch.pass(SETTINGS.suspect, &[1], &[]);
-    assert_eq!(watch.state(0), Regard::Suspect, "this node alone misses it");
+    assert_eq!(watch.state(0), MemberState::Suspect, "this node alone misses it");
     watch.pass(SETTINGS.heartbeat, &[1], &[0]);
-    assert_eq!((watch.state(0), watch.taken()), (Regard::Down, vec![Transition::Confirmed(life(0, 1))]));
+    assert_eq!((watch.state(0), watch.taken()), (MemberState::Down, vec![Transition::Confirmed(life(0, 1))]));
     assert!(watch.now.since(died) <= 5_000);
-    assert_eq!(watch.heartbeat().regard, Regard::Down);
+    assert_eq!(watch.heartbeat().regard, MemberState::Down);
     watch.pass(10 * MINUTE, &[1], &[0]);
     assert_eq!(watch.taken(), [], "once");
     watch.beat(0, &[]);
@@ -218,10 +218,10 @@ fn a_node_alone_gives_up_after_three_minutes() {
     for peers in [1, 2] {
         let mut watch = Watch::up(peers);
         watch.pass(ALONE_MILLIS - 10, &[], &[]);
-        assert_eq!((watch.state(0), watch.taken()), (Regard::Suspect, vec![]));
+        assert_eq!((watch.state(0), watch.taken()), (MemberState::Suspect, vec![]));
         watch.pass(10, &[], &[]);
         let all: Vec<Transition> = (0..peers).map(|index| Transition::GivenUp(life(index as u128, 1))).collect();
-        assert_eq!((watch.state(0), watch.taken()), (Regard::Down, all));
+        assert_eq!((watch.state(0), watch.taken()), (MemberState::Down, all));
     }
 }
 
@@ -230,7 +230,7 @@ fn a_new_life_takes_the_place_of_the_old_one() {
     let mut watch = Watch::up(2);
     assert_eq!(watch.meet("n0:8848", life(0, 2)), Some(0));
     assert_eq!(watch.taken(), [Transition::Replaced(life(0, 1))]);
-    assert_eq!(watch.state(0), Regard::Down);
+    assert_eq!(watch.state(0), MemberState::Down);
     assert_eq!(watch.members.cluster().peers[0].phase, Phase::Loading, "it says itself when it serves");
     watch.hear(0, None);
     assert_eq!(watch.taken(), [Transition::Returned(life(0, 2))]);
@@ -244,7 +244,7 @@ fn an_address_may_change_and_may_come_to_be_anothers() {
     let mut watch = Watch::up(2);
     assert_eq!(watch.meet("moved:8848", life(0, 1)), Some(0), "known by its id");
     let peer = &watch.members.cluster().peers[0];
-    assert_eq!((peer.address.as_str(), peer.state), ("moved:8848", Regard::Up));
+    assert_eq!((peer.address.as_str(), peer.state), ("moved:8848", MemberState::Up));
     assert_eq!(watch.taken(), []);
     assert_eq!(watch.meet("n1:8848", life(0, 1)), Some(0), "two may say the same for a while");
     assert_eq!(watch.members.cluster().peers[0].address, "moved:8848", "and one is at each address");
@@ -261,11 +261,11 @@ fn an_address_may_change_and_may_come_to_be_anothers() {
 fn leaving_is_told_once_in_a_life() {
     let mut watch = Watch::up(2);
     for _ in 0..3 {
-        watch.beat_with(0, &[], Regard::Up, Phase::Leaving);
+        watch.beat_with(0, &[], MemberState::Up, Phase::Leaving);
     }
     assert_eq!(watch.taken(), [Transition::Leaving(life(0, 1))]);
     let cluster = watch.members.cluster();
-    assert_eq!(cluster.peers[0].state, Regard::Up, "it is still there");
+    assert_eq!(cluster.peers[0].state, MemberState::Up, "it is still there");
     assert!(!cluster.is_alive(life(0, 1)) && cluster.is_alive(life(1, 1)) && cluster.is_alive(life(100, 1)));
 }
 
@@ -279,7 +279,7 @@ fn a_node_that_slept_holds_it_against_nobody() {
     watch.now = watch.now + 10 * ALONE_MILLIS;
     watch.members.overslept(watch.now, 10 * ALONE_MILLIS);
     watch.poll();
-    assert_eq!((watch.state(0), watch.state(1), watch.taken()), (Regard::Up, Regard::Up, vec![]));
+    assert_eq!((watch.state(0), watch.state(1), watch.taken()), (MemberState::Up, MemberState::Up, vec![]));
     watch.pass(ALONE_MILLIS - 10, &[], &[]);
     assert_eq!(watch.taken(), [], "and what they said before is no vote");
     watch.pass(10, &[], &[]);
@@ -305,14 +305,14 @@ const GRAIN: Millis = 50;
 #[derive(Clone, Debug)]
 enum Step {
     Pass(Millis),
-    Beat { index: usize, missed: Vec<u128>, regard: Regard, phase: Phase },
+    Beat { index: usize, missed: Vec<u128>, regard: MemberState, phase: Phase },
     Word(usize),
     Meet { index: usize, since: Millis },
     Overslept,
 }
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
-    let regard = prop_oneof![4 => Just(Regard::Up), 1 => Just(Regard::Suspect), 1 => Just(Regard::Down)];
+    let regard = prop_oneof![4 => Just(MemberState::Up), 1 => Just(MemberState::Suspect), 1 => Just(MemberState::Down)];
     let phase = prop_oneof![4 => Just(Phase::Serving), 1 => Just(Phase::Loading), 1 => Just(Phase::Leaving)];
     let beat = (0..3usize, prop::collection::vec(0..3u128, 0..3), regard, phase);
     let step = prop_oneof![
@@ -433,7 +433,7 @@ proptest! {
         }
         for peer in &due.watch.members.cluster().peers {
             let is_up = peer.incarnation.is_some_and(|life| up.contains(&life));
-            prop_assert_eq!(is_up, peer.state != Regard::Down, "{:?}", peer);
+            prop_assert_eq!(is_up, peer.state != MemberState::Down, "{:?}", peer);
         }
     }
 
@@ -444,7 +444,7 @@ proptest! {
         for pause in pauses {
             watch.now = watch.now + pause.index(SETTINGS.suspect as usize) as Millis;
             watch.poll();
-            prop_assert!((0..3).all(|index| watch.state(index) == Regard::Up));
+            prop_assert!((0..3).all(|index| watch.state(index) == MemberState::Up));
             (0..3).for_each(|index| watch.beat(index, &[]));
         }
         prop_assert_eq!(watch.taken(), []);

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::{
     engine::task::DelayedTasks,
     model::{HybridTime, Incarnation, Millis, NodeId, Tick, limits},
-    wire::peer::Known,
+    wire::peer::MemberGossip,
 };
 
 /// The number of a publication's record in `distro`. It is reused when the record is forgotten.
@@ -14,7 +14,7 @@ pub struct RecordNo(pub u32);
 
 /// The state of the stream to a member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Link {
+pub enum StreamState {
     /// No try to open it has ended yet.
     #[default]
     Untried,
@@ -27,7 +27,7 @@ pub enum Link {
 
 /// States in one message that is not acknowledged yet.
 #[derive(Debug)]
-struct Flight {
+struct InFlightSync {
     /// When to send them again.
     due: Tick,
     records: Vec<RecordNo>,
@@ -49,12 +49,12 @@ pub struct Progress {
     window: Millis,
     /// The life of the member that knows what was sent. None before the first stream to it.
     life: Option<Incarnation>,
-    pub(super) link: Link,
+    pub(super) link: StreamState,
     /// Records that the member lacks the newest state of, due when that may be sent.
     marks: DelayedTasks<RecordNo, ()>,
     /// Records that are still to be looked at: those that a node owns, or for None all that no reachable member owns.
     pub scans: BTreeMap<Option<NodeId>, Scan>,
-    flights: BTreeMap<u64, Flight>,
+    flights: BTreeMap<u64, InFlightSync>,
     last_number: u64,
     last_sent: Option<Tick>,
     /// Timeouts since the last acknowledgement.
@@ -73,7 +73,7 @@ pub struct Progress {
     /// When the member last found that it has all that this node owns.
     pub verified: Option<Tick>,
     /// The members that it does not reach while it loads, and whether it was told all that is known here of their clients.
-    pub lacks: Vec<Known>,
+    pub lacks: Vec<MemberGossip>,
 }
 
 impl Progress {
@@ -89,7 +89,7 @@ impl Progress {
 
     /// Whether a stream to the member is open.
     pub fn is_linked(&self) -> bool {
-        self.link == Link::Open
+        self.link == StreamState::Open
     }
 
     /// The node that messages go to. None without a stream.
@@ -103,14 +103,14 @@ impl Progress {
             *self = Self { life: Some(life), ..Self::new(self.window, self.highest_number()) };
             self.scan(None, HybridTime::default());
         }
-        self.link = Link::Open;
+        self.link = StreamState::Open;
         self.mark_flights(now);
         (self.failures, self.paused_until, self.next_digest, self.next_heartbeat) = (0, Tick::default(), now, now);
     }
 
     /// The stream to the member ended or could not be opened.
     pub fn unlinked(&mut self, now: Tick, refused: bool) {
-        self.link = if refused { Link::Refused } else { Link::Failed };
+        self.link = if refused { StreamState::Refused } else { StreamState::Failed };
         self.mark_flights(now);
     }
 
@@ -157,7 +157,7 @@ impl Progress {
     }
 
     /// The member lacks these others while it loads. It is sent all that is known of the clients of each that is new.
-    pub(super) fn set_lacks(&mut self, now: Tick, lacks: Vec<Known>) {
+    pub(super) fn set_lacks(&mut self, now: Tick, lacks: Vec<MemberGossip>) {
         let before = std::mem::replace(&mut self.lacks, lacks);
         for index in 0..self.lacks.len() {
             let lack = &mut self.lacks[index];
@@ -233,13 +233,13 @@ impl Progress {
     }
 
     /// Whether everything that the member lacks was sent.
-    pub fn is_drained(&self) -> bool {
+    pub fn is_caught_up(&self) -> bool {
         self.marks.is_empty() && self.scans.is_empty()
     }
 
     /// Whether the member has everything, and knows that this node leaves.
     pub(super) fn lets_go(&self) -> bool {
-        self.knows_leaving && self.is_drained() && self.flights.is_empty()
+        self.knows_leaving && self.is_caught_up() && self.flights.is_empty()
     }
 
     /// Takes the next record to send. What still waits for its window goes along when a digest is due, which must follow it.
@@ -252,7 +252,7 @@ impl Progress {
     pub fn send(&mut self, now: Tick, records: Vec<RecordNo>) -> u64 {
         self.last_number += 1;
         self.last_sent = Some(now);
-        self.flights.insert(self.last_number, Flight { due: now + limits::SYNC_ACK_MILLIS, records });
+        self.flights.insert(self.last_number, InFlightSync { due: now + limits::SYNC_ACK_MILLIS, records });
         self.last_number
     }
 

@@ -28,7 +28,7 @@ mod tests {
     use crate::{
         engine::membership::{Cluster, Peer},
         model::Incarnation,
-        wire::peer::{Phase, Regard},
+        wire::peer::{MemberState, Phase},
     };
 
     const NODES: [u128; 3] = [1, 2, 0x0123_4567_89ab_cdef_0123_4567_89ab_cdef];
@@ -87,8 +87,8 @@ mod tests {
         assert!(owned.len() == 3 && owned.values().all(|count| (3_000..=3_667).contains(count)), "{owned:?}");
     }
 
-    fn cluster(own: Phase, peers: [(Regard, Phase); 2]) -> Cluster {
-        let peer = |(index, (state, phase)): (usize, (Regard, Phase))| Peer {
+    fn cluster(own: Phase, peers: [(MemberState, Phase); 2]) -> Cluster {
+        let peer = |(index, (state, phase)): (usize, (MemberState, Phase))| Peer {
             incarnation: Some(Incarnation { node: NodeId(NODES[index + 1]), since: 1 }),
             state,
             phase,
@@ -100,7 +100,7 @@ mod tests {
 
     #[test]
     fn members_that_are_down_or_load_or_leave_take_no_clients() {
-        const UP: (Regard, Phase) = (Regard::Up, Phase::Serving);
+        const UP: (MemberState, Phase) = (MemberState::Up, Phase::Serving);
         let owners = |cluster: &Cluster| -> Vec<usize> {
             let all = (0..1_000).map(|number| cluster.responsible(&client(number)));
             let indexes = all.map(|owner| NODES.iter().position(|node| *node == owner.0).expect("a member"));
@@ -108,17 +108,19 @@ mod tests {
         };
         assert_eq!(owners(&cluster(Phase::Serving, [UP, UP])), [0, 1, 2]);
         assert_eq!(
-            owners(&cluster(Phase::Serving, [(Regard::Suspect, Phase::Serving), UP])),
+            owners(&cluster(Phase::Serving, [(MemberState::Suspect, Phase::Serving), UP])),
             [0, 1, 2],
             "not yet dead"
         );
-        for away in [(Regard::Down, Phase::Serving), (Regard::Up, Phase::Loading), (Regard::Up, Phase::Leaving)] {
+        for away in
+            [(MemberState::Down, Phase::Serving), (MemberState::Up, Phase::Loading), (MemberState::Up, Phase::Leaving)]
+        {
             assert_eq!(owners(&cluster(Phase::Serving, [away, UP])), [0, 2], "{away:?}");
         }
         for own in [Phase::Loading, Phase::Leaving] {
             assert_eq!(owners(&cluster(own, [UP, UP])), [1, 2], "{own:?}");
             assert_eq!(
-                owners(&cluster(own, [(Regard::Down, Phase::Serving); 2])),
+                owners(&cluster(own, [(MemberState::Down, Phase::Serving); 2])),
                 [0],
                 "whoever is asked, if nobody else"
             );
@@ -127,7 +129,7 @@ mod tests {
 
     #[test]
     fn only_a_member_that_is_up_is_forwarded_to() {
-        let away = cluster(Phase::Serving, [(Regard::Suspect, Phase::Serving), (Regard::Up, Phase::Serving)]);
+        let away = cluster(Phase::Serving, [(MemberState::Suspect, Phase::Serving), (MemberState::Up, Phase::Serving)]);
         let mut to = [0; 3];
         for number in 0..1_000 {
             let (client, responsible) = (client(number), away.responsible(&client(number)));

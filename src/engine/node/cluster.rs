@@ -6,13 +6,13 @@ use compact_str::CompactString;
 
 use crate::{
     engine::{
-        distro::{Due, Judgement},
+        distro::{LeaseAction, StateComparison},
         membership::{Cluster, Member},
         node::{MemberDetail, Node, NodeError, Output, Reply, Write},
     },
     model::{
-        Cause, HybridTime, Incarnation, Merged, Millis, NodeId, Now, PublicationId, PublicationState, SteadyTime, Tick,
-        Version, limits,
+        Cause, ClockMerge, HybridTime, Incarnation, Millis, NodeId, Now, PublicationId, PublicationState, SteadyTime,
+        Tick, Version, limits,
     },
     wire::peer::{Message, Phase},
 };
@@ -47,7 +47,7 @@ impl Node {
         let Some(member) = self.members.meet(address, peer) else { return };
         member.progress.linked(now.tick, peer);
         if self.registry.status_digest() != 0 {
-            self.spread.greet(now.tick, peer.node);
+            self.status_sync.member_connected(now.tick, peer.node);
         }
         self.follow_members(now);
     }
@@ -64,7 +64,7 @@ impl Node {
     }
 
     /// Takes a message of a member.
-    pub(super) fn said(&mut self, now: Now, address: &str, from: Incarnation, message: Message) {
+    pub(super) fn receive_message(&mut self, now: Now, address: &str, from: Incarnation, message: Message) {
         self.wake(now);
         if self.members.meet(address, from).is_none() {
             return;
@@ -80,32 +80,32 @@ impl Node {
             Message::Heartbeat(heartbeat) => {
                 self.follow_clock(now, heartbeat.time);
                 let differs = heartbeat.status_digest.is_some_and(|digest| digest != self.registry.status_digest());
-                self.spread.compare(now.tick, from.node, differs);
+                self.status_sync.compare(now.tick, from.node, differs);
                 match heartbeat.phase {
                     Phase::Loading => {}
                     Phase::Serving => self.distro.serves(from, heartbeat.steady),
-                    Phase::Leaving => self.say(from.node, Message::LeaveTaken),
+                    Phase::Leaving => self.queue_message(from.node, Message::LeaveTaken),
                 }
             }
             Message::Sync { number, states } => {
-                states.iter().for_each(|state| self.told(now, from, state));
+                states.iter().for_each(|state| self.receive_state(now, from, state));
                 self.members.get_mut(from.node).into_iter().for_each(|member| member.acknowledge(number));
             }
             Message::SyncTaken { number } => member.progress.acknowledged(number),
             Message::Digest(digest) => {
                 let compared = self.distro.compare(now.tick, member, from, &digest);
-                self.say(from.node, compared);
+                self.queue_message(from.node, compared);
             }
             Message::Compared { number, differ } => member.progress.compared(now.tick, number, &differ),
             Message::Contents { at, buckets } => {
                 let wanted = self.distro.differences(now.tick, member, from, at, &buckets);
                 for wanted in wanted.chunks(limits::WANTED) {
-                    self.say(from.node, Message::Want { wanted: wanted.to_vec() });
+                    self.queue_message(from.node, Message::Want { wanted: wanted.to_vec() });
                 }
             }
             Message::Want { wanted } => self.distro.wanted(now.tick, &mut self.members, from.node, wanted),
             Message::LeaveTaken => member.progress.knows_leaving = true,
-            Message::HealthStatuses(told) => self.judged(now, from.node, &told),
+            Message::HealthStatuses(told) => self.receive_statuses(now, from.node, &told),
         }
     }
 
@@ -113,40 +113,44 @@ impl Node {
     fn follow_clock(&mut self, now: Now, time: Millis) {
         let mut clock = self.clock.lock();
         let before = clock.now(now);
-        if let Merged::NeedsCeiling(ceiling) = clock.merge(now, time, limits::FOLLOWED_MILLIS) {
+        if let ClockMerge::NeedsCeiling(ceiling) = clock.merge(now, time, limits::FOLLOWED_MILLIS) {
             self.outputs.push(Output::Ceiling(ceiling));
         }
         self.push.clock_jumped(clock.now(now) - before);
     }
 
     /// Sends a message with the next poll. Without a stream it is dropped, because whatever matters is said again.
-    fn say(&mut self, to: NodeId, message: Message) {
+    fn queue_message(&mut self, to: NodeId, message: Message) {
         if self.members.get_mut(to).is_some_and(|member| member.progress.is_linked()) {
             self.outputs.push(Output::Peer { to, message });
         }
     }
 
     /// Takes a state from a member.
-    fn told(&mut self, now: Now, from: Incarnation, state: &PublicationState) {
-        match self.distro.judge(state, state.owner == from, &self.registry) {
-            Judgement::Newer => {
+    fn receive_state(&mut self, now: Now, from: Incarnation, state: &PublicationState) {
+        match self.distro.compare_state(state, state.owner == from, &self.registry) {
+            StateComparison::Newer => {
                 self.learn(now, state);
-                self.tell(now.tick, &state.id, |member| member.may_miss(state.owner.node));
+                self.send_state(now.tick, &state.id, |member| member.may_miss(state.owner.node));
             }
-            Judgement::Older => {
+            StateComparison::Older => {
                 let sender = self.members.get_mut(from.node);
                 sender.into_iter().for_each(|member| self.distro.correct(now.tick, member, &state.id));
             }
-            Judgement::Known if state.owner.node == from.node && state.lease.is_some() => {
+            StateComparison::Known if state.owner.node == from.node && state.lease.is_some() => {
                 self.distro.renew_lease(now.tick, state);
             }
-            Judgement::Ours | Judgement::Known => {}
+            StateComparison::Ours | StateComparison::Known => {}
         }
     }
 
     /// Sends the state of a publication to some members, whoever owns it.
-    pub(super) fn tell(&mut self, now: Tick, id: &PublicationId, to: impl Fn(&Member) -> bool) {
-        self.members.all.iter_mut().filter(|member| to(member)).for_each(|member| self.distro.tell(now, member, id));
+    pub(super) fn send_state(&mut self, now: Tick, id: &PublicationId, to: impl Fn(&Member) -> bool) {
+        self.members
+            .all
+            .iter_mut()
+            .filter(|member| to(member))
+            .for_each(|member| self.distro.send_state(now, member, id));
     }
 
     /// Does a write that had to wait, unless that took so long that it could overwrite a newer one.
@@ -159,10 +163,10 @@ impl Node {
 
     /// Takes the state that a forwarded write led to. Fails if this node has a newer one, which the other node did not know.
     pub(super) fn learned(&mut self, now: Now, state: &PublicationState) -> Result<(), NodeError> {
-        match self.distro.judge(state, true, &self.registry) {
-            Judgement::Newer => self.learn(now, state),
-            Judgement::Older => return Err(NodeError::Late),
-            Judgement::Ours | Judgement::Known => {}
+        match self.distro.compare_state(state, true, &self.registry) {
+            StateComparison::Newer => self.learn(now, state),
+            StateComparison::Older => return Err(NodeError::Late),
+            StateComparison::Ours | StateComparison::Known => {}
         }
         Ok(())
     }
@@ -190,25 +194,25 @@ impl Node {
         let next = |before: Version| before.heard(clock.lock().give(now, before.heard), this);
         for due in self.distro.expire(now.tick, (registry, &mut self.members), may_go, next) {
             match due {
-                Due::Gone(id) => {
+                LeaseAction::Gone(id) => {
                     // A node alone remembers nothing that is gone. Only its own earlier life can have left leases.
                     let cause = self.distro.ended(&id).cloned().unwrap_or(Cause::LeaseOver(this));
                     self.remove_copy(now, &id, cause);
                 }
-                Due::TakenOver(location) => self.watch(now.tick, location),
+                LeaseAction::TakenOver(location) => self.watch(now.tick, location),
             }
         }
         out.append(&mut self.outputs);
-        self.speak(now, out);
+        self.send_messages(now, out);
     }
 
-    fn speak(&mut self, now: Now, out: &mut Vec<Output>) {
+    fn send_messages(&mut self, now: Now, out: &mut Vec<Output>) {
         let time = self.clock.lock().now(now);
         let mut said = self.members.signs_of_life(now, time, self.registry.status_digest());
-        if self.spread.next_due().is_some_and(|due| due <= now.tick) {
+        if self.status_sync.next_due().is_some_and(|due| due <= now.tick) {
             let linked = self.members.all.iter().filter(|member| member.progress.is_linked());
             let linked: Vec<NodeId> = linked.filter_map(|member| member.peer.id()).collect();
-            self.spread.poll(now.tick, &self.registry, &linked, &mut said);
+            self.status_sync.poll(now.tick, &self.registry, &linked, &mut said);
         }
         let may_compare = self.has_replayed_journal();
         let time = || self.clock.lock().give(now, HybridTime::default());

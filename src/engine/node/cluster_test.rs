@@ -4,7 +4,7 @@ use super::*;
 use crate::{
     engine::node::nodes_test::{Nodes, SETTINGS, address, key, one},
     model::{Published, limits},
-    wire::peer::{Message, Regard},
+    wire::peer::{MemberState, Message},
 };
 
 #[test]
@@ -102,7 +102,7 @@ fn nothing_much_is_said_while_nothing_happens() {
     // Six directions: a heartbeat each half second, a digest and its comparison each five.
     assert!(nodes.said - before <= 6 * (20 + 4) + 12, "{}", nodes.said - before);
     let cluster = nodes.nodes[0].as_ref().expect("runs").cluster().clone();
-    assert!(cluster.peers.iter().all(|peer| peer.state == Regard::Up));
+    assert!(cluster.peers.iter().all(|peer| peer.state == MemberState::Up));
 }
 
 #[test]

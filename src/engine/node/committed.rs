@@ -27,19 +27,19 @@ impl Node {
                 change if self.reader.change_configs(&change) => self.config_changed(now, change),
                 change => {
                     let cause = if self.reader.is_recovering() { Cause::Loaded } else { Cause::Committed };
-                    self.change(now, cause, |registry| registry.agree(change));
+                    self.change(now, cause, |registry| registry.apply_committed(change));
                 }
             }
         }
     }
 
     /// Checks a proposal. If it registers an instance that needs a generated id, the instance gets it now.
-    pub(super) fn judge(&mut self, now: Now, mut proposal: Box<Proposal>) -> Result<Reply, NodeError> {
+    pub(super) fn validate(&mut self, now: Now, mut proposal: Box<Proposal>) -> Result<Reply, NodeError> {
         if let Proposal::Config(operation) = &*proposal {
             self.reader.configs().check_limits(operation, &self.config_limits).map_err(RegistryError::from)?;
         }
-        if !self.registry.judge(&proposal)? {
-            return Ok(Reply::Judged(None));
+        if !self.registry.validate(&proposal)? {
+            return Ok(Reply::Validated(None));
         }
         if let Proposal::Instance(PersistentOperation::Register { service, instance }) = &mut *proposal {
             self.generate_ids(now, service, std::slice::from_mut(instance));
@@ -47,7 +47,7 @@ impl Node {
         if let Proposal::Metadata(MetadataOperation::Override { service, amendments }) = &mut *proposal {
             self.registry.stamp_amendments(self.steady_time(now.tick), service, amendments);
         }
-        Ok(Reply::Judged(Some(proposal)))
+        Ok(Reply::Validated(Some(proposal)))
     }
 
     /// The overrides that have ended here but are still in the Raft group, with their times.
@@ -67,7 +67,7 @@ impl Node {
     pub(super) fn check_recovered(&self, asked: &Input) -> Result<(), NodeError> {
         match asked {
             _ if !self.reader.is_recovering() => Ok(()),
-            Input::Judge(_) => Err(NodeError::Recovering),
+            Input::Validate(_) => Err(NodeError::Recovering),
             Input::Subscribe { service, .. } | Input::Poll(Poll { service, .. }) => {
                 self.reader.service(service).map(drop)
             }

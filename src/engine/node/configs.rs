@@ -19,8 +19,8 @@ impl Node {
     }
 
     /// A client does not listen to configs any more.
-    pub(super) fn ignore(&mut self, now: Now, client: &ClientId, configs: &[ConfigKey]) {
-        self.change(now, Cause::Client, |registry| configs.iter().for_each(|key| registry.ignore(client, key)));
+    pub(super) fn unlisten(&mut self, now: Now, client: &ClientId, configs: &[ConfigKey]) {
+        self.change(now, Cause::Client, |registry| configs.iter().for_each(|key| registry.unlisten(client, key)));
     }
 
     /// Readers see another text of a config, or another former version.

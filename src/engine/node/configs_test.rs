@@ -6,7 +6,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::{
-    engine::{push::ConfigPush, state_machine::Alone},
+    engine::{push::ConfigPush, state_machine::StandaloneMachine},
     model::{Attributes, ChangedBy, Config, ConfigKey, ConfigOperation, Proposal},
 };
 
@@ -24,7 +24,7 @@ fn client(number: usize) -> ClientId {
 struct Scene {
     node: Node,
     now: Now,
-    machine: Alone,
+    machine: StandaloneMachine,
     versions: usize,
 }
 
@@ -32,7 +32,7 @@ impl Scene {
     fn new() -> Self {
         let now = Now { tick: Tick(0), wall: 1_700_000_000_000 };
         let node = Node::new(NodeSettings::DEFAULT, Membership::alone(NodeId(1), "n1:8848"), now, 0);
-        Self { node, now, machine: Alone::default(), versions: 0 }
+        Self { node, now, machine: StandaloneMachine::default(), versions: 0 }
     }
 
     fn handle(&mut self, input: Input) {
@@ -96,7 +96,7 @@ fn a_change_is_pushed_at_once_with_the_namespace_as_the_client_wrote_it() {
     }
     scene.change(2, false);
     assert!(scene.poll().is_none_or(|pushes| pushes.is_empty()), "nobody listens");
-    scene.handle(Input::Ignore { client: client(0), configs: vec![key(0)] });
+    scene.handle(Input::Unlisten { client: client(0), configs: vec![key(0)] });
     scene.change(0, false);
     assert!(scene.poll().is_none_or(|pushes| pushes.is_empty()), "nobody listens any more");
     scene.handle(Input::Disconnect(client(0), CloseReason::TransportEnded));
@@ -160,7 +160,7 @@ proptest! {
                     seen.insert((number, config), scene.text(config));
                 }
                 Step::Ignore(number, config) => {
-                    scene.handle(Input::Ignore { client: client(number), configs: vec![key(config)] });
+                    scene.handle(Input::Unlisten { client: client(number), configs: vec![key(config)] });
                     seen.remove(&(number, config));
                 }
                 Step::Change(config, removes) => scene.change(config, removes),

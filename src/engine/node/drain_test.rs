@@ -2,14 +2,14 @@
 
 use super::*;
 use crate::{
-    engine::{push::Push, state_machine::Alone},
+    engine::{push::Push, state_machine::StandaloneMachine},
     model::{Address, Attributes, Instance, MetadataOperation, PersistentOperation, Proposal, Published, ServiceKey},
 };
 
 struct Scene {
     node: Node,
     now: Now,
-    machine: Alone,
+    machine: StandaloneMachine,
 }
 
 fn orders() -> ServiceKey {
@@ -29,7 +29,7 @@ impl Scene {
         let now = Now { tick: Tick(0), wall: 1_700_000_000_000 };
         let mut node = Node::new(NodeSettings::DEFAULT, Membership::alone(NodeId(1), "n1:8848"), now, 0);
         node.handle(now, Input::CeilingStored(now.wall * 2)).expect("never refused");
-        Self { node, now, machine: Alone::default() }
+        Self { node, now, machine: StandaloneMachine::default() }
     }
 
     fn handle(&mut self, input: Input) -> Reply {
@@ -95,8 +95,8 @@ impl Scene {
     fn unaware(&mut self, port: u16) -> Vec<String> {
         let (_, view) = self.node.reader().service(&orders()).expect("certain").expect("exists");
         let before = view.drained(&address(port)).expect("drained").before;
-        let reply = self.handle(Input::Unaware { service: orders(), before, after: None });
-        let Reply::Unaware(late, None) = reply else { panic!("one answer, not {reply:?}") };
+        let reply = self.handle(Input::FindUnacked { service: orders(), before, after: None });
+        let Reply::Unacked(late, None) = reply else { panic!("one answer, not {reply:?}") };
         late.iter().map(|(subscription, _)| subscription.client.id.to_string()).collect()
     }
 }
@@ -159,8 +159,8 @@ fn what_is_drained_is_forgotten_when_the_instance_is_gone() {
     let mut scene = Scene::new();
     scene.register(&"publisher".into(), 1);
     scene.drain(1);
-    let forgettable = |scene: &mut Scene| match scene.handle(Input::Forgettable { after: None }) {
-        Reply::Forgettable(keys, _) => keys.len(),
+    let forgettable = |scene: &mut Scene| match scene.handle(Input::FindExpired { after: None }) {
+        Reply::Expired(keys, _) => keys.len(),
         other => panic!("{other:?}"),
     };
     scene.pass(100_000);

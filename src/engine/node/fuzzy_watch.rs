@@ -6,14 +6,14 @@ use crate::{
     engine::{
         acl::Visibility,
         node::{Node, NodeError, Output, Reply},
-        push::{PushNo, Watched},
+        push::{PushNo, WatchedSource},
     },
     model::{ClientId, NamePattern, Now},
 };
 
 impl Node {
     /// A client watches a pattern.
-    pub(super) fn watch_names(
+    pub(super) fn fuzzy_watch(
         &mut self,
         client: &ClientId,
         pattern: &Arc<NamePattern>,
@@ -36,10 +36,10 @@ impl Node {
     }
 
     /// Tells watchers which services appeared or disappeared.
-    pub(super) fn push_names(&mut self, now: Now, out: &mut Vec<Output>) {
+    pub(super) fn push_fuzzy_updates(&mut self, now: Now, out: &mut Vec<Output>) {
         if self.names.next_due().is_some_and(|due| due <= now.tick) {
             let rules = self.reader.access();
-            let watched = Watched { registry: &self.registry, rules: &rules };
+            let watched = WatchedSource { registry: &self.registry, rules: &rules };
             self.names.poll(now.tick, watched, || self.push.take_number(), out);
         }
     }

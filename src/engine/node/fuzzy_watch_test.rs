@@ -11,7 +11,7 @@ use super::*;
 use crate::{
     engine::{
         acl::Visibility,
-        push::{NameNews, NamePush},
+        push::{FuzzyPush, FuzzyUpdate},
     },
     model::{
         Attributes, CommittedChange, CommittedValue, Instance, NamePattern, Permission, Published, RegistryError,
@@ -73,12 +73,12 @@ impl Scene {
         let known = self.seen.entry(client.clone()).or_default().entry(pattern.clone()).or_default().clone();
         let (visibility, initial) =
             (user.map_or(Visibility::Everything, |user| Visibility::User(user.into())), known.is_empty());
-        self.handle(Input::WatchNames { client: client.clone(), pattern: pattern.clone(), visibility, initial });
+        self.handle(Input::FuzzyWatch { client: client.clone(), pattern: pattern.clone(), visibility, initial });
         let all: BTreeSet<_> = self.node.reader().complete().expect("complete").matching(&pattern).collect();
         let gone = known.iter().filter(|service| !all.contains(*service)).cloned().map(Arc::new);
         let services = all.iter().filter(|service| !known.contains(&***service)).cloned().chain(gone).collect();
         late(self);
-        self.handle(Input::TellNames { client, pattern, services, last: true });
+        self.handle(Input::FuzzySync { client, pattern, services, last: true });
     }
 
     fn disconnect(&mut self, number: usize) {
@@ -87,28 +87,28 @@ impl Scene {
     }
 
     /// Lets time pass until the next deadline, and returns what clients are told.
-    fn poll(&mut self) -> Option<Vec<NamePush>> {
+    fn poll(&mut self) -> Option<Vec<FuzzyPush>> {
         let due = self.node.next_deadline()?;
         self.now.tick = self.now.tick.max(due);
         let mut outputs = Vec::new();
         self.node.poll(self.now, &mut outputs);
         self.node.assert_invariants();
-        let push = |output| if let Output::NamePush(push) = output { Some(push) } else { None };
+        let push = |output| if let Output::FuzzyPush(push) = output { Some(push) } else { None };
         Some(outputs.into_iter().filter_map(push).collect())
     }
 
     /// The client learns from a push, and answers it.
-    fn take(&mut self, push: &NamePush) {
+    fn take(&mut self, push: &FuzzyPush) {
         if let Some(seen) = self.seen.get_mut(&push.client) {
             match &push.news {
-                NameNews::Exist { pattern, services, .. } => {
+                FuzzyUpdate::Exist { pattern, services, .. } => {
                     assert!(services.len() <= 10, "as many as in Nacos");
                     if let Some(seen) = seen.get_mut(pattern) {
                         seen.extend(services.iter().map(|service| (**service).clone()));
                     }
                 }
-                NameNews::Complete(_) => {}
-                NameNews::Changed { service, exists } => {
+                FuzzyUpdate::Complete(_) => {}
+                FuzzyUpdate::Changed { service, exists } => {
                     for (_, seen) in seen.iter_mut().filter(|(pattern, _)| pattern.matches(service)) {
                         if *exists {
                             seen.insert((**service).clone())
@@ -122,12 +122,12 @@ impl Scene {
         self.ack(push, true);
     }
 
-    fn ack(&mut self, push: &NamePush, success: bool) {
+    fn ack(&mut self, push: &FuzzyPush, success: bool) {
         self.handle(Input::Acked { client: push.client.clone(), push: Some(push.number), success });
     }
 
     /// Until nothing is due. Returns all that clients were told.
-    fn settle(&mut self) -> Vec<NamePush> {
+    fn settle(&mut self) -> Vec<FuzzyPush> {
         let mut all = Vec::new();
         while let Some(pushes) = self.poll() {
             pushes.iter().for_each(|push| self.take(push));
@@ -149,7 +149,7 @@ fn the_end_comes_after_all_services_are_acknowledged() {
     let batches: Vec<_> = pushes
         .iter()
         .map(|push| match &push.news {
-            NameNews::Exist { services, initial: true, batch, .. } => (services.len(), *batch),
+            FuzzyUpdate::Exist { services, initial: true, batch, .. } => (services.len(), *batch),
             other => panic!("{other:?}"),
         })
         .collect();
@@ -158,9 +158,9 @@ fn the_end_comes_after_all_services_are_acknowledged() {
     scene.ack(&pushes[0], false);
     let rest = scene.settle();
     let kinds = rest.iter().map(|push| match &push.news {
-        NameNews::Exist { services, .. } => services.len(),
-        NameNews::Complete(_) => 0,
-        NameNews::Changed { .. } => panic!("nothing changed"),
+        FuzzyUpdate::Exist { services, .. } => services.len(),
+        FuzzyUpdate::Complete(_) => 0,
+        FuzzyUpdate::Changed { .. } => panic!("nothing changed"),
     });
     assert_eq!(kinds.collect::<Vec<_>>(), [10, 0], "the refused message again, and then the end");
 }
@@ -218,7 +218,7 @@ fn a_client_has_a_limit_of_its_own() {
         let pattern = Arc::new(NamePattern::new(&format!("public>>*>>{text}")));
         scene.node.handle(
             scene.now,
-            Input::WatchNames { client: client(number), pattern, visibility: Visibility::Everything, initial: true },
+            Input::FuzzyWatch { client: client(number), pattern, visibility: Visibility::Everything, initial: true },
         )
     };
     for text in 0..limits::PATTERNS_PER_CLIENT {
@@ -237,7 +237,7 @@ fn one_user_cannot_take_all_patterns() {
         let (client, visibility) = (client(number / limits::PATTERNS_PER_CLIENT), Visibility::User(user.into()));
         let pattern = Arc::new(NamePattern::new(&format!("public>>*>>{number}")));
         node.handle(now, Input::Connect(client.clone(), Attributes::default())).expect("never refused");
-        node.handle(now, Input::WatchNames { client, pattern, visibility, initial: true }).is_ok()
+        node.handle(now, Input::FuzzyWatch { client, pattern, visibility, initial: true }).is_ok()
     };
     assert_eq!((0..limits::PATTERNS).filter(|number| watch("ann", *number)).count(), 7_500);
     assert!(watch("bob", limits::PATTERNS));
@@ -274,7 +274,7 @@ proptest! {
             match step {
                 Step::Watch(number, text) => scene.watch(number, &pattern(text), None, |_| {}),
                 Step::Cancel(number, text) => {
-                    scene.handle(Input::IgnoreNames { client: client(number), pattern: pattern(text) });
+                    scene.handle(Input::CancelFuzzyWatch { client: client(number), pattern: pattern(text) });
                     scene.seen.entry(client(number)).or_default().remove(&pattern(text));
                 }
                 Step::Publish(number, publishes) => scene.publish(number, publishes),

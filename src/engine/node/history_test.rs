@@ -15,14 +15,14 @@ use watched::Watched;
 use crate::{
     engine::{
         push::{Push, PushNo},
-        registry::{NamePart, Scope, Selection},
-        state_machine::Alone,
+        registry::{NamePart, Selection, WatchScope},
+        state_machine::StandaloneMachine,
     },
     model::{
         Amended, Amendment, Attributes, ClusterFilter, ClusterMetadata, Instance, MetadataOperation,
         PersistentOperation, ProbeResult, Proposal, Published, ServiceKey, ServiceMetadata,
     },
-    wire::List,
+    wire::EncodedList,
 };
 
 const SETTINGS: NodeSettings = NodeSettings {
@@ -160,7 +160,7 @@ impl Subscriber {
 
 struct World {
     node: Node,
-    machine: Alone,
+    machine: StandaloneMachine,
     now: Now,
     subscribers: BTreeMap<u8, Subscriber>,
     watchers: Vec<Watched>,
@@ -184,7 +184,7 @@ impl World {
         );
         let mut world = Self {
             node,
-            machine: Alone::default(),
+            machine: StandaloneMachine::default(),
             now,
             subscribers,
             watchers: SCOPES.map(|(namespace, name)| Watched::new(scope(namespace, name))).into(),
@@ -220,7 +220,7 @@ impl World {
         Some(self.shown(service, filter, healthy_only, &list))
     }
 
-    fn shown(&mut self, service: u8, filter: usize, healthy_only: bool, list: &List) -> ReadList {
+    fn shown(&mut self, service: u8, filter: usize, healthy_only: bool, list: &EncodedList) -> ReadList {
         let shown = (list.stamp, text(&list.hosts), list.protected);
         self.show(service, filter, healthy_only, &shown);
         shown
@@ -318,8 +318,8 @@ impl World {
 
     /// Nodes agree at once.
     fn propose(&mut self, proposal: Proposal) {
-        let judged = self.node.handle(self.now, Input::Judge(Box::new(proposal)));
-        if let Ok(Reply::Judged(Some(proposal))) = judged {
+        let judged = self.node.handle(self.now, Input::Validate(Box::new(proposal)));
+        if let Ok(Reply::Validated(Some(proposal))) = judged {
             let (_, changes) = self.machine.propose(*proposal);
             self.handle(Input::Committed(changes));
         }
@@ -327,7 +327,7 @@ impl World {
 
     /// What nobody needs any more is forgotten.
     fn forget(&mut self) {
-        let Some(Reply::Forgettable(keys, _)) = self.handle(Input::Forgettable { after: None }) else {
+        let Some(Reply::Expired(keys, _)) = self.handle(Input::FindExpired { after: None }) else {
             unreachable!("asked for what may be forgotten")
         };
         let changes = self.machine.forget(keys);
@@ -437,9 +437,9 @@ impl World {
     }
 }
 
-fn scope(namespace: &str, name: &str) -> Scope {
+fn scope(namespace: &str, name: &str) -> WatchScope {
     let [namespace, group, name] = [namespace, "DEFAULT_GROUP", name].map(NamePart::parse);
-    Scope { namespace, group, name }
+    WatchScope { namespace, group, name }
 }
 
 fn id(client: u8) -> ClientId {

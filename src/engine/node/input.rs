@@ -27,8 +27,8 @@ pub enum Input {
     Connect(ClientId, Attributes),
     /// The connection of a client ended.
     Disconnect(ClientId, CloseReason),
-    /// A client answered a probe, see [`Output::Resumed`](crate::engine::node::Output::Resumed).
-    ProbeAnswered { client: ClientId, sent: Tick },
+    /// A client answered a detection request, see [`Output::Resumed`](crate::engine::node::Output::Resumed).
+    DetectionAnswered { client: ClientId, sent: Tick },
     /// A client changes what it publishes for a service.
     Write(Write),
     /// A client subscribes to a service, and asks for its list.
@@ -47,22 +47,22 @@ pub enum Input {
     /// A client listens to configs from now on. The namespace is as the client wrote it.
     Listen { client: ClientId, configs: Vec<(ConfigKey, CompactString)> },
     /// A client does not listen to configs any more.
-    Ignore { client: ClientId, configs: Vec<ConfigKey> },
+    Unlisten { client: ClientId, configs: Vec<ConfigKey> },
     /// A client watches which services exist whose names match a pattern. An `initial`
     /// request waits until the client has heard of all of them.
-    WatchNames { client: ClientId, pattern: Arc<NamePattern>, visibility: Visibility, initial: bool },
-    /// Services of which the client of [`Input::WatchNames`] has to hear, some at a time.
-    TellNames { client: ClientId, pattern: Arc<NamePattern>, services: Vec<Arc<ServiceKey>>, last: bool },
+    FuzzyWatch { client: ClientId, pattern: Arc<NamePattern>, visibility: Visibility, initial: bool },
+    /// Services of which the client of [`Input::FuzzyWatch`] has to hear, some at a time.
+    FuzzySync { client: ClientId, pattern: Arc<NamePattern>, services: Vec<Arc<ServiceKey>>, last: bool },
     /// A client does not watch a pattern any more.
-    IgnoreNames { client: ClientId, pattern: Arc<NamePattern> },
+    CancelFuzzyWatch { client: ClientId, pattern: Arc<NamePattern> },
     /// An operator sets a switch on this node alone.
     Switch(Switch),
     /// Asks whether a proposal can be made, and for a generated id for its instance, if that needs one.
-    Judge(Box<Proposal>),
+    Validate(Box<Proposal>),
     /// Changes that Raft committed, in their order.
     Committed(Vec<CommittedChange>),
     /// Asks for settings that are not used any more, of some services after this one.
-    Forgettable { after: Option<ServiceNo> },
+    FindExpired { after: Option<ServiceNo> },
     /// Whether this node may lack changes that Raft committed while it was away.
     Recovering(bool),
     /// A subscriber answered a push. Without a number it is the oldest that has no answer yet.
@@ -72,7 +72,7 @@ pub enum Input {
     /// The result of a check that this node gave out.
     Probed { probe: ProbeId, result: ProbeResult },
     /// Asks which subscribers of a service, of some after this one, have not acknowledged a list of a later revision.
-    Unaware { service: ServiceKey, before: HybridTime, after: Option<ClientNo> },
+    FindUnacked { service: ServiceKey, before: HybridTime, after: Option<ClientNo> },
     /// A ceiling of the clock is on disk. Stamps may go up to it.
     CeilingStored(Millis),
     /// A stream to a member is open. Messages go to `peer` from now on.

@@ -2,7 +2,7 @@
 
 use crate::{
     engine::{
-        distro::{JournalBatch, Judgement, lease},
+        distro::{JournalBatch, StateComparison, lease},
         membership::Member,
         node::{Node, Output},
     },
@@ -63,15 +63,15 @@ impl Node {
 
     fn revive(&mut self, now: Now, states: &[PublicationState]) {
         for state in states {
-            match self.distro.judge(state, false, &self.registry) {
-                Judgement::Newer => self.learn(now, state),
-                Judgement::Known if state.owner.node == self.cluster().this.node => {
+            match self.distro.compare_state(state, false, &self.registry) {
+                StateComparison::Newer => self.learn(now, state),
+                StateComparison::Known if state.owner.node == self.cluster().this.node => {
                     self.distro.renew_lease(now.tick, state);
                 }
                 _ => {}
             }
             // Also what a member has told this node. That member may not have told another one that starts now.
-            self.tell(now.tick, &state.id, |_| true);
+            self.send_state(now.tick, &state.id, |_| true);
         }
     }
 

@@ -8,7 +8,7 @@ use crate::{
         node::nodes_test::{Nodes, SETTINGS, address},
     },
     model::{ServiceKey, limits},
-    wire::peer::{Message, Regard},
+    wire::peer::{MemberState, Message},
 };
 
 /// Three nodes with clients, by connections to two of them and by addresses, and how many they are together.
@@ -56,7 +56,7 @@ fn a_node_has_the_clients_of_one_that_it_alone_does_not_reach() {
     let took = until_served(&mut nodes);
     assert!(took < 2_000, "{took}");
     assert_eq!(nodes.count(0, "s"), all);
-    assert_eq!(nodes.cluster(0).peers[0].state, Regard::Suspect);
+    assert_eq!(nodes.cluster(0).peers[0].state, MemberState::Suspect);
 
     // They are alive, and what becomes of them is passed on.
     nodes.publish(1, "later", "s", 90);
@@ -75,7 +75,7 @@ fn a_node_has_the_clients_of_one_that_it_alone_does_not_reach() {
         nodes.pass(5_000);
         assert_eq!(nodes.counts("s"), [all; 3]);
     }
-    assert_eq!(nodes.cluster(0).peers[0].state, Regard::Up);
+    assert_eq!(nodes.cluster(0).peers[0].state, MemberState::Up);
     assert_eq!((0..3).map(|index| nodes.owned(index).len()).sum::<usize>(), all, "each has one owner");
 }
 
@@ -106,7 +106,7 @@ fn a_node_has_the_clients_of_one_that_died_while_they_are_under_lease() {
         assert_eq!(nodes.count(0, "s"), nodes.count(2, "s"), "dead for {away} ms");
         assert_eq!(nodes.count(0, "s"), 32);
         nodes.pass(LONGEST_LEASE_MILLIS + 10_000);
-        assert_eq!(nodes.cluster(0).peers[0].state, Regard::Down, "and its death is confirmed");
+        assert_eq!(nodes.cluster(0).peers[0].state, MemberState::Down, "and its death is confirmed");
         let counts = nodes.counts("s");
         assert!(counts[0] == counts[1] && counts[0] < 32, "{counts:?} when all leases are over");
     }
@@ -120,7 +120,7 @@ fn a_node_has_the_clients_of_one_that_all_lost() {
     until_served(&mut nodes);
     assert_eq!(nodes.count(0, "s"), all);
     nodes.pass(10_000);
-    assert_eq!(nodes.cluster(0).peers[0].state, Regard::Down, "most miss it");
+    assert_eq!(nodes.cluster(0).peers[0].state, MemberState::Down, "most miss it");
     nodes.pass(LONGEST_LEASE_MILLIS);
     assert!(nodes.count(0, "s") < all, "and its clients are on their lease");
 }
@@ -132,10 +132,10 @@ fn one_that_is_known_by_hearsay_is_given_up_like_any_other() {
     until_served(&mut nodes);
     assert!(nodes.owned(1).iter().any(|state| state.id.client == "c1".into()));
     nodes.pass(ALONE_MILLIS - 5_000);
-    assert_eq!(nodes.cluster(0).peers[0].state, Regard::Suspect);
+    assert_eq!(nodes.cluster(0).peers[0].state, MemberState::Suspect);
     // Longer than what counts as recent.
     nodes.pass(12_000);
-    assert_eq!(nodes.cluster(0).peers[0].state, Regard::Down);
+    assert_eq!(nodes.cluster(0).peers[0].state, MemberState::Down);
 }
 
 #[test]

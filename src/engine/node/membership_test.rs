@@ -7,7 +7,7 @@ use crate::{
         node::nodes_test::{Nodes, address, key, one},
     },
     model::{Attributes, NodeId, PublicationId, PublicationState, Published, limits},
-    wire::peer::{Heartbeat, Message, Regard},
+    wire::peer::{Heartbeat, MemberState, Message},
 };
 
 fn list(members: &[usize]) -> Input {
@@ -88,7 +88,7 @@ fn a_member_that_was_removed_is_not_heard() {
         wall: 0,
         phase: Phase::Serving,
         missed: Vec::new(),
-        regard: Regard::Up,
+        regard: MemberState::Up,
         lacks: Vec::new(),
         known: None,
         status_digest: None,
@@ -172,7 +172,7 @@ fn members_behind_one_that_is_removed_are_themselves() {
     nodes.pass(8_000);
     let cluster = nodes.cluster(0);
     let states: Vec<_> = cluster.peers.iter().map(|peer| (peer.told.as_str(), peer.state)).collect();
-    assert_eq!(states, [("n2:8848", Regard::Down), ("n3:8848", Regard::Up)]);
+    assert_eq!(states, [("n2:8848", MemberState::Down), ("n3:8848", MemberState::Up)]);
     nodes.pass(40_000);
     assert_eq!([nodes.count(0, "s"), nodes.count(3, "s")], [3, 3], "of the first and the last");
     nodes.tell_all(&[0, 3, 1]);
@@ -191,9 +191,9 @@ fn the_majority_is_of_the_members_of_now() {
     nodes.kill(2);
     nodes.pass(10_000);
     let states = |nodes: &Nodes| nodes.cluster(0).peers.iter().map(|peer| peer.state).collect::<Vec<_>>();
-    assert_eq!(states(&nodes), [Regard::Suspect; 2], "one of three is no majority");
+    assert_eq!(states(&nodes), [MemberState::Suspect; 2], "one of three is no majority");
     nodes.tell(0, &[2]);
-    assert_eq!(states(&nodes), [Regard::Suspect], "nor is one of two");
+    assert_eq!(states(&nodes), [MemberState::Suspect], "nor is one of two");
     nodes.tell(0, &[]);
     nodes.pass(40_000);
     assert_eq!(nodes.count(0, "s"), 0, "their leases are over");
@@ -201,10 +201,10 @@ fn the_majority_is_of_the_members_of_now() {
     nodes.run(1);
     nodes.run(2);
     nodes.pass(2_000);
-    assert_eq!(states(&nodes), [Regard::Up; 2]);
+    assert_eq!(states(&nodes), [MemberState::Up; 2]);
     nodes.kill(2);
     nodes.pass(5_000);
-    assert_eq!(states(&nodes), [Regard::Up, Regard::Down], "two of three are one");
+    assert_eq!(states(&nodes), [MemberState::Up, MemberState::Down], "two of three are one");
 }
 
 #[test]
@@ -215,9 +215,9 @@ fn the_removal_of_a_member_can_be_what_confirms_a_death() {
     nodes.kill(3);
     nodes.pass(5_000);
     let state = |nodes: &Nodes| nodes.cluster(0).peers.iter().find(|peer| peer.told == address(2)).map(|one| one.state);
-    assert_eq!(state(&nodes), Some(Regard::Suspect), "two of four");
+    assert_eq!(state(&nodes), Some(MemberState::Suspect), "two of four");
     nodes.tell(0, &[1, 2]);
-    assert_eq!(state(&nodes), Some(Regard::Down), "two of three");
+    assert_eq!(state(&nodes), Some(MemberState::Down), "two of three");
 }
 
 #[test]
@@ -289,7 +289,7 @@ fn a_lease_that_begins_when_a_node_wakes_is_no_longer_for_its_sleep() {
         nodes.tick = nodes.tick + 60_000;
         if leaves {
             // It lay there unread.
-            let (phase, regard) = (Phase::Leaving, Regard::Up);
+            let (phase, regard) = (Phase::Leaving, MemberState::Up);
             let heartbeat = Heartbeat {
                 time: 0,
                 steady: SteadyTime(0),

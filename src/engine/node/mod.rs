@@ -66,16 +66,16 @@ pub use input::Input;
 pub use output::{Beat, MemberDetail, Output, Reply};
 pub use polling::Poll;
 pub use publish::{Write, WriteOperation};
-pub use reader::{Namespaces, Reader, Snapshot};
+pub use reader::{ListSnapshot, Namespaces, Reader};
 
 use crate::{
     engine::{
         configs::ConfigLimits,
         distro::{Distro, DistroCounts},
-        health::{Beats, HealthCounts, ProbeCounts, ProbeScheduler, Spread},
+        health::{Beats, HealthCounts, ProbeCounts, ProbeScheduler, StatusSync},
         membership::{MemberSettings, Members},
         node::{loading::Loading, pause::Pause, self_preservation::SelfPreservation},
-        push::{NameWatches, PushCounts, PushEngine, PushSettings},
+        push::{FuzzyWatches, PushCounts, PushEngine, PushSettings},
         registry::{Change, ClientNo, Registry, RegistryLimits, RegistrySize, ServiceNo, TraceEntry},
         task::DelayedTasks,
     },
@@ -171,13 +171,13 @@ pub struct Node {
     registry: Registry,
     push: PushEngine,
     /// Clients that watch which services exist.
-    names: NameWatches,
+    names: FuzzyWatches,
     beats: Beats,
     /// What was deregistered a moment ago: hashes of service and client.
     just_left: DelayedTasks<u64, ()>,
     probes: ProbeScheduler,
     /// What other nodes are to know of the results of checks.
-    spread: Spread,
+    status_sync: StatusSync,
     /// Subscriptions that last only while they are polled, each with the time of its last poll.
     polling: DelayedTasks<(ServiceNo, ClientNo), Tick>,
     clock: SharedClock,
@@ -212,7 +212,7 @@ impl Node {
         let clock = SharedClock::new(HybridClock::above(stored, now.tick).into());
         let mut registry = Registry::new(settings.registry);
         if settings.trace {
-            registry.keep_trace();
+            registry.enable_trace();
         }
         let Membership { this, address, peers, joins } = membership;
         let this = Incarnation { node: this, since: clock.lock().now(now) };
@@ -232,11 +232,11 @@ impl Node {
             reader: Arc::new(Reader::new(registry.views().clone(), clock.clone())),
             registry,
             push: PushEngine::new(settings.push),
-            names: NameWatches::new(settings.push),
+            names: FuzzyWatches::new(settings.push),
             just_left: DelayedTasks::default(),
             beats: Beats::default(),
             probes: ProbeScheduler::default(),
-            spread: Spread::default(),
+            status_sync: StatusSync::default(),
             polling: DelayedTasks::default(),
             clock,
             changes: [0; Change::KINDS.len()],
@@ -257,27 +257,27 @@ impl Node {
             }
             Input::Poll(poll) => return self.polled(now, poll),
             Input::Listen { client, configs } => self.listen(now, &client, &configs)?,
-            Input::Ignore { client, configs } => self.ignore(now, &client, &configs),
-            Input::Judge(proposal) => return self.judge(now, proposal),
-            Input::Forgettable { after } => {
-                let (keys, last) = self.registry.forgettable(now.tick, after);
-                return Ok(Reply::Forgettable(keys, last));
+            Input::Unlisten { client, configs } => self.unlisten(now, &client, &configs),
+            Input::Validate(proposal) => return self.validate(now, proposal),
+            Input::FindExpired { after } => {
+                let (keys, last) = self.registry.find_expired(now.tick, after);
+                return Ok(Reply::Expired(keys, last));
             }
-            Input::WatchNames { client, pattern, visibility, initial } => {
-                self.watch_names(&client, &pattern, visibility, initial)?;
+            Input::FuzzyWatch { client, pattern, visibility, initial } => {
+                self.fuzzy_watch(&client, &pattern, visibility, initial)?;
             }
-            Input::TellNames { client, pattern, services, last } => {
+            Input::FuzzySync { client, pattern, services, last } => {
                 if let Some(client) = self.registry.client_no(&client) {
                     self.names.differ(now.tick, client, &pattern, services, last);
                 }
             }
-            Input::IgnoreNames { client, pattern } => {
+            Input::CancelFuzzyWatch { client, pattern } => {
                 if let Some(client) = self.registry.client_no(&client) {
                     self.names.cancel(client, &pattern);
                 }
             }
             Input::Acked { client, push, success } => return Ok(self.acked(now, &client, push, success)),
-            Input::Unaware { service, before, after } => return Ok(self.unaware(&service, before, after)),
+            Input::FindUnacked { service, before, after } => return Ok(self.unacked(&service, before, after)),
             Input::AckedByUdp { from, push } => return Ok(self.acked_by_udp(now.tick, from, push)),
             Input::State(id) => return Ok(Reply::State(self.distro.state(now.tick, &id, &self.registry))),
             Input::ReadJournal { all } => {
@@ -287,7 +287,7 @@ impl Node {
                 self.change(now, Cause::Client, |registry| registry.connect(&client, attributes));
             }
             Input::Disconnect(client, reason) => self.disconnect(now, &client, reason),
-            Input::ProbeAnswered { client, sent } => self.probe_answered(&client, sent),
+            Input::DetectionAnswered { client, sent } => self.detection_answered(&client, sent),
             Input::Switch(switch) => self.switch(|all| all.set(switch)),
             Input::Committed(changes) => self.committed(now, changes),
             Input::Recovering(recovering) => self.reader.set_recovering(recovering),
@@ -295,7 +295,7 @@ impl Node {
             Input::CeilingStored(ceiling) => self.clock.lock().raise_ceiling(ceiling),
             Input::Linked { address, peer } => self.linked(now, &address, peer),
             Input::Unlinked { address, vacant } => self.unlinked(now, &address, vacant),
-            Input::Peer { address, from, message } => self.said(now, &address, from, message),
+            Input::Peer { address, from, message } => self.receive_message(now, &address, from, message),
             Input::Learn(state) => self.learned(now, &state)?,
             Input::Restore { at, states } => self.restore(now, at, states),
             Input::Membership { members } => self.membership(now, members),
@@ -317,7 +317,7 @@ impl Node {
             self.expire_unpolled(now);
         }
         self.poll_cluster(now, out);
-        self.push_names(now, out);
+        self.push_fuzzy_updates(now, out);
         if self.probes.next_due().is_some_and(|due| due <= now.tick) {
             self.poll_probes(now, out);
         }
@@ -328,7 +328,7 @@ impl Node {
     /// When [`Node::poll`] has something to do. None if it waits for inputs only.
     pub fn next_deadline(&self) -> Option<Tick> {
         let own = [self.registry.next_due(), self.beats.next_due(), self.polling.next_due(), self.push.next_due()];
-        let probes = [self.probes.next_due(), self.spread.next_due()];
+        let probes = [self.probes.next_due(), self.status_sync.next_due()];
         own.into_iter().chain(probes).chain([self.names.next_due(), self.cluster_due()]).flatten().min()
     }
 

@@ -6,12 +6,12 @@ use super::*;
 use crate::{
     engine::{
         push::{Push, PushNo},
-        state_machine::Alone,
+        state_machine::StandaloneMachine,
     },
     model::{
         Attributes, Instance, MetadataOperation, Proposal, Published, Requester, ServiceKey, ServiceMetadata, Switch,
     },
-    wire::List,
+    wire::EncodedList,
 };
 
 const SETTINGS: NodeSettings = NodeSettings::DEFAULT;
@@ -27,7 +27,7 @@ struct Scene {
     node: Node,
     tick: Tick,
     wall: Millis,
-    machine: Alone,
+    machine: StandaloneMachine,
 }
 
 impl Scene {
@@ -41,7 +41,7 @@ impl Scene {
             node: Node::new(settings, Membership::alone(NodeId(1), "n1:8848"), Now { tick: Tick(0), wall }, stored),
             tick: Tick(0),
             wall,
-            machine: Alone::default(),
+            machine: StandaloneMachine::default(),
         };
         scene.handle(Input::CeilingStored(wall.max(stored) + 10_000));
         scene
@@ -152,7 +152,7 @@ impl ReaderHistory {
     }
 }
 
-fn text(list: &List) -> (Millis, String) {
+fn text(list: &EncodedList) -> (Millis, String) {
     (list.stamp, String::from_utf8(list.hosts.to_vec()).expect("JSON is UTF-8"))
 }
 

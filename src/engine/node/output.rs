@@ -7,8 +7,8 @@ use crate::{
         distro::JournalBatch,
         health::ScheduledProbe,
         membership::Peer,
-        node::Snapshot,
-        push::{ConfigPush, LargeList, NamePush, Push},
+        node::ListSnapshot,
+        push::{ConfigPush, FuzzyPush, LargeList, Push},
         registry::{ClientNo, ServiceNo, Subscription},
     },
     model::{CommittedKey, ConfigKey, InstanceHealth, Millis, NodeId, Proposal, PublicationState, ServiceKey, Tick},
@@ -18,7 +18,7 @@ use crate::{
 /// The answer to an input.
 #[derive(Clone, Debug)]
 pub enum Reply {
-    /// The write was not done, because its client may have left during a pause. Bring it again when the client has answered a probe.
+    /// The write was not done, because its client may have left during a pause. Bring it again when the client has answered a detection request.
     InDoubt(Box<super::Write>),
     /// The input was handled.
     Done,
@@ -27,18 +27,18 @@ pub enum Reply {
     /// The answer to a heartbeat.
     Beat(Beat),
     /// The list of a service, to be encoded by [`Reader::list`](crate::engine::node::Reader::list).
-    Snapshot(Snapshot),
+    Snapshot(ListSnapshot),
     /// The state of a publication. None if nothing is known of it.
     State(Option<Arc<PublicationState>>),
     /// Changes of the publications on disk.
     JournalBatch(JournalBatch),
     /// The proposal to make. None if it would change nothing.
-    Judged(Option<Box<Proposal>>),
+    Validated(Option<Box<Proposal>>),
     /// Settings that are not used any more, and the service to go on after. None at the end.
-    Forgettable(Vec<CommittedKey>, Option<ServiceNo>),
+    Expired(Vec<CommittedKey>, Option<ServiceNo>),
     /// Subscribers that have not acknowledged a change, each with the time since when a push is on its way to it. The last value
     /// is where to go on. None at the end.
-    Unaware(Vec<(Arc<Subscription>, Option<Tick>)>, Option<ClientNo>),
+    Unacked(Vec<(Arc<Subscription>, Option<Tick>)>, Option<ClientNo>),
     /// The time from the change to its ack. None if nothing waited for that ack.
     Acked(Option<Millis>),
 }
@@ -80,7 +80,7 @@ pub enum Output {
     /// Tell a listener that a config changed.
     ConfigPush(ConfigPush),
     /// Tell a client which services exist.
-    NamePush(NamePush),
+    FuzzyPush(FuzzyPush),
     /// Readers may see a service differently. Only while somebody watches services.
     ServiceChanged(Arc<ServiceKey>),
     /// A config was changed or removed. Requests over HTTP may wait for that.
@@ -97,7 +97,7 @@ pub enum Output {
     /// Store a ceiling of the clock that is at least this, because the clock of another node is ahead.
     Ceiling(Millis),
     /// This node did not run for so long that clients may have left. Probe all connections, and bring each answer with
-    /// [`Input::ProbeAnswered`](crate::engine::node::Input::ProbeAnswered).
+    /// [`Input::DetectionAnswered`](crate::engine::node::Input::DetectionAnswered).
     Resumed(Millis),
     /// The node serves clients from now on.
     Loaded,
@@ -117,9 +117,9 @@ impl From<ConfigPush> for Output {
     }
 }
 
-impl From<NamePush> for Output {
-    fn from(push: NamePush) -> Self {
-        Self::NamePush(push)
+impl From<FuzzyPush> for Output {
+    fn from(push: FuzzyPush) -> Self {
+        Self::FuzzyPush(push)
     }
 }
 

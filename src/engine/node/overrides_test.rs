@@ -2,26 +2,29 @@
 
 use super::{nodes_test::*, *};
 use crate::{
-    engine::state_machine::Alone,
+    engine::state_machine::StandaloneMachine,
     model::{Amended, Amendment, EventKind, MetadataOperation, Proposal, Published},
     wire::peer::Message,
 };
 
 /// Three nodes. The client `old` of the first has an instance, which is disabled.
-fn disabled() -> (Nodes, Alone) {
-    let (mut nodes, mut group) = (Nodes::start_with(3, NodeSettings { trace: true, ..SETTINGS }), Alone::default());
+fn disabled() -> (Nodes, StandaloneMachine) {
+    let (mut nodes, mut group) =
+        (Nodes::start_with(3, NodeSettings { trace: true, ..SETTINGS }), StandaloneMachine::default());
     nodes.publish(0, "old", "s", 1);
     set(&mut nodes, &mut group, Amended::Set(false));
     assert_eq!(shown(&mut nodes), [0; 3]);
     (nodes, group)
 }
 
-fn set(nodes: &mut Nodes, group: &mut Alone, enabled: Amended<bool>) {
+fn set(nodes: &mut Nodes, group: &mut StandaloneMachine, enabled: Amended<bool>) {
     nodes.pass(200);
     let amendment = Amendment { enabled, weight: Amended::Set(2.0), ..Amendment::default() };
     let amendments = vec![(crate::engine::registry::address(&one(1).instances()[0]), amendment)];
     let proposal = Proposal::Metadata(MetadataOperation::Override { service: key("s"), amendments });
-    let Reply::Judged(Some(proposal)) = nodes.handle(0, Input::Judge(proposal.into())) else { panic!("a change") };
+    let Reply::Validated(Some(proposal)) = nodes.handle(0, Input::Validate(proposal.into())) else {
+        panic!("a change")
+    };
     let (_, changes) = group.propose(*proposal);
     for index in 0..3 {
         nodes.handle(index, Input::Committed(changes.clone()));

@@ -1,7 +1,7 @@
 //! A node that did not run for a while, and the connections that end after that.
 //!
 //! Clients leave a node that does not answer. When it runs again, it finds their last requests and their closed connections,
-//! before it hears where they are now. So each connection is *in doubt* until its client has answered a probe. Meanwhile
+//! before it hears where they are now. So each connection is *in doubt* until its client has answered a detection request. Meanwhile
 //! its writes wait, and its end removes nothing.
 
 use std::collections::BTreeSet;
@@ -22,7 +22,7 @@ pub(super) struct Pause {
     /// When the first clients may have left. Their leases run from then.
     abandoned: Tick,
     resumed: Tick,
-    /// The clients that have answered a probe since.
+    /// The clients that have answered a detection request since.
     stayed: BTreeSet<ClientNo>,
 }
 
@@ -45,8 +45,8 @@ impl Node {
         }
     }
 
-    /// A client answered a probe that was sent at `sent`.
-    pub(super) fn probe_answered(&mut self, client: &ClientId, sent: Tick) {
+    /// A client answered a detection request that was sent at `sent`.
+    pub(super) fn detection_answered(&mut self, client: &ClientId, sent: Tick) {
         if sent >= self.pause.resumed {
             self.pause.stayed.extend(self.registry.client_no(client));
         }

@@ -11,7 +11,7 @@ use super::*;
 use crate::{
     engine::push::Push,
     model::{Attributes, Instance, Published, ServiceKey, limits},
-    wire::List,
+    wire::EncodedList,
 };
 
 const SETTINGS: NodeSettings = NodeSettings::DEFAULT;
@@ -41,7 +41,7 @@ impl Scene {
         reply
     }
 
-    fn polls(&mut self, from: ([u8; 4], u16), service: &str, clusters: &str) -> List {
+    fn polls(&mut self, from: ([u8; 4], u16), service: &str, clusters: &str) -> EncodedList {
         let poll = Poll { clusters: clusters.into(), ..poll(from.into(), service) };
         let reply = self.handle(Input::Poll(poll));
         self.node.listed(self.now, reply)

@@ -2,7 +2,7 @@
 
 use crate::{
     engine::{
-        health::{Flip, ProbeId},
+        health::{HealthChange, ProbeId},
         node::{Node, Output},
         registry::address,
     },
@@ -20,15 +20,15 @@ impl Node {
     /// Takes the result of a probe.
     pub(super) fn probed(&mut self, now: Now, probe: ProbeId, result: ProbeResult) {
         let cluster = self.members.cluster().clone();
-        let flip = self.probes.judge(now.tick, probe, result, &self.registry, &cluster.address);
+        let flip = self.probes.record_result(now.tick, probe, result, &self.registry, &cluster.address);
         if let Some(flip) = flip {
             self.flip(now, flip, cluster.this.node);
         }
     }
 
     /// Changes the health of an instance, and tells the other nodes.
-    fn flip(&mut self, now: Now, flip: Flip, by: NodeId) {
-        let Flip { location: (service, client), index, healthy, reason } = flip;
+    fn flip(&mut self, now: Now, flip: HealthChange, by: NodeId) {
+        let HealthChange { location: (service, client), index, healthy, reason } = flip;
         let Some(publisher) = self.registry.publisher(service, client) else { return };
         let instance = &publisher.instances()[index];
         let key = self.registry.service(service).key.clone();
@@ -38,18 +38,18 @@ impl Node {
         let status = HealthStatus { healthy, reason, since, by };
         let told = InstanceHealth { publication, address: address(instance), status };
         self.change(now, Cause::Told(by, None), |registry| {
-            registry.judge_health((service, client, told.address.clone()), &told.status);
+            registry.set_health_status((service, client, told.address.clone()), &told.status);
         });
-        self.spread.tell(told.clone());
+        self.status_sync.broadcast(told.clone());
         self.outputs.push(Output::HealthChanged(Box::new(told)));
     }
 
     /// Takes what another node found out. What is not known here yet, is told again later.
-    pub(super) fn judged(&mut self, now: Now, from: NodeId, told: &[InstanceHealth]) {
+    pub(super) fn receive_statuses(&mut self, now: Now, from: NodeId, told: &[InstanceHealth]) {
         self.change(now, Cause::Told(from, None), |registry| {
             for InstanceHealth { publication, address, status } in told {
                 if let Some((service, client)) = registry.numbers(&publication.service, &publication.client) {
-                    registry.judge_health((service, client, address.clone()), status);
+                    registry.set_health_status((service, client, address.clone()), status);
                 }
             }
         });

@@ -17,10 +17,10 @@ use crate::{
         acl::AccessRules,
         configs::Configs,
         node::NodeError,
-        registry::{AnyCase, ClientDetail, Encoded, Selection, Service, ServiceView, Views},
+        registry::{CaseInsensitiveMatch, ClientDetail, EncodedHosts, Selection, Service, ServiceView, Views},
     },
     model::{ClientId, CommittedChange, Millis, Namespace, Now, ServiceKey, SharedClock, Switches, Tick},
-    wire::List,
+    wire::EncodedList,
 };
 
 /// Answers questions about a node. While the node may lack committed changes, it answers only for ephemeral services that it
@@ -43,7 +43,7 @@ pub type Namespaces = BTreeMap<CompactString, Namespace>;
 
 /// The list of a service at one moment, before it is encoded.
 #[derive(Clone, Debug, Default)]
-pub struct Snapshot {
+pub struct ListSnapshot {
     /// None if the service does not exist.
     pub(super) service: Option<(Arc<Service>, ServiceView)>,
     pub(super) selection: Selection,
@@ -156,9 +156,14 @@ impl Reader {
     }
 
     /// A service that lists show, by its group and name in any case.
-    pub fn service_in_any_case(&self, namespace: &str, group: &str, name: &str) -> Result<AnyCase, NodeError> {
+    pub fn service_in_any_case(
+        &self,
+        namespace: &str,
+        group: &str,
+        name: &str,
+    ) -> Result<CaseInsensitiveMatch, NodeError> {
         let found = self.views.find_in_any_case(namespace, group, name);
-        let view = if let AnyCase::Service(service, _) = &found { Some(service.view()) } else { None };
+        let view = if let CaseInsensitiveMatch::Service(service, _) = &found { Some(service.view()) } else { None };
         self.check_certain(view.as_ref())?;
         Ok(found)
     }
@@ -176,10 +181,16 @@ impl Reader {
     }
 
     /// The list of a service, for a reader that takes `most` bytes.
-    pub fn query(&self, now: Now, service: &ServiceKey, selection: Selection, most: usize) -> Result<List, NodeError> {
+    pub fn query(
+        &self,
+        now: Now,
+        service: &ServiceKey,
+        selection: Selection,
+        most: usize,
+    ) -> Result<EncodedList, NodeError> {
         let (service, stamp) = self.views.stamped(service, |floor| self.clock.lock().stamp(now, floor));
         self.check_certain(service.as_ref().map(|(_, view)| view))?;
-        self.list(now.tick, &Snapshot { service, selection, stamp }, most)
+        self.list(now.tick, &ListSnapshot { service, selection, stamp }, most)
     }
 
     /// The same for a consumer, which gets what the selector of the service has for it.
@@ -190,7 +201,7 @@ impl Reader {
         service: &ServiceKey,
         selection: Selection,
         most: usize,
-    ) -> Result<List, NodeError> {
+    ) -> Result<EncodedList, NodeError> {
         let selection = match self.views.find(service) {
             Some(service) => self.views.select_for(consumer, &service.view(), selection),
             None => selection,
@@ -199,11 +210,11 @@ impl Reader {
     }
 
     /// Encodes a list, for a reader that takes `most` bytes.
-    pub fn list(&self, now: Tick, snapshot: &Snapshot, most: usize) -> Result<List, NodeError> {
-        let Snapshot { service, selection, stamp } = snapshot;
+    pub fn list(&self, now: Tick, snapshot: &ListSnapshot, most: usize) -> Result<EncodedList, NodeError> {
+        let ListSnapshot { service, selection, stamp } = snapshot;
         let encoded = match service {
             Some((service, view)) => self.views.encoded(now, (service, view), selection, most)?,
-            None => Encoded::empty(),
+            None => EncodedHosts::empty(),
         };
         Ok(encoded.stamped(*stamp, self.switches().push_cache()))
     }
@@ -223,13 +234,13 @@ impl Reader {
 #[cfg(test)]
 impl crate::engine::node::Node {
     /// The list that a subscriber or whoever polls is answered with.
-    pub(crate) fn listed(&self, now: Now, reply: crate::engine::node::Reply) -> List {
+    pub(crate) fn listed(&self, now: Now, reply: crate::engine::node::Reply) -> EncodedList {
         let crate::engine::node::Reply::Snapshot(snapshot) = reply else { panic!("a list, not {reply:?}") };
         self.reader.list(now.tick, &snapshot, usize::MAX).expect("short enough")
     }
 
     /// The list that readers see.
-    pub(crate) fn seen(&self, now: Now, service: &ServiceKey) -> List {
+    pub(crate) fn seen(&self, now: Now, service: &ServiceKey) -> EncodedList {
         self.reader.query(now, service, Selection::default(), usize::MAX).expect("short enough")
     }
 }

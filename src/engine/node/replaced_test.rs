@@ -185,7 +185,7 @@ fn another_client_with_the_same_address_does_not_end_a_lease() {
     }
 }
 
-/// Node 0 does not run for a while, and then finds the connection of "old" closed. Before that comes the answer to a probe that
+/// Node 0 does not run for a while, and then finds the connection of "old" closed. Before that comes the answer to a detection request that
 /// was sent so long ago.
 fn closed_after_a_pause(millis: Millis, probed: Millis, meanwhile: fn(&mut Nodes)) -> Nodes {
     let mut nodes = Nodes::start(3);
@@ -198,7 +198,7 @@ fn closed_after_a_pause(millis: Millis, probed: Millis, meanwhile: fn(&mut Nodes
     nodes.nodes[0] = paused;
     // Its last request waited too.
     register(&mut nodes, 0, "old", batch(&[1]));
-    nodes.handle(0, Input::ProbeAnswered { client: "old".into(), sent: Tick(nodes.tick.0 - probed) });
+    nodes.handle(0, Input::DetectionAnswered { client: "old".into(), sent: Tick(nodes.tick.0 - probed) });
     nodes.handle(0, Input::Disconnect("old".into(), CloseReason::TransportBroke));
     nodes.pass(1_000);
     nodes

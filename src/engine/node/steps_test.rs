@@ -14,7 +14,7 @@ use crate::{
         Attributes, CommittedChange, CommittedValue, HybridTime, Instance, NamePattern, ProbeResult, Publication,
         PublicationId, PublicationState, Published, Requester, ServiceKey, limits,
     },
-    wire::peer::{BucketContents, Heartbeat, Message, Regard},
+    wire::peer::{BucketContents, Heartbeat, MemberState, Message},
 };
 
 const INSTANCES: usize = 100_000;
@@ -123,7 +123,7 @@ impl Counted {
             self.now = Now { tick: self.now.tick + 500, wall: self.now.wall + 500 };
             for node in self.alive.clone() {
                 let (missed, lacks) = (Vec::new(), Vec::new());
-                let (time, phase, regard) = (self.now.wall, Phase::Serving, Regard::Up);
+                let (time, phase, regard) = (self.now.wall, Phase::Serving, MemberState::Up);
                 self.hear(
                     node,
                     Message::Heartbeat(Heartbeat {
@@ -260,13 +260,13 @@ impl Counted {
     }
 
     /// Clients watch all names. Then a service appears, and all of them hear of it.
-    fn watch_names(&mut self) {
+    fn fuzzy_watch(&mut self) {
         let pattern = Arc::new(NamePattern::new("public>>*>>*"));
         for number in 0..5_000 {
             let client = ClientId::from(format!("names{number}").as_str());
             self.handle(Input::Connect(client.clone(), Attributes::default()));
             let (pattern, visibility, initial) = (pattern.clone(), Visibility::Everything, false);
-            self.handle(Input::WatchNames { client, pattern, visibility, initial });
+            self.handle(Input::FuzzyWatch { client, pattern, visibility, initial });
         }
         let what = WriteOperation::Register(Published::One(*instance(0)));
         let service = ServiceKey::new("", "", "new").expect("legal");
@@ -326,7 +326,7 @@ fn no_hold_of_the_lock_grows_with_the_registry() {
     node.begin("a service with 5,000 subscribers changes");
     node.subscribe_many();
     node.begin("a service appears that 5,000 clients watch");
-    node.watch_names();
+    node.fuzzy_watch();
     node.begin("a client with 5,000 services goes");
     node.come_and_go();
     node.begin("a client of a member publishes for 20,000 services");

@@ -4,7 +4,7 @@ use compact_str::CompactString;
 
 use crate::{
     engine::{
-        node::{Node, NodeError, Reply, Snapshot},
+        node::{ListSnapshot, Node, NodeError, Reply},
         registry::{ClientNo, Selection, ServiceNo, Subscriber},
     },
     model::{Attributes, Cause, ClientId, ClusterFilter, HybridTime, Now, ServiceKey, limits},
@@ -51,15 +51,15 @@ impl Node {
         }
         let selection = Selection { filter: ClusterFilter::parse(clusters), ..Selection::default() };
         let (service, stamp) = self.registry.views().stamped(service, |floor| self.clock.lock().stamp(now, floor));
-        Ok(Reply::Snapshot(Snapshot { service, selection, stamp }))
+        Ok(Reply::Snapshot(ListSnapshot { service, selection, stamp }))
     }
 
     /// Some of the subscribers that have not acknowledged a change yet.
-    pub(super) fn unaware(&self, service: &ServiceKey, before: HybridTime, after: Option<ClientNo>) -> Reply {
-        let Some(service) = self.registry.find(service) else { return Reply::Unaware(Vec::new(), None) };
-        let (late, next) = self.push.unaware(service, before, after, limits::PUSHES_PER_POLL);
+    pub(super) fn unacked(&self, service: &ServiceKey, before: HybridTime, after: Option<ClientNo>) -> Reply {
+        let Some(service) = self.registry.find(service) else { return Reply::Unacked(Vec::new(), None) };
+        let (late, next) = self.push.unacked(service, before, after, limits::PUSHES_PER_POLL);
         let subscription = |(client, since)| Some((self.registry.subscriber(service, client)?, since));
-        Reply::Unaware(late.into_iter().filter_map(subscription).collect(), next)
+        Reply::Unacked(late.into_iter().filter_map(subscription).collect(), next)
     }
 
     /// The list that a subscriber is answered with. Later pushes have later stamps.
@@ -68,6 +68,6 @@ impl Node {
         let stamp = self.registry.stamp(service, above, |floor| self.clock.lock().stamp(now, floor));
         self.push.answered(service, client, stamp);
         let selection = self.registry.select_for(service, &self.registry.client(client).id, selection);
-        Reply::Snapshot(Snapshot { service: Some(self.registry.shared(service)), selection, stamp })
+        Reply::Snapshot(ListSnapshot { service: Some(self.registry.shared(service)), selection, stamp })
     }
 }

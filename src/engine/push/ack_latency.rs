@@ -22,7 +22,7 @@ pub(super) enum Receipt {
 
 /// A service of which some subscribers do not have the newest list.
 #[derive(Debug, Default)]
-struct Late {
+struct UnackedService {
     /// The subscribers that had to be told. Each counts once, however many lists it gets while another one is late.
     receipts: BTreeMap<ClientNo, Receipt>,
     /// How many of them are awaited.
@@ -30,19 +30,19 @@ struct Late {
     /// The revision that is being pushed to all.
     revision: Option<HybridTime>,
     /// Whether some subscribers were not looked at yet.
-    is_draining: bool,
+    is_fanning_out: bool,
     /// Whether an event says that acks are awaited.
     is_announced: bool,
 }
 
 /// All services of which some subscribers do not have the newest list.
 #[derive(Debug, Default)]
-pub(super) struct LateServices {
-    all: BTreeMap<ServiceNo, Late>,
+pub(super) struct UnackedServices {
+    all: BTreeMap<ServiceNo, UnackedService>,
     events: Vec<(ServiceNo, EventKind)>,
 }
 
-impl LateServices {
+impl UnackedServices {
     /// A push to all subscribers begins.
     pub(super) fn begin(&mut self, service: ServiceNo, revision: HybridTime) {
         let late = self.all.entry(service).or_default();
@@ -50,13 +50,13 @@ impl LateServices {
             // The others are about the first lists of new subscribers.
             late.receipts.retain(|_, receipt| *receipt == Receipt::Awaited);
         }
-        (late.revision, late.is_draining) = (Some(revision), true);
+        (late.revision, late.is_fanning_out) = (Some(revision), true);
     }
 
     /// All subscribers were looked at.
     pub(super) fn end(&mut self, service: ServiceNo) {
         let Some(late) = self.all.get_mut(&service) else { return };
-        late.is_draining = false;
+        late.is_fanning_out = false;
         if late.awaited > 0 && !std::mem::replace(&mut late.is_announced, true) {
             self.events.extend(late.revision.map(|revision| (service, EventKind::Pushed { revision })));
         }
@@ -84,7 +84,9 @@ impl LateServices {
 
     /// Makes the event of a service, unless somebody is still awaited.
     fn finish(&mut self, service: ServiceNo) {
-        let Some(late) = self.all.get(&service).filter(|late| late.awaited == 0 && !late.is_draining) else { return };
+        let Some(late) = self.all.get(&service).filter(|late| late.awaited == 0 && !late.is_fanning_out) else {
+            return;
+        };
         if let Some(revision) = late.revision.filter(|_| !late.receipts.is_empty()) {
             let missed = late.receipts.values().filter(|receipt| **receipt == Receipt::Missed).count() as u32;
             let subscribers = late.receipts.len() as u32 - missed;

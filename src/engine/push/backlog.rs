@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    engine::push::{ConfigPush, NameNews, NamePush, Push, PushNo},
+    engine::push::{ConfigPush, FuzzyPush, FuzzyUpdate, Push, PushNo},
     model::ClientId,
 };
 
@@ -45,7 +45,7 @@ impl QueuedPush for ConfigPush {
     }
 }
 
-impl QueuedPush for NamePush {
+impl QueuedPush for FuzzyPush {
     fn number(&self) -> PushNo {
         self.number
     }
@@ -55,7 +55,7 @@ impl QueuedPush for NamePush {
     }
 
     fn bytes(&self) -> usize {
-        let services = if let NameNews::Exist { services, .. } = &self.news { services.as_slice() } else { &[] };
+        let services = if let FuzzyUpdate::Exist { services, .. } = &self.news { services.as_slice() } else { &[] };
         NAME_BYTES * services.len().max(1)
     }
 }
@@ -71,7 +71,7 @@ pub enum StreamPush {
     /// Tells that a config changed.
     Config(ConfigPush),
     /// Tells which services exist.
-    Names(NamePush),
+    Names(FuzzyPush),
 }
 
 impl StreamPush {
@@ -116,7 +116,7 @@ pub struct Backlog<P> {
 
 /// The pushes have too many bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Full;
+pub struct BacklogFull;
 
 impl<P> Default for Backlog<P> {
     fn default() -> Self {
@@ -127,12 +127,12 @@ impl<P> Default for Backlog<P> {
 impl<P: QueuedPush> Backlog<P> {
     /// Adds a push, and removes the one that it supersedes. All together may have `budget` bytes, but a single one is always
     /// accepted.
-    pub fn add(&mut self, push: P, budget: usize) -> Result<(), Full> {
+    pub fn add(&mut self, push: P, budget: usize) -> Result<(), BacklogFull> {
         if let Some(stale) = push.supersedes().and_then(|number| self.pushes.remove(&number)) {
             self.bytes -= stale.bytes();
         }
         if self.bytes + push.bytes() > budget && !self.pushes.is_empty() {
-            return Err(Full);
+            return Err(BacklogFull);
         }
         self.bytes += push.bytes();
         self.pushes.insert(push.number(), push);

@@ -13,9 +13,9 @@ use crate::{
     engine::{
         acl::{AccessRules, Visibility},
         push::{
-            NamePush, PushNo, PushSettings,
-            fuzzy_watcher::{Known, Watcher},
-            name_log::NameLog,
+            FuzzyPush, PushNo, PushSettings,
+            fuzzy_watcher::{ClientKnowledge, FuzzyWatcher},
+            name_log::ServiceNameLog,
         },
         registry::{ClientNo, Registry},
         task::{DelayedTasks, steps},
@@ -25,26 +25,26 @@ use crate::{
 
 /// All clients that watch names, and what they have not heard yet.
 #[derive(Debug)]
-pub struct NameWatches {
+pub struct FuzzyWatches {
     settings: PushSettings,
     /// Who watches each pattern.
     patterns: BTreeMap<Arc<NamePattern>, BTreeSet<ClientNo>>,
     /// Who watched each pattern first, and how many patterns each of them has added in this way.
     owners: BTreeMap<Arc<NamePattern>, Visibility>,
     owned: BTreeMap<Visibility, usize>,
-    watchers: BTreeMap<ClientNo, Watcher>,
+    watchers: BTreeMap<ClientNo, FuzzyWatcher>,
     /// Services that appeared or disappeared.
-    log: NameLog,
+    log: ServiceNameLog,
     /// The last change in the log for which all clients were woken.
     woken: u64,
-    waking: Option<Waking>,
+    waking: Option<WakeRound>,
     /// Clients that have something to hear, or to answer.
     due: DelayedTasks<ClientNo, ()>,
 }
 
 /// Clients are being woken because of the changes until this one.
 #[derive(Debug)]
-struct Waking {
+struct WakeRound {
     until: u64,
     /// The pattern to go on with, and its last client that was woken.
     at: Option<(Arc<NamePattern>, Option<ClientNo>)>,
@@ -55,26 +55,26 @@ const COMPARED: usize = 16;
 
 /// What watchers are told of.
 #[derive(Clone, Copy, Debug)]
-pub struct Watched<'a> {
+pub struct WatchedSource<'a> {
     /// All services.
     pub registry: &'a Registry,
     /// What users may read.
     pub rules: &'a AccessRules,
 }
 
-impl Watched<'_> {
-    fn known(&self, visibility: &Visibility, service: &ServiceKey) -> Known {
+impl WatchedSource<'_> {
+    fn known(&self, visibility: &Visibility, service: &ServiceKey) -> ClientKnowledge {
         if !self.rules.shows(visibility, service) {
-            Known::Hidden
+            ClientKnowledge::Hidden
         } else if self.registry.is_published(service) {
-            Known::Exists
+            ClientKnowledge::Exists
         } else {
-            Known::Absent
+            ClientKnowledge::Absent
         }
     }
 }
 
-impl NameWatches {
+impl FuzzyWatches {
     /// Without watchers.
     pub fn new(settings: PushSettings) -> Self {
         Self {
@@ -83,7 +83,7 @@ impl NameWatches {
             settings,
             patterns: BTreeMap::new(),
             watchers: BTreeMap::new(),
-            log: NameLog::default(),
+            log: ServiceNameLog::default(),
             woken: 0,
             waking: None,
             due: DelayedTasks::default(),
@@ -95,7 +95,7 @@ impl NameWatches {
         self.watchers.values().map(|watcher| watcher.patterns.len()).sum()
     }
 
-    /// A client watches a pattern from now on. It then hears of the services that [`NameWatches::differ`] names. An `initial`
+    /// A client watches a pattern from now on. It then hears of the services that [`FuzzyWatches::differ`] names. An `initial`
     /// request waits for the end of that.
     pub fn watch(
         &mut self,
@@ -119,7 +119,7 @@ impl NameWatches {
             visibility.clone()
         });
         self.patterns.entry(pattern.clone()).or_default().insert(client);
-        let watcher = self.watchers.entry(client).or_insert_with(|| Watcher::new(self.log.last()));
+        let watcher = self.watchers.entry(client).or_insert_with(|| FuzzyWatcher::new(self.log.last()));
         watcher.visibility = visibility;
         watcher.ask(pattern, initial, &self.log);
         Ok(())
@@ -187,23 +187,23 @@ impl NameWatches {
     /// Handles an ack.
     pub fn acked(&mut self, now: Tick, client: ClientNo, number: PushNo, success: bool) {
         if let Some(watcher) = self.watchers.get_mut(&client) {
-            watcher.land(now, number, success, &self.settings);
+            watcher.end_in_flight(now, number, success, &self.settings);
             if let Some(due) = watcher.due(now, &self.log, &self.settings) {
                 self.due.add(client, (), due);
             }
         }
     }
 
-    /// When [`NameWatches::poll`] has something to do.
+    /// When [`FuzzyWatches::poll`] has something to do.
     pub fn next_due(&self) -> Option<Tick> {
         if self.woken < self.log.last() { Some(Tick(0)) } else { self.due.next_due() }
     }
 
     /// Makes the messages that are due, some at a time.
-    pub fn poll<O: From<NamePush>>(
+    pub fn poll<O: From<FuzzyPush>>(
         &mut self,
         now: Tick,
-        watched: Watched<'_>,
+        watched: WatchedSource<'_>,
         mut number: impl FnMut() -> PushNo,
         out: &mut Vec<O>,
     ) {
@@ -220,7 +220,7 @@ impl NameWatches {
             while let Some(news) = watcher.next(now, &self.log, known, &mut cost) {
                 let number = number();
                 watcher.mark_in_flight(now, number, news.clone());
-                out.push(NamePush { client: watched.registry.client(client).id.clone(), number, news }.into());
+                out.push(FuzzyPush { client: watched.registry.client(client).id.clone(), number, news }.into());
             }
             if let Some(due) = watcher.due(now, &self.log, &self.settings) {
                 self.due.add(client, (), due);
@@ -233,14 +233,14 @@ impl NameWatches {
     fn wake_some(&mut self, now: Tick, cost: &mut usize) -> bool {
         let waking = self.waking.take().or_else(|| {
             let is_news = self.woken < self.log.last();
-            is_news.then(|| Waking { until: self.log.last(), at: None })
+            is_news.then(|| WakeRound { until: self.log.last(), at: None })
         });
-        let Some(Waking { until, at }) = waking else { return false };
+        let Some(WakeRound { until, at }) = waking else { return false };
         let from = at.as_ref().map_or(Bound::Unbounded, |(pattern, _)| Bound::Included(pattern.clone()));
         let mut after = at;
         for (pattern, clients) in self.patterns.range::<Arc<NamePattern>, _>((from, Bound::Unbounded)) {
             if *cost >= limits::PUSHES_PER_POLL {
-                self.waking = Some(Waking { until, at: after.or_else(|| Some((pattern.clone(), None))) });
+                self.waking = Some(WakeRound { until, at: after.or_else(|| Some((pattern.clone(), None))) });
                 return true;
             }
             let mut compared = 0;
@@ -253,7 +253,7 @@ impl NameWatches {
                 self.due.add(*client, (), now);
                 *cost += 1;
                 if *cost >= limits::PUSHES_PER_POLL {
-                    self.waking = Some(Waking { until, at: Some((pattern.clone(), Some(*client))) });
+                    self.waking = Some(WakeRound { until, at: Some((pattern.clone(), Some(*client))) });
                     return true;
                 }
             }

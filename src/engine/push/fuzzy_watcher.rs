@@ -8,7 +8,7 @@ use std::{
 use crate::{
     engine::{
         acl::Visibility,
-        push::{NameNews, PushNo, PushSettings, name_log::NameLog, retry::Retry},
+        push::{FuzzyUpdate, PushNo, PushSettings, name_log::ServiceNameLog, retry::Retry},
     },
     model::{NamePattern, ServiceKey, Tick, limits},
 };
@@ -20,7 +20,7 @@ const IN_FLIGHT: usize = 16;
 
 /// What a client may know of a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Known {
+pub(super) enum ClientKnowledge {
     Exists,
     Absent,
     /// The user may not read the service.
@@ -29,14 +29,14 @@ pub(super) enum Known {
 
 /// A client that watches names.
 #[derive(Debug)]
-pub(super) struct Watcher {
+pub(super) struct FuzzyWatcher {
     pub(super) visibility: Visibility,
-    pub(super) patterns: BTreeMap<Arc<NamePattern>, Answer>,
+    pub(super) patterns: BTreeMap<Arc<NamePattern>, InitialSync>,
     /// The last change in the log that was read for this client.
     read: u64,
     /// Services that the client has to hear of apart from the log. It knows their names.
     again: BTreeSet<Arc<ServiceKey>>,
-    sent: BTreeMap<PushNo, (Tick, NameNews)>,
+    sent: BTreeMap<PushNo, (Tick, FuzzyUpdate)>,
     retry: Retry,
     /// Nothing is sent before that, because the client failed to answer.
     paused: Tick,
@@ -44,7 +44,7 @@ pub(super) struct Watcher {
 
 /// The answer to a client that asked for all services that match a pattern.
 #[derive(Debug, Default)]
-pub(super) struct Answer {
+pub(super) struct InitialSync {
     waiting: BTreeSet<Arc<ServiceKey>>,
     /// Messages so far.
     batches: usize,
@@ -56,7 +56,7 @@ pub(super) struct Answer {
     asked: u64,
 }
 
-impl Watcher {
+impl FuzzyWatcher {
     /// One that hears of later changes than `read`.
     pub(super) fn new(read: u64) -> Self {
         let (patterns, again, sent) = (BTreeMap::new(), BTreeSet::new(), BTreeMap::new());
@@ -64,7 +64,7 @@ impl Watcher {
     }
 
     /// The client asks again for all services of a pattern.
-    pub(super) fn ask(&mut self, pattern: &Arc<NamePattern>, initial: bool, log: &NameLog) {
+    pub(super) fn ask(&mut self, pattern: &Arc<NamePattern>, initial: bool, log: &ServiceNameLog) {
         let answer = self.patterns.entry(pattern.clone()).or_default();
         answer.initial |= initial;
         (answer.batches, answer.complete, answer.asked) = (0, false, log.last());
@@ -78,23 +78,23 @@ impl Watcher {
     }
 
     /// When there is something to do.
-    pub(super) fn due(&self, now: Tick, log: &NameLog, settings: &PushSettings) -> Option<Tick> {
+    pub(super) fn due(&self, now: Tick, log: &ServiceNameLog, settings: &PushSettings) -> Option<Tick> {
         let overdue = self.sent.values().map(|(at, _)| *at + settings.ack_timeout).min();
         let next = (self.sent.len() < IN_FLIGHT && self.has_news(log)).then_some(now.max(self.paused));
         [overdue, next].into_iter().flatten().min()
     }
 
-    fn has_news(&self, log: &NameLog) -> bool {
+    fn has_news(&self, log: &ServiceNameLog) -> bool {
         self.read < log.last()
             || !self.again.is_empty()
             || self.patterns.iter().any(|(pattern, answer)| !answer.waiting.is_empty() || self.ends(pattern, answer))
     }
 
     /// Whether the client has acknowledged all services of the answer, and waits for its end.
-    fn ends(&self, pattern: &Arc<NamePattern>, answer: &Answer) -> bool {
-        let is_about = |news: &NameNews| match news {
-            NameNews::Exist { pattern: of, .. } | NameNews::Complete(of) => of == pattern,
-            NameNews::Changed { .. } => false,
+    fn ends(&self, pattern: &Arc<NamePattern>, answer: &InitialSync) -> bool {
+        let is_about = |news: &FuzzyUpdate| match news {
+            FuzzyUpdate::Exist { pattern: of, .. } | FuzzyUpdate::Complete(of) => of == pattern,
+            FuzzyUpdate::Changed { .. } => false,
         };
         let all_sent = answer.initial && answer.complete && answer.waiting.is_empty();
         all_sent && !self.sent.values().any(|(_, news)| is_about(news))
@@ -104,18 +104,18 @@ impl Watcher {
     pub(super) fn next(
         &mut self,
         now: Tick,
-        log: &NameLog,
-        known: impl Fn(&ServiceKey) -> Known,
+        log: &ServiceNameLog,
+        known: impl Fn(&ServiceKey) -> ClientKnowledge,
         steps: &mut usize,
-    ) -> Option<NameNews> {
+    ) -> Option<FuzzyUpdate> {
         if now < self.paused || self.sent.len() >= IN_FLIGHT {
             return None;
         }
         while *steps < limits::PUSHES_PER_POLL {
             *steps += 1;
             if let Some(service) = self.again.pop_first() {
-                let exists = known(&service) == Known::Exists;
-                return Some(NameNews::Changed { service, exists });
+                let exists = known(&service) == ClientKnowledge::Exists;
+                return Some(FuzzyUpdate::Changed { service, exists });
             }
             if self.read < log.last() {
                 // A client that is too far behind misses something. It asks again every 3 minutes.
@@ -125,8 +125,8 @@ impl Watcher {
                 let service = changed.filter(|service| patterns.any(|(pattern, _)| pattern.matches(service)));
                 // The name of a service that the user may not read is a secret.
                 let Some((service, state)) = service.map(|service| (service.clone(), known(service))) else { continue };
-                if state != Known::Hidden {
-                    return Some(NameNews::Changed { service, exists: state == Known::Exists });
+                if state != ClientKnowledge::Hidden {
+                    return Some(FuzzyUpdate::Changed { service, exists: state == ClientKnowledge::Exists });
                 }
                 continue;
             }
@@ -137,27 +137,27 @@ impl Watcher {
                 answer.batches += 1;
                 let all = answer.batches + answer.waiting.len().div_ceil(BATCH);
                 let batch = (answer.batches, all);
-                return Some(NameNews::Exist { pattern: pattern.clone(), services, initial: answer.initial, batch });
+                return Some(FuzzyUpdate::Exist { pattern: pattern.clone(), services, initial: answer.initial, batch });
             }
         }
         let ended = self.patterns.iter().find(|(pattern, answer)| self.ends(pattern, answer));
-        ended.map(|(pattern, _)| NameNews::Complete(pattern.clone()))
+        ended.map(|(pattern, _)| FuzzyUpdate::Complete(pattern.clone()))
     }
 
     /// A message leaves.
-    pub(super) fn mark_in_flight(&mut self, now: Tick, number: PushNo, news: NameNews) {
+    pub(super) fn mark_in_flight(&mut self, now: Tick, number: PushNo, news: FuzzyUpdate) {
         self.sent.insert(number, (now, news));
     }
 
     /// The client answered a message.
-    pub(super) fn land(&mut self, now: Tick, number: PushNo, success: bool, settings: &PushSettings) {
+    pub(super) fn end_in_flight(&mut self, now: Tick, number: PushNo, success: bool, settings: &PushSettings) {
         let Some((_, news)) = self.sent.remove(&number) else { return };
         if !success {
             self.fail(now, number, news, settings);
             return;
         }
         self.retry.succeed();
-        if let NameNews::Complete(pattern) = news
+        if let FuzzyUpdate::Complete(pattern) = news
             && let Some(answer) = self.patterns.get_mut(&pattern)
         {
             answer.initial = false;
@@ -174,7 +174,7 @@ impl Watcher {
     }
 
     /// Tells it again after a pause, unless the client failed too often. Then it has to ask again.
-    fn fail(&mut self, now: Tick, number: PushNo, news: NameNews, settings: &PushSettings) {
+    fn fail(&mut self, now: Tick, number: PushNo, news: FuzzyUpdate, settings: &PushSettings) {
         // Messages that were sent together fail together. They count once.
         if now >= self.paused {
             match self.retry.fail(settings, number, 0) {
@@ -183,25 +183,25 @@ impl Watcher {
             }
         }
         match news {
-            NameNews::Exist { pattern, services, .. } => self.differ(&pattern, services, false),
-            NameNews::Complete(_) => {}
-            NameNews::Changed { service, .. } => drop(self.again.insert(service)),
+            FuzzyUpdate::Exist { pattern, services, .. } => self.differ(&pattern, services, false),
+            FuzzyUpdate::Complete(_) => {}
+            FuzzyUpdate::Changed { service, .. } => drop(self.again.insert(service)),
         }
     }
 
     fn give_up(&mut self) {
         self.again.clear();
         self.sent.clear();
-        self.patterns.values_mut().for_each(|answer| *answer = Answer::default());
+        self.patterns.values_mut().for_each(|answer| *answer = InitialSync::default());
     }
 }
 
-impl Answer {
+impl InitialSync {
     /// The next services for one message. Those that do not exist any more go to `again`: the Java SDK only removes a name
     /// when it is told of a change.
     fn take(
         &mut self,
-        known: impl Fn(&ServiceKey) -> Known,
+        known: impl Fn(&ServiceKey) -> ClientKnowledge,
         steps: &mut usize,
         again: &mut BTreeSet<Arc<ServiceKey>>,
     ) -> Vec<Arc<ServiceKey>> {
@@ -211,7 +211,7 @@ impl Answer {
             && let Some(service) = self.waiting.pop_first()
         {
             *steps += 1;
-            if known(&service) == Known::Exists {
+            if known(&service) == ClientKnowledge::Exists {
                 services.push(service);
             } else {
                 again.insert(service);

@@ -29,7 +29,7 @@ impl InFlightPushes {
         }
     }
 
-    pub(super) fn land(&mut self, topic: Topic, client: ClientNo, number: PushNo) {
+    pub(super) fn end_in_flight(&mut self, topic: Topic, client: ClientNo, number: PushNo) {
         self.by_client.remove(&(client, number));
         self.udp.remove(&number);
         self.timeouts.remove((topic, client));

@@ -30,7 +30,7 @@ pub struct LargeList {
 
 /// Subscribers with one SDK.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Outgrown {
+pub struct AffectedSubscribers {
     /// How many there are.
     pub clients: usize,
     /// The largest message that they accept, in bytes.
@@ -40,7 +40,7 @@ pub struct Outgrown {
 impl LargeList {
     /// How many subscribers get this list, and by SDK those for whom it is too long or soon will be. Looks at all subscribers,
     /// so do not call it under the node's lock.
-    pub fn outgrown(&self) -> (usize, BTreeMap<CompactString, Outgrown>) {
+    pub fn outgrown(&self) -> (usize, BTreeMap<CompactString, AffectedSubscribers>) {
         let (mut subscribers, mut outgrown) = (0, BTreeMap::new());
         for subscription in self.view.subscribers.values().filter(|one| one.subscriber.filter == self.filter) {
             subscribers += 1;
@@ -48,7 +48,7 @@ impl LargeList {
             let Attributes { agent, .. } = &subscription.client.attributes;
             let limit = subscription.client.attributes.message_limit();
             if self.bytes > limit / 2 && !subscription.client.id.is_address() {
-                outgrown.entry(agent.clone()).or_insert(Outgrown { clients: 0, limit }).clients += 1;
+                outgrown.entry(agent.clone()).or_insert(AffectedSubscribers { clients: 0, limit }).clients += 1;
             }
         }
         (subscribers, outgrown)
@@ -57,7 +57,7 @@ impl LargeList {
 
 impl fmt::Display for LargeList {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (index, (agent, Outgrown { clients, limit })) in self.outgrown().1.iter().enumerate() {
+        for (index, (agent, AffectedSubscribers { clients, limit })) in self.outgrown().1.iter().enumerate() {
             let separator = if index > 0 { ", " } else { "" };
             write!(out, "{separator}{clients} of '{agent}' above {limit} bytes")?;
         }
@@ -68,13 +68,13 @@ impl fmt::Display for LargeList {
 /// Which lists are large, and which warnings operators got.
 #[derive(Debug, Default)]
 pub(super) struct LargeLists {
-    told: BTreeMap<ServiceNo, Told>,
+    told: BTreeMap<ServiceNo, WarningState>,
     /// How many services have a large list now.
     count: usize,
 }
 
 #[derive(Debug, Default)]
-struct Told {
+struct WarningState {
     /// Whether the last list was large.
     large: bool,
     /// When operators were warned that a list has more bytes than this.

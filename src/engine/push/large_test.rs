@@ -2,7 +2,7 @@
 
 use crate::{
     engine::push::{
-        LargeList, Outgrown, Push,
+        AffectedSubscribers, LargeList, Push,
         push_test::{Scene, instance, only},
     },
     model::{Instance, limits},
@@ -56,11 +56,11 @@ fn operators_hear_early_whom_a_list_outgrows_and_not_with_each_change() {
         readers(&mut scene, bytes);
         (std::mem::take(&mut scene.large), scene.engine.counts().large_lists)
     };
-    let outgrown = |list: &LargeList| -> Vec<(String, Outgrown)> {
+    let outgrown = |list: &LargeList| -> Vec<(String, AffectedSubscribers)> {
         list.outgrown().1.iter().map(|(agent, outgrown)| (agent.to_string(), *outgrown)).collect()
     };
-    let python = (PYTHON.to_owned(), Outgrown { clients: 1, limit: limits::CLIENT_MESSAGE_BYTES });
-    let java = (JAVA.to_owned(), Outgrown { clients: 1, limit: limits::LARGE_CLIENT_MESSAGE_BYTES });
+    let python = (PYTHON.to_owned(), AffectedSubscribers { clients: 1, limit: limits::CLIENT_MESSAGE_BYTES });
+    let java = (JAVA.to_owned(), AffectedSubscribers { clients: 1, limit: limits::LARGE_CLIENT_MESSAGE_BYTES });
     assert_eq!(told(MIB).1, 0);
     let (half, count) = told(3 * MIB);
     let half = only(half);

@@ -6,7 +6,7 @@ use compact_str::CompactString;
 
 use crate::{
     model::{ClientId, ConfigKey, NamePattern, ServiceKey},
-    wire::{List, ServiceInfo},
+    wire::{EncodedList, ServiceInfo},
 };
 
 /// Number of a push. Acks contain it.
@@ -27,7 +27,7 @@ pub struct Push {
     /// The clusters as the subscriber named them.
     pub clusters: CompactString,
     /// The list.
-    pub list: List,
+    pub list: EncodedList,
 }
 
 impl Push {
@@ -54,18 +54,18 @@ pub struct ConfigPush {
 
 /// Tells a client which services exist.
 #[derive(Clone, Debug)]
-pub struct NamePush {
+pub struct FuzzyPush {
     /// The client.
     pub client: ClientId,
     /// The ack must contain it.
     pub number: PushNo,
     /// What it tells.
-    pub news: NameNews,
+    pub news: FuzzyUpdate,
 }
 
 /// What a client hears about the names that it watches.
 #[derive(Clone, Debug)]
-pub enum NameNews {
+pub enum FuzzyUpdate {
     /// These services exist. The client asked for all that match the pattern.
     Exist {
         /// The pattern.

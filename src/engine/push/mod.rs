@@ -29,18 +29,18 @@ mod unacknowledged;
 
 use std::collections::BTreeMap;
 
-pub use backlog::{Backlog, Full, QueuedPush, StreamPush};
-pub use fuzzy_watch::{NameWatches, Watched};
-pub use large::{LargeList, Outgrown};
-pub use message::{ConfigPush, NameNews, NamePush, Push, PushNo};
+pub use backlog::{Backlog, BacklogFull, QueuedPush, StreamPush};
+pub use fuzzy_watch::{FuzzyWatches, WatchedSource};
+pub use large::{AffectedSubscribers, LargeList};
+pub use message::{ConfigPush, FuzzyPush, FuzzyUpdate, Push, PushNo};
 
 use crate::{
     engine::{
         push::{
-            ack_latency::{LateServices, Receipt},
+            ack_latency::{Receipt, UnackedServices},
             in_flight::InFlightPushes,
             large::LargeLists,
-            pace::{Burst, Pace},
+            pace::{Burst, PushPace},
             retry::{Delivery, InFlight, Retry},
             round::{Round, bytes_of},
         },
@@ -105,7 +105,7 @@ pub struct PushCounts {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Mark {
+enum PushTask {
     All(Topic),
     Subscriber(Topic, ClientNo),
 }
@@ -123,12 +123,12 @@ struct FanOut {
 #[derive(Debug)]
 pub struct PushEngine {
     settings: PushSettings,
-    marks: DelayedTasks<Mark, Burst>,
-    drain: Option<FanOut>,
+    marks: DelayedTasks<PushTask, Burst>,
+    fan_out: Option<FanOut>,
     deliveries: BTreeMap<(Topic, ClientNo), Delivery>,
     flights: InFlightPushes,
-    late: LateServices,
-    paces: BTreeMap<Topic, Pace>,
+    late: UnackedServices,
+    paces: BTreeMap<Topic, PushPace>,
     large: LargeLists,
     refreshes: refresh::Refreshes,
     last_number: u64,
@@ -146,10 +146,10 @@ impl PushEngine {
         Self {
             settings,
             marks: DelayedTasks::default(),
-            drain: None,
+            fan_out: None,
             deliveries: BTreeMap::new(),
             flights: InFlightPushes::default(),
-            late: LateServices::default(),
+            late: UnackedServices::default(),
             paces: BTreeMap::new(),
             large: LargeLists::default(),
             refreshes: Default::default(),
@@ -178,7 +178,7 @@ impl PushEngine {
 
     /// When [`PushEngine::poll`] has something to do.
     pub fn next_due(&self) -> Option<Tick> {
-        let marks = self.drain.map(|_| Tick(0)).or_else(|| self.marks.next_due()).filter(|_| self.enabled);
+        let marks = self.fan_out.map(|_| Tick(0)).or_else(|| self.marks.next_due()).filter(|_| self.enabled);
         [marks, self.flights.next_due(), self.refreshes.next_due()].into_iter().flatten().min()
     }
 
@@ -207,7 +207,7 @@ impl PushEngine {
             // What a client publishes has the labels that selectors compare.
             Change::ClientChanged { client, .. } | Change::ClientDeregistered { client, .. } => {
                 for service in registry.selecting(client) {
-                    self.marks.add(Mark::Subscriber(Topic::Service(service), client), Burst::at(now), now);
+                    self.marks.add(PushTask::Subscriber(Topic::Service(service), client), Burst::at(now), now);
                 }
             }
             Change::ClientConnected
@@ -220,14 +220,14 @@ impl PushEngine {
 
     fn changed(&mut self, now: Tick, topic: Topic, registry: &Registry) {
         if registry.count_subscribers(topic) > 0 {
-            self.marks.add(Mark::All(topic), Burst::at(now), self.due(now, topic));
+            self.marks.add(PushTask::All(topic), Burst::at(now), self.due(now, topic));
         }
     }
 
     fn forget(&mut self, topic: Topic) {
-        self.marks.remove(Mark::All(topic));
+        self.marks.remove(PushTask::All(topic));
         self.paces.remove(&topic);
-        self.drain = self.drain.filter(|drain| drain.topic != topic);
+        self.fan_out = self.fan_out.filter(|fan_out| fan_out.topic != topic);
     }
 
     /// A subscriber got a list with this stamp as a response. Pushes get later ones.
@@ -251,21 +251,21 @@ impl PushEngine {
         let delivery = self.deliveries.entry((topic, client)).or_insert_with(|| Delivery::new(retry));
         // Another filter: what was sent or acknowledged under the old one says nothing of the new.
         delivery.forget_content();
-        self.land(topic, client);
+        self.end_in_flight(topic, client);
         self.late.settle(topic, client, Receipt::Confirmed);
         if first {
             // Nacos also pushes what it just answered; inside the window, so that the answer comes first.
             let due = now + self.settings.window;
-            self.marks.add(Mark::Subscriber(topic, client), Burst::at(now), due);
+            self.marks.add(PushTask::Subscriber(topic, client), Burst::at(now), due);
         }
     }
 
     fn unsubscribed(&mut self, topic: Topic, client: ClientNo) {
-        self.land(topic, client);
+        self.end_in_flight(topic, client);
         self.late.settle(topic, client, Receipt::Missed);
         self.deliveries.remove(&(topic, client));
         self.refreshes.planned.remove((topic, client));
-        self.marks.remove(Mark::Subscriber(topic, client));
+        self.marks.remove(PushTask::Subscriber(topic, client));
     }
 
     /// Which changes were pushed and acknowledged since the last call.
@@ -274,9 +274,9 @@ impl PushEngine {
     }
 
     /// Ends a push without an ack.
-    fn land(&mut self, topic: Topic, client: ClientNo) -> Option<InFlight> {
+    fn end_in_flight(&mut self, topic: Topic, client: ClientNo) -> Option<InFlight> {
         let in_flight = self.deliveries.get_mut(&(topic, client))?.in_flight.take()?;
-        self.flights.land(topic, client, in_flight.number);
+        self.flights.end_in_flight(topic, client, in_flight.number);
         Some(in_flight)
     }
 
@@ -295,13 +295,13 @@ impl PushEngine {
     /// change to the ack, or None if nothing waited for it.
     pub fn acked(&mut self, now: Tick, client: ClientNo, number: Option<PushNo>, success: bool) -> Option<Millis> {
         let topic = self.flights.topic(client, number)?;
-        let landed = self.land(topic, client)?;
+        let landed = self.end_in_flight(topic, client)?;
         let delivery = self.deliveries.get_mut(&(topic, client))?;
         if success {
             self.counts.acked += 1;
             delivery.acknowledge(&landed);
             match delivery.pending.take() {
-                Some(burst) => self.marks.add(Mark::Subscriber(topic, client), burst, now),
+                Some(burst) => self.marks.add(PushTask::Subscriber(topic, client), burst, now),
                 None => self.late.settle(topic, client, Receipt::Confirmed),
             }
             let delay = now.since(landed.since);
@@ -312,7 +312,7 @@ impl PushEngine {
         self.counts.refused += 1;
         let pause = delivery.fail(&self.settings, &landed)?;
         let burst = delivery.pending.take().unwrap_or(Burst::at(landed.since));
-        self.marks.add(Mark::Subscriber(topic, client), burst, now + pause);
+        self.marks.add(PushTask::Subscriber(topic, client), burst, now + pause);
         None
     }
 
@@ -325,16 +325,16 @@ impl PushEngine {
         self.refresh_some(now.tick);
         let mut cost = 0;
         while self.enabled && cost < limits::PUSHES_PER_POLL {
-            let drain = self.drain.take();
-            let drained = drain.map(|drain| (Mark::All(drain.topic), drain.burst));
-            let Some((mark, burst)) = drained.or_else(|| self.marks.pop_due(now.tick)) else { break };
+            let fan_out = self.fan_out.take();
+            let resumed = fan_out.map(|fan_out| (PushTask::All(fan_out.topic), fan_out.burst));
+            let Some((mark, burst)) = resumed.or_else(|| self.marks.pop_due(now.tick)) else { break };
             let mut round = Round::new(now, burst, registry, clock);
-            match (drain, mark) {
-                (Some(drain), _) => self.drain(drain, limits::PUSHES_PER_POLL - cost, &mut round, out),
-                (None, Mark::All(topic)) => self.begin_fan_out(topic, &round),
+            match (fan_out, mark) {
+                (Some(fan_out), _) => self.fan_out(fan_out, limits::PUSHES_PER_POLL - cost, &mut round, out),
+                (None, PushTask::All(topic)) => self.begin_fan_out(topic, &round),
                 // A push to all subscribers includes this one.
-                (None, Mark::Subscriber(topic, _)) if self.marks.get(Mark::All(topic)).is_some() => {}
-                (None, Mark::Subscriber(topic, client)) => self.push(topic, client, &mut round, out),
+                (None, PushTask::Subscriber(topic, _)) if self.marks.get(PushTask::All(topic)).is_some() => {}
+                (None, PushTask::Subscriber(topic, client)) => self.push(topic, client, &mut round, out),
             }
             cost += round.cost;
             out.extend(round.news.map(O::from));
@@ -344,7 +344,7 @@ impl PushEngine {
     fn time_out(&mut self, now: Tick) {
         for _ in 0..limits::PUSHES_PER_POLL {
             let Some((topic, client)) = self.flights.pop_overdue(now) else { return };
-            let Some(landed) = self.land(topic, client) else { continue };
+            let Some(landed) = self.end_in_flight(topic, client) else { continue };
             let Some(delivery) = self.deliveries.get_mut(&(topic, client)) else { continue };
             self.counts.timed_out += 1;
             let pause = delivery.fail(&self.settings, &landed);
@@ -354,7 +354,7 @@ impl PushEngine {
                 (None, Some(pause)) => (Burst::at(landed.since), now + pause),
                 (None, None) => continue,
             };
-            self.marks.add(Mark::Subscriber(topic, client), burst, due);
+            self.marks.add(PushTask::Subscriber(topic, client), burst, due);
         }
     }
 
@@ -365,34 +365,34 @@ impl PushEngine {
         let cost = (round.bytes(topic) * subscribers) as u64;
         let pace = self.paces.get(&topic);
         if let Some(later) = pace.and_then(|pace| pace.postpone(now, round.burst, cost, &self.settings)) {
-            self.marks.add(Mark::All(topic), round.burst, later);
+            self.marks.add(PushTask::All(topic), round.burst, later);
             return;
         }
-        self.paces.insert(topic, Pace::after(now, cost, &self.settings));
+        self.paces.insert(topic, PushPace::after(now, cost, &self.settings));
         if let Topic::Service(service) = topic {
             self.large.begin(service);
             self.late.begin(service, round.registry.service(service).view().revision);
         }
-        self.drain = Some(FanOut { topic, burst: round.burst, after: None });
+        self.fan_out = Some(FanOut { topic, burst: round.burst, after: None });
     }
 
     /// Pushes a topic to its next subscribers, `most` of them.
-    fn drain<O: From<Push> + From<ConfigPush>>(
+    fn fan_out<O: From<Push> + From<ConfigPush>>(
         &mut self,
-        drain: FanOut,
+        fan_out: FanOut,
         most: usize,
         round: &mut Round<'_>,
         out: &mut Vec<O>,
     ) {
-        let clients = round.registry.subscribers(drain.topic, drain.after, most);
+        let clients = round.registry.subscribers(fan_out.topic, fan_out.after, most);
         if clients.len() == most {
-            self.drain = Some(FanOut { after: clients.last().copied(), ..drain });
+            self.fan_out = Some(FanOut { after: clients.last().copied(), ..fan_out });
         }
         round.cost += clients.len();
         for client in clients {
-            self.push(drain.topic, client, round, out);
+            self.push(fan_out.topic, client, round, out);
         }
-        if let (Topic::Service(service), None) = (drain.topic, self.drain) {
+        if let (Topic::Service(service), None) = (fan_out.topic, self.fan_out) {
             self.late.end(service);
         }
     }
@@ -444,7 +444,7 @@ impl PushEngine {
         }
         // The ack of a UDP push may never come: news overtake it, and nobody knows whether it arrived.
         if let Some(overtaken) = delivery.in_flight.take() {
-            self.flights.land(topic, client, overtaken.number);
+            self.flights.end_in_flight(topic, client, overtaken.number);
             delivery.forget_content();
         }
         let (above, revision) = (delivery.stamp, round.registry.service(service).view().revision);

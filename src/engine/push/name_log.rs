@@ -9,14 +9,14 @@ use crate::model::{ServiceKey, limits};
 
 /// The last changes, [`limits::NAME_CHANGES`] at most. They are counted from 1.
 #[derive(Debug, Default)]
-pub(super) struct NameLog {
+pub(super) struct ServiceNameLog {
     names: VecDeque<Arc<ServiceKey>>,
     last: u64,
     /// The last change of each of these names.
     newest: BTreeMap<Arc<ServiceKey>, u64>,
 }
 
-impl NameLog {
+impl ServiceNameLog {
     pub(super) fn add(&mut self, service: &Arc<ServiceKey>) {
         self.last += 1;
         self.names.push_back(service.clone());
@@ -73,7 +73,7 @@ mod tests {
     #[test]
     fn the_log_is_bounded_and_knows_the_last_change_of_each_name() {
         let name = |number: usize| Arc::new(ServiceKey::new("", "", &format!("s{number}")).expect("legal"));
-        let mut log = NameLog::default();
+        let mut log = ServiceNameLog::default();
         [1, 2, 1].into_iter().for_each(|number| log.add(&name(number)));
         assert_eq!((1..=4).map(|number| log.get(number).is_some()).collect::<Vec<_>>(), [false, true, true, false]);
         assert_eq!(log.between(1, 3).count(), 2);

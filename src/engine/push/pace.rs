@@ -39,7 +39,7 @@ impl Burst {
 
 /// When a service was pushed to all subscribers, and how long later changes merge.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Pace {
+pub(super) struct PushPace {
     pushed: Tick,
     window: Millis,
 }
@@ -47,7 +47,7 @@ pub(super) struct Pace {
 /// After a longer list there is a pause of a millisecond for each KiB.
 const LONG_BYTES: usize = 1024 * 1024;
 
-impl Pace {
+impl PushPace {
     /// After a push to all subscribers with `cost` bytes.
     pub(super) fn after(now: Tick, cost: u64, settings: &PushSettings) -> Self {
         let window = settings.window.saturating_mul(cost) / settings.storm_bytes.max(1);
@@ -92,7 +92,7 @@ mod tests {
     #[test]
     fn a_service_takes_no_more_than_its_budget_up_to_the_limit() {
         for (cost, window) in [(0, 100), (CHEAP, 100), (2 * CHEAP, 200), (9 * CHEAP, 900), (COSTLY, 1_000)] {
-            let pace = Pace::after(Tick(50), cost, &SETTINGS);
+            let pace = PushPace::after(Tick(50), cost, &SETTINGS);
             assert_eq!(pace.due(Tick(60)), Tick(50 + window), "after {cost} bytes");
             assert_eq!(pace.due(Tick(5_000)), Tick(5_000), "quiet");
         }
@@ -100,19 +100,19 @@ mod tests {
 
     #[test]
     fn a_change_of_a_quiet_service_never_waits_whatever_it_costs() {
-        let pace = Pace::after(Tick(0), 0, &SETTINGS);
+        let pace = PushPace::after(Tick(0), 0, &SETTINGS);
         assert_eq!(pace.postpone(Tick(100), burst(100, 100), u64::MAX, &SETTINGS), None);
     }
 
     #[test]
     fn a_cheap_burst_leaves_after_one_window() {
-        let pace = Pace::after(Tick(0), CHEAP, &SETTINGS);
+        let pace = PushPace::after(Tick(0), CHEAP, &SETTINGS);
         assert_eq!(pace.postpone(Tick(100), burst(0, 99), CHEAP, &SETTINGS), None);
     }
 
     #[test]
     fn many_cheap_changes_are_a_storm() {
-        let pace = Pace::after(Tick(0), 0, &SETTINGS);
+        let pace = PushPace::after(Tick(0), 0, &SETTINGS);
         let many = Burst { changes: 5, ..burst(0, 99) };
         assert_eq!(pace.postpone(Tick(100), many, CHEAP / 5, &SETTINGS), None);
         assert_eq!(pace.postpone(Tick(100), many, CHEAP / 4, &SETTINGS), Some(Tick(199)));
@@ -120,7 +120,7 @@ mod tests {
 
     #[test]
     fn a_costly_burst_waits_at_most_the_limit() {
-        let pace = Pace::after(Tick(0), 0, &SETTINGS);
+        let pace = PushPace::after(Tick(0), 0, &SETTINGS);
         let mut now = 100;
         while let Some(later) = pace.postpone(Tick(now), burst(1, now), COSTLY, &SETTINGS) {
             assert!(later > Tick(now) && later <= Tick(1_000));
@@ -131,7 +131,7 @@ mod tests {
 
     #[test]
     fn one_quiet_window_ends_the_wait() {
-        let pace = Pace::after(Tick(0), 0, &SETTINGS);
+        let pace = PushPace::after(Tick(0), 0, &SETTINGS);
         assert_eq!(pace.postpone(Tick(300), burst(1, 290), COSTLY, &SETTINGS), Some(Tick(390)));
         assert_eq!(pace.postpone(Tick(390), burst(1, 290), COSTLY, &SETTINGS), None);
     }
@@ -139,7 +139,7 @@ mod tests {
     #[test]
     fn long_lists_are_followed_by_time_to_read_them() {
         for (bytes, window) in [(LONG_BYTES, 100), (3 * LONG_BYTES, 3_072)] {
-            let mut pace = Pace::after(Tick(0), 0, &SETTINGS);
+            let mut pace = PushPace::after(Tick(0), 0, &SETTINGS);
             pace.sent(bytes);
             assert_eq!(pace.due(Tick(1)), Tick(window), "after {bytes} bytes");
         }
@@ -148,7 +148,7 @@ mod tests {
     #[test]
     fn settings_without_room_neither_panic_nor_wait() {
         let settings = PushSettings { window: 0, window_max: 0, storm_bytes: 0, ..SETTINGS };
-        let pace = Pace::after(Tick(5), u64::MAX, &settings);
+        let pace = PushPace::after(Tick(5), u64::MAX, &settings);
         assert_eq!(pace.due(Tick(5)), Tick(5));
         assert_eq!(pace.postpone(Tick(5), burst(5, 5), u64::MAX, &settings), None);
     }

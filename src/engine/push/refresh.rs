@@ -6,7 +6,7 @@
 
 use crate::{
     engine::{
-        push::{Mark, PushEngine, pace::Burst},
+        push::{PushEngine, PushTask, pace::Burst},
         registry::{ClientNo, ServiceNo, Topic},
         task::DelayedTasks,
     },
@@ -53,9 +53,9 @@ impl PushEngine {
                 Some(next)
             });
             let Some((topic, client)) = next.or_else(|| Some(self.refreshes.planned.pop_due(now)?.0)) else { return };
-            self.land(topic, client);
+            self.end_in_flight(topic, client);
             self.deliveries.entry((topic, client)).and_modify(|delivery| delivery.forget_content());
-            self.marks.add(Mark::Subscriber(topic, client), Burst::at(now), now);
+            self.marks.add(PushTask::Subscriber(topic, client), Burst::at(now), now);
         }
     }
 }

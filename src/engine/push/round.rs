@@ -5,7 +5,7 @@ use compact_str::CompactString;
 use crate::{
     engine::{
         push::{LargeList, pace::Burst},
-        registry::{ClientNo, Encoded, ListTooLongError, Registry, Selection, ServiceNo, Topic},
+        registry::{ClientNo, EncodedHosts, ListTooLongError, Registry, Selection, ServiceNo, Topic},
     },
     model::{Now, SharedClock, limits},
 };
@@ -22,7 +22,7 @@ pub(super) struct Round<'a> {
     pub(super) registry: &'a Registry,
     pub(super) clock: &'a SharedClock,
     /// Lists that were made for earlier subscribers.
-    encoded: Vec<(Selection, Result<Encoded, ListTooLongError>)>,
+    encoded: Vec<(Selection, Result<EncodedHosts, ListTooLongError>)>,
     /// A warning for operators.
     pub(super) news: Option<LargeList>,
     /// The work so far, in pushes.
@@ -47,7 +47,7 @@ impl<'a> Round<'a> {
         &mut self,
         service: ServiceNo,
         client: ClientNo,
-    ) -> Option<(CompactString, Result<Encoded, ListTooLongError>)> {
+    ) -> Option<(CompactString, Result<EncodedHosts, ListTooLongError>)> {
         let subscription = self.registry.subscriber(service, client)?;
         let clusters = subscription.subscriber.clusters.clone();
         let selection = Selection { filter: subscription.subscriber.filter.clone(), ..Selection::default() };
@@ -63,6 +63,6 @@ impl<'a> Round<'a> {
     }
 }
 
-pub(super) fn bytes_of(encoded: &Result<Encoded, ListTooLongError>) -> usize {
+pub(super) fn bytes_of(encoded: &Result<EncodedHosts, ListTooLongError>) -> usize {
     encoded.as_ref().map_or_else(|long| long.bytes, |encoded| encoded.hosts.len())
 }

@@ -17,15 +17,15 @@ use crate::{
 const SEARCHED: usize = 32;
 
 /// The hash of an address, the client that publishes it, and its place in the publication.
-type Entry = (u32, ClientNo, u32);
+type AddressEntry = (u32, ClientNo, u32);
 
 /// The index of a service. None while it has few instances.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Addresses(Option<OrdSet<Entry>>);
+pub(super) struct Addresses(Option<OrdSet<AddressEntry>>);
 
-type Parts<'a> = (&'a str, u16, &'a str);
+type AddressShards<'a> = (&'a str, u16, &'a str);
 
-fn hash(address: Parts<'_>) -> u32 {
+fn hash(address: AddressShards<'_>) -> u32 {
     FixedState::default().hash_one(address) as u32
 }
 
@@ -60,7 +60,7 @@ impl ServiceView {
     }
 
     /// All instances with an address, with their publishers.
-    pub(super) fn at<'a>(&'a self, address: Parts<'a>) -> impl Iterator<Item = (&'a Publisher, &'a Instance)> {
+    pub(super) fn at<'a>(&'a self, address: AddressShards<'a>) -> impl Iterator<Item = (&'a Publisher, &'a Instance)> {
         let hash = hash(address);
         let (first, last) = ((hash, ClientNo(0), 0), (hash, ClientNo(u32::MAX), u32::MAX));
         let indexed = self.addresses.0.iter().flat_map(move |entries| entries.range(first..=last));
@@ -93,7 +93,7 @@ impl Registry {
     /// very many share an address.
     pub fn overlapping(&self, service: ServiceNo, client: &ClientId, instances: &[Instance]) -> Vec<Arc<Publisher>> {
         let view = self.service(service).lock();
-        let addresses: BTreeSet<Parts<'_>> = instances.iter().map(Instance::address).collect();
+        let addresses: BTreeSet<AddressShards<'_>> = instances.iter().map(Instance::address).collect();
         let found = addresses
             .into_iter()
             .flat_map(|address| view.at(address).take(limits::OVERLAPPING))
@@ -105,7 +105,7 @@ impl Registry {
 
 impl Address {
     /// Its parts, as [`Instance::address`] returns them.
-    pub(super) fn parts(&self) -> Parts<'_> {
+    pub(super) fn parts(&self) -> AddressShards<'_> {
         (&self.ip, self.port, &self.cluster)
     }
 }

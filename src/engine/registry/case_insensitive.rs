@@ -16,7 +16,7 @@ use crate::engine::registry::{Service, Views, views::STRETCH};
 
 /// What a search in any case found.
 #[derive(Clone, Debug)]
-pub enum AnyCase {
+pub enum CaseInsensitiveMatch {
     /// The first service in byte order, and the next one whose name differs only in case.
     Service(Arc<Service>, Option<Arc<Service>>),
     /// The group has other services, but not this one.
@@ -27,15 +27,19 @@ pub enum AnyCase {
 
 impl Views {
     /// Finds a service that lists show, by its group and name in any case.
-    pub fn find_in_any_case(&self, namespace: &str, group: &str, name: &str) -> AnyCase {
+    pub fn find_in_any_case(&self, namespace: &str, group: &str, name: &str) -> CaseInsensitiveMatch {
         let index = self.index.read();
         let groups = || index.directory.groups(namespace).into_iter().flat_map(|groups| spellings(groups, group));
         let named = groups().flat_map(|(_, group)| spellings(&group.names, name));
         let mut listed = named.filter_map(|(_, number)| index.service(*number)).filter(|service| service.lock().listed);
         if let Some(service) = listed.next() {
-            return AnyCase::Service(service.clone(), listed.next().cloned());
+            return CaseInsensitiveMatch::Service(service.clone(), listed.next().cloned());
         }
-        if groups().any(|(_, group)| group.listed > 0) { AnyCase::NoService } else { AnyCase::NoGroup }
+        if groups().any(|(_, group)| group.listed > 0) {
+            CaseInsensitiveMatch::NoService
+        } else {
+            CaseInsensitiveMatch::NoGroup
+        }
     }
 }
 

@@ -1,15 +1,15 @@
 //! Changes that Raft committed: persistent instances, and what operators set on services.
 //!
 //! They are never refused here, because nodes must come to agree. Whoever proposes one has it checked first
-//! ([`Registry::judge`]).
+//! ([`Registry::validate`]).
 
 use std::sync::Arc;
 
 use crate::{
     engine::registry::{
         Change, Registry, ServiceNo, ServiceView,
-        history::Changed,
-        record::{Drained, Record},
+        history::ServiceDelta,
+        record::{DrainMark, ServiceRecord},
     },
     model::{
         ClientId, CommittedChange, CommittedKey, CommittedValue, HybridTime, Instance, Publication, Published,
@@ -19,7 +19,7 @@ use crate::{
 
 impl Registry {
     /// Makes a change that Raft committed.
-    pub fn agree(&mut self, change: CommittedChange) {
+    pub fn apply_committed(&mut self, change: CommittedChange) {
         if let CommittedChange::Gone(key) = &change
             && self.ended_overrides.remove(key).is_some()
         {
@@ -55,7 +55,7 @@ impl Registry {
                 let (before, read_until) = (self.revision, self.service(number).read_until());
                 self.set(number, &CommittedKey::Drained(service, address.clone()), |service, record| {
                     record.follow(service);
-                    record.drain(now, address, Drained { at, before, read_until });
+                    record.drain(now, address, DrainMark { at, before, read_until });
                 });
             }
             CommittedChange::Put(CommittedValue::Instance { service, instance }) => {
@@ -86,11 +86,11 @@ impl Registry {
     }
 
     /// Sets something on a service.
-    fn set(&mut self, number: ServiceNo, key: &CommittedKey, set: impl FnOnce(&ServiceView, &mut Record)) {
+    fn set(&mut self, number: ServiceNo, key: &CommittedKey, set: impl FnOnce(&ServiceView, &mut ServiceRecord)) {
         let revision = self.next_revision();
         let service = &self.services[number.slot()];
         let mut view = service.lock();
-        let mut record = view.record.take().map_or_else(|| Record::new(self.now), Arc::unwrap_or_clone);
+        let mut record = view.record.take().map_or_else(|| ServiceRecord::new(self.now), Arc::unwrap_or_clone);
         let before = record.hash(key);
         set(&view, &mut record);
         let now = record.hash(key);
@@ -147,15 +147,15 @@ impl Registry {
 
 impl ServiceView {
     /// What watchers see when something is set on the service, or not any more.
-    fn seen(&self, key: &CommittedKey) -> Changed {
+    fn seen(&self, key: &CommittedKey) -> ServiceDelta {
         match key {
-            CommittedKey::Service(_) => Changed::Settings,
+            CommittedKey::Service(_) => ServiceDelta::Settings,
             CommittedKey::Override(_, address) | CommittedKey::Drained(_, address) => {
-                Changed::Instance(Box::new(address.clone()))
+                ServiceDelta::Instance(Box::new(address.clone()))
             }
             // Whether the results of health checks count depends on the settings of the cluster.
-            CommittedKey::Cluster(..) if !self.statuses.is_empty() => Changed::Everything,
-            _ => Changed::Hidden,
+            CommittedKey::Cluster(..) if !self.statuses.is_empty() => ServiceDelta::Everything,
+            _ => ServiceDelta::Hidden,
         }
     }
 }

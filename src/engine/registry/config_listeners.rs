@@ -79,7 +79,7 @@ impl Registry {
     }
 
     /// A client does not listen to a config any more.
-    pub fn ignore(&mut self, client: &ClientId, key: &ConfigKey) {
+    pub fn unlisten(&mut self, client: &ClientId, key: &ConfigKey) {
         let Some((client, config)) = self.client_no(client).zip(self.listened_to.get(key).copied()) else { return };
         let listened = self.client(client).lock().listens.remove(&config);
         if listened.is_some() {

@@ -11,18 +11,18 @@ use crate::{engine::registry::ServiceNo, model::ServiceKey};
 
 /// The services of a group.
 #[derive(Debug, Default)]
-pub(super) struct Group {
+pub(super) struct GroupEntry {
     pub(super) names: BTreeMap<CompactString, ServiceNo>,
     /// How many of them lists show.
     pub(super) listed: usize,
 }
 
-type Namespace = BTreeMap<CompactString, Group>;
+type NamespaceEntry = BTreeMap<CompactString, GroupEntry>;
 
 /// Services by namespace, group and name, in order.
 #[derive(Debug, Default)]
 pub(super) struct Directory {
-    namespaces: BTreeMap<CompactString, Namespace>,
+    namespaces: BTreeMap<CompactString, NamespaceEntry>,
 }
 
 impl Directory {
@@ -81,7 +81,7 @@ impl Directory {
     }
 
     /// The groups of a namespace, by name.
-    pub(super) fn groups(&self, namespace: &str) -> Option<&Namespace> {
+    pub(super) fn groups(&self, namespace: &str) -> Option<&NamespaceEntry> {
         self.namespaces.get(namespace)
     }
 

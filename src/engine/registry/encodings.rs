@@ -16,12 +16,12 @@ use thiserror::Error;
 use crate::{
     engine::registry::{Selection, ServiceNo},
     model::{HybridTime, Millis, Tick, limits},
-    wire::List,
+    wire::EncodedList,
 };
 
 /// The encoded hosts of one service for one selection.
 #[derive(Clone, Debug)]
-pub struct Encoded {
+pub struct EncodedHosts {
     /// A JSON array.
     pub hosts: Bytes,
     /// How many hosts are in it.
@@ -34,7 +34,7 @@ pub struct Encoded {
     bytes: usize,
 }
 
-impl Encoded {
+impl EncodedHosts {
     pub(super) fn new(count: usize, protected: bool, hosts: Vec<u8>) -> Self {
         let fingerprint = FixedState::with_seed(protected.into()).hash_one(hosts.as_slice());
         Self { bytes: hosts.len(), hosts: hosts.into_boxed_slice().into(), count, protected, fingerprint }
@@ -46,9 +46,9 @@ impl Encoded {
     }
 
     /// As a reader gets it.
-    pub fn stamped(self, stamp: Millis, cache: Millis) -> List {
+    pub fn stamped(self, stamp: Millis, cache: Millis) -> EncodedList {
         let Self { hosts, count, protected, .. } = self;
-        List { hosts, count, stamp, protected, cache }
+        EncodedList { hosts, count, stamp, protected, cache }
     }
 
     /// The same, unless the array is longer than `most` bytes.
@@ -68,13 +68,13 @@ pub struct ListTooLongError {
 }
 
 /// A list that is made by the first who asks for it. Others wait for it.
-pub(super) type Making = Arc<OnceLock<Encoded>>;
+pub(super) type LazyEncoding = Arc<OnceLock<EncodedHosts>>;
 
 #[derive(Debug)]
 struct CachedEncoding {
     selection: Selection,
     revision: HybridTime,
-    list: Making,
+    list: LazyEncoding,
     /// What it takes, with the filter that its readers chose.
     bytes: usize,
     used: Tick,
@@ -110,14 +110,14 @@ impl Encodings {
         selection: &Selection,
         revision: HybridTime,
         most: usize,
-    ) -> Making {
+    ) -> LazyEncoding {
         let all = self.services.entry(service).or_default();
         self.turn += 1;
         let is_full = all.len() >= limits::ENCODINGS_PER_SERVICE;
         match all.iter_mut().find(|cached| cached.selection == *selection) {
             // A slow reader asks for an old list, or the length of this one is all that is kept.
             Some(cached) if cached.revision > revision || cached.is_too_long_to_cache(most) => {
-                return Making::default();
+                return LazyEncoding::default();
             }
             Some(cached) if cached.revision == revision => {
                 self.order.remove(&cached.turn);
@@ -132,7 +132,7 @@ impl Encodings {
             }
             None => {}
         }
-        let (list, turn) = (Making::default(), self.turn);
+        let (list, turn) = (LazyEncoding::default(), self.turn);
         let cached =
             CachedEncoding { selection: selection.clone(), revision, list: list.clone(), bytes: 0, used: now, turn };
         self.services.entry(service).or_default().push(cached);
@@ -142,7 +142,13 @@ impl Encodings {
 
     /// Takes note that a list was made, and drops others until all fit. If it can never fit, only its length is kept, so that
     /// whoever cannot take it is told so at little cost.
-    pub(super) fn made(&mut self, service: ServiceNo, selection: &Selection, revision: HybridTime, made: &Encoded) {
+    pub(super) fn made(
+        &mut self,
+        service: ServiceNo,
+        selection: &Selection,
+        revision: HybridTime,
+        made: &EncodedHosts,
+    ) {
         let mut all = self.services.get_mut(&service).into_iter().flatten();
         let Some(cached) = all.find(|cached| cached.selection == *selection && cached.revision == revision) else {
             return;
@@ -151,7 +157,7 @@ impl Encodings {
         cached.bytes = filter + made.hosts.len();
         if cached.bytes > self.budget {
             cached.bytes = filter;
-            cached.list = Arc::new(Encoded { hosts: Bytes::new(), ..made.clone() }.into());
+            cached.list = Arc::new(EncodedHosts { hosts: Bytes::new(), ..made.clone() }.into());
         }
         self.bytes += cached.bytes;
         while self.bytes > self.budget {
@@ -233,7 +239,7 @@ mod tests {
         let (service, revision) = (ServiceNo::of(service), HybridTime(revision));
         let list = cached.get(Tick(now), service, selection, revision, usize::MAX);
         let is_new = list.get().is_none();
-        let made = list.get_or_init(|| Encoded::new(0, false, vec![b' '; size]));
+        let made = list.get_or_init(|| EncodedHosts::new(0, false, vec![b' '; size]));
         assert_eq!(made.hosts.len(), size, "never another list");
         if is_new {
             cached.made(service, selection, revision, made);

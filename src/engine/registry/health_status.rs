@@ -9,7 +9,7 @@ use imbl::ordmap::Entry;
 
 use crate::{
     engine::{
-        registry::{Change, ClientNo, Publisher, Registry, ServiceNo, ServiceView, address, history::Changed},
+        registry::{Change, ClientNo, Publisher, Registry, ServiceNo, ServiceView, address, history::ServiceDelta},
         task::steps,
     },
     model::{
@@ -19,11 +19,11 @@ use crate::{
 };
 
 /// Identifies an instance that has a health status. The order is that of [`Registry::statuses`].
-pub type Judged = (ServiceNo, ClientNo, Address);
+pub type StatusKey = (ServiceNo, ClientNo, Address);
 
 /// A health status with its hash.
 #[derive(Clone, Debug)]
-pub(super) struct Hashed {
+pub(super) struct HashedStatus {
     status: HealthStatus,
     hash: u64,
 }
@@ -135,7 +135,7 @@ impl Registry {
     }
 
     /// Notes what probes found out about an instance. Returns false if the instance is not there, or something newer is known.
-    pub fn judge_health(&mut self, (number, client, address): Judged, status: &HealthStatus) -> bool {
+    pub fn set_health_status(&mut self, (number, client, address): StatusKey, status: &HealthStatus) -> bool {
         let revision = self.next_revision();
         let service = &self.services[number.slot()];
         let mut view = service.lock();
@@ -148,7 +148,8 @@ impl Registry {
         let is_probed = view.is_probed(&address.cluster);
         let Some(instance) = publisher.instances().iter().find(is_judged).filter(|_| is_probed) else { return false };
         let before = view.is_healthy(&publisher, instance);
-        let new = Hashed { status: status.clone(), hash: hash(&publisher.client.id, &service.key, &address, status) };
+        let new =
+            HashedStatus { status: status.clone(), hash: hash(&publisher.client.id, &service.key, &address, status) };
         let added = new.hash;
         let replaced = match view.statuses.entry((client, address.clone())) {
             Entry::Occupied(known) if known.get().status.rank() >= status.rank() => return false,
@@ -161,10 +162,10 @@ impl Registry {
         self.statuses.digest = self.statuses.digest.wrapping_add(added).wrapping_sub(replaced);
         self.statuses.services.insert(number);
         if view.is_healthy(&publisher, instance) != before {
-            self.trace.judged(revision, &service.key, &address, status);
+            self.trace.health_changed(revision, &service.key, &address, status);
         }
         // Watchers also see the reason.
-        self.recorder.note(&service.key, &mut view, (replaced, added), vec![Changed::Instance(Box::new(address))]);
+        self.recorder.note(&service.key, &mut view, (replaced, added), vec![ServiceDelta::Instance(Box::new(address))]);
         if view.is_healthy(&publisher, instance) != before {
             view.changed(revision);
             self.changes.push(Change::ServiceChanged(number));
@@ -180,7 +181,7 @@ impl Registry {
     }
 
     /// The next health statuses after `after`, `most` of them, as other nodes know the instances. Also returns where to go on.
-    pub fn statuses(&self, after: Option<&Judged>, most: usize) -> (Vec<InstanceHealth>, Option<Judged>) {
+    pub fn statuses(&self, after: Option<&StatusKey>, most: usize) -> (Vec<InstanceHealth>, Option<StatusKey>) {
         let (mut found, mut last) = (Vec::new(), None);
         let services = match after {
             Some((service, ..)) => self.statuses.services.range(*service..),

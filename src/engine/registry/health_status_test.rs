@@ -26,7 +26,7 @@ impl Checked {
     fn put(&mut self, instance: Instance) {
         let change =
             CommittedChange::Put(CommittedValue::Instance { service: key("db"), instance: Box::new(instance) });
-        self.change(|registry| registry.agree(change));
+        self.change(|registry| registry.apply_committed(change));
     }
 
     /// Notes a health status. Returns whether it counts, and whether readers see a change.
@@ -34,7 +34,7 @@ impl Checked {
         let (service, client) = self.registry.numbers(&key(service), client).expect("both are there");
         let mut counts = false;
         let changes = self.change(|registry| {
-            counts = registry.judge_health((service, client, address(&instance(port))), status);
+            counts = registry.set_health_status((service, client, address(&instance(port))), status);
         });
         (counts, !changes.is_empty())
     }
@@ -60,7 +60,7 @@ fn the_newest_status_wins_over_the_registered_health() {
     registry.put(Instance { metadata, ..instance(1) });
     assert_eq!(registry.healthy("db"), [(1, false)], "it was registered again");
     registry.change(|registry| {
-        registry.agree(CommittedChange::Gone(CommittedKey::Instance(key("db"), "10.0.0.1".into(), 1)))
+        registry.apply_committed(CommittedChange::Gone(CommittedKey::Instance(key("db"), "10.0.0.1".into(), 1)))
     });
     assert_eq!(registry.registry.status_digest(), empty);
     registry.put(instance(1));
@@ -75,7 +75,7 @@ fn without_checks_the_registered_health_counts() {
     let metadata = ClusterMetadata { checker: HealthChecker::None, ..ClusterMetadata::default() };
     let change =
         CommittedChange::Put(CommittedValue::Cluster { service: key("db"), cluster: "DEFAULT".into(), metadata });
-    registry.change(|registry| registry.agree(change));
+    registry.change(|registry| registry.apply_committed(change));
     assert_eq!(registry.healthy("db"), [(1, true)]);
     registry.put(Instance { healthy: false, ..instance(1) });
     assert_eq!(registry.healthy("db"), [(1, false)]);

@@ -54,7 +54,7 @@ impl StateHash {
 
 /// What changed about a service that lists show.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Changed {
+pub(super) enum ServiceDelta {
     /// It appeared, or so much changed that it is read anew.
     Everything,
     /// Lists do not show it any more.
@@ -69,9 +69,9 @@ pub(super) enum Changed {
 
 /// One change. Changes are counted from 1, over all services.
 #[derive(Clone, Debug)]
-struct Mark {
+struct HistoryEntry {
     service: Arc<ServiceKey>,
-    changed: Changed,
+    changed: ServiceDelta,
     /// The change of the same service before this one. Zero if it is the first.
     before: u64,
     /// The hash of the service before this.
@@ -82,8 +82,8 @@ struct Mark {
 
 /// The last changes, [`limits::WATCH_HISTORY`] at most.
 #[derive(Debug, Default)]
-pub(super) struct History {
-    marks: VecDeque<Mark>,
+pub(super) struct ChangeHistory {
+    marks: VecDeque<HistoryEntry>,
     /// The number of the last change.
     last: u64,
     hash: StateHash,
@@ -93,23 +93,23 @@ pub(super) struct History {
 
 /// Changes after some other one.
 #[derive(Debug)]
-pub(super) struct Later {
+pub(super) struct HistorySlice {
     /// The services with what changed, in this order.
-    pub(super) changed: Vec<(Arc<ServiceKey>, Changed)>,
+    pub(super) changed: Vec<(Arc<ServiceKey>, ServiceDelta)>,
     /// The number of the last change that was read.
     pub(super) read: u64,
     /// The hash of all services after it. None if there are more changes.
     pub(super) hash: Option<StateHash>,
 }
 
-impl History {
-    fn mark(&self, number: u64) -> Option<&Mark> {
+impl ChangeHistory {
+    fn mark(&self, number: u64) -> Option<&HistoryEntry> {
         let first = self.last + 1 - self.marks.len() as u64;
         self.marks.get(usize::try_from(number.checked_sub(first)?).ok()?)
     }
 
     /// Adds changes that readers can see now.
-    pub(super) fn extend(&mut self, recorder: &mut Recorder) {
+    pub(super) fn extend(&mut self, recorder: &mut HistoryWriter) {
         self.marks.extend(recorder.noted.drain(..));
         let mut forgotten = self.marks.drain(..self.marks.len().saturating_sub(limits::WATCH_HISTORY));
         self.first_hash = forgotten.next_back().map_or(self.first_hash, |mark| mark.all);
@@ -132,24 +132,24 @@ impl History {
     }
 
     /// Some changes after one. None if the history has forgotten some of them.
-    pub(super) fn after(&self, number: u64, matches: impl Fn(&ServiceKey) -> bool) -> Option<Later> {
+    pub(super) fn after(&self, number: u64, matches: impl Fn(&ServiceKey) -> bool) -> Option<HistorySlice> {
         let forgotten = self.last - self.marks.len() as u64;
         let from = usize::try_from(number.checked_sub(forgotten)?).ok()?;
         let some = self.marks.iter().skip(from).take(limits::WATCHED_AT_ONCE);
         let read = number + some.len() as u64;
         let changed = some.filter(|mark| matches(&mark.service));
         let changed = changed.map(|mark| (mark.service.clone(), mark.changed.clone())).collect();
-        Some(Later { changed, read, hash: (read == self.last).then_some(self.hash) })
+        Some(HistorySlice { changed, read, hash: (read == self.last).then_some(self.hash) })
     }
 
     /// The changes of one service from `last` back to `first`, without that. None if the history has forgotten some of them.
-    pub(super) fn of_service(&self, first: u64, last: u64) -> Option<Vec<Changed>> {
+    pub(super) fn of_service(&self, first: u64, last: u64) -> Option<Vec<ServiceDelta>> {
         let (mut changed, mut number) = (Vec::new(), last);
         while number > first {
             let mark = self.mark(number)?;
             changed.push(mark.changed.clone());
-            if mark.changed == Changed::Everything || changed.len() > limits::WATCHED_AT_ONCE {
-                return Some(vec![Changed::Everything]);
+            if mark.changed == ServiceDelta::Everything || changed.len() > limits::WATCHED_AT_ONCE {
+                return Some(vec![ServiceDelta::Everything]);
             }
             number = mark.before;
         }
@@ -163,15 +163,15 @@ impl History {
     }
 }
 
-/// Notes changes while their service is locked. [`History::extend`] shows them to readers afterwards.
+/// Notes changes while their service is locked. [`ChangeHistory::extend`] shows them to readers afterwards.
 #[derive(Debug, Default)]
-pub(super) struct Recorder {
+pub(super) struct HistoryWriter {
     last: u64,
     hash: StateHash,
-    noted: Vec<Mark>,
+    noted: Vec<HistoryEntry>,
 }
 
-impl Recorder {
+impl HistoryWriter {
     /// A client publishes `now` instead of `before`. The view has it already. `forgotten` is the sum of the hashes of health statuses
     /// that ended with that.
     pub(super) fn published(
@@ -193,7 +193,7 @@ impl Recorder {
         service: &Arc<ServiceKey>,
         view: &mut ServiceView,
         (before, now): (u64, u64),
-        changes: Vec<Changed>,
+        changes: Vec<ServiceDelta>,
     ) {
         let service_before = view.hash;
         view.hash.replace(before, now);
@@ -217,15 +217,21 @@ impl Recorder {
             view.hash.replace(own, 0);
             self.hash.replace(before.0, 0);
         }
-        self.push(service, view, before, vec![if listed { Changed::Everything } else { Changed::Gone }]);
+        self.push(service, view, before, vec![if listed { ServiceDelta::Everything } else { ServiceDelta::Gone }]);
     }
 
-    fn push(&mut self, service: &Arc<ServiceKey>, view: &mut ServiceView, before: StateHash, changes: Vec<Changed>) {
+    fn push(
+        &mut self,
+        service: &Arc<ServiceKey>,
+        view: &mut ServiceView,
+        before: StateHash,
+        changes: Vec<ServiceDelta>,
+    ) {
         let mut service_before = before;
         for changed in changes {
             self.last += 1;
             let (service, all) = (service.clone(), self.hash);
-            self.noted.push(Mark { service, changed, before: view.marked, service_before, all });
+            self.noted.push(HistoryEntry { service, changed, before: view.marked, service_before, all });
             view.marked = self.last;
             service_before = view.hash;
         }
@@ -245,7 +251,7 @@ fn hash_publisher(service: &ServiceKey, publisher: Option<&Publisher>) -> u64 {
 
 impl ServiceView {
     /// What changed for watchers when a client publishes `now` instead of `before`. To be called afterwards.
-    pub(super) fn compare(&self, before: &[Instance], now: &[Instance]) -> Vec<Changed> {
+    pub(super) fn compare(&self, before: &[Instance], now: &[Instance]) -> Vec<ServiceDelta> {
         let mut changes = Vec::new();
         for place in 0..before.len().max(now.len()) {
             let (before, now) = (before.get(place), now.get(place));
@@ -257,11 +263,11 @@ impl ServiceView {
             }
             let moved = before.map(Instance::address) != now.map(Instance::address);
             let affected = before.filter(|_| moved).into_iter().chain(now);
-            changes.extend(affected.map(|instance| Changed::Instance(Box::new(address(instance)))));
+            changes.extend(affected.map(|instance| ServiceDelta::Instance(Box::new(address(instance)))));
             if changes.len() > limits::WATCHED_AT_ONCE {
-                return vec![Changed::Everything];
+                return vec![ServiceDelta::Everything];
             }
         }
-        if changes.is_empty() { vec![Changed::Hidden] } else { changes }
+        if changes.is_empty() { vec![ServiceDelta::Hidden] } else { changes }
     }
 }

@@ -53,24 +53,24 @@ use std::{
     sync::Arc,
 };
 
-pub use case_insensitive::AnyCase;
+pub use case_insensitive::CaseInsensitiveMatch;
 pub use change::Change;
 pub use client::{Client, ClientNo};
 pub use config_listeners::{ConfigNo, ListenedConfig};
-pub use encodings::{Encoded, ListTooLongError};
-pub use health_status::Judged;
+pub use encodings::{EncodedHosts, ListTooLongError};
+pub use health_status::StatusKey;
 pub use history::{RevisionError, StateHash};
-pub use record::{Drained, address};
+pub use record::{DrainMark, address};
 pub use selector::RequiredLabels;
 pub use service::{Publisher, Service, ServiceNo, ServiceView, Subscriber, Subscription};
 pub use trace::TraceEntry;
 pub use view::{Selection, ServiceDetail, ServiceSummary};
 pub use views::{ClientDetail, Views};
-pub use watch::{NamePart, News, Scope, WatchEvent, Watcher};
+pub use watch::{NamePart, WatchEvent, WatchScope, WatchUpdate, Watcher};
 
 use crate::{
     engine::{
-        registry::history::Recorder,
+        registry::history::HistoryWriter,
         task::{DelayedTasks, Slots},
     },
     model::{
@@ -146,7 +146,7 @@ pub struct Registry {
     statuses: health_status::HealthStatuses,
     /// The last revision of a service.
     revision: HybridTime,
-    recorder: Recorder,
+    recorder: HistoryWriter,
     trace: trace::Trace,
     size: RegistrySize,
     /// The time of the current change.
@@ -178,7 +178,7 @@ impl Registry {
             selecting: BTreeSet::new(),
             statuses: health_status::HealthStatuses::default(),
             revision: HybridTime::default(),
-            recorder: Recorder::default(),
+            recorder: HistoryWriter::default(),
             trace: trace::Trace::default(),
             size: RegistrySize::default(),
             now: Tick::default(),
@@ -331,7 +331,7 @@ impl Registry {
         service: ServiceNo,
         selection: &Selection,
         most: usize,
-    ) -> Result<Encoded, ListTooLongError> {
+    ) -> Result<EncodedHosts, ListTooLongError> {
         let service = self.service(service);
         self.views.encoded(now, (service, &service.view()), selection, most)
     }

@@ -37,7 +37,7 @@ impl Registry {
                 view.at(address.parts()).any(|(other, _)| other.client.id == before.client.id || was_set_on(other));
             if !is_used && at.is_none_or(|at| value.at <= at) {
                 let key = CommittedKey::Override(service.clone(), address);
-                self.agree(CommittedChange::Gone(key.clone()));
+                self.apply_committed(CommittedChange::Gone(key.clone()));
                 self.ended_overrides.insert(key, value.at);
             }
         }

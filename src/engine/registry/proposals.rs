@@ -19,9 +19,9 @@ const SEARCHED_AT_ONCE: usize = 1_024;
 
 impl Registry {
     /// Checks whether a proposal can be made, as things stand here. Returns `false` if it would change nothing on any node.
-    pub fn judge(&self, proposal: &Proposal) -> Result<bool, RegistryError> {
+    pub fn validate(&self, proposal: &Proposal) -> Result<bool, RegistryError> {
         match proposal {
-            Proposal::Metadata(operation) => self.judge_operation(operation),
+            Proposal::Metadata(operation) => self.validate_operation(operation),
             Proposal::Instance(PersistentOperation::Register { service, .. }) => {
                 let listed = self.listed(service);
                 let is_ephemeral = listed.is_some_and(|number| self.service(number).lock().ephemeral);
@@ -31,7 +31,7 @@ impl Registry {
         }
     }
 
-    fn judge_operation(&self, operation: &MetadataOperation) -> Result<bool, RegistryError> {
+    fn validate_operation(&self, operation: &MetadataOperation) -> Result<bool, RegistryError> {
         let require = |service| self.listed(service).ok_or_else(|| RegistryError::NoService(service.clone()));
         match operation {
             MetadataOperation::Create { service, .. } => match self.listed(service) {
@@ -86,7 +86,7 @@ impl Registry {
 
     /// The settings that nobody needs any more, of some services after `after`. Also returns the last of these services, to go
     /// on from. None at the end.
-    pub fn forgettable(&self, now: Tick, after: Option<ServiceNo>) -> (Vec<CommittedKey>, Option<ServiceNo>) {
+    pub fn find_expired(&self, now: Tick, after: Option<ServiceNo>) -> (Vec<CommittedKey>, Option<ServiceNo>) {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         let mut keys = Vec::new();
         let mut last = None;
@@ -96,7 +96,7 @@ impl Registry {
             let view = service.view();
             if let Some(record) = &view.record {
                 let idle = !view.listed && now.since(record.idle_since) >= self.limits.empty_service_expiry;
-                record.forgettable(&service.key, now, idle, OVERRIDE_EXPIRY, &mut keys);
+                record.find_expired(&service.key, now, idle, OVERRIDE_EXPIRY, &mut keys);
             }
         }
         (keys, last)

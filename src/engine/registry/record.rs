@@ -19,19 +19,19 @@ use crate::{
 
 /// Settings beside what clients publish. Most services have none.
 #[derive(Clone, Debug)]
-pub(super) struct Record {
+pub(super) struct ServiceRecord {
     /// Since when it is of no use while its service is not listed.
     pub(super) idle_since: Tick,
     pub(super) metadata: ServiceMetadata,
     pub(super) clusters: BTreeMap<CompactString, ClusterMetadata>,
-    pub(super) overrides: OrdMap<Address, Overridden>,
+    pub(super) overrides: OrdMap<Address, OverrideEntry>,
     /// How often each address of the service is published; empty while there are no overrides.
     pub(super) published: OrdMap<Address, usize>,
 }
 
 /// An instance that is about to stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Drained {
+pub struct DrainMark {
     /// What was registered later is another start, and is shown.
     pub at: HybridTime,
     /// Lists of later revisions do not have the instance.
@@ -42,16 +42,16 @@ pub struct Drained {
 
 /// What is set on one instance.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Overridden {
+pub(super) struct OverrideEntry {
     pub(super) value: Option<Override>,
     /// The registration, by its time, that is known to have inherited the value.
     pub(super) heir: Option<HybridTime>,
-    pub(super) drained: Option<Drained>,
+    pub(super) drained: Option<DrainMark>,
     /// Since when nobody publishes the instance; none while somebody does.
     pub(super) absent: Option<Tick>,
 }
 
-impl Record {
+impl ServiceRecord {
     /// One with nothing in it.
     pub(super) fn new(now: Tick) -> Self {
         Self {
@@ -91,7 +91,7 @@ impl Record {
 
     /// What of it nobody needs any more: all of it when its service is `idle`, and what is set on instances that are away for
     /// `expiry`.
-    pub(super) fn forgettable(
+    pub(super) fn find_expired(
         &self,
         service: &ServiceKey,
         now: Tick,
@@ -99,7 +99,7 @@ impl Record {
         expiry: Millis,
         keys: &mut Vec<CommittedKey>,
     ) {
-        let away = |set: &Overridden| set.absent.is_some_and(|since| now.since(since) >= expiry);
+        let away = |set: &OverrideEntry| set.absent.is_some_and(|since| now.since(since) >= expiry);
         for (address, set) in self.overrides.iter().filter(|(_, set)| away(set)) {
             let of = || (service.clone(), address.clone());
             keys.extend(set.value.as_ref().map(|_| CommittedKey::Override(of().0, of().1)));
@@ -128,7 +128,7 @@ impl Record {
     }
 }
 
-impl Record {
+impl ServiceRecord {
     /// Takes note that these are published, so that what is set on them stays.
     fn appeared(&mut self, content: &Published) {
         for address in content.instances().iter().map(address) {
@@ -168,11 +168,11 @@ impl Record {
     }
 
     /// One instance is about to stop.
-    pub(super) fn drain(&mut self, now: Tick, address: Address, drained: Drained) {
+    pub(super) fn drain(&mut self, now: Tick, address: Address, drained: DrainMark) {
         self.on_instance(now, address).drained = Some(drained);
     }
 
-    fn on_instance(&mut self, now: Tick, address: Address) -> &mut Overridden {
+    fn on_instance(&mut self, now: Tick, address: Address) -> &mut OverrideEntry {
         let absent = (!self.published.contains_key(&address)).then_some(now);
         let set = self.overrides.entry(address).or_default();
         set.absent = absent;
@@ -180,7 +180,7 @@ impl Record {
     }
 
     /// Takes back something that is set on one instance.
-    pub(super) fn forget(&mut self, address: &Address, forget: impl FnOnce(&mut Overridden)) {
+    pub(super) fn forget(&mut self, address: &Address, forget: impl FnOnce(&mut OverrideEntry)) {
         let Some(set) = self.overrides.get_mut(address) else { return };
         forget(set);
         if set.value.is_none() && set.drained.is_none() {
@@ -208,7 +208,7 @@ impl ServiceView {
     }
 
     /// Whether and when an instance was drained.
-    pub fn drained(&self, address: &Address) -> Option<Drained> {
+    pub fn drained(&self, address: &Address) -> Option<DrainMark> {
         self.record.as_ref()?.overrides.get(address)?.drained
     }
 
@@ -222,7 +222,7 @@ impl ServiceView {
         addresses
     }
 
-    pub(super) fn with_overrides(&mut self) -> Option<&mut Record> {
+    pub(super) fn with_overrides(&mut self) -> Option<&mut ServiceRecord> {
         self.record.as_mut().filter(|record| !record.overrides.is_empty()).map(Arc::make_mut)
     }
 

@@ -6,7 +6,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::{
-    engine::state_machine::Alone,
+    engine::state_machine::StandaloneMachine,
     model::{
         Attributes, ClusterFilter, CommittedChange, Instance, MetadataOperation, Proposal, Publication, Published,
         RegistryError, limits,
@@ -32,12 +32,12 @@ pub(super) fn one(port: u16) -> Published {
 pub(super) struct Checked {
     pub(super) registry: Registry,
     pub(super) now: Tick,
-    machine: Alone,
+    machine: StandaloneMachine,
 }
 
 impl Checked {
     pub(super) fn new() -> Self {
-        Self { registry: Registry::new(LIMITS), now: Tick(0), machine: Alone::default() }
+        Self { registry: Registry::new(LIMITS), now: Tick(0), machine: StandaloneMachine::default() }
     }
 
     /// Does what may be refused, and returns what it changed.
@@ -66,7 +66,7 @@ impl Checked {
     }
 
     pub(super) fn propose(&mut self, proposal: Proposal) -> Result<Vec<Change>, RegistryError> {
-        if !self.registry.judge(&proposal)? {
+        if !self.registry.validate(&proposal)? {
             return Ok(Vec::new());
         }
         let (_, changes) = self.machine.propose(proposal);
@@ -74,14 +74,14 @@ impl Checked {
     }
 
     fn agree(&mut self, changes: Vec<CommittedChange>) -> Vec<Change> {
-        changes.into_iter().flat_map(|change| self.change(|registry| registry.agree(change))).collect()
+        changes.into_iter().flat_map(|change| self.change(|registry| registry.apply_committed(change))).collect()
     }
 
     /// Lets time pass; what is not needed any more is forgotten.
     pub(super) fn pass(&mut self, millis: Millis) {
         self.now = self.now + millis;
         self.change(Registry::expire);
-        let (keys, _) = self.registry.forgettable(self.now, None);
+        let (keys, _) = self.registry.find_expired(self.now, None);
         let changes = self.machine.forget(keys);
         self.agree(changes);
     }

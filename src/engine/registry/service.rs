@@ -16,7 +16,9 @@ use imbl::OrdMap;
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::{
-    engine::registry::{Client, ClientNo, StateHash, addresses::Addresses, health_status::Hashed, record::Record},
+    engine::registry::{
+        Client, ClientNo, StateHash, addresses::Addresses, health_status::HashedStatus, record::ServiceRecord,
+    },
     model::{
         Address, Attributes, ClientId, ClusterFilter, HybridTime, Instance, Millis, Publication, ServiceKey,
         SteadyTime, Tick,
@@ -171,9 +173,9 @@ pub struct ServiceView {
     /// Whether a list of this revision has that stamp. If not, the next list gets a greater one.
     is_stamped: bool,
     /// What health checks found out about its instances.
-    pub(super) statuses: OrdMap<(ClientNo, Address), Hashed>,
+    pub(super) statuses: OrdMap<(ClientNo, Address), HashedStatus>,
     /// What operators set on it.
-    pub(super) record: Option<Arc<Record>>,
+    pub(super) record: Option<Arc<ServiceRecord>>,
     pub(super) addresses: Addresses,
     /// The last change in the history.
     pub(super) marked: u64,

@@ -10,8 +10,8 @@ use compact_str::CompactString;
 use crate::{
     engine::registry::{Publisher, Registry, ServiceNo, address},
     model::{
-        Address, Cause, Changes, CommittedChange, CommittedKey, CommittedValue, Event, EventKind, HealthStatus,
-        HybridTime, Instance, Override, ServiceKey, limits,
+        Address, Cause, CommittedChange, CommittedKey, CommittedValue, Event, EventKind, HealthStatus, HybridTime,
+        Instance, InstanceDiff, Override, ServiceKey, limits,
     },
 };
 
@@ -20,11 +20,11 @@ use crate::{
 pub struct TraceEntry {
     at: HybridTime,
     service: Arc<ServiceKey>,
-    what: Traced,
+    what: TraceKind,
 }
 
 #[derive(Clone, Debug)]
-enum Traced {
+enum TraceKind {
     /// A client publishes `now` instead of `before`.
     Published {
         before: Option<Arc<Publisher>>,
@@ -56,7 +56,7 @@ pub(super) struct Trace {
 }
 
 impl Trace {
-    fn add(&mut self, at: HybridTime, service: &Arc<ServiceKey>, weight: usize, what: impl FnOnce() -> Traced) {
+    fn add(&mut self, at: HybridTime, service: &Arc<ServiceKey>, weight: usize, what: impl FnOnce() -> TraceKind) {
         if !self.is_on {
             return;
         }
@@ -81,36 +81,36 @@ impl Trace {
         }
         let weight = [before, now].into_iter().flatten().map(|publisher| publisher.instances().len()).sum();
         let cause = self.cause.clone();
-        self.add(at, service, weight, || Traced::Published { before: before.cloned(), now: now.cloned(), cause });
+        self.add(at, service, weight, || TraceKind::Published { before: before.cloned(), now: now.cloned(), cause });
     }
 
     /// The health of an instance changed, because a health check found something out.
-    pub(super) fn judged(
+    pub(super) fn health_changed(
         &mut self,
         at: HybridTime,
         service: &Arc<ServiceKey>,
         address: &Address,
         status: &HealthStatus,
     ) {
-        self.add(at, service, 0, || Traced::Judged(Box::new((address.clone(), status.clone()))));
+        self.add(at, service, 0, || TraceKind::Judged(Box::new((address.clone(), status.clone()))));
     }
 
     /// A registration gets what was set on its address before.
     pub(super) fn inherited(&mut self, at: HybridTime, service: &Arc<ServiceKey>, address: Address, value: &Override) {
-        self.add(at, service, 0, || Traced::Inherited(Box::new((address, value.clone()))));
+        self.add(at, service, 0, || TraceKind::Inherited(Box::new((address, value.clone()))));
     }
 
     /// Lists of services show a service from now on, or not any more.
     pub(super) fn listed(&mut self, at: HybridTime, service: &Arc<ServiceKey>, listed: bool) {
         if self.cause != Cause::Loaded {
-            self.add(at, service, 0, || Traced::Listed(listed));
+            self.add(at, service, 0, || TraceKind::Listed(listed));
         }
     }
 }
 
 impl Registry {
     /// From now on [`Registry::take_trace`] returns what happens.
-    pub fn keep_trace(&mut self) {
+    pub fn enable_trace(&mut self) {
         self.trace.is_on = true;
     }
 
@@ -141,7 +141,7 @@ impl Registry {
     pub fn trace_push(&mut self, service: ServiceNo, event: EventKind) {
         let at = self.next_revision();
         let service = &self.services[service.slot()].key;
-        self.trace.add(at, service, 0, || Traced::Push(Box::new(event)));
+        self.trace.add(at, service, 0, || TraceKind::Push(Box::new(event)));
     }
 
     /// Notes what somebody sets on a service. Instances are noted when they are published.
@@ -158,16 +158,18 @@ impl Registry {
         let (at, service) = (self.next_revision(), Arc::new(service.clone()));
         let what = || match change {
             CommittedChange::Put(CommittedValue::Override { address, value, .. }) => {
-                Traced::Set(Box::new((address.clone(), Some(value.clone()))))
+                TraceKind::Set(Box::new((address.clone(), Some(value.clone()))))
             }
-            CommittedChange::Gone(CommittedKey::Override(_, address)) => Traced::Set(Box::new((address.clone(), None))),
+            CommittedChange::Gone(CommittedKey::Override(_, address)) => {
+                TraceKind::Set(Box::new((address.clone(), None)))
+            }
             CommittedChange::Put(CommittedValue::Drained { address, at, .. }) => {
-                Traced::Drained(Box::new(address.clone()), Some(*at))
+                TraceKind::Drained(Box::new(address.clone()), Some(*at))
             }
             CommittedChange::Gone(CommittedKey::Drained(_, address)) => {
-                Traced::Drained(Box::new(address.clone()), None)
+                TraceKind::Drained(Box::new(address.clone()), None)
             }
-            _ => Traced::Configured,
+            _ => TraceKind::Configured,
         };
         self.trace.add(at, &service, 0, what);
     }
@@ -179,22 +181,22 @@ impl TraceEntry {
         let Self { at, service, what } = self;
         let mut of = |address, kind| add(Event { at, ahead: 0, service: Some(service.clone()), address, kind });
         match what {
-            Traced::Published { before, now, cause } => {
+            TraceKind::Published { before, now, cause } => {
                 compare(before.as_deref(), now.as_deref(), &cause, |instance, kind| of(Some(address(instance)), kind));
             }
-            Traced::Judged(judged) => {
+            TraceKind::Judged(judged) => {
                 let (address, HealthStatus { healthy, reason, since, by }) = *judged;
                 of(Some(address), EventKind::Checked { healthy, reason, since, by });
             }
-            Traced::Set(set) => {
+            TraceKind::Set(set) => {
                 let (address, value) = *set;
                 of(Some(address), EventKind::Set(value));
             }
-            Traced::Inherited(set) => of(Some(set.0), EventKind::Inherited(set.1)),
-            Traced::Drained(address, at) => of(Some(*address), EventKind::Drained(at)),
-            Traced::Listed(listed) => of(None, EventKind::Listed(listed)),
-            Traced::Configured => of(None, EventKind::Configured),
-            Traced::Push(event) => of(None, *event),
+            TraceKind::Inherited(set) => of(Some(set.0), EventKind::Inherited(set.1)),
+            TraceKind::Drained(address, at) => of(Some(*address), EventKind::Drained(at)),
+            TraceKind::Listed(listed) => of(None, EventKind::Listed(listed)),
+            TraceKind::Configured => of(None, EventKind::Configured),
+            TraceKind::Push(event) => of(None, *event),
         }
     }
 }
@@ -220,7 +222,7 @@ fn compare(
                 continue;
             };
             let changes = changes(known, instance);
-            if changes != Changes::default() {
+            if changes != InstanceDiff::default() {
                 add(
                     instance,
                     EventKind::Changed { client: client_id.clone(), published, changes, cause: cause.clone() },
@@ -261,8 +263,8 @@ impl<'a> Counterparts<'a> {
     }
 }
 
-fn changes(before: &Instance, now: &Instance) -> Changes {
-    Changes {
+fn changes(before: &Instance, now: &Instance) -> InstanceDiff {
+    InstanceDiff {
         weight: (before.weight != now.weight).then_some((before.weight, now.weight)),
         enabled: (before.enabled != now.enabled).then_some(now.enabled),
         metadata: if before.metadata == now.metadata { Vec::new() } else { changed_keys(before, now) },
@@ -298,6 +300,6 @@ mod tests {
         let before = with(&[("removed", "1"), ("same", "1"), ("changed", "1")]);
         let now = with(&[("same", "1"), ("changed", "2"), ("added", "1")]);
         assert_eq!(changes(&before, &now).metadata, ["added", "changed", "removed"]);
-        assert_eq!(changes(&before, &before), Changes::default());
+        assert_eq!(changes(&before, &before), InstanceDiff::default());
     }
 }

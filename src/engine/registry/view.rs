@@ -10,7 +10,7 @@ use compact_str::CompactString;
 use crate::{
     engine::{
         registry::{
-            Encoded, RequiredLabels, ServiceView,
+            EncodedHosts, RequiredLabels, ServiceView,
             service::{Publisher, Subscription},
         },
         task::steps,
@@ -206,7 +206,7 @@ impl ServiceView {
     }
 
     /// Encodes the selected instances.
-    pub(super) fn encode(&self, key: &ServiceKey, selection: &Selection) -> Encoded {
+    pub(super) fn encode(&self, key: &ServiceKey, selection: &Selection) -> EncodedHosts {
         let (selected, protected) = self.select(selection);
         let mut hosts = Vec::with_capacity(2 + selected.len() * HOST_BYTES);
         hosts.push(b'[');
@@ -217,6 +217,6 @@ impl ServiceView {
             encode_host(&mut hosts, key, instance, instance.healthy || protected, !client.is_persistent());
         }
         hosts.push(b']');
-        Encoded::new(selected.len(), protected, hosts)
+        EncodedHosts::new(selected.len(), protected, hosts)
     }
 }

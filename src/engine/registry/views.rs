@@ -15,8 +15,8 @@ use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 
 use crate::{
     engine::registry::{
-        Client, ClientNo, Encoded, ListTooLongError, Selection, Service, ServiceNo, ServiceView, StateHash,
-        directory::Directory, encodings::Encodings, history::History,
+        Client, ClientNo, EncodedHosts, ListTooLongError, Selection, Service, ServiceNo, ServiceView, StateHash,
+        directory::Directory, encodings::Encodings, history::ChangeHistory,
     },
     model::{Attributes, ClientId, Millis, NamePattern, Published, ServiceKey, Tick},
 };
@@ -27,14 +27,14 @@ pub(super) const STRETCH: usize = 1_000;
 /// Services, clients and encoded lists, for readers on any thread.
 #[derive(Debug)]
 pub struct Views {
-    pub(super) index: RwLock<Index>,
+    pub(super) index: RwLock<ViewIndex>,
     pub(super) encodings: Mutex<Encodings>,
-    pub(super) history: Mutex<History>,
+    pub(super) history: Mutex<ChangeHistory>,
 }
 
 /// Finds services and clients.
 #[derive(Debug, Default)]
-pub(super) struct Index {
+pub(super) struct ViewIndex {
     pub(super) directory: Directory,
     /// By number.
     services: Vec<Option<Arc<Service>>>,
@@ -47,7 +47,7 @@ pub(super) struct Index {
     absent_stamp: Mutex<Millis>,
 }
 
-impl Index {
+impl ViewIndex {
     fn find(&self, key: &ServiceKey) -> Option<&Arc<Service>> {
         self.directory.find(key).and_then(|number| self.service(number))
     }
@@ -109,7 +109,7 @@ impl Views {
     }
 
     /// The index, to be changed by the node.
-    pub(super) fn change(&self) -> RwLockWriteGuard<'_, Index> {
+    pub(super) fn change(&self) -> RwLockWriteGuard<'_, ViewIndex> {
         self.index.write()
     }
 
@@ -227,7 +227,7 @@ impl Views {
         self.walk(|index| &index.subscribers).filter(|client| client.is_subscriber())
     }
 
-    fn walk(&self, all: fn(&Index) -> &BTreeMap<ClientId, Arc<Client>>) -> impl Iterator<Item = Arc<Client>> {
+    fn walk(&self, all: fn(&ViewIndex) -> &BTreeMap<ClientId, Arc<Client>>) -> impl Iterator<Item = Arc<Client>> {
         let (mut last, mut found) = (None::<Arc<Client>>, Vec::new().into_iter());
         iter::from_fn(move || {
             if found.len() == 0 {
@@ -275,7 +275,7 @@ impl Views {
         (service, view): (&Service, &ServiceView),
         selection: &Selection,
         most: usize,
-    ) -> Result<Encoded, ListTooLongError> {
+    ) -> Result<EncodedHosts, ListTooLongError> {
         let list = self.encodings.lock().get(now, service.number, selection, view.revision, most);
         let mut is_new = false;
         let encoded = list.get_or_init(|| {

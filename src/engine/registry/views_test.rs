@@ -181,7 +181,7 @@ fn a_summary_counts_what_operators_see() {
     assert_eq!(scene.view(&service).expect("listed").summary(), summary);
     let metadata = ServiceMetadata { protect_threshold: Some(0.5), ..ServiceMetadata::default() };
     let set = CommittedValue::Service { service: service.clone(), ephemeral: true, metadata };
-    scene.change(|registry| registry.agree(CommittedChange::Put(set)));
+    scene.change(|registry| registry.apply_committed(CommittedChange::Put(set)));
     assert_eq!(scene.view(&service).expect("listed").summary(), ServiceSummary { threshold: Some(0.5), ..summary });
 }
 

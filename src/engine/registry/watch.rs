@@ -13,7 +13,7 @@ use compact_str::CompactString;
 use crate::{
     engine::registry::{
         Service, ServiceView, StateHash, Views,
-        history::{Changed, Later},
+        history::{HistorySlice, ServiceDelta},
     },
     model::{Address, ParamError, ServiceKey, limits},
 };
@@ -29,7 +29,7 @@ pub enum NamePart {
 
 /// The services that a watcher asked for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Scope {
+pub struct WatchScope {
     /// Their namespaces.
     pub namespace: NamePart,
     /// Their groups.
@@ -62,7 +62,7 @@ pub enum WatchEvent {
 
 /// What is new for a watcher.
 #[derive(Clone, Debug, Default)]
-pub struct News {
+pub struct WatchUpdate {
     /// In their order. There may be more if they are not empty.
     pub events: Vec<WatchEvent>,
     /// The state that the watcher has after these events. None if it has parts of a later state already.
@@ -70,7 +70,7 @@ pub struct News {
 }
 
 #[derive(Clone, Debug)]
-enum Place {
+enum WatchCursor {
     /// Nothing was told.
     Start,
     /// All services up to this one were told. Whatever changes meanwhile is told afterwards.
@@ -84,8 +84,8 @@ enum Place {
 /// One watcher.
 #[derive(Clone, Debug)]
 pub struct Watcher {
-    scope: Scope,
-    place: Place,
+    scope: WatchScope,
+    place: WatchCursor,
     /// The last change that is part of what the watcher was told.
     ahead: u64,
 }
@@ -114,7 +114,7 @@ impl NamePart {
     }
 }
 
-impl Scope {
+impl WatchScope {
     /// The services with these names. Each may end with `*`, and then stands for all names that begin like it. No namespace
     /// means the default one. No service means all of them. No group means the default one for one service, and all groups
     /// otherwise.
@@ -166,55 +166,55 @@ impl Scope {
 
 impl Watcher {
     /// A watcher that knows nothing.
-    pub fn new(scope: Scope) -> Self {
-        Self { scope, place: Place::Start, ahead: 0 }
+    pub fn new(scope: WatchScope) -> Self {
+        Self { scope, place: WatchCursor::Start, ahead: 0 }
     }
 
     /// A watcher that has a state from any node. It begins anew if this node does not remember the state.
-    pub fn resume(scope: Scope, state: StateHash, views: &Views) -> Self {
+    pub fn resume(scope: WatchScope, state: StateHash, views: &Views) -> Self {
         let place = match scope.one() {
             Some(key) => views.place_of(&key, state),
-            None => views.history.lock().find(state).map(Place::Following),
+            None => views.history.lock().find(state).map(WatchCursor::Following),
         };
-        Self { scope, place: place.unwrap_or(Place::Start), ahead: 0 }
+        Self { scope, place: place.unwrap_or(WatchCursor::Start), ahead: 0 }
     }
 
     /// A watcher that hears only of what changes from now on.
-    pub fn from_now(scope: Scope, views: &Views) -> Self {
+    pub fn from_now(scope: WatchScope, views: &Views) -> Self {
         let place = match scope.one() {
             Some(key) => {
                 let listed = views.find(&key).map(|service| service.view()).filter(|view| view.listed);
-                Place::One(listed.map(|view| view.marked))
+                WatchCursor::One(listed.map(|view| view.marked))
             }
-            None => Place::Following(views.history.lock().now().0),
+            None => WatchCursor::Following(views.history.lock().now().0),
         };
         Self { scope, place, ahead: 0 }
     }
 
     /// The services that it watches.
-    pub fn scope(&self) -> &Scope {
+    pub fn scope(&self) -> &WatchScope {
         &self.scope
     }
 
     /// What is new, some of it at a time.
-    pub fn next(&mut self, views: &Views) -> News {
+    pub fn next(&mut self, views: &Views) -> WatchUpdate {
         match self.place.clone() {
-            Place::Start => match self.scope.one() {
+            WatchCursor::Start => match self.scope.one() {
                 Some(key) => {
-                    self.place = Place::One(None);
+                    self.place = WatchCursor::One(None);
                     let mut news = self.follow_one(views, &key, None);
                     news.events.insert(0, WatchEvent::Reset);
                     news
                 }
                 None => {
                     let (since, _) = views.history.lock().now();
-                    self.place = Place::Listing { told: None, since };
-                    News { events: vec![WatchEvent::Reset], state: None }
+                    self.place = WatchCursor::Listing { told: None, since };
+                    WatchUpdate { events: vec![WatchEvent::Reset], state: None }
                 }
             },
-            Place::Listing { told, since } => self.list(views, told.as_deref(), since),
-            Place::Following(since) => self.follow(views, since),
-            Place::One(since) => {
+            WatchCursor::Listing { told, since } => self.list(views, told.as_deref(), since),
+            WatchCursor::Following(since) => self.follow(views, since),
+            WatchCursor::One(since) => {
                 let key = self.scope.one().expect("a place for one service");
                 self.follow_one(views, &key, since)
             }
@@ -222,7 +222,7 @@ impl Watcher {
     }
 
     /// Tells the next services that exist.
-    fn list(&mut self, views: &Views, told: Option<&ServiceKey>, since: u64) -> News {
+    fn list(&mut self, views: &Views, told: Option<&ServiceKey>, since: u64) -> WatchUpdate {
         let (mut events, mut instances) = (Vec::new(), 0);
         let first = self.scope.first();
         // A service may have the name that the others begin with.
@@ -230,29 +230,29 @@ impl Watcher {
         let behind = views.services_behind(told.cloned().unwrap_or(first), |key| self.scope.reaches(key));
         for service in shortest.into_iter().chain(behind) {
             let view = service.view();
-            self.place = Place::Listing { told: Some(service.key.clone()), since };
+            self.place = WatchCursor::Listing { told: Some(service.key.clone()), since };
             if view.listed && self.scope.matches(&service.key) {
                 self.ahead = self.ahead.max(view.marked);
                 instances += view.instances;
                 events.push(WatchEvent::Service(service, view));
             }
             if events.len() + instances >= limits::WATCHED_AT_ONCE {
-                return News { events, state: None };
+                return WatchUpdate { events, state: None };
             }
         }
         let mut news = self.follow(views, since);
         // The watcher must hear that the list is complete, also if it is empty.
         events.append(&mut news.events);
-        News { events, state: news.state }
+        WatchUpdate { events, state: news.state }
     }
 
-    fn follow(&mut self, views: &Views, since: u64) -> News {
+    fn follow(&mut self, views: &Views, since: u64) -> WatchUpdate {
         let later = views.history.lock().after(since, |key| self.scope.matches(key));
-        let Some(Later { changed, read, hash }) = later else {
-            self.place = Place::Start;
+        let Some(HistorySlice { changed, read, hash }) = later else {
+            self.place = WatchCursor::Start;
             return self.next(views);
         };
-        let mut by_service: BTreeMap<Arc<ServiceKey>, Vec<Changed>> = BTreeMap::new();
+        let mut by_service: BTreeMap<Arc<ServiceKey>, Vec<ServiceDelta>> = BTreeMap::new();
         for (service, changed) in changed {
             by_service.entry(service).or_default().push(changed);
         }
@@ -263,69 +263,70 @@ impl Watcher {
             event(service, view, changed)
         });
         let events = events.collect();
-        self.place = Place::Following(read);
-        News { events, state: hash.filter(|_| self.ahead <= read) }
+        self.place = WatchCursor::Following(read);
+        WatchUpdate { events, state: hash.filter(|_| self.ahead <= read) }
     }
 
-    fn follow_one(&mut self, views: &Views, key: &ServiceKey, since: Option<u64>) -> News {
+    fn follow_one(&mut self, views: &Views, key: &ServiceKey, since: Option<u64>) -> WatchUpdate {
         let found = views.find(key).map(|service| {
             let view = service.view();
             (service, view)
         });
         let Some((service, view)) = found.filter(|(_, view)| view.listed) else {
-            self.place = Place::One(None);
+            self.place = WatchCursor::One(None);
             let gone = since.map(|_| WatchEvent::Gone(Arc::new(key.clone())));
-            return News { events: gone.into_iter().collect(), state: Some(StateHash::default()) };
+            return WatchUpdate { events: gone.into_iter().collect(), state: Some(StateHash::default()) };
         };
         let (marked, state) = (view.marked, Some(view.hash));
         let history = views.history.lock();
         if history.now().0 < marked {
             // The node is about to add the change to the history.
-            return News::default();
+            return WatchUpdate::default();
         }
         let changed = match since {
-            None => Some(vec![Changed::Everything]),
+            None => Some(vec![ServiceDelta::Everything]),
             Some(since) => history.of_service(since, marked),
         };
         drop(history);
         let Some(changed) = changed else {
-            self.place = Place::Start;
+            self.place = WatchCursor::Start;
             return self.next(views);
         };
-        self.place = Place::One(Some(marked));
-        News { events: event(service, view, changed).into_iter().collect(), state }
+        self.place = WatchCursor::One(Some(marked));
+        WatchUpdate { events: event(service, view, changed).into_iter().collect(), state }
     }
 }
 
 /// What a watcher is told of a service after these changes, if it sees any of them.
-fn event(service: Arc<Service>, view: ServiceView, changed: Vec<Changed>) -> Option<WatchEvent> {
+fn event(service: Arc<Service>, view: ServiceView, changed: Vec<ServiceDelta>) -> Option<WatchEvent> {
     if !view.listed {
         return Some(WatchEvent::Gone(service.key.clone()));
-    } else if changed.contains(&Changed::Everything) {
+    } else if changed.contains(&ServiceDelta::Everything) {
         return Some(WatchEvent::Service(service, view));
     }
-    let settings = changed.contains(&Changed::Settings);
+    let settings = changed.contains(&ServiceDelta::Settings);
     let instances = changed.into_iter();
-    let instances: BTreeSet<Address> =
-        instances.filter_map(|it| if let Changed::Instance(address) = it { Some(*address) } else { None }).collect();
+    let instances: BTreeSet<Address> = instances
+        .filter_map(|it| if let ServiceDelta::Instance(address) = it { Some(*address) } else { None })
+        .collect();
     let is_visible = settings || !instances.is_empty();
     is_visible.then_some(WatchEvent::Changed { service, view, settings, instances })
 }
 
 impl Views {
     /// The place of a watcher of one service that has this state. None if this node does not remember the state.
-    fn place_of(&self, key: &ServiceKey, state: StateHash) -> Option<Place> {
+    fn place_of(&self, key: &ServiceKey, state: StateHash) -> Option<WatchCursor> {
         if state == StateHash::default() {
-            return Some(Place::One(None));
+            return Some(WatchCursor::One(None));
         }
         let found = self.find(key).map(|service| service.view()).filter(|view| view.listed);
         // The watcher is told that the service is gone.
-        let Some(view) = found else { return Some(Place::One(Some(0))) };
+        let Some(view) = found else { return Some(WatchCursor::One(Some(0))) };
         let marked = if view.hash == state {
             Some(view.marked)
         } else {
             self.history.lock().find_of_service(state, view.marked)
         };
-        marked.map(|marked| Place::One(Some(marked)))
+        marked.map(|marked| WatchCursor::One(Some(marked)))
     }
 }

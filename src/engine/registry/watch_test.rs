@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::{
-    engine::registry::{NamePart, Scope, WatchEvent, Watcher},
+    engine::registry::{NamePart, WatchEvent, WatchScope, Watcher},
     model::{Instance, Publication, Published, limits},
 };
 
@@ -19,9 +19,9 @@ fn batch(count: usize, healthy: bool) -> Publication {
     Publication::newest(Published::Batch((0..count).map(instance).collect()))
 }
 
-fn scope(name: &str) -> Scope {
+fn scope(name: &str) -> WatchScope {
     let [namespace, group, name] = ["public", "DEFAULT_GROUP", name].map(NamePart::parse);
-    Scope { namespace, group, name }
+    WatchScope { namespace, group, name }
 }
 
 /// All news until there are no more, and the last state.

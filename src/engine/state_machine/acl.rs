@@ -75,7 +75,7 @@ impl Edit<'_> {
     }
 
     fn delete_user(&mut self, name: CompactString) -> Result<(), AccessError> {
-        self.keep_an_admin(|admin| admin != name)?;
+        self.require_remaining_admin(|admin| admin != name)?;
         let members = self.members().filter(|member| member.user == name);
         let roles: Vec<RoleMember> = members.cloned().collect();
         for member in roles {
@@ -97,7 +97,7 @@ impl Edit<'_> {
     fn remove_role(&mut self, role: &str, user: Option<&str>) -> Result<(), AccessError> {
         let is_meant = |member: &str| user.is_none_or(|user| user == member);
         if role == ADMIN_ROLE {
-            self.keep_an_admin(|admin| !is_meant(admin))?;
+            self.require_remaining_admin(|admin| !is_meant(admin))?;
         }
         let users: Vec<CompactString> = self.users_with(role).filter(|user| is_meant(user)).cloned().collect();
         for user in users {
@@ -141,7 +141,7 @@ impl Edit<'_> {
     }
 
     /// Fails if no admin stays. Does nothing if there is none now.
-    fn keep_an_admin(&self, stays: impl Fn(&str) -> bool) -> Result<(), AccessError> {
+    fn require_remaining_admin(&self, stays: impl Fn(&str) -> bool) -> Result<(), AccessError> {
         let mut admins = self.users_with(ADMIN_ROLE).peekable();
         let Some(first) = admins.peek().copied().cloned() else { return Ok(()) };
         if admins.any(|admin| stays(admin)) { Ok(()) } else { Err(AccessError::LastAdmin(first)) }
@@ -164,7 +164,7 @@ impl Edit<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{engine::state_machine::Alone, model::Proposal};
+    use crate::{engine::state_machine::StandaloneMachine, model::Proposal};
 
     fn user(name: &str) -> User {
         User::new(name, "hash")
@@ -175,7 +175,7 @@ mod tests {
     }
 
     /// Why an operation is refused. None if it is done.
-    fn refused(group: &mut Alone, operation: AccessOperation) -> Option<AccessError> {
+    fn refused(group: &mut StandaloneMachine, operation: AccessOperation) -> Option<AccessError> {
         match group.propose(Proposal::Access(operation)).0 {
             Outcome::Done => None,
             Outcome::Refused(RegistryError::Access(error)) => Some(error),
@@ -185,7 +185,7 @@ mod tests {
 
     #[test]
     fn somebody_always_stays_an_admin() {
-        let group = &mut Alone::default();
+        let group = &mut StandaloneMachine::default();
         assert_eq!(refused(group, AccessOperation::CreateFirstAdmin(user("ann"))), None);
         assert_eq!(refused(group, AccessOperation::CreateFirstAdmin(user("eve"))), Some(AccessError::AdminExists));
         let last = |name: &str| Some(AccessError::LastAdmin(name.into()));
@@ -199,7 +199,7 @@ mod tests {
 
     #[test]
     fn a_deleted_user_loses_its_roles() {
-        let group = &mut Alone::default();
+        let group = &mut StandaloneMachine::default();
         let add = AccessOperation::AddRole(member("shop", "ann"));
         assert_eq!(refused(group, add.clone()), Some(AccessError::NoUser("ann".into())));
         let create = AccessOperation::CreateUser(user("ann"));
@@ -215,7 +215,7 @@ mod tests {
 
     #[test]
     fn old_keys_are_kept_until_their_tokens_end() {
-        let group = &mut Alone::default();
+        let group = &mut StandaloneMachine::default();
         assert_eq!(refused(group, AccessOperation::FirstKey([1].into())), None);
         assert_eq!(refused(group, AccessOperation::FirstKey([2].into())), None, "another node was faster");
         for (key, now) in [(3, 100), (4, 105), (5, 111)] {

@@ -10,7 +10,7 @@ use crate::{
     },
     model::{
         Address, Amended, Amendment, ClusterMetadata, CommittedChange, CommittedKey, CommittedValue, DEFAULT_NAMESPACE,
-        Forgotten, MetadataOperation, NamespaceOperation, Outcome, PersistentOperation, Proposal, ProposalId,
+        ExpiredValue, MetadataOperation, NamespaceOperation, Outcome, PersistentOperation, Proposal, ProposalId,
         RegistryError, ServiceKey, ServiceMetadata, limits,
     },
     wire::raft::encode,
@@ -18,7 +18,7 @@ use crate::{
 
 /// What a proposal did.
 #[derive(Clone, Debug)]
-pub struct Applied {
+pub struct ApplyResult {
     /// What came of it.
     pub outcome: Outcome,
     /// For the registry.
@@ -29,7 +29,7 @@ pub struct Applied {
 
 impl State {
     /// Applies a proposal, unless that was done before. If it is refused, only the outcome is remembered.
-    pub fn apply(&mut self, id: &ProposalId, proposal: Proposal) -> Applied {
+    pub fn apply(&mut self, id: &ProposalId, proposal: Proposal) -> ApplyResult {
         let known = self.known(id);
         let mut edit = Edit { state: self, changes: Vec::new(), pairs: Vec::new() };
         let outcome = known.unwrap_or_else(|| {
@@ -37,7 +37,7 @@ impl State {
             edit.remember(id, outcome.clone());
             outcome
         });
-        Applied { outcome, changes: edit.changes, pairs: edit.pairs }
+        ApplyResult { outcome, changes: edit.changes, pairs: edit.pairs }
     }
 }
 
@@ -215,7 +215,7 @@ impl Edit<'_> {
     }
 
     /// Removes settings, unless they were changed since they were proposed.
-    fn forget(&mut self, thing: Forgotten) {
+    fn forget(&mut self, thing: ExpiredValue) {
         if self.state.fingerprint(&thing.key) == Some(thing.was) {
             self.remove(thing.key);
         }

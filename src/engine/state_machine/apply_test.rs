@@ -4,11 +4,11 @@ use bytes::Bytes;
 use proptest::prelude::*;
 
 use crate::{
-    engine::state_machine::{Alone, State, deduplication, state::PairKey},
+    engine::state_machine::{StandaloneMachine, State, deduplication, state::PairKey},
     model::{
         Address, Amended, AmendedMetadata, Amendment, ClusterMetadata, CommittedChange, CommittedKey, CommittedValue,
-        Forgotten, Instance, MetadataOperation, Namespace, NamespaceOperation, Outcome, PersistentOperation, Proposal,
-        ProposalId, RegistryError, ServiceKey, ServiceMetadata, Switch, limits,
+        ExpiredValue, Instance, MetadataOperation, Namespace, NamespaceOperation, Outcome, PersistentOperation,
+        Proposal, ProposalId, RegistryError, ServiceKey, ServiceMetadata, Switch, limits,
     },
     wire::raft::encode,
 };
@@ -158,7 +158,7 @@ fn a_repeated_registration_is_no_news() {
 
 #[test]
 fn a_service_with_instances_is_not_removed() {
-    let mut group = Alone::default();
+    let mut group = StandaloneMachine::default();
     group.propose(register("s", 80));
     assert_eq!(group.propose(remove("s")).0, Outcome::Refused(RegistryError::NotEmpty(service("s"))));
     group.propose(deregister("s", 80));
@@ -168,7 +168,7 @@ fn a_service_with_instances_is_not_removed() {
 
 #[test]
 fn all_that_is_set_on_a_service_goes_with_it() {
-    let mut group = Alone::default();
+    let mut group = StandaloneMachine::default();
     let cluster = MetadataOperation::UpdateCluster {
         service: service("s"),
         cluster: "c".into(),
@@ -188,7 +188,7 @@ fn all_that_is_set_on_a_service_goes_with_it() {
 
 #[test]
 fn overrides_build_on_what_was_set_before() {
-    let mut group = Alone::default();
+    let mut group = StandaloneMachine::default();
     let address = Address { ip: "10.0.0.1".into(), port: 80, cluster: "DEFAULT".into() };
     let mut amend = |weight, enabled| {
         let amendment = Amendment { weight, enabled, metadata: AmendedMetadata::Keep, ..Amendment::default() };
@@ -205,7 +205,7 @@ fn overrides_build_on_what_was_set_before() {
 
 #[test]
 fn health_is_found_where_there_is_an_instance() {
-    let mut group = Alone::default();
+    let mut group = StandaloneMachine::default();
     let found = |port| {
         let (service, ip) = (service("s"), "10.0.0.1".into());
         Proposal::Instance(PersistentOperation::Health { service, ip, port, healthy: false })
@@ -220,7 +220,7 @@ fn health_is_found_where_there_is_an_instance() {
 
 #[test]
 fn an_id_of_a_namespace_is_taken_once_and_the_default_one_always() {
-    let mut group = Alone::default();
+    let mut group = StandaloneMachine::default();
     let delete = || Proposal::Namespace(NamespaceOperation::Delete("dev".into()));
     let rename = || Proposal::Namespace(NamespaceOperation::Update(namespace("dev", "second")));
     assert_eq!(group.propose(rename()), (Outcome::Done, Vec::new()), "what is not there is not made");
@@ -243,13 +243,13 @@ fn an_id_of_a_namespace_is_taken_once_and_the_default_one_always() {
 
 #[test]
 fn only_what_did_not_change_meanwhile_is_forgotten() {
-    let mut group = Alone::default();
+    let mut group = StandaloneMachine::default();
     group.propose(create("s"));
     let key = CommittedKey::Service(service("s"));
     let was = group.state.fingerprint(&key).expect("there");
     let update = MetadataOperation::Update { service: service("s"), metadata: ServiceMetadata::default() };
     group.propose(Proposal::Metadata(update));
-    let forget = |was| Proposal::Forget(vec![Forgotten { key: key.clone(), was }]);
+    let forget = |was| Proposal::Forget(vec![ExpiredValue { key: key.clone(), was }]);
     assert_eq!(group.propose(forget(was)).1, []);
     let was = group.state.fingerprint(&key).expect("there");
     assert_eq!(group.propose(forget(was)).1, [CommittedChange::Gone(key.clone())]);

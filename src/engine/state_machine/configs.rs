@@ -41,7 +41,7 @@ impl Edit<'_> {
             ConfigOperation::Remove { key, by } => {
                 if let Some(known) = self.known_config(&key) {
                     self.remove(CommittedKey::Config(key));
-                    self.keep_former(known, by, true);
+                    self.add_former_version(known, by, true);
                 }
                 Outcome::Done
             }
@@ -58,7 +58,7 @@ impl Edit<'_> {
                 // Some applications publish the same content at each start.
                 return Outcome::Done;
             }
-            self.keep_former(known, config.changed.clone(), false);
+            self.add_former_version(known, config.changed.clone(), false);
         }
         self.put(CommittedValue::Config(config));
         Outcome::Done
@@ -77,7 +77,7 @@ impl Edit<'_> {
     }
 
     /// Keeps a version that this proposal ends, and removes the oldest ones if there are too many.
-    fn keep_former(&mut self, config: Config, ended: ChangedBy, removed: bool) {
+    fn add_former_version(&mut self, config: Config, ended: ChangedBy, removed: bool) {
         let (key, until) = (config.key.clone(), self.next_revision());
         self.put(CommittedValue::FormerConfig { former: Box::new(FormerConfig { config, ended, removed }), until });
         let mut all = self.state.former_configs(&key);

@@ -3,7 +3,7 @@
 use crate::{
     engine::{
         configs::Configs,
-        state_machine::{Alone, State},
+        state_machine::{StandaloneMachine, State},
     },
     model::{
         ChangedBy, CommittedChange, Config, ConfigError, ConfigKey, ConfigOperation, FormerConfig, Outcome, Proposal,
@@ -14,7 +14,7 @@ use crate::{
 /// All nodes see the same configs as this one.
 #[derive(Default)]
 struct Scene {
-    machine: Alone,
+    machine: StandaloneMachine,
     configs: Configs,
 }
 

@@ -30,7 +30,7 @@ const FORGOTTEN_AT_ONCE: usize = 4;
 
 /// What is remembered of a proposal.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Done {
+pub(super) struct AppliedProposal {
     outcome: Outcome,
     /// The oldest number of the same origin that somebody waited for when this proposal was made.
     oldest: u64,
@@ -42,7 +42,7 @@ impl State {
     /// The outcome of a proposal that was applied before, or came too late. None if it is to be applied.
     pub(super) fn known(&self, id: &ProposalId) -> Option<Outcome> {
         if let Some(done) = self.pairs.get(&PairKey::Done(id.origin, id.number)) {
-            return Some(decoded::<Done>(done).outcome);
+            return Some(decoded::<AppliedProposal>(done).outcome);
         }
         (id.number < self.oldest(id.origin)).then_some(Outcome::Late)
     }
@@ -57,7 +57,7 @@ impl State {
     /// before the others. So it is the same after a restart.
     fn oldest(&self, origin: u128) -> u64 {
         let newest = self.numbers(origin).next_back();
-        newest.map_or(0, |(newest, done)| decoded::<Done>(done).oldest.max(newest.saturating_sub(WINDOW)))
+        newest.map_or(0, |(newest, done)| decoded::<AppliedProposal>(done).oldest.max(newest.saturating_sub(WINDOW)))
     }
 
     /// Each origin, with the turn of its newest proposal.
@@ -67,7 +67,7 @@ impl State {
             let PairKey::Done(origin, _) = *self.pairs.range(PairKey::Done(next?, 0)..).next()?.0 else { return None };
             next = origin.checked_add(1);
             let (_, newest) = self.numbers(origin).next_back()?;
-            Some((decoded::<Done>(newest).turn, origin))
+            Some((decoded::<AppliedProposal>(newest).turn, origin))
         })
     }
 }
@@ -77,7 +77,7 @@ impl Edit<'_> {
     pub(super) fn remember(&mut self, id: &ProposalId, outcome: Outcome) {
         let is_new_origin = self.state.numbers(id.origin).next().is_none();
         self.state.turn += 1;
-        let done = Done { outcome, oldest: id.oldest.min(id.number), turn: self.state.turn };
+        let done = AppliedProposal { outcome, oldest: id.oldest.min(id.number), turn: self.state.turn };
         self.set(PairKey::Done(id.origin, id.number), Some(encode(&done)));
         let oldest = self.state.oldest(id.origin);
         let settled = self.state.numbers(id.origin).map(|(number, _)| number).take_while(|number| *number < oldest);

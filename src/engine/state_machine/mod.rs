@@ -18,7 +18,7 @@ mod deduplication;
 mod standalone;
 mod state;
 
-pub use apply::Applied;
+pub use apply::ApplyResult;
 #[cfg(test)]
-pub(crate) use standalone::Alone;
+pub(crate) use standalone::StandaloneMachine;
 pub use state::{Pair, State};

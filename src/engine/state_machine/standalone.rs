@@ -2,17 +2,17 @@
 
 use crate::{
     engine::state_machine::State,
-    model::{CommittedChange, CommittedKey, Forgotten, Outcome, Proposal, ProposalId},
+    model::{CommittedChange, CommittedKey, ExpiredValue, Outcome, Proposal, ProposalId},
 };
 
 /// The state, and how many proposals there were.
 #[derive(Debug, Default)]
-pub(crate) struct Alone {
+pub(crate) struct StandaloneMachine {
     pub(crate) state: State,
     proposed: u64,
 }
 
-impl Alone {
+impl StandaloneMachine {
     /// What comes of a proposal, and what changes.
     pub(crate) fn propose(&mut self, proposal: Proposal) -> (Outcome, Vec<CommittedChange>) {
         self.proposed += 1;
@@ -23,7 +23,7 @@ impl Alone {
 
     /// What changes when these are forgotten.
     pub(crate) fn forget(&mut self, keys: Vec<CommittedKey>) -> Vec<CommittedChange> {
-        let was = |key: CommittedKey| self.state.fingerprint(&key).map(|was| Forgotten { key, was });
+        let was = |key: CommittedKey| self.state.fingerprint(&key).map(|was| ExpiredValue { key, was });
         let things = keys.into_iter().filter_map(was).collect();
         self.propose(Proposal::Forget(things)).1
     }

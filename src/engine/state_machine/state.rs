@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::{
-    engine::state_machine::{configs::FormerConfigs, deduplication::Done},
+    engine::state_machine::{configs::FormerConfigs, deduplication::AppliedProposal},
     model::{CommittedChange, CommittedKey, CommittedValue, ConfigKey},
     wire::raft::{DecodeError, decode, encode},
 };
@@ -21,7 +21,7 @@ pub type Pair = (Bytes, Option<Bytes>);
 pub(super) enum PairKey {
     /// Something that is committed. Its value is an [`CommittedValue`].
     Thing(CommittedKey),
-    /// A proposal that was applied, by its origin and its number. Its value is a [`Done`].
+    /// A proposal that was applied, by its origin and its number. Its value is a [`AppliedProposal`].
     Done(u128, u64),
 }
 
@@ -95,7 +95,7 @@ impl State {
         let key = decode(key)?;
         match (&key, &value) {
             (PairKey::Thing(_), Some(value)) => drop(decode::<CommittedValue>(value)?),
-            (PairKey::Done(..), Some(value)) => self.turn = self.turn.max(decode::<Done>(value)?.turn),
+            (PairKey::Done(..), Some(value)) => self.turn = self.turn.max(decode::<AppliedProposal>(value)?.turn),
             (_, None) => {}
         }
         self.set(key, value);

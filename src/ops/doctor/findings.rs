@@ -16,7 +16,7 @@ use crate::{
         recorder::FlappingInstance,
         search::{SearchIndex, SearchQuery},
     },
-    wire::peer::Regard,
+    wire::peer::MemberState,
 };
 
 /// Without a message from a majority or a leader for so long, in milliseconds, nobody leads the Raft group.
@@ -58,7 +58,7 @@ fn of_member(language: Language, member: &MemberDetail) -> Option<Finding> {
         },
     );
     Some(match state {
-        Regard::Down => Finding::new(
+        MemberState::Down => Finding::new(
             true,
             "node_down",
             phrase!(language, "{address} is down: it {silence}", "{address} 故障：{silence}"),
@@ -68,7 +68,7 @@ fn of_member(language: Language, member: &MemberDetail) -> Option<Finding> {
                 "检查它的机器是否运行，以及其他节点能否访问它的集群端口。如果它不再回来，请使用 `roster cluster remove {address}`。"
             ),
         ),
-        Regard::Suspect => Finding::new(
+        MemberState::Suspect => Finding::new(
             false,
             "node_silent",
             format!("{address} {silence}"),
@@ -78,7 +78,7 @@ fn of_member(language: Language, member: &MemberDetail) -> Option<Finding> {
                 "检查节点之间的网络和那台机器的负载。"
             ),
         ),
-        Regard::Up if *skewed => Finding::new(
+        MemberState::Up if *skewed => Finding::new(
             false,
             "wrong_clock",
             phrase!(
@@ -88,7 +88,7 @@ fn of_member(language: Language, member: &MemberDetail) -> Option<Finding> {
             ),
             phrase!(language, "Set the clocks of all machines with NTP.", "使用 NTP 同步所有机器的时钟。"),
         ),
-        Regard::Up => return None,
+        MemberState::Up => return None,
     })
 }
 
@@ -321,7 +321,7 @@ mod tests {
     use super::*;
     use crate::cluster::raft::MemberStatus;
 
-    fn member(state: Regard, skewed: bool) -> MemberDetail {
+    fn member(state: MemberState, skewed: bool) -> MemberDetail {
         let peer = Peer { state, skewed, ..Peer::unheard("n2:8848".into()) };
         let (linked, heard, owns, behind, verified, has_all) = (true, Some(3_000), 0, 0, None, None);
         MemberDetail { peer, linked, heard, owns, behind, verified, has_all }
@@ -332,11 +332,11 @@ mod tests {
         let problem = |state, skewed| {
             of_member(Language::English, &member(state, skewed)).map(|found| (found.serious, found.problem))
         };
-        assert_eq!(problem(Regard::Up, false), None);
+        assert_eq!(problem(MemberState::Up, false), None);
         let down = "n2:8848 is down: it has not responded for 3 s".to_owned();
-        assert_eq!(problem(Regard::Down, true), Some((true, down)));
-        assert_eq!(problem(Regard::Suspect, false).map(|found| found.0), Some(false));
-        assert!(problem(Regard::Up, true).is_some_and(|(_, problem)| problem.contains("clock")));
+        assert_eq!(problem(MemberState::Down, true), Some((true, down)));
+        assert_eq!(problem(MemberState::Suspect, false).map(|found| found.0), Some(false));
+        assert!(problem(MemberState::Up, true).is_some_and(|(_, problem)| problem.contains("clock")));
     }
 
     #[test]

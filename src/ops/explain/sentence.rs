@@ -6,8 +6,8 @@ use compact_str::CompactString;
 
 use crate::{
     model::{
-        Cause, Changes, ClientId, CloseReason, EventKind, Language, MemberChange, Millis, NodeId, Override, Requester,
-        phrase,
+        Cause, ClientId, CloseReason, EventKind, InstanceDiff, Language, MemberEvent, Millis, NodeId, Override,
+        Requester, phrase,
     },
     ops::explain::{AckState, Timeline, TimelineEvent},
 };
@@ -337,7 +337,7 @@ fn closed(language: Language, reason: CloseReason) -> String {
     }
 }
 
-fn changed(language: Language, Changes { weight, enabled, metadata }: &Changes) -> String {
+fn changed(language: Language, InstanceDiff { weight, enabled, metadata }: &InstanceDiff) -> String {
     let weight =
         weight.map(|(before, now)| phrase!(language, "weight {now} instead of {before}", "权重由 {before} 改为 {now}"));
     let enabled = enabled.map(|enabled| is_enabled(language, enabled).to_owned());
@@ -367,22 +367,22 @@ fn seen_by(moment: &TimelineEvent) -> String {
     moment.seen.iter().map(|(node, _)| node.as_str()).collect::<Vec<_>>().join(", ")
 }
 
-fn member(language: Language, address: &str, change: MemberChange, seen: &str) -> String {
+fn member(language: Language, address: &str, change: MemberEvent, seen: &str) -> String {
     match change {
-        MemberChange::Suspect => {
+        MemberEvent::Suspect => {
             phrase!(language, "{seen} did not hear the node {address}.", "{seen} 没有收到节点 {address} 的消息。")
         }
-        MemberChange::Down => {
+        MemberEvent::Down => {
             phrase!(language, "The node {address} was down for {seen}.", "{seen} 认为节点 {address} 已故障。")
         }
-        MemberChange::Up => {
+        MemberEvent::Up => {
             phrase!(language, "{seen} heard the node {address} again.", "{seen} 重新收到节点 {address} 的消息。")
         }
-        MemberChange::Restarted => phrase!(language, "The node {address} restarted.", "节点 {address} 已重启。"),
-        MemberChange::Joined => {
+        MemberEvent::Restarted => phrase!(language, "The node {address} restarted.", "节点 {address} 已重启。"),
+        MemberEvent::Joined => {
             phrase!(language, "The node {address} joined the cluster.", "节点 {address} 加入了集群。")
         }
-        MemberChange::Removed => {
+        MemberEvent::Removed => {
             phrase!(language, "The node {address} was removed from the cluster.", "节点 {address} 已从集群中移除。")
         }
     }

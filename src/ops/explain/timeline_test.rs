@@ -1,7 +1,7 @@
 //! The events of several nodes become one timeline.
 
 use super::*;
-use crate::model::{CloseReason, MemberChange};
+use crate::model::{CloseReason, MemberEvent};
 
 const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 
@@ -114,7 +114,7 @@ fn the_same_twice_at_one_node_is_told_twice() {
 #[test]
 fn what_happened_to_nodes_is_told_only_meanwhile() {
     let down = |at| {
-        let kind = EventKind::Member("n3:1".into(), MemberChange::Down);
+        let kind = EventKind::Member("n3:1".into(), MemberEvent::Down);
         Event { at: HybridTime::at(at), ahead: 0, service: None, address: None, kind }
     };
     let mut timeline = timeline([

@@ -16,7 +16,7 @@ use compact_str::CompactString;
 use thiserror::Error;
 
 use crate::{
-    engine::registry::{News, Scope, Views, WatchEvent, Watcher, address},
+    engine::registry::{Views, WatchEvent, WatchScope, WatchUpdate, Watcher, address},
     model::{ServiceKey, limits},
     ops::search::index::{IndexEntry, TermIndex},
 };
@@ -92,14 +92,14 @@ pub struct SearchIndex {
 impl SearchIndex {
     /// An empty index.
     pub fn new(has_terms: bool) -> Self {
-        let everything = Scope::parse("*", "*", "*").expect("legal names");
+        let everything = WatchScope::parse("*", "*", "*").expect("legal names");
         Self { has_terms, watcher: Watcher::new(everything), index: TermIndex::new(has_terms) }
     }
 
     /// Reads what changed since the last time. The first time that is everything.
     pub fn follow(&mut self, views: &Views) {
         loop {
-            let News { events, state } = self.watcher.next(views);
+            let WatchUpdate { events, state } = self.watcher.next(views);
             let is_all = events.is_empty() || state.is_some();
             events.into_iter().for_each(|event| self.apply(event));
             if is_all {

@@ -59,10 +59,10 @@ pub(super) struct Budget {
 
 /// The reserved memory of one message. Dropping it releases the memory.
 #[derive(Debug, Default)]
-pub struct Reservation(Option<Reserved>);
+pub struct Reservation(Option<ReservedBytes>);
 
 #[derive(Debug)]
-struct Reserved {
+struct ReservedBytes {
     share: Share,
     /// The most that the share may have.
     limit: usize,
@@ -71,7 +71,7 @@ struct Reserved {
     bytes: usize,
 }
 
-impl Drop for Reserved {
+impl Drop for ReservedBytes {
     fn drop(&mut self) {
         self.connection.fetch_sub(self.bytes, Relaxed);
     }
@@ -101,7 +101,7 @@ impl Budget {
             let party = party();
             let quota = if matches!(party, Party::Anonymous(_)) { &self.anonymous } else { &self.trusted };
             let share = quota.take(party, 0).expect("nothing is always available");
-            Reserved { share, limit: quota.limit(0), connection: connection.clone(), bytes: 0 }
+            ReservedBytes { share, limit: quota.limit(0), connection: connection.clone(), bytes: 0 }
         });
         let more = bytes.min(self.connection).saturating_sub(reserved.bytes);
         reserved.bytes += more;
@@ -118,9 +118,9 @@ impl Budget {
 
 /// Counts the messages and streams that are being read from a connection. Each has a clone.
 #[derive(Clone, Debug, Default)]
-pub struct Reading(Arc<()>);
+pub struct ReadGuard(Arc<()>);
 
-impl Reading {
+impl ReadGuard {
     /// Whether the connection has more than a client needs.
     pub fn is_excessive(&self) -> bool {
         Arc::strong_count(&self.0) > UNFINISHED
@@ -142,19 +142,19 @@ impl Reservation {
         if self.0.is_none() {
             return response.map(Body::new);
         }
-        response.map(|body| Body::new(Held { body: Body::new(body), rest: Bytes::new(), _reserved: self }))
+        response.map(|body| Body::new(ReservedBody { body: Body::new(body), rest: Bytes::new(), _reserved: self }))
     }
 }
 
 /// A response body with its reservation.
-struct Held {
+struct ReservedBody {
     body: Body,
     /// The part of the last frame that was not sent yet.
     rest: Bytes,
     _reserved: Reservation,
 }
 
-impl HttpBody for Held {
+impl HttpBody for ReservedBody {
     type Data = Bytes;
     type Error = axum::Error;
 

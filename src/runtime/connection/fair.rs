@@ -24,11 +24,11 @@ pub enum Party {
 #[derive(Debug)]
 pub struct Quota {
     capacity: usize,
-    usage: Mutex<Usage>,
+    usage: Mutex<QuotaUsage>,
 }
 
 #[derive(Debug, Default)]
-struct Usage {
+struct QuotaUsage {
     total: usize,
     by_party: HashMap<Party, usize>,
 }

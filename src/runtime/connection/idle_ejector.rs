@@ -1,6 +1,6 @@
 //! Decides which idle connections are probed and which silent ones are closed (Nacos `NacosRuntimeConnectionEjector`).
 //!
-//! Each connection is judged only by its own responses. Nacos may close a connection although its client responded to the probe
+//! Each connection is judged only by its own responses. Nacos may close a connection although its client responded to the detection request
 //! (semantics.md W12).
 
 use crate::model::{Millis, Tick};
@@ -13,7 +13,7 @@ pub struct Liveness {
     /// A client is probed after this long without a message from it.
     pub idle: Millis,
     /// A probed client that sends nothing within this time is disconnected.
-    pub probe_timeout: Millis,
+    pub detection_timeout: Millis,
 }
 
 /// What to do with a connection.
@@ -21,20 +21,20 @@ pub struct Liveness {
 pub(super) enum IdleAction {
     /// Nothing: the client was active recently.
     Alive,
-    /// Send a probe.
-    Probe,
-    /// Wait for the response to a probe. Check again at this tick.
+    /// Send a detection request.
+    Detect,
+    /// Wait for the response to a detection request. Check again at this tick.
     Wait(Tick),
-    /// Close the connection: the client did not respond to the probe.
+    /// Close the connection: the client did not respond to the detection request.
     Close,
 }
 
-/// Decides about a connection whose client last sent something at `last_active` and was last probed at `probed`.
-pub(super) fn judge(now: Tick, last_active: Tick, probed: Option<Tick>, times: &Liveness) -> IdleAction {
-    match probed.filter(|probed| last_active < *probed) {
-        Some(probed) if now >= probed + times.probe_timeout => IdleAction::Close,
-        Some(probed) => IdleAction::Wait(probed + times.probe_timeout),
-        None if now.since(last_active) >= times.idle => IdleAction::Probe,
+/// Decides about a connection whose client last sent something at `last_active` and was last probed at `detected`.
+pub(super) fn idle_action(now: Tick, last_active: Tick, detected: Option<Tick>, times: &Liveness) -> IdleAction {
+    match detected.filter(|detected| last_active < *detected) {
+        Some(detected) if now >= detected + times.detection_timeout => IdleAction::Close,
+        Some(detected) => IdleAction::Wait(detected + times.detection_timeout),
+        None if now.since(last_active) >= times.idle => IdleAction::Detect,
         None => IdleAction::Alive,
     }
 }
@@ -43,24 +43,28 @@ pub(super) fn judge(now: Tick, last_active: Tick, probed: Option<Tick>, times: &
 mod tests {
     use super::*;
 
-    const TIMES: Liveness = Liveness { scan: 3_000, idle: 20_000, probe_timeout: 5_000 };
+    const TIMES: Liveness = Liveness { scan: 3_000, idle: 20_000, detection_timeout: 5_000 };
 
     #[test]
     fn a_silent_client_is_probed_and_then_closed() {
-        assert_eq!(judge(Tick(19_999), Tick(0), None, &TIMES), IdleAction::Alive);
-        assert_eq!(judge(Tick(20_000), Tick(0), None, &TIMES), IdleAction::Probe);
-        assert_eq!(judge(Tick(24_999), Tick(0), Some(Tick(20_000)), &TIMES), IdleAction::Wait(Tick(25_000)));
-        assert_eq!(judge(Tick(25_000), Tick(0), Some(Tick(20_000)), &TIMES), IdleAction::Close);
+        assert_eq!(idle_action(Tick(19_999), Tick(0), None, &TIMES), IdleAction::Alive);
+        assert_eq!(idle_action(Tick(20_000), Tick(0), None, &TIMES), IdleAction::Detect);
+        assert_eq!(idle_action(Tick(24_999), Tick(0), Some(Tick(20_000)), &TIMES), IdleAction::Wait(Tick(25_000)));
+        assert_eq!(idle_action(Tick(25_000), Tick(0), Some(Tick(20_000)), &TIMES), IdleAction::Close);
     }
 
     #[test]
     fn any_sign_of_life_after_the_probe_counts() {
-        assert_eq!(judge(Tick(60_000), Tick(55_000), Some(Tick(20_000)), &TIMES), IdleAction::Alive);
+        assert_eq!(idle_action(Tick(60_000), Tick(55_000), Some(Tick(20_000)), &TIMES), IdleAction::Alive);
         assert_eq!(
-            judge(Tick(25_000), Tick(20_000), Some(Tick(20_000)), &TIMES),
+            idle_action(Tick(25_000), Tick(20_000), Some(Tick(20_000)), &TIMES),
             IdleAction::Alive,
             "answered in the same ms"
         );
-        assert_eq!(judge(Tick(45_000), Tick(21_000), Some(Tick(20_000)), &TIMES), IdleAction::Probe, "silent again");
+        assert_eq!(
+            idle_action(Tick(45_000), Tick(21_000), Some(Tick(20_000)), &TIMES),
+            IdleAction::Detect,
+            "silent again"
+        );
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::engine::acl::{AccessRules, OperationId, Session, Target};
+use crate::engine::acl::{AccessRules, AccessTarget, OperationId, Session};
 
 /// The most refusals that are remembered of a connection. The client has to repeat all of them anyway.
 const REFUSED: usize = 16;
@@ -13,7 +13,7 @@ pub struct ConnectionLogin {
     /// The last session of each user. SDKs have one user.
     pub sessions: Vec<Session>,
     /// What they were not allowed to do.
-    pub refused: Vec<(OperationId, Target)>,
+    pub refused: Vec<(OperationId, AccessTarget)>,
     /// Whether the client listens to configs.
     pub listens: bool,
     /// The rules at the first login, or at the last review. Earlier changes do not affect the connection.
@@ -30,7 +30,7 @@ impl ConnectionLogin {
     }
 
     /// Records a refusal.
-    pub fn refuse(&mut self, operation: OperationId, target: Target) {
+    pub fn refuse(&mut self, operation: OperationId, target: AccessTarget) {
         let refused = (operation, target);
         if self.refused.len() < REFUSED && !self.refused.contains(&refused) {
             self.refused.push(refused);

@@ -30,15 +30,15 @@ use compact_str::CompactString;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
-pub use budget::{BudgetError, Reading, Reservation};
+pub use budget::{BudgetError, ReadGuard, Reservation};
 pub use fair::{FairQueue, KeyedLock, Party, Quota, Share, Turn};
 pub use idle_ejector::Liveness;
 pub use listen::listen;
 pub use login::ConnectionLogin;
 pub(crate) use outbound::payload;
 pub use outbound::{Outbound, OutboundStream};
-pub use table::{ConnectionSettings, Connections, Limits, SetupError, Transport};
-pub use watches::{Watch, Watches};
+pub use table::{ConnectionSettings, Connections, Limits, SetupError, TransportGuard};
+pub use watches::{KeyWatch, KeyWatches};
 pub use xds_acks::{DiscoveryReader, DiscoveryReaders};
 
 use crate::model::{Attributes, ClientId, CloseReason, Tick};
@@ -51,25 +51,25 @@ pub struct Connection {
     local: SocketAddr,
     accepted: Tick,
     last_active: AtomicU64,
-    /// Tick when the last unanswered probe was sent; 0 for none.
-    probed: AtomicU64,
+    /// Tick when the last unanswered detection request was sent; 0 for none.
+    detected: AtomicU64,
     /// The client opened a stream, so it will send a set-up.
     stream_seen: AtomicBool,
     /// The client sent an HTTP/1.1 request, so it will not send a set-up.
     plain_http: AtomicBool,
     /// The client uses xDS, so it will not send a set-up.
     discovery: AtomicBool,
-    phase: Mutex<Phase>,
-    /// Notified when `phase` changes, and when the client answers the probe after a pause.
+    phase: Mutex<ConnectionPhase>,
+    /// Notified when `phase` changes, and when the client answers the detection request after a pause.
     changed: Notify,
     login: Mutex<ConnectionLogin>,
     /// Bytes of requests and responses in progress.
     reserved: Arc<AtomicUsize>,
-    reading: Reading,
+    reading: ReadGuard,
 }
 
 #[derive(Debug)]
-enum Phase {
+enum ConnectionPhase {
     /// Not set up yet.
     New,
     /// Set up. Pushes are sent on this stream.
@@ -121,27 +121,27 @@ impl Connection {
 
     /// Whether the client has set up the connection.
     pub fn is_registered(&self) -> bool {
-        matches!(*self.phase.lock(), Phase::Registered { .. })
+        matches!(*self.phase.lock(), ConnectionPhase::Registered { .. })
     }
 
     /// Size limit for messages to this client, in bytes.
     pub fn message_limit(&self) -> usize {
         match &*self.phase.lock() {
-            Phase::Registered { client, .. } => client.message_limit(),
-            Phase::New | Phase::Closed(_) => Attributes::default().message_limit(),
+            ConnectionPhase::Registered { client, .. } => client.message_limit(),
+            ConnectionPhase::New | ConnectionPhase::Closed(_) => Attributes::default().message_limit(),
         }
     }
 
     /// The SDK of the client with its version, such as `Nacos-Java-Client:v2.5.1`. Empty before the set-up.
     pub fn agent(&self) -> CompactString {
         match &*self.phase.lock() {
-            Phase::Registered { client, .. } => client.agent.clone(),
-            Phase::New | Phase::Closed(_) => CompactString::default(),
+            ConnectionPhase::Registered { client, .. } => client.agent.clone(),
+            ConnectionPhase::New | ConnectionPhase::Closed(_) => CompactString::default(),
         }
     }
 
     /// Counts a message or a stream as unfinished, until the result is dropped.
-    pub fn begin_reading(&self) -> Reading {
+    pub fn begin_reading(&self) -> ReadGuard {
         self.reading.clone()
     }
 
@@ -169,9 +169,9 @@ impl Connection {
             loop {
                 let changed = self.changed.notified();
                 match &*self.phase.lock() {
-                    Phase::Registered { .. } => return true,
-                    Phase::Closed(_) => return false,
-                    Phase::New => {}
+                    ConnectionPhase::Registered { .. } => return true,
+                    ConnectionPhase::Closed(_) => return false,
+                    ConnectionPhase::New => {}
                 }
                 changed.await;
             }
@@ -183,7 +183,7 @@ impl Connection {
     pub async fn closing(&self) -> CloseReason {
         loop {
             let changed = self.changed.notified();
-            if let Phase::Closed(reason) = *self.phase.lock() {
+            if let ConnectionPhase::Closed(reason) = *self.phase.lock() {
                 return reason;
             }
             changed.await;
@@ -192,8 +192,8 @@ impl Connection {
 
     fn outbound(&self) -> Option<Arc<Outbound>> {
         match &*self.phase.lock() {
-            Phase::Registered { outbound, .. } => Some(outbound.clone()),
-            Phase::New | Phase::Closed(_) => None,
+            ConnectionPhase::Registered { outbound, .. } => Some(outbound.clone()),
+            ConnectionPhase::New | ConnectionPhase::Closed(_) => None,
         }
     }
 }

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use tonic::Status;
 
 use crate::{
-    engine::push::{Backlog, Full, NameNews, StreamPush},
+    engine::push::{Backlog, BacklogFull, FuzzyUpdate, StreamPush},
     proto::{Metadata, Payload, google::protobuf::Any},
     runtime::connection::request_id,
     wire,
@@ -34,11 +34,11 @@ pub struct Outbound {
     local: IpAddr,
     /// Bytes of pushes that may wait.
     budget: usize,
-    slots: Mutex<Slots>,
+    slots: Mutex<OutboundSlots>,
 }
 
 #[derive(Debug, Default)]
-struct Slots {
+struct OutboundSlots {
     control: VecDeque<(&'static str, Body)>,
     pushes: Backlog<StreamPush>,
     end: Option<Option<Status>>,
@@ -53,10 +53,10 @@ impl Outbound {
     }
 
     /// Queues a message that is not a push.
-    pub fn send(&self, kind: &'static str, body: Body) -> Result<(), Full> {
+    pub fn send(&self, kind: &'static str, body: Body) -> Result<(), BacklogFull> {
         let mut slots = self.slots.lock();
         if slots.control.len() >= CONTROL_MESSAGES {
-            return Err(Full);
+            return Err(BacklogFull);
         }
         slots.control.push_back((kind, body));
         slots.wake();
@@ -64,7 +64,7 @@ impl Outbound {
     }
 
     /// Queues a push. It replaces the push that it supersedes, if that was not sent yet.
-    pub fn push(&self, push: StreamPush) -> Result<(), Full> {
+    pub fn push(&self, push: StreamPush) -> Result<(), BacklogFull> {
         let mut slots = self.slots.lock();
         slots.pushes.add(push, self.budget)?;
         slots.wake();
@@ -93,14 +93,14 @@ impl Outbound {
             StreamPush::Names(push) => {
                 let id = request_id::of_push(push.number);
                 match &push.news {
-                    NameNews::Exist { pattern, services, initial, batch } => {
+                    FuzzyUpdate::Exist { pattern, services, initial, batch } => {
                         let body = wire::notify_names(id, &pattern.text, services, *initial, *batch);
                         ("NamingFuzzyWatchSyncRequest", body)
                     }
-                    NameNews::Complete(pattern) => {
+                    FuzzyUpdate::Complete(pattern) => {
                         ("NamingFuzzyWatchSyncRequest", wire::notify_names(id, &pattern.text, &[], true, (1, 1)))
                     }
-                    NameNews::Changed { service, exists } => {
+                    FuzzyUpdate::Changed { service, exists } => {
                         ("NamingFuzzyWatchChangeNotifyRequest", wire::notify_name_changed(id, service, *exists))
                     }
                 }
@@ -110,7 +110,7 @@ impl Outbound {
     }
 }
 
-impl Slots {
+impl OutboundSlots {
     fn wake(&mut self) {
         if let Some(waker) = self.waker.take() {
             waker.wake();
@@ -162,7 +162,7 @@ mod tests {
     use crate::{
         engine::push::{Push, PushNo},
         model::ServiceKey,
-        wire::List,
+        wire::EncodedList,
     };
 
     fn push(number: u64, supersedes: Option<u64>, size: usize) -> StreamPush {
@@ -172,7 +172,13 @@ mod tests {
             supersedes: supersedes.map(PushNo),
             service: Arc::new(ServiceKey::new("", "", "s").expect("legal")),
             clusters: "".into(),
-            list: List { hosts: vec![b' '; size].into(), count: 0, stamp: number, protected: false, cache: 10_000 },
+            list: EncodedList {
+                hosts: vec![b' '; size].into(),
+                count: 0,
+                stamp: number,
+                protected: false,
+                cache: 10_000,
+            },
         })
     }
 
@@ -205,7 +211,7 @@ mod tests {
     fn the_budget_holds_but_one_large_push_always_passes() {
         let outbound = outbound(100);
         outbound.push(push(1, None, 500)).expect("the only one");
-        assert_eq!(outbound.push(push(2, None, 1)), Err(Full));
+        assert_eq!(outbound.push(push(2, None, 1)), Err(BacklogFull));
         assert!(next(&outbound).is_ready());
         outbound.push(push(3, None, 100)).expect("room again");
     }
@@ -217,7 +223,7 @@ mod tests {
         for _ in 0..CONTROL_MESSAGES {
             outbound.send("SetupAckRequest", Bytes::from_static(b"ack")).expect("fits");
         }
-        assert_eq!(outbound.send("SetupAckRequest", Bytes::new()), Err(Full));
+        assert_eq!(outbound.send("SetupAckRequest", Bytes::new()), Err(BacklogFull));
         assert_eq!(next(&outbound), Poll::Ready(Some(Ok("ack".into()))));
     }
 

@@ -24,9 +24,10 @@ use crate::{
     runtime::{
         Runtime,
         connection::{
-            BudgetError, Connection, DiscoveryReaders, Liveness, Outbound, Party, Phase, Reservation, Watches,
+            BudgetError, Connection, ConnectionPhase, DiscoveryReaders, KeyWatches, Liveness, Outbound, Party,
+            Reservation,
             budget::Budget,
-            idle_ejector::{IdleAction, judge},
+            idle_ejector::{IdleAction, idle_action},
             request_id,
         },
         metrics::names,
@@ -82,31 +83,31 @@ pub enum SetupError {
 pub struct Connections {
     runtime: Arc<Runtime>,
     settings: ConnectionSettings,
-    table: RwLock<Table>,
+    table: RwLock<ConnectionTable>,
     /// Number of request ids used so far for messages other than pushes.
     numbered: AtomicU64,
-    /// The request id of the last probe of all clients, and when it was sent.
-    probe_of_all: Mutex<Option<(u64, Tick)>>,
+    /// The request id of the last detection request of all clients, and when it was sent.
+    detection_of_all: Mutex<Option<(u64, Tick)>>,
     /// Budget for requests and responses in progress on all connections.
     budget: Budget,
-    config_watches: Arc<Watches<ConfigKey>>,
-    service_watches: Arc<Watches<Arc<ServiceKey>>>,
+    config_watches: Arc<KeyWatches<ConfigKey>>,
+    service_watches: Arc<KeyWatches<Arc<ServiceKey>>>,
     discovery_readers: Arc<DiscoveryReaders>,
 }
 
 #[derive(Default)]
-struct Table {
+struct ConnectionTable {
     connections: HashMap<ClientId, Arc<Connection>>,
     per_ip: HashMap<IpAddr, usize>,
 }
 
 /// Owned by the task that serves the transport. Dropping it ends the connection.
-pub struct Transport {
+pub struct TransportGuard {
     connections: Arc<Connections>,
     connection: Arc<Connection>,
 }
 
-impl Drop for Transport {
+impl Drop for TransportGuard {
     fn drop(&mut self) {
         // The reader of its stream notices the end of a connection that is set up, and knows why it ended.
         if !self.connection.is_registered() {
@@ -115,7 +116,7 @@ impl Drop for Transport {
     }
 }
 
-impl Transport {
+impl TransportGuard {
     /// The connection on this transport.
     pub fn connection(&self) -> &Arc<Connection> {
         &self.connection
@@ -131,7 +132,7 @@ impl Connections {
             settings,
             table: RwLock::default(),
             numbered: AtomicU64::new(0),
-            probe_of_all: Mutex::default(),
+            detection_of_all: Mutex::default(),
             budget,
             config_watches: Arc::default(),
             service_watches: Arc::default(),
@@ -150,7 +151,7 @@ impl Connections {
     }
 
     /// Who waits until a service changes. They are told only while [`Reader::watch_services`](crate::engine::node::Reader) is used.
-    pub fn service_watches(&self) -> &Arc<Watches<Arc<ServiceKey>>> {
+    pub fn service_watches(&self) -> &Arc<KeyWatches<Arc<ServiceKey>>> {
         &self.service_watches
     }
 
@@ -160,7 +161,7 @@ impl Connections {
     }
 
     /// Who waits until a config changes.
-    pub fn config_watches(&self) -> &Arc<Watches<ConfigKey>> {
+    pub fn config_watches(&self) -> &Arc<KeyWatches<ConfigKey>> {
         &self.config_watches
     }
 
@@ -175,7 +176,7 @@ impl Connections {
     }
 
     /// Creates the connection for a new transport.
-    pub fn accept(self: &Arc<Self>, peer: SocketAddr, local: SocketAddr) -> Transport {
+    pub fn accept(self: &Arc<Self>, peer: SocketAddr, local: SocketAddr) -> TransportGuard {
         let now = self.runtime.clock().now();
         let connection = Connection {
             id: ClientId::connection(now.wall, peer),
@@ -183,17 +184,17 @@ impl Connections {
             local,
             accepted: now.tick,
             last_active: AtomicU64::new(now.tick.0),
-            probed: AtomicU64::new(0),
+            detected: AtomicU64::new(0),
             stream_seen: AtomicBool::new(false),
             plain_http: AtomicBool::new(false),
             discovery: AtomicBool::new(false),
-            phase: Mutex::new(Phase::New),
+            phase: Mutex::new(ConnectionPhase::New),
             changed: Notify::new(),
             login: Mutex::default(),
             reserved: Arc::default(),
             reading: Default::default(),
         };
-        Transport { connections: self.clone(), connection: Arc::new(connection) }
+        TransportGuard { connections: self.clone(), connection: Arc::new(connection) }
     }
 
     /// Lets the reservation of a request or a response grow to `bytes`. After an error it is empty.
@@ -217,16 +218,16 @@ impl Connections {
     ) -> Result<(), SetupError> {
         let mut phase = connection.phase.lock();
         match *phase {
-            Phase::New => {}
-            Phase::Registered { .. } => return Ok(()),
-            Phase::Closed(_) => return Err(SetupError::Closed),
+            ConnectionPhase::New => {}
+            ConnectionPhase::Registered { .. } => return Ok(()),
+            ConnectionPhase::Closed(_) => return Err(SetupError::Closed),
         }
         self.table.write().accept(connection, &self.settings.limits)?;
         let connected = self.runtime.handle(Input::Connect(connection.id.clone(), client.clone()));
         debug_assert!(connected.is_ok(), "the node never refuses a connect");
         connection.touch(self.runtime.clock().tick());
         tracing::debug!(connection = %connection.id, version = client.agent.as_str(), "connected");
-        *phase = Phase::Registered { outbound: outbound.clone(), client };
+        *phase = ConnectionPhase::Registered { outbound: outbound.clone(), client };
         drop(phase);
         connection.changed.notify_waiters();
         Ok(())
@@ -242,16 +243,16 @@ impl Connections {
     pub fn close(&self, connection: &Connection, reason: CloseReason) {
         let before = {
             let mut phase = connection.phase.lock();
-            if matches!(*phase, Phase::Closed(_)) {
+            if matches!(*phase, ConnectionPhase::Closed(_)) {
                 return;
             }
-            std::mem::replace(&mut *phase, Phase::Closed(reason))
+            std::mem::replace(&mut *phase, ConnectionPhase::Closed(reason))
         };
-        if matches!(before, Phase::Registered { .. }) || reason != CloseReason::TransportEnded {
+        if matches!(before, ConnectionPhase::Registered { .. }) || reason != CloseReason::TransportEnded {
             // Plain HTTP connections are not counted.
             ::metrics::counter!(names::DISCONNECTIONS, "reason" => reason.name()).increment(1);
         }
-        if let Phase::Registered { outbound, client } = before {
+        if let ConnectionPhase::Registered { outbound, client } = before {
             self.table.write().remove(connection);
             let gone = self.runtime.handle(Input::Disconnect(connection.id.clone(), reason));
             debug_assert!(gone.is_ok(), "the node never refuses a disconnect");
@@ -286,9 +287,9 @@ impl Connections {
             Some(id) => match request_id::push_of(id) {
                 Some(number) => Some(number),
                 None => {
-                    let probe = self.probe_of_all.lock().filter(|(probe, _)| *probe == id);
-                    let Some((_, sent)) = probe else { return Ok(Reply::Acked(None)) };
-                    let reply = self.runtime.handle(Input::ProbeAnswered { client: connection.id.clone(), sent });
+                    let detection = self.detection_of_all.lock().filter(|(detection, _)| *detection == id);
+                    let Some((_, sent)) = detection else { return Ok(Reply::Acked(None)) };
+                    let reply = self.runtime.handle(Input::DetectionAnswered { client: connection.id.clone(), sent });
                     connection.changed.notify_waiters();
                     return reply;
                 }
@@ -306,7 +307,7 @@ impl Connections {
                 Reply::InDoubt(write) => input = Input::Write(*write),
                 reply => return Ok(reply),
             }
-            let patience = Duration::from_millis(self.settings.liveness.probe_timeout);
+            let patience = Duration::from_millis(self.settings.liveness.detection_timeout);
             if Box::pin(tokio::time::timeout(patience, changed)).await.is_err() {
                 self.close(connection, CloseReason::Silent);
             }
@@ -336,8 +337,8 @@ impl Connections {
     pub fn list(&self) -> Vec<(ClientId, String)> {
         let all = self.all();
         let version = |connection: &Connection| match &*connection.phase.lock() {
-            Phase::Registered { client, .. } => client.agent.to_string(),
-            Phase::New | Phase::Closed(_) => String::new(),
+            ConnectionPhase::Registered { client, .. } => client.agent.to_string(),
+            ConnectionPhase::New | ConnectionPhase::Closed(_) => String::new(),
         };
         all.iter().map(|connection| (connection.id.clone(), version(connection))).collect()
     }
@@ -356,21 +357,22 @@ impl Connections {
         }
     }
 
-    /// Checks all connections once. Returns the earliest tick at which a probe times out.
+    /// Checks all connections once. Returns the earliest tick at which a detection request times out.
     fn scan(&self, now: Tick) -> Option<Tick> {
         let all = self.all();
         let mut next: Option<Tick> = None;
         for connection in all {
             let last_active = Tick(connection.last_active.load(Ordering::Relaxed));
-            let probed = Some(Tick(connection.probed.load(Ordering::Relaxed))).filter(|probed| *probed > Tick(0));
-            match judge(now, last_active, probed, &self.settings.liveness) {
+            let detected =
+                Some(Tick(connection.detected.load(Ordering::Relaxed))).filter(|detected| *detected > Tick(0));
+            match idle_action(now, last_active, detected, &self.settings.liveness) {
                 IdleAction::Alive => {}
                 IdleAction::Wait(until) => next = Some(next.map_or(until, |next| next.min(until))),
-                IdleAction::Probe => {
-                    connection.probed.store(now.0.max(1), Ordering::Relaxed);
-                    let until = now + self.settings.liveness.probe_timeout;
+                IdleAction::Detect => {
+                    connection.detected.store(now.0.max(1), Ordering::Relaxed);
+                    let until = now + self.settings.liveness.detection_timeout;
                     next = Some(next.map_or(until, |next| next.min(until)));
-                    self.probe(&connection, self.next_request_id());
+                    self.send_detection(&connection, self.next_request_id());
                 }
                 IdleAction::Close => {
                     tracing::info!(connection = %connection.id, "disconnected a silent client that did not respond to a probe");
@@ -382,13 +384,13 @@ impl Connections {
     }
 
     /// Probes all clients. The node is told of each answer.
-    pub fn probe_all(&self) {
+    pub fn detect_all(&self) {
         let id = self.next_request_id();
-        *self.probe_of_all.lock() = Some((id, self.runtime.clock().tick()));
-        self.all().iter().for_each(|connection| self.probe(connection, id));
+        *self.detection_of_all.lock() = Some((id, self.runtime.clock().tick()));
+        self.all().iter().for_each(|connection| self.send_detection(connection, id));
     }
 
-    fn probe(&self, connection: &Connection, request_id: u64) {
+    fn send_detection(&self, connection: &Connection, request_id: u64) {
         if let Some(outbound) = connection.outbound() {
             self.send(connection, &outbound, "ClientDetectionRequest", wire::client_detection(request_id));
         }
@@ -396,7 +398,7 @@ impl Connections {
 
     /// Closes all connections in `slices` groups, with a pause after each group, so that the clients do not all reconnect to
     /// other nodes at the same moment.
-    pub async fn drain(&self, slices: usize, pause: Duration) {
+    pub async fn reset_gradually(&self, slices: usize, pause: Duration) {
         let all: Vec<Arc<Connection>> = self.table.read().connections.values().cloned().collect();
         for slice in all.chunks(all.len().div_ceil(slices.max(1)).max(1)) {
             for connection in slice {
@@ -422,7 +424,7 @@ impl Connections {
     }
 }
 
-impl Table {
+impl ConnectionTable {
     fn accept(&mut self, connection: &Arc<Connection>, limits: &Limits) -> Result<(), SetupError> {
         if let Some(total) = limits.total.filter(|total| self.connections.len() >= *total) {
             return Err(SetupError::Total(total));

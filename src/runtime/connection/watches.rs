@@ -12,51 +12,51 @@ use tokio::sync::Notify;
 
 /// All watches for things that are named by `K`.
 #[derive(Debug)]
-pub struct Watches<K>(Mutex<Index<K>>);
+pub struct KeyWatches<K>(Mutex<KeyWatchIndex<K>>);
 
 #[derive(Debug)]
-struct Index<K> {
+struct KeyWatchIndex<K> {
     /// By name and number of the watch.
-    by_name: BTreeMap<(K, u64), Arc<News<K>>>,
+    by_name: BTreeMap<(K, u64), Arc<ChangedKeys<K>>>,
     /// Watches for everything.
-    everything: BTreeMap<u64, Arc<News<K>>>,
+    everything: BTreeMap<u64, Arc<ChangedKeys<K>>>,
     last_number: u64,
 }
 
 /// What changed for one watch.
 #[derive(Debug)]
-struct News<K> {
+struct ChangedKeys<K> {
     changed: Mutex<BTreeSet<K>>,
     wake: Notify,
 }
 
 /// One watch. Dropping it ends it.
 #[derive(Debug)]
-pub struct Watch<K: Ord + Clone> {
-    all: Arc<Watches<K>>,
+pub struct KeyWatch<K: Ord + Clone> {
+    all: Arc<KeyWatches<K>>,
     number: u64,
     names: BTreeSet<K>,
-    news: Arc<News<K>>,
+    news: Arc<ChangedKeys<K>>,
 }
 
-impl<K> Default for Watches<K> {
+impl<K> Default for KeyWatches<K> {
     fn default() -> Self {
-        Self(Mutex::new(Index { by_name: BTreeMap::new(), everything: BTreeMap::new(), last_number: 0 }))
+        Self(Mutex::new(KeyWatchIndex { by_name: BTreeMap::new(), everything: BTreeMap::new(), last_number: 0 }))
     }
 }
 
-impl<K> Default for News<K> {
+impl<K> Default for ChangedKeys<K> {
     fn default() -> Self {
         Self { changed: Mutex::default(), wake: Notify::new() }
     }
 }
 
-impl<K: Ord + Clone> Watches<K> {
+impl<K: Ord + Clone> KeyWatches<K> {
     /// A watch that is not told of anything yet.
-    pub fn begin(self: &Arc<Self>) -> Watch<K> {
+    pub fn begin(self: &Arc<Self>) -> KeyWatch<K> {
         let mut index = self.0.lock();
         index.last_number += 1;
-        Watch { all: self.clone(), number: index.last_number, names: BTreeSet::new(), news: Arc::default() }
+        KeyWatch { all: self.clone(), number: index.last_number, names: BTreeSet::new(), news: Arc::default() }
     }
 
     /// Something changed. Costs nothing that grows with the number of watches for other names.
@@ -84,7 +84,7 @@ impl<K: Ord + Clone> Watches<K> {
     }
 }
 
-impl<K: Ord + Clone> Watch<K> {
+impl<K: Ord + Clone> KeyWatch<K> {
     /// Is told of each later change of this.
     pub fn add(&mut self, name: K) {
         if self.names.insert(name.clone()) {
@@ -116,7 +116,7 @@ impl<K: Ord + Clone> Watch<K> {
     }
 }
 
-impl<K: Ord + Clone> Drop for Watch<K> {
+impl<K: Ord + Clone> Drop for KeyWatch<K> {
     fn drop(&mut self) {
         let mut index = self.all.0.lock();
         index.everything.remove(&self.number);
@@ -134,7 +134,7 @@ mod tests {
 
     #[test]
     fn a_watch_is_told_of_its_names_and_leaves_nothing_behind() {
-        let watches = Arc::new(Watches::default());
+        let watches = Arc::new(KeyWatches::default());
         let (mut one, mut all) = (watches.begin(), watches.begin());
         one.add('a');
         one.add('b');

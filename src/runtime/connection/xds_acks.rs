@@ -11,10 +11,10 @@ use crate::model::{HybridTime, ServiceKey};
 
 /// All xDS streams, by the services that they follow.
 #[derive(Debug, Default)]
-pub struct DiscoveryReaders(Mutex<Index>);
+pub struct DiscoveryReaders(Mutex<XdsReaderIndex>);
 
 #[derive(Debug, Default)]
-struct Index {
+struct XdsReaderIndex {
     last_number: u64,
     /// By service and number of the stream.
     has: BTreeMap<(Arc<ServiceKey>, u64), (Arc<str>, HybridTime)>,
@@ -41,7 +41,7 @@ impl DiscoveryReaders {
     }
 
     /// The clients whose last endpoints of a service are not newer than this revision.
-    pub fn unaware(&self, service: &Arc<ServiceKey>, before: HybridTime) -> Vec<Arc<str>> {
+    pub fn unacked(&self, service: &Arc<ServiceKey>, before: HybridTime) -> Vec<Arc<str>> {
         let index = self.0.lock();
         let of_service = index.has.range((service.clone(), 0)..=(service.clone(), u64::MAX));
         of_service.filter(|(_, (_, has))| *has <= before).map(|(_, (client, _))| client.clone()).collect()
@@ -113,7 +113,7 @@ mod tests {
         let all = Arc::new(DiscoveryReaders::default());
         let service = Arc::new(ServiceKey::new("", "", "orders").expect("legal"));
         let mut reader = all.begin("c");
-        let late = |before| all.unaware(&service, HybridTime(before)).len();
+        let late = |before| all.unacked(&service, HybridTime(before)).len();
         assert_eq!(late(5), 0);
         reader.follow(&service);
         assert_eq!(late(5), 1, "it has nothing yet");

@@ -5,7 +5,7 @@ use metrics::{counter, gauge};
 use crate::{
     engine::{membership::Cluster, node::Stats},
     runtime::metrics::names,
-    wire::peer::{Phase, Regard},
+    wire::peer::{MemberState, Phase},
 };
 
 pub(super) fn publish(stats: &Stats, cluster: &Cluster) {
@@ -14,7 +14,7 @@ pub(super) fn publish(stats: &Stats, cluster: &Cluster) {
     for (name, phase) in phases {
         gauge!(names::PHASE, "phase" => name).set(f64::from(u8::from(cluster.phase == phase)));
     }
-    for (name, state) in [("up", Regard::Up), ("suspect", Regard::Suspect), ("down", Regard::Down)] {
+    for (name, state) in [("up", MemberState::Up), ("suspect", MemberState::Suspect), ("down", MemberState::Down)] {
         let count = cluster.peers.iter().filter(|peer| peer.state == state).count();
         gauge!(names::MEMBERS, "state" => name).set(count as f64);
     }
@@ -58,7 +58,7 @@ mod tests {
     #[test]
     fn all_cluster_metrics_are_rendered_with_a_description() {
         let peer = |state, skewed| Peer { state, phase: Phase::Serving, skewed, ..Peer::unheard("n:1".into()) };
-        let peers = vec![peer(Regard::Up, true), peer(Regard::Up, false), peer(Regard::Suspect, true)];
+        let peers = vec![peer(MemberState::Up, true), peer(MemberState::Up, false), peer(MemberState::Suspect, true)];
         let this = Incarnation { node: NodeId(1), since: 1_500 };
         let cluster = Cluster { this, address: "own:1".into(), phase: Phase::Loading, peers };
         let distro = DistroCounts {

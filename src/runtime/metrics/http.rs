@@ -46,7 +46,7 @@ struct Series {
 }
 
 /// A request in progress. It is counted once when it is dropped: with its status, or without one if there was no response.
-pub struct Counting<'a> {
+pub struct RequestGuard<'a> {
     series: &'a Series,
     method: &'static str,
     since: Instant,
@@ -64,20 +64,20 @@ impl HttpCounter {
     }
 
     /// Starts to measure a request with this method.
-    pub fn begin(&self, method: &str) -> Counting<'_> {
+    pub fn begin(&self, method: &str) -> RequestGuard<'_> {
         let method = METHODS.into_iter().find(|known| *known == method).unwrap_or(UNKNOWN);
-        Counting { series: &self.0, method, since: Instant::now(), status: 0 }
+        RequestGuard { series: &self.0, method, since: Instant::now(), status: 0 }
     }
 }
 
-impl Counting<'_> {
+impl RequestGuard<'_> {
     /// Ends the request with this status.
     pub fn answered(mut self, status: u16) {
         self.status = status;
     }
 }
 
-impl Drop for Counting<'_> {
+impl Drop for RequestGuard<'_> {
     fn drop(&mut self) {
         let Series { operation, generation, path, classes, exchanges } = self.series;
         let class = usize::from(self.status / 100).checked_sub(2).unwrap_or(NONE).min(NONE);
@@ -97,7 +97,7 @@ impl Drop for Counting<'_> {
 mod tests {
     use super::*;
 
-    fn class(end: impl FnOnce(Counting<'_>)) -> Vec<usize> {
+    fn class(end: impl FnOnce(RequestGuard<'_>)) -> Vec<usize> {
         let counter = HttpCounter::new("test", "v1", "/test", Exchanges::default());
         end(counter.begin("GET"));
         (0..CLASSES.len()).filter(|class| counter.0.classes[*class].get().is_some()).collect()
@@ -109,7 +109,7 @@ mod tests {
             let found = class(|request| request.answered(status));
             assert_eq!(found.iter().map(|class| CLASSES[*class]).collect::<Vec<_>>(), [expected], "{status}");
         }
-        assert_eq!(class(|request| drop::<Counting<'_>>(request)), [NONE]);
+        assert_eq!(class(|request| drop::<RequestGuard<'_>>(request)), [NONE]);
     }
 
     #[test]

@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 
 /// The load of the machine. Zero where the system does not report it.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Usage {
+pub struct MachineUsage {
     /// Share of the processor time in use since the last call, 0 to 1.
     pub cpu: f64,
     /// Average number of tasks in the last minute that ran or waited to run.
@@ -24,8 +24,8 @@ impl Machine {
     }
 
     /// The current load. Reads a few small files.
-    pub(super) fn usage(&self) -> Usage {
-        Usage {
+    pub(super) fn usage(&self) -> MachineUsage {
+        MachineUsage {
             cpu: self.cpu().unwrap_or_default(),
             load: numbers("loadavg", "").and_then(|load| load.first().copied()).unwrap_or_default(),
             memory: memory().unwrap_or_default(),

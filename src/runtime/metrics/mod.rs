@@ -17,8 +17,8 @@ use metrics_exporter_prometheus::{BuildError, Matcher, PrometheusBuilder, Promet
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-pub use http::{Counting, HttpCounter, UNKNOWN};
-pub use machine::Usage;
+pub use http::{HttpCounter, RequestGuard, UNKNOWN};
+pub use machine::MachineUsage;
 
 use crate::{
     engine::{membership::Cluster, node::Stats, registry::Change},
@@ -131,7 +131,7 @@ impl Metrics {
     }
 
     /// The current load of the machine.
-    pub fn usage(&self) -> Usage {
+    pub fn usage(&self) -> MachineUsage {
         self.machine.usage()
     }
 

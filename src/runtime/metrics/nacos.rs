@@ -13,9 +13,9 @@ use crate::{
 };
 
 /// Text in the format of Prometheus.
-struct Page(String);
+struct PrometheusText(String);
 
-impl Page {
+impl PrometheusText {
     /// Starts a metric. Its samples follow.
     fn metric(&mut self, name: &str, kind: &str, help: &str) {
         self.write(format_args!("# HELP {name} {help}\n# TYPE {name} {kind}\n"));
@@ -47,7 +47,7 @@ impl Page {
 
 /// Renders all metrics. `leads` says whether this node is the Raft leader.
 pub(super) fn render(metrics: &Metrics, stats: &Stats, connections: usize, leads: bool) -> String {
-    let mut page = Page(String::new());
+    let mut page = PrometheusText(String::new());
     page.metric("nacos_monitor", "gauge", "Numbers by module and name");
     for (module, name, value) in monitor(metrics, stats, connections, leads) {
         page.sample("nacos_monitor", &format!("module=\"{module}\",name=\"{name}\""), value);

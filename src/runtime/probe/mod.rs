@@ -120,7 +120,7 @@ async fn attempt(probe: &Probe, targets: ProbeTargets, lookups: Arc<Semaphore>) 
         }
         HealthChecker::Mysql { user, password, command } => {
             let user = user.as_deref().filter(|user| !user.is_empty());
-            let login = user.map(|user| mysql::Login {
+            let login = user.map(|user| mysql::MysqlLogin {
                 user,
                 password: password.as_deref().unwrap_or_default(),
                 command: command.as_deref().unwrap_or_default(),

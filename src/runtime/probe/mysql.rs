@@ -39,7 +39,7 @@ const QUIT: u8 = 0x01;
 const QUERY: u8 = 0x03;
 
 /// Who logs in, and what is asked then.
-pub(super) struct Login<'a> {
+pub(super) struct MysqlLogin<'a> {
     pub(super) user: &'a str,
     pub(super) password: &'a str,
     pub(super) command: &'a str,
@@ -102,7 +102,7 @@ impl Conversation {
 }
 
 /// Reads the greeting, logs in and sends the command. Without a login the server works if it refuses a user that it does not know.
-pub(super) async fn greet(stream: TcpStream, login: Option<Login<'_>>) -> Result<(), ProbeError> {
+pub(super) async fn greet(stream: TcpStream, login: Option<MysqlLogin<'_>>) -> Result<(), ProbeError> {
     let mut server = Conversation { stream, next: 0 };
     let greeting = server.read().await?;
     if greeting[0] == ERROR {
@@ -110,7 +110,7 @@ pub(super) async fn greet(stream: TcpStream, login: Option<Login<'_>>) -> Result
     }
     let greeting = HandshakePacket::deserialize((), &mut ParseBuf(&greeting)).map_err(unreadable)?;
     let Some(login) = login else {
-        let nobody = Login { user: NOBODY, password: "", command: "" };
+        let nobody = MysqlLogin { user: NOBODY, password: "", command: "" };
         return match log_in(&mut server, &greeting, &nobody).await {
             // The login method is missing here.
             Ok(()) | Err(LoginError::Denied(_) | LoginError::Other(ProbeError::Node(_))) => Ok(()),
@@ -127,12 +127,12 @@ pub(super) async fn greet(stream: TcpStream, login: Option<Login<'_>>) -> Result
 }
 
 /// What a login method needs to know.
-struct Secret<'a> {
+struct MysqlAuthData<'a> {
     password: &'a str,
     scramble: &'a [u8],
 }
 
-impl Context for Secret<'_> {
+impl Context for MysqlAuthData<'_> {
     fn pass(&self) -> &[u8] {
         self.password.as_bytes()
     }
@@ -188,13 +188,13 @@ impl From<LoginError> for ProbeError {
 async fn log_in(
     server: &mut Conversation,
     greeting: &HandshakePacket<'_>,
-    login: &Login<'_>,
+    login: &MysqlLogin<'_>,
 ) -> Result<(), LoginError> {
     let mut plugin = greeting.auth_plugin().unwrap_or(AuthPlugin::MysqlNativePassword).into_owned();
     let mut scramble = greeting.nonce();
     let mut method = method(&plugin)?;
     let answer = |method: &mut AuthProc, plugin: &AuthPlugin<'_>, scramble: &[u8], challenge: &[u8]| {
-        let answered = method.run(Secret { password: login.password, scramble }, challenge);
+        let answered = method.run(MysqlAuthData { password: login.password, scramble }, challenge);
         answered.map(|answer| answer.data().map(<[u8]>::to_vec)).map_err(|_| unsupported(plugin))
     };
     let proof = answer(&mut method, &plugin, &scramble, &scramble)?.unwrap_or_default();

@@ -23,13 +23,13 @@ pub const NODE_NAME: &str = "node.roster.internal";
 
 /// The certificate and the key of a node, and the CAs for certificates of clients or other nodes.
 #[derive(Debug)]
-pub struct Credentials {
+pub struct TlsCredentials {
     certified: Arc<CertifiedKey>,
     client_ca: Option<Arc<RootCertStore>>,
     expires: Duration,
 }
 
-impl Credentials {
+impl TlsCredentials {
     /// Checks that the key belongs to the first certificate of the chain.
     pub(super) fn new(
         chain: Vec<CertificateDer<'static>>,
@@ -134,7 +134,7 @@ fn covers(certificate: &CertificateDer<'_>, host: &str) -> bool {
 }
 
 /// The settings for connections to a server whose certificate comes from one of these CAs. `own` is the certificate of the client.
-pub fn client(roots: RootCertStore, own: Option<&Credentials>) -> Result<ClientConfig, rustls::Error> {
+pub fn client(roots: RootCertStore, own: Option<&TlsCredentials>) -> Result<ClientConfig, rustls::Error> {
     let builder = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions()?;
     let builder = builder.with_root_certificates(roots);
     Ok(match own {
@@ -171,7 +171,7 @@ mod tests {
         let key = KeyPair::generate().expect("a key");
         let certificate = params.self_signed(&key).expect("signed").der().clone();
         let key = PrivateKeyDer::try_from(key.serialize_der()).expect("a key");
-        let credentials = Credentials::new(vec![certificate], key, None).expect("usable");
+        let credentials = TlsCredentials::new(vec![certificate], key, None).expect("usable");
         assert_eq!(credentials.expires().as_secs(), 1_927_843_200);
         assert!(["n1.example", "roster-0.pods.example", "10.0.0.1", "::1"].iter().all(|name| credentials.covers(name)));
         assert!(!["n2.example", "pods.example", "10.0.0.2", "a b"].iter().any(|name| credentials.covers(name)));

@@ -11,7 +11,7 @@ use tokio_rustls::rustls::{
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
 };
 
-use crate::runtime::tls::{Credentials, NodeCertificateError};
+use crate::runtime::tls::{NodeCertificateError, TlsCredentials};
 
 /// The PEM files of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -79,7 +79,7 @@ struct Content {
 
 impl TlsFiles {
     /// Reads the certificate, the key and the CAs, and checks that they fit together.
-    pub fn load(&self) -> Result<(Credentials, Renewal), TlsError> {
+    pub fn load(&self) -> Result<(TlsCredentials, Renewal), TlsError> {
         let content = self.read()?;
         let credentials = self.parse(&content)?;
         Ok((credentials, Renewal { files: self.clone(), used: content, failure: String::new(), times: 0 }))
@@ -90,14 +90,14 @@ impl TlsFiles {
         Ok(Content { certificate: read(&self.certificate)?, key: read(&self.key)?, client_ca })
     }
 
-    fn parse(&self, content: &Content) -> Result<Credentials, TlsError> {
+    fn parse(&self, content: &Content) -> Result<TlsCredentials, TlsError> {
         let chain = certificates(&self.certificate, &content.certificate)?;
         let key = PrivateKeyDer::from_pem_slice(&content.key).map_err(|_| TlsError::NoKey(self.key.clone()))?;
         let client_ca = match (&self.client_ca, &content.client_ca) {
             (Some(path), Some(pem)) => Some(roots_in(path, pem)?),
             _ => None,
         };
-        Credentials::new(chain, key, client_ca).map_err(|cause| match cause {
+        TlsCredentials::new(chain, key, client_ca).map_err(|cause| match cause {
             rustls::Error::InconsistentKeys(_) => {
                 TlsError::Mismatch { certificate: self.certificate.clone(), key: self.key.clone() }
             }
@@ -150,7 +150,7 @@ impl Renewal {
     /// The new credentials, if the files have changed and fit together. It reads the files, so do not call it in an async task.
     ///
     /// Often one file is replaced after the other. So an error is only returned when two checks in a row find it, and only once.
-    pub fn check(&mut self) -> Result<Option<Credentials>, TlsError> {
+    pub fn check(&mut self) -> Result<Option<TlsCredentials>, TlsError> {
         let found = match self.files.read() {
             Ok(content) if content == self.used => Ok(None),
             Ok(content) => self.files.parse(&content).map(|credentials| Some((content, credentials))),

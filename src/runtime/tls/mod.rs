@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 
-pub use credentials::{Credentials, NODE_NAME, NodeCertificateError, client, is_node};
+pub use credentials::{NODE_NAME, NodeCertificateError, TlsCredentials, client, is_node};
 pub use files::{Renewal, TlsError, TlsFiles, roots, system_roots};
 pub use tokio_rustls::rustls::RootCertStore;
 

@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::{runtime::tls::TlsFiles, server::settings::tls::GivenFiles};
+use crate::{runtime::tls::TlsFiles, server::settings::tls::RawTlsFiles};
 
 /// The files for this node that `roster cert` created.
 pub(super) struct NodeFiles {
@@ -40,7 +40,7 @@ impl NodeFiles {
 }
 
 /// The files for connections between nodes, or `None` if there are none. An error names the missing setting.
-pub(super) fn peer_files(given: GivenFiles) -> Result<Option<TlsFiles>, (&'static str, String)> {
+pub(super) fn peer_files(given: RawTlsFiles) -> Result<Option<TlsFiles>, (&'static str, String)> {
     let needs = |setting, missing: &str| Err((setting, format!("needs {missing}; `roster cert` creates all files")));
     match (given.certificate, given.key, given.client_ca) {
         (None, None, None) => Ok(None),
@@ -116,7 +116,7 @@ mod tests {
     fn nodes_need_all_three_files_or_none() {
         let wrong = |given: &str| {
             let file = |name: &str| given.split(' ').any(|given| given == name).then(|| PathBuf::from(name));
-            let files = GivenFiles { certificate: file("certificate"), key: file("key"), client_ca: file("ca") };
+            let files = RawTlsFiles { certificate: file("certificate"), key: file("key"), client_ca: file("ca") };
             peer_files(files).map(|files| files.is_some()).map_err(|(setting, _)| setting)
         };
         assert_eq!((wrong(""), wrong("certificate key ca")), (Ok(false), Ok(true)));

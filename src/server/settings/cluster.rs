@@ -24,11 +24,11 @@ pub struct ClusterSettings {
     /// Name of the cluster. Nodes with another cluster name are refused.
     pub name: String,
     /// The shared secret. Nodes that do not know it are refused.
-    pub secret: Option<Secret>,
+    pub secret: Option<SecretSetting>,
     /// The certificate of this node for other nodes, its key, and the CA of all nodes. Then the nodes use TLS.
     pub tls: Option<TlsFiles>,
     /// Members whose cluster port is reached through another address. Only tests set this.
-    pub routes: Vec<Route>,
+    pub routes: Vec<MemberRoute>,
 }
 
 impl ClusterSettings {
@@ -52,9 +52,9 @@ impl ClusterSettings {
 
 /// The shared secret of a cluster. `Debug` does not print it.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Secret(String);
+pub struct SecretSetting(String);
 
-impl Secret {
+impl SecretSetting {
     /// The secret in plain text. Do not log it.
     pub fn reveal(&self) -> &str {
         &self.0
@@ -66,7 +66,7 @@ impl Secret {
 #[error("must not be empty")]
 pub struct SecretError;
 
-impl FromStr for Secret {
+impl FromStr for SecretSetting {
     type Err = SecretError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
@@ -74,13 +74,13 @@ impl FromStr for Secret {
     }
 }
 
-impl fmt::Debug for Secret {
+impl fmt::Debug for SecretSetting {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str("Secret(…)")
     }
 }
 
-/// The member that a [`Route`] is for.
+/// The member that a [`MemberRoute`] is for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RoutedMember {
     /// The member with this id.
@@ -92,7 +92,7 @@ pub enum RoutedMember {
 /// `ID=host:port` or `host:port=host:port`: a member, and the address where its cluster port is reached. Tests use this to
 /// put a proxy between two nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Route {
+pub struct MemberRoute {
     /// The member.
     pub member: RoutedMember,
     /// The address that other nodes connect to instead.
@@ -104,7 +104,7 @@ pub struct Route {
 #[error("`{0}` is no route; write ID=host:port or host:port=host:port")]
 pub struct RouteError(String);
 
-impl FromStr for Route {
+impl FromStr for MemberRoute {
     type Err = RouteError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
@@ -120,7 +120,7 @@ impl FromStr for Route {
     }
 }
 
-impl fmt::Display for Route {
+impl fmt::Display for MemberRoute {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.member {
             RoutedMember::Node(id) => write!(out, "{id}={}", self.at),
@@ -222,18 +222,18 @@ mod tests {
     fn a_route_names_a_member_by_id_or_address() {
         let id = "000000000000000000000000000000ff";
         for text in [&format!("{id}=127.0.0.1:9000"), "a:1=b:2"] {
-            assert_eq!(text.parse::<Route>().map(|route| route.to_string()).as_deref(), Ok(text));
+            assert_eq!(text.parse::<MemberRoute>().map(|route| route.to_string()).as_deref(), Ok(text));
         }
         for text in ["", "a:1", "a:1=", "a=b:1", "=b:1"] {
-            assert!(text.parse::<Route>().is_err(), "{text}");
+            assert!(text.parse::<MemberRoute>().is_err(), "{text}");
         }
     }
 
     #[test]
     fn a_secret_is_not_shown() {
-        let secret: Secret = "mellon".parse().expect("legal");
+        let secret: SecretSetting = "mellon".parse().expect("legal");
         assert!(!format!("{secret:?}").contains("mellon"));
         assert_eq!(secret.reveal(), "mellon");
-        assert_eq!("".parse::<Secret>(), Err(SecretError));
+        assert_eq!("".parse::<SecretSetting>(), Err(SecretError));
     }
 }

@@ -4,12 +4,12 @@ use compact_str::CompactString;
 
 use crate::{
     api::dns::{DnsSettings, ZoneName},
-    model::{Param, check_param},
+    model::{ParamName, check_param},
     server::settings::duration_setting::DurationSetting,
 };
 
 /// The settings as they were given.
-pub(super) struct GivenDns {
+pub(super) struct RawDnsSettings {
     pub(super) port: u16,
     pub(super) namespaces: Vec<CompactString>,
     pub(super) zone: ZoneName,
@@ -17,14 +17,14 @@ pub(super) struct GivenDns {
     pub(super) queries_per_ip: u32,
 }
 
-impl GivenDns {
+impl RawDnsSettings {
     /// The settings of the DNS server, if there is one. An error names the setting and says what is wrong.
     pub(super) fn check(self) -> Result<Option<DnsSettings>, (&'static str, String)> {
         if self.namespaces.is_empty() {
             return Err(("dns_namespaces", "must not be empty; set dns to 0 to turn DNS off".to_owned()));
         }
         for namespace in &self.namespaces {
-            check_param(Param::Namespace, namespace).map_err(|problem| ("dns_namespaces", problem.to_string()))?;
+            check_param(ParamName::Namespace, namespace).map_err(|problem| ("dns_namespaces", problem.to_string()))?;
         }
         let ttl = self.ttl.0;
         // Longer times are not useful for addresses that change, and some resolvers do not accept them.
@@ -47,24 +47,24 @@ mod tests {
 
     use super::*;
 
-    fn given() -> GivenDns {
+    fn given() -> RawDnsSettings {
         let (namespaces, ttl) = (vec!["public".into()], DurationSetting(Duration::from_secs(1)));
-        GivenDns { port: 8_853, namespaces, zone: ZoneName::default(), ttl, queries_per_ip: 0 }
+        RawDnsSettings { port: 8_853, namespaces, zone: ZoneName::default(), ttl, queries_per_ip: 0 }
     }
 
     #[test]
     fn port_0_turns_dns_off() {
-        assert!(GivenDns { port: 0, ..given() }.check().expect("legal").is_none());
+        assert!(RawDnsSettings { port: 0, ..given() }.check().expect("legal").is_none());
         let settings = given().check().expect("legal").expect("on");
         assert_eq!((settings.ttl, settings.queries_per_ip), (1, None));
     }
 
     #[test]
     fn wrong_settings_are_refused_by_name() {
-        let ttl = |millis| GivenDns { ttl: DurationSetting(Duration::from_millis(millis)), ..given() };
+        let ttl = |millis| RawDnsSettings { ttl: DurationSetting(Duration::from_millis(millis)), ..given() };
         for (wrong, setting) in [
-            (GivenDns { namespaces: Vec::new(), ..given() }, "dns_namespaces"),
-            (GivenDns { namespaces: vec!["a b".into()], ..given() }, "dns_namespaces"),
+            (RawDnsSettings { namespaces: Vec::new(), ..given() }, "dns_namespaces"),
+            (RawDnsSettings { namespaces: vec!["a b".into()], ..given() }, "dns_namespaces"),
             (ttl(1_500), "dns_ttl"),
             (ttl(86_401_000), "dns_ttl"),
         ] {

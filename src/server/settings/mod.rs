@@ -17,7 +17,7 @@ mod tls;
 use std::{net::IpAddr, path::PathBuf, time::Duration};
 
 pub use cluster::{
-    ClusterSettings, ListSetting, OptionalSetting, Route, RouteError, RoutedMember, Secret, SecretError,
+    ClusterSettings, ListSetting, MemberRoute, OptionalSetting, RouteError, RoutedMember, SecretError, SecretSetting,
 };
 pub use login::login_of_commands;
 pub use raw::{LogFormat, RawSettings};
@@ -61,7 +61,7 @@ pub struct ServerSettings {
     /// Whether requests need permissions.
     pub auth: auth::AuthMode,
     /// The password of the first admin. Without one it is random.
-    pub admin_password: Option<Secret>,
+    pub admin_password: Option<SecretSetting>,
     /// The flight recorder, if it is on.
     pub recorder: Option<RecorderSettings>,
     /// The HTTP API.

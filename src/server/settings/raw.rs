@@ -28,14 +28,14 @@ use crate::{
         probe::ProbeTargets,
     },
     server::settings::{
-        ClusterSettings, ListSetting, OptionalSetting, PEER_OFFSET, Route, Secret, ServerSettings, SettingsError,
-        TlsMode, TlsSettings,
+        ClusterSettings, ListSetting, MemberRoute, OptionalSetting, PEER_OFFSET, SecretSetting, ServerSettings,
+        SettingsError, TlsMode, TlsSettings,
         certificates::{NodeFiles, peer_files},
         cluster::check_addresses,
-        dns::GivenDns,
+        dns::RawDnsSettings,
         duration_setting::{DurationSetting, POSITIVE, SHORT, SHORT_POSITIVE},
-        sources::Given,
-        tls::GivenFiles,
+        sources::SettingSources,
+        tls::RawTlsFiles,
     },
 };
 
@@ -74,11 +74,11 @@ macro_rules! settings {
         }
 
         /// Every setting, with the default where none was given.
-        struct Complete { $($($name: $kind,)*)* }
+        struct CompleteSettings { $($($name: $kind,)*)* }
 
-        impl Complete {
+        impl CompleteSettings {
             /// Flags have priority over `given`, and `given` over the defaults.
-            fn merge(flags: RawSettings, given: &mut Given) -> Result<Self, SettingsError> {
+            fn merge(flags: RawSettings, given: &mut SettingSources) -> Result<Self, SettingsError> {
                 let all = Self { $($($name: given.read(stringify!($name), flags.$name)?.unwrap_or_else(|| $default),)*)* };
                 $($($(given.check(stringify!($name), &all.$name, &$range)?;)?)*)*
                 Ok(all)
@@ -111,9 +111,9 @@ settings! {
 
     [Some("Security")]
     /// Password of the first admin, `nacos`, of a new cluster; use ROSTER_ADMIN_PASSWORD or the file [default: a random one]
-    admin_password: OptionalSetting<Secret> = OptionalSetting(None);
+    admin_password: OptionalSetting<SecretSetting> = OptionalSetting(None);
     /// Shared secret of the cluster nodes; use ROSTER_PEER_SECRET or the file, because other users of this machine can see flags
-    peer_secret: OptionalSetting<Secret> = OptionalSetting(None);
+    peer_secret: OptionalSetting<SecretSetting> = OptionalSetting(None);
     /// Accept clients with TLS: off, both (with and without), or only [default: both if there is a certificate, otherwise off]
     tls: OptionalSetting<TlsMode> = OptionalSetting(None);
     /// PEM file with the certificate of this node and those of its issuers; turns on TLS for clients [default: none]
@@ -137,7 +137,7 @@ settings! {
     cluster: String = "roster".to_owned();
     /// Connect to the cluster port of a node through another address: ID=HOST:PORT or HOST:PORT=HOST:PORT, separated by commas
     #[arg(hide = true)]
-    peer_route: ListSetting<Route> = ListSetting::default();
+    peer_route: ListSetting<MemberRoute> = ListSetting::default();
     /// Collect changes for this long before they are sent to other nodes [default: 50ms]
     sync_window: DurationSetting = DurationSetting(Duration::from_millis(50)), SHORT;
     /// Report a node as skewed when its clock differs by more than this [default: 1m]
@@ -186,7 +186,7 @@ settings! {
     /// Probe a client after it was silent for this long [default: 20s]
     connection_idle: DurationSetting = DurationSetting(Duration::from_secs(20)), POSITIVE;
     /// Disconnect a probed client that does not respond within this time [default: 5s]
-    connection_probe_timeout: DurationSetting = DurationSetting(Duration::from_secs(5)), POSITIVE;
+    connection_detection_timeout: DurationSetting = DurationSetting(Duration::from_secs(5)), POSITIVE;
     /// When a request arrives before its connection is set up, wait up to this long for the set-up [default: 300ms]
     setup_hold: DurationSetting = DurationSetting(Duration::from_millis(300)), SHORT;
     /// Close a gRPC connection that is not set up within this time [default: 1m]
@@ -255,12 +255,12 @@ settings! {
 impl RawSettings {
     /// Completes these flags from the environment, the file at `config` and the defaults, and checks the result.
     pub fn load(self, config: Option<&Path>) -> Result<ServerSettings, SettingsError> {
-        let mut given = Given::default();
+        let mut given = SettingSources::default();
         if let Some(path) = config {
             given.add_file(path)?;
         }
         given.add_environment();
-        let mut complete = Complete::merge(self, &mut given)?;
+        let mut complete = CompleteSettings::merge(self, &mut given)?;
         if let Some(name) = given.unread() {
             return Err(given.error(name, &"there is no such setting; `roster server --help` lists all settings"));
         }
@@ -278,7 +278,7 @@ fn millis(span: DurationSetting) -> Millis {
     span.0.as_millis() as Millis
 }
 
-impl Complete {
+impl CompleteSettings {
     fn check_relations(&self) -> Result<(), (&'static str, String)> {
         let refuse = |wrong: bool, setting, problem: &str| {
             if wrong { Err((setting, problem.to_owned())) } else { Ok(()) }
@@ -356,7 +356,7 @@ impl Complete {
     }
 
     fn tls(&mut self) -> Result<Option<TlsSettings>, (&'static str, String)> {
-        let files = GivenFiles {
+        let files = RawTlsFiles {
             certificate: self.tls_certificate.0.take(),
             key: self.tls_key.0.take(),
             client_ca: self.tls_client_ca.0.take(),
@@ -365,7 +365,7 @@ impl Complete {
     }
 
     fn cluster(&mut self) -> Result<ClusterSettings, (&'static str, String)> {
-        let files = GivenFiles {
+        let files = RawTlsFiles {
             certificate: self.peer_certificate.0.take(),
             key: self.peer_key.0.take(),
             client_ca: self.peer_ca.0.take(),
@@ -384,7 +384,7 @@ impl Complete {
     }
 
     fn dns(&mut self) -> Result<Option<DnsSettings>, (&'static str, String)> {
-        let given = GivenDns {
+        let given = RawDnsSettings {
             port: self.dns,
             namespaces: std::mem::take(&mut self.dns_namespaces.0),
             zone: self.dns_zone.clone(),
@@ -459,7 +459,7 @@ impl Complete {
                 liveness: Liveness {
                     scan: millis(self.connection_scan),
                     idle: millis(self.connection_idle),
-                    probe_timeout: millis(self.connection_probe_timeout),
+                    detection_timeout: millis(self.connection_detection_timeout),
                 },
                 limits: Limits { total: limit(self.max_connections), per_ip: limit(self.max_connections_per_ip) },
                 setup_hold: self.setup_hold.0,

@@ -38,7 +38,7 @@ fn cluster_settings_are_read_from_flags_and_file() {
     assert_eq!((settings.node.self_preservation, settings.node.member.sync_window), (Some(40), 0));
     let cluster = settings.cluster;
     assert_eq!(text(cluster.advertise.as_slice()), ["n1:8848"]);
-    assert_eq!(cluster.secret.as_ref().map(Secret::reveal), Some("mellon"));
+    assert_eq!(cluster.secret.as_ref().map(SecretSetting::reveal), Some("mellon"));
     assert_eq!(text(&cluster.routes), ["n2:8848=127.0.0.1:9"]);
     assert_eq!(cluster.name, "c");
     assert!(!format!("{cluster:?}").contains("mellon"));

@@ -22,12 +22,12 @@ pub struct SettingsError {
     problem: String,
 }
 
-/// The settings from the file and the environment, by name: the value, and its origin for error messages. [`Given::read`] takes
+/// The settings from the file and the environment, by name: the value, and its origin for error messages. [`SettingSources::read`] takes
 /// the value out.
 #[derive(Default)]
-pub(super) struct Given(BTreeMap<String, (Option<Value>, String)>);
+pub(super) struct SettingSources(BTreeMap<String, (Option<Value>, String)>);
 
-impl Given {
+impl SettingSources {
     pub(super) fn add_file(&mut self, path: &Path) -> Result<(), SettingsError> {
         let refused = |problem: &dyn Display| error("config", &format!("the file {}", path.display()), problem);
         let text = fs::read_to_string(path).map_err(|fault| refused(&fault))?;

@@ -48,7 +48,7 @@ impl FromStr for TlsMode {
 
 /// The files that were given.
 #[derive(Default)]
-pub(super) struct GivenFiles {
+pub(super) struct RawTlsFiles {
     pub(super) certificate: Option<PathBuf>,
     pub(super) key: Option<PathBuf>,
     pub(super) client_ca: Option<PathBuf>,
@@ -57,7 +57,7 @@ pub(super) struct GivenFiles {
 impl TlsSettings {
     /// The settings for TLS, or `None` if it is off. An error names the wrong setting and what is wrong with it.
     pub(super) fn new(
-        files: GivenFiles,
+        files: RawTlsFiles,
         mode: Option<TlsMode>,
         requires_certificate: bool,
     ) -> Result<Option<Self>, (&'static str, String)> {
@@ -101,7 +101,7 @@ mod tests {
 
     fn new(given: &str, mode: Option<&str>, required: bool) -> Result<Option<TlsSettings>, &'static str> {
         let file = |name: &str| given.split(' ').any(|given| given == name).then(|| PathBuf::from(name));
-        let files = GivenFiles { certificate: file("certificate"), key: file("key"), client_ca: file("ca") };
+        let files = RawTlsFiles { certificate: file("certificate"), key: file("key"), client_ca: file("ca") };
         let mode = mode.map(|mode| mode.parse().expect("a mode"));
         TlsSettings::new(files, mode, required).map_err(|(setting, _)| setting)
     }

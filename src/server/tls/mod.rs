@@ -19,7 +19,7 @@ use tokio_util::either::Either;
 use crate::{
     runtime::{
         FairLimit, Runtime,
-        tls::{Credentials, TlsError},
+        tls::{TlsCredentials, TlsError},
     },
     server::{
         settings::{ServerSettings, TlsSettings},
@@ -82,7 +82,7 @@ impl ClientTls {
     }
 
     /// Uses a renewed certificate for new connections. The others stay open.
-    fn renew(&self, credentials: &Credentials) -> Result<(), TlsError> {
+    fn renew(&self, credentials: &TlsCredentials) -> Result<(), TlsError> {
         *self.current.write() = acceptor(&self.settings, credentials)?;
         Ok(())
     }
@@ -137,7 +137,7 @@ impl ClientTls {
     }
 }
 
-fn acceptor(settings: &TlsSettings, credentials: &Credentials) -> Result<TlsAcceptor, TlsError> {
+fn acceptor(settings: &TlsSettings, credentials: &TlsCredentials) -> Result<TlsAcceptor, TlsError> {
     let config = credentials.server(settings.requires_certificate);
     let unusable = |cause| TlsError::Unusable { path: settings.files.certificate.clone(), cause };
     Ok(TlsAcceptor::from(Arc::new(config.map_err(unusable)?)))

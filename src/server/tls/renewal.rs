@@ -11,7 +11,7 @@ use crate::{
     runtime::{
         Runtime,
         metrics::names,
-        tls::{Credentials, Renewal, TlsError, TlsFiles},
+        tls::{Renewal, TlsCredentials, TlsError, TlsFiles},
     },
     server::tls::ClientTls,
 };
@@ -45,7 +45,7 @@ impl Port {
         }
     }
 
-    fn renew(&self, credentials: &Credentials) -> Result<(), TlsError> {
+    fn renew(&self, credentials: &TlsCredentials) -> Result<(), TlsError> {
         match self {
             Self::Clients { tls, .. } => tls.renew(credentials),
             Self::Nodes { tls, path } => {
@@ -82,14 +82,14 @@ pub(crate) struct CertificateWatch {
 }
 
 impl CertificateWatch {
-    pub(super) fn new(port: Port, renewal: Renewal, credentials: &Credentials, runtime: Arc<Runtime>) -> Self {
+    pub(super) fn new(port: Port, renewal: Renewal, credentials: &TlsCredentials, runtime: Arc<Runtime>) -> Self {
         let mut watch = Self { port, renewal, runtime, expires: Duration::ZERO, warned: None };
         watch.announce(credentials);
         watch
     }
 
     /// Loads the certificate again whenever its files change. Never completes.
-    pub(crate) async fn keep(mut self) {
+    pub(crate) async fn run(mut self) {
         loop {
             self.warn_of_expiry();
             tokio::time::sleep(CHECK).await;
@@ -116,7 +116,7 @@ impl CertificateWatch {
     }
 
     /// Reports a certificate that is used from now on.
-    fn announce(&mut self, credentials: &Credentials) {
+    fn announce(&mut self, credentials: &TlsCredentials) {
         (self.expires, self.warned) = (credentials.expires(), None);
         let users = self.port.users();
         gauge!(names::CERTIFICATE_EXPIRY, "users" => users).set(self.expires.as_secs_f64());

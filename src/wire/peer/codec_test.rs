@@ -13,8 +13,8 @@ use crate::{
     },
     proto::peer as proto,
     wire::peer::{
-        Bucket, BucketContents, DIGEST_BUCKETS, Digest, Heartbeat, Known, Message, MessageError, Phase, Regard,
-        StatesError, append_state, begin_states, decode, decode_content, decode_instance, decode_states, encode,
+        Bucket, BucketContents, DIGEST_BUCKETS, Digest, Heartbeat, MemberGossip, MemberState, Message, MessageError,
+        Phase, StatesError, append_state, begin_states, decode, decode_content, decode_instance, decode_states, encode,
         encode_content, encode_instance,
     },
 };
@@ -106,9 +106,9 @@ fn state() -> impl Strategy<Value = PublicationState> {
 
 fn heartbeat() -> impl Strategy<Value = Heartbeat> {
     let phases = prop_oneof![Just(Phase::Loading), Just(Phase::Serving), Just(Phase::Leaving)];
-    let regards = prop_oneof![Just(Regard::Up), Just(Regard::Suspect), Just(Regard::Down)];
+    let regards = prop_oneof![Just(MemberState::Up), Just(MemberState::Suspect), Just(MemberState::Down)];
     let life = (node(), any::<u64>()).prop_map(|(node, since)| Incarnation { node, since });
-    let known = (text(), prop::option::of(life), any::<bool>()).prop_map(|(address, life, told)| Known {
+    let known = (text(), prop::option::of(life), any::<bool>()).prop_map(|(address, life, told)| MemberGossip {
         address: address.into(),
         life,
         told,
@@ -308,7 +308,7 @@ fn version_1_reads_for_ever() {
         wall: 0,
         phase: Phase::Loading,
         missed: vec![NodeId(1 << 64 | 2)],
-        regard: Regard::Suspect,
+        regard: MemberState::Suspect,
         lacks: Vec::new(),
         known: None,
         status_digest: None,

@@ -8,8 +8,8 @@ use crate::{
     model::{HybridTime, PublicationId, SteadyTime, Version, limits},
     proto::peer as proto,
     wire::peer::{
-        Bucket, BucketContents, DIGEST_BUCKETS, Digest, Heartbeat, Known, Message, MessageError, Phase, Regard,
-        decode_life, encode_life,
+        Bucket, BucketContents, DIGEST_BUCKETS, Digest, Heartbeat, MemberGossip, MemberState, Message, MessageError,
+        Phase, decode_life, encode_life,
         error::{at_most, text},
         health_status::{decode_status, encode_status},
         state::{
@@ -18,7 +18,7 @@ use crate::{
     },
 };
 
-type Kind = proto::frame::Message;
+type FrameMessage = proto::frame::Message;
 
 /// A bucket: its count and its sum.
 const BUCKET_BYTES: usize = 12;
@@ -26,30 +26,30 @@ const BUCKET_BYTES: usize = 12;
 /// A message as a frame.
 pub fn encode(message: &Message) -> proto::Frame {
     let kind = match message {
-        Message::Heartbeat(heartbeat) => Kind::Heartbeat(encode_heartbeat(heartbeat)),
+        Message::Heartbeat(heartbeat) => FrameMessage::Heartbeat(encode_heartbeat(heartbeat)),
         Message::Sync { number, states } => {
             let states = states.iter().map(|state| encode_state(state)).collect();
-            Kind::Sync(proto::Sync { number: *number, states })
+            FrameMessage::Sync(proto::Sync { number: *number, states })
         }
-        Message::SyncTaken { number } => Kind::SyncTaken(proto::SyncTaken { number: *number }),
-        Message::Digest(digest) => Kind::Digest(encode_digest(digest)),
+        Message::SyncTaken { number } => FrameMessage::SyncTaken(proto::SyncTaken { number: *number }),
+        Message::Digest(digest) => FrameMessage::Digest(encode_digest(digest)),
         Message::Compared { number, differ } => {
-            Kind::Compared(proto::Compared { number: *number, differ: Bytes::copy_from_slice(differ) })
+            FrameMessage::Compared(proto::Compared { number: *number, differ: Bytes::copy_from_slice(differ) })
         }
         Message::Contents { at, buckets } => {
-            Kind::Contents(proto::Contents { at: at.0, buckets: buckets.iter().map(encode_bucket).collect() })
+            FrameMessage::Contents(proto::Contents { at: at.0, buckets: buckets.iter().map(encode_bucket).collect() })
         }
         Message::Want { wanted } => {
             let one = |(id, version): &(PublicationId, Option<Version>)| proto::Wanted {
                 id: Some(encode_id(id)),
                 version: version.map(encode_version),
             };
-            Kind::Want(proto::Want { wanted: wanted.iter().map(one).collect() })
+            FrameMessage::Want(proto::Want { wanted: wanted.iter().map(one).collect() })
         }
-        Message::LeaveTaken => Kind::LeaveTaken(proto::LeaveTaken {}),
-        Message::HealthStatuses(statuses) => {
-            Kind::HealthStatuses(proto::HealthStatuses { statuses: statuses.iter().map(encode_status).collect() })
-        }
+        Message::LeaveTaken => FrameMessage::LeaveTaken(proto::LeaveTaken {}),
+        Message::HealthStatuses(statuses) => FrameMessage::HealthStatuses(proto::HealthStatuses {
+            statuses: statuses.iter().map(encode_status).collect(),
+        }),
     };
     proto::Frame { message: Some(kind) }
 }
@@ -57,28 +57,28 @@ pub fn encode(message: &Message) -> proto::Frame {
 /// A frame as a message.
 pub fn decode(frame: proto::Frame) -> Result<Message, MessageError> {
     Ok(match frame.message.ok_or(MessageError::Missing("a message"))? {
-        Kind::Heartbeat(heartbeat) => Message::Heartbeat(decode_heartbeat(&heartbeat)?),
-        Kind::Sync(sync) => {
+        FrameMessage::Heartbeat(heartbeat) => Message::Heartbeat(decode_heartbeat(&heartbeat)?),
+        FrameMessage::Sync(sync) => {
             at_most(limits::SYNC_STATES, "states", sync.states.len())?;
             let states = sync.states.into_iter().map(|state| decode_state(state).map(Arc::new));
             Message::Sync { number: sync.number, states: states.collect::<Result<_, _>>()? }
         }
-        Kind::SyncTaken(taken) => Message::SyncTaken { number: taken.number },
-        Kind::Digest(digest) => Message::Digest(decode_digest(&digest)?),
-        Kind::Compared(compared) => {
+        FrameMessage::SyncTaken(taken) => Message::SyncTaken { number: taken.number },
+        FrameMessage::Digest(digest) => Message::Digest(decode_digest(&digest)?),
+        FrameMessage::Compared(compared) => {
             if !compared.differ.is_sorted_by(|a, b| a < b) {
                 return Err(MessageError::Range("the order of the buckets"));
             }
             Message::Compared { number: compared.number, differ: compared.differ.into() }
         }
-        Kind::Contents(contents) => {
+        FrameMessage::Contents(contents) => {
             let buckets: Vec<_> = contents.buckets.into_iter().map(decode_bucket).collect::<Result<_, _>>()?;
             if !buckets.is_sorted_by(|a, b| a.bucket < b.bucket) {
                 return Err(MessageError::Range("the order of the buckets"));
             }
             Message::Contents { at: HybridTime(contents.at), buckets }
         }
-        Kind::Want(want) => {
+        FrameMessage::Want(want) => {
             at_most(limits::WANTED, "wanted publications", want.wanted.len())?;
             let one = |wanted: proto::Wanted| {
                 let version = wanted.version.map(|version| decode_version(Some(version))).transpose()?;
@@ -87,8 +87,8 @@ pub fn decode(frame: proto::Frame) -> Result<Message, MessageError> {
             let wanted = want.wanted.into_iter().map(one).collect::<Result<_, MessageError>>()?;
             Message::Want { wanted }
         }
-        Kind::LeaveTaken(_) => Message::LeaveTaken,
-        Kind::HealthStatuses(told) => {
+        FrameMessage::LeaveTaken(_) => Message::LeaveTaken,
+        FrameMessage::HealthStatuses(told) => {
             at_most(limits::HEALTH_STATUSES, "health statuses", told.statuses.len())?;
             Message::HealthStatuses(told.statuses.into_iter().map(decode_status).collect::<Result<_, _>>()?)
         }
@@ -102,9 +102,9 @@ fn encode_heartbeat(heartbeat: &Heartbeat) -> proto::Heartbeat {
         Phase::Leaving => proto::Phase::Leaving,
     };
     let regard = match heartbeat.regard {
-        Regard::Up => proto::Regard::Up,
-        Regard::Suspect => proto::Regard::Suspect,
-        Regard::Down => proto::Regard::Down,
+        MemberState::Up => proto::Regard::Up,
+        MemberState::Suspect => proto::Regard::Suspect,
+        MemberState::Down => proto::Regard::Down,
     };
     proto::Heartbeat {
         time: heartbeat.time,
@@ -119,8 +119,8 @@ fn encode_heartbeat(heartbeat: &Heartbeat) -> proto::Heartbeat {
     }
 }
 
-fn encode_known(known: &[Known]) -> proto::Knowledge {
-    let one = |Known { address, life, told }: &Known| proto::Known {
+fn encode_known(known: &[MemberGossip]) -> proto::Knowledge {
+    let one = |MemberGossip { address, life, told }: &MemberGossip| proto::Known {
         address: address.to_string(),
         life: life.map(encode_life),
         told: *told,
@@ -136,9 +136,9 @@ fn decode_heartbeat(heartbeat: &proto::Heartbeat) -> Result<Heartbeat, MessageEr
         proto::Phase::Unspecified => return Err(MessageError::Missing("a phase")),
     };
     let regard = match heartbeat.regard() {
-        proto::Regard::Up => Regard::Up,
-        proto::Regard::Suspect => Regard::Suspect,
-        proto::Regard::Down => Regard::Down,
+        proto::Regard::Up => MemberState::Up,
+        proto::Regard::Suspect => MemberState::Suspect,
+        proto::Regard::Down => MemberState::Down,
         proto::Regard::Unspecified => return Err(MessageError::Missing("a regard")),
     };
     let known = heartbeat.knowledge.as_ref().map_or(0, |knowledge| knowledge.members.len());
@@ -160,10 +160,10 @@ fn decode_heartbeat(heartbeat: &proto::Heartbeat) -> Result<Heartbeat, MessageEr
     })
 }
 
-fn decode_known(known: &proto::Knowledge) -> Result<Vec<Known>, MessageError> {
+fn decode_known(known: &proto::Knowledge) -> Result<Vec<MemberGossip>, MessageError> {
     let one = |one: &proto::Known| {
         let life = one.life.map(|life| decode_life(Some(life))).transpose()?;
-        Ok(Known { address: text("an address", &one.address)?, life, told: one.told })
+        Ok(MemberGossip { address: text("an address", &one.address)?, life, told: one.told })
     };
     known.members.iter().map(one).collect()
 }

@@ -66,18 +66,18 @@ pub struct Heartbeat {
     /// Members that the sender has not heard of lately.
     pub missed: Vec<NodeId>,
     /// What the sender holds of the receiver.
-    pub regard: Regard,
+    pub regard: MemberState,
     /// Main addresses of members that the sender, while it loads, neither reaches nor hears.
     pub lacks: Vec<CompactString>,
     /// What the sender knows of those that the receiver lacks; none when it is too old to tell.
-    pub known: Option<Vec<Known>>,
+    pub known: Option<Vec<MemberGossip>>,
     /// The sum of the hashes of all health statuses that the sender knows. None if the sender is too old to have some.
     pub status_digest: Option<u64>,
 }
 
 /// A member that the receiver lacks, as the sender knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Known {
+pub struct MemberGossip {
     /// Its main address, as the receiver said it.
     pub address: CompactString,
     /// Who serves there; none when nobody does as far as the sender knows.
@@ -100,7 +100,7 @@ pub enum Phase {
 
 /// What one member holds of another.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Regard {
+pub enum MemberState {
     /// Hears it.
     Up,
     /// Has not heard it lately, or is not heard by it.

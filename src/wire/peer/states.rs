@@ -18,7 +18,7 @@ use crate::{
 const STATES_VERSION: u8 = 1;
 
 /// What is kept under a number from now on; nothing once the publication is gone. Its number is given to another one then.
-pub type Entry = (u32, Option<PublicationState>);
+pub type JournalEntry = (u32, Option<PublicationState>);
 
 /// Why kept states cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -53,7 +53,7 @@ pub fn append_state(number: u32, state: Option<&PublicationState>, out: &mut Vec
 }
 
 /// The time, and all entries in their order.
-pub fn decode_states(mut bytes: &[u8]) -> Result<(Millis, Vec<Entry>), StatesError> {
+pub fn decode_states(mut bytes: &[u8]) -> Result<(Millis, Vec<JournalEntry>), StatesError> {
     let short = |_| StatesError::Short;
     let version = bytes.try_get_u8().map_err(short)?;
     if version != STATES_VERSION {

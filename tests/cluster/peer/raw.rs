@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 use roster::{
     cluster::{
         peer,
-        peer::{Calls, Core, PeerSettings, Peers},
+        peer::{Core, PeerDialer, PeerSettings, Peers},
     },
     engine::{
         membership::Cluster,

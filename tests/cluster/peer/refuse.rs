@@ -1,7 +1,7 @@
 //! Which nodes are refused, and with which error.
 
 use roster::{
-    cluster::peer::Calls,
+    cluster::peer::PeerDialer,
     proto::peer::{AuthorizeRequest, peer_client::PeerClient},
 };
 use tokio::net::TcpListener;

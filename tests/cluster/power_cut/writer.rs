@@ -22,7 +22,7 @@ use parking_lot::Mutex;
 use roster::{
     cluster::raft::{
         store::{ChangeListener, LogStore, StateMachine, Store},
-        types::{Command, Entry, LeaderId, LogId, SnapshotMeta, TypeConfig, Vote},
+        types::{Entry, LeaderId, LogId, RaftCommand, SnapshotMeta, TypeConfig, Vote},
     },
     engine::state_machine::State,
     model::{
@@ -109,7 +109,7 @@ impl Writer {
         let entry = |index: u64, chance: &mut Chance, term| {
             let (id, proposal) = proposal(index, chance);
             let blank = chance.percent(5);
-            let command = Command(encode_command(&id, &proposal));
+            let command = RaftCommand(encode_command(&id, &proposal));
             let payload = if blank { EntryPayload::Blank } else { EntryPayload::Normal(command) };
             Entry { log_id: log_id(term, index), payload }
         };
@@ -213,7 +213,7 @@ impl Writer {
             2 => self.snapshot().await,
             3 => {
                 let name = format!("note{}", self.chance.below(3));
-                self.store.keep(&name, Bytes::from(vec![1; 9_000])).await.expect("is kept");
+                self.store.put_value(&name, Bytes::from(vec![1; 9_000])).await.expect("is kept");
             }
             4..7 if self.next > 0 => self.apply(self.next - 1).await,
             _ => {

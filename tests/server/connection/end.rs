@@ -38,7 +38,7 @@ async fn only_clients_that_do_not_answer_probes_are_disconnected() {
     let node = Node::start_with(|settings| {
         settings.connection_scan = Some("20ms".parse().expect("a span"));
         settings.connection_idle = Some("50ms".parse().expect("a span"));
-        settings.connection_probe_timeout = Some("400ms".parse().expect("a span"));
+        settings.connection_detection_timeout = Some("400ms".parse().expect("a span"));
     })
     .await;
     let observer = Session::connect(&node).await;

@@ -37,7 +37,7 @@ pub async fn drive(connections: &mut Connections, case: &Case) -> Differences {
 }
 
 /// A node with short timeouts, except those that the case does not need.
-async fn quick(ack_timeout: &str, probe_timeout: &str) -> Node {
+async fn quick(ack_timeout: &str, detection_timeout: &str) -> Node {
     let span = |text: &str| Some(text.parse().expect("a span"));
     Node::start_with(|settings: &mut RawSettings| {
         settings.push_window = span("10ms");
@@ -47,7 +47,7 @@ async fn quick(ack_timeout: &str, probe_timeout: &str) -> Node {
         settings.setup_hold = span(LONG);
         settings.connection_scan = span("20ms");
         settings.connection_idle = span("200ms");
-        settings.connection_probe_timeout = span(probe_timeout);
+        settings.connection_detection_timeout = span(detection_timeout);
     })
     .await
 }

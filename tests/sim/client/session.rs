@@ -187,7 +187,7 @@ impl World {
             }
             AtClient::Probed { connection, sent } if is_current(connection) => {
                 let Some(host) = self.clients[client].host() else { return };
-                self.later_at_host(MILLI, host, AtHost::ProbeAnswered { connection, sent });
+                self.later_at_host(MILLI, host, AtHost::DetectionAnswered { connection, sent });
             }
             AtClient::Returned { ticket, answer } => self.returned(client, ticket, answer.as_ref()),
             AtClient::Timer { what: Timer::GiveUp { connection }, .. } if is_current(connection) => {

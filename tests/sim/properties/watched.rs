@@ -1,6 +1,6 @@
 //! Property 10: a watcher that applies all events knows exactly what a query shows, also after it went on at another node.
 
-use roster::engine::registry::Scope;
+use roster::engine::registry::WatchScope;
 
 use crate::{host::Host, watched::Watched, world::World};
 
@@ -33,7 +33,7 @@ pub struct Watchers {
 impl Watchers {
     pub fn look(&mut self, world: &World, looks: u64) {
         if self.all.is_empty() {
-            let scope = |name| Scope::parse("", "", name).expect("legal");
+            let scope = |name| WatchScope::parse("", "", name).expect("legal");
             self.all = WATCHED.map(|name| ((0, 0), Watched::new(scope(name)))).into();
         }
         for (number, ((host, life), watched)) in self.all.iter_mut().enumerate() {

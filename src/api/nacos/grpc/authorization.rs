@@ -7,7 +7,7 @@ use tonic::Status;
 
 use crate::{
     auth::{AuthError, Authorized, Authorizer, Credentials, Principal},
-    engine::acl::{OperationId, Protected, Target},
+    engine::acl::{AccessTarget, OperationId, Protected},
     model::limits,
     runtime::connection::Connection,
     wire,
@@ -76,7 +76,7 @@ pub(crate) fn watcher(
     let token = text("accesstoken").or_else(|| text("authorization").and_then(|text| text.strip_prefix("Bearer ")));
     let principal =
         authorizer.authenticate_token(token.map_or(Credentials::None, Credentials::Token), connection.peer().ip());
-    match principal.authorize(OperationId::WatchServices, Target::Server) {
+    match principal.authorize(OperationId::WatchServices, AccessTarget::Server) {
         Ok(_) => Ok(principal),
         Err(why @ (AuthError::Node(_) | AuthError::Group(_))) => Err(Status::unavailable(why.to_string())),
         Err(why) => Err(Status::unauthenticated(why.to_string())),
@@ -110,16 +110,16 @@ fn refused(why: &AuthError, agent: &str) -> RequestError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{auth::TokenError, wire::Shape};
+    use crate::{auth::TokenError, wire::ResponseShape};
 
     #[test]
     fn each_sdk_is_refused_in_the_form_from_which_it_recovers() {
         let (login, right) = (AuthError::Token(TokenError::Expired), AuthError::Denied("ann".into()));
         for (agent, expected) in [
-            ("Nacos-Java-Client:v3.2.1", [Shape::Typed, Shape::Typed]),
-            ("Nacos-Go-Client:v2.3.5", [Shape::Error, Shape::Typed]),
-            ("Nacos-Rust-Client:0.8.3", [Shape::Error, Shape::Error]),
-            ("Nacos-Python-Client:v3.2.0", [Shape::Typed, Shape::Typed]),
+            ("Nacos-Java-Client:v3.2.1", [ResponseShape::Typed, ResponseShape::Typed]),
+            ("Nacos-Go-Client:v2.3.5", [ResponseShape::Error, ResponseShape::Typed]),
+            ("Nacos-Rust-Client:0.8.3", [ResponseShape::Error, ResponseShape::Error]),
+            ("Nacos-Python-Client:v3.2.0", [ResponseShape::Typed, ResponseShape::Typed]),
         ] {
             let shapes = [&login, &right].map(|why| refused(why, agent));
             assert_eq!(shapes.each_ref().map(|refusal| refusal.shape), expected, "{agent}");

@@ -11,7 +11,7 @@ use crate::{
     model::{Config, ConfigError, ConfigOperation, Proposal, RegistryError, limits},
     runtime::{Runtime, connection::Connection},
     wire,
-    wire::{Body, ConfigRequest, Listening, RequestError},
+    wire::{Body, ConfigRequest, ListenContext, RequestError},
 };
 
 impl UnaryService {
@@ -36,10 +36,10 @@ impl UnaryService {
                 self.change(principal, ConfigOperation::Remove { key, by: principal.author() }).await
             }
             ConfigRequest::Listen(configs) => self.listen(configs, connection, principal).await,
-            ConfigRequest::Ignore(configs) => {
+            ConfigRequest::Unlisten(configs) => {
                 for some in configs.chunks(limits::LISTENED_AT_ONCE) {
                     let configs = some.iter().map(|one| one.key.clone()).collect();
-                    self.handle(Input::Ignore { client: connection.id().clone(), configs })?;
+                    self.handle(Input::Unlisten { client: connection.id().clone(), configs })?;
                 }
                 Ok(wire::changed_configs(std::iter::empty()))
             }
@@ -60,7 +60,7 @@ impl UnaryService {
     /// First listens and then compares, so that no change between the two is missed.
     async fn listen(
         &self,
-        mut configs: Vec<Listening>,
+        mut configs: Vec<ListenContext>,
         connection: &Connection,
         principal: &Principal,
     ) -> Result<Body, RequestError> {

@@ -9,7 +9,7 @@ use crate::{
     model::{NamePattern, RegistryError, ServiceKey, limits},
     runtime::{Runtime, connection::Connection},
     wire,
-    wire::{Body, NamesRequest, NamesWatch, RequestError},
+    wire::{Body, FuzzyWatchParams, FuzzyWatchRequest, RequestError},
 };
 
 /// The code of Nacos if too many services match a pattern.
@@ -21,18 +21,18 @@ type FuzzyWatchDiff = (Vec<Arc<ServiceKey>>, bool);
 impl UnaryService {
     /// First watches and then compares, so that no change between the two is missed. Clients repeat their request every few
     /// minutes, with what they know.
-    pub(crate) async fn watch_names(
+    pub(crate) async fn fuzzy_watch(
         &self,
-        NamesRequest { pattern, watch }: NamesRequest,
+        FuzzyWatchRequest { pattern, watch }: FuzzyWatchRequest,
         connection: &Connection,
         principal: &Principal,
     ) -> Result<Body, RequestError> {
         let client = connection.id();
-        let Some(NamesWatch { known, initial }) = watch else {
-            self.handle(Input::IgnoreNames { client: client.clone(), pattern })?;
+        let Some(FuzzyWatchParams { known, initial }) = watch else {
+            self.handle(Input::CancelFuzzyWatch { client: client.clone(), pattern })?;
             return Ok(wire::done());
         };
-        let watch = Input::WatchNames {
+        let watch = Input::FuzzyWatch {
             client: client.clone(),
             pattern: pattern.clone(),
             visibility: principal.visibility(),
@@ -51,7 +51,7 @@ impl UnaryService {
         loop {
             let services = rest.next().map(<[_]>::to_vec).unwrap_or_default();
             let last = rest.peek().is_none();
-            self.handle(Input::TellNames { client: client.clone(), pattern: pattern.clone(), services, last })?;
+            self.handle(Input::FuzzySync { client: client.clone(), pattern: pattern.clone(), services, last })?;
             if last {
                 break;
             }

@@ -15,7 +15,7 @@ use crate::{
     cluster::raft::{Consensus, GroupError},
     engine::{
         acl::{OperationId, Protected},
-        node::{Input, NodeError, Reply, Snapshot, WriteOperation},
+        node::{Input, ListSnapshot, NodeError, Reply, WriteOperation},
         registry::Selection,
     },
     model::{
@@ -29,7 +29,9 @@ use crate::{
         metrics::{Metrics, RequestResult},
     },
     wire,
-    wire::{Body, InstanceOperation, PersistentInstanceOperation, RequestError, RequestType, ServiceInfo, Shape},
+    wire::{
+        Body, InstanceOperation, PersistentInstanceOperation, RequestError, RequestType, ResponseShape, ServiceInfo,
+    },
 };
 
 /// The header of a payload with the name of the application. Python clients name it only there.
@@ -101,14 +103,14 @@ impl UnaryService {
         let (outcome, class, body) = match answer {
             Ok(body) => (RequestResult::Ok, response, body),
             Err(refusal) => match refusal.shape {
-                Shape::Error => (RequestResult::Error, "ErrorResponse", refusal.body()),
-                Shape::Typed if kind == Some(RequestType::ServiceList) => {
+                ResponseShape::Error => (RequestResult::Error, "ErrorResponse", refusal.body()),
+                ResponseShape::Typed if kind == Some(RequestType::ServiceList) => {
                     (RequestResult::Refused, response, refusal.list_body())
                 }
-                Shape::Typed if kind == Some(RequestType::ConfigQuery) => {
+                ResponseShape::Typed if kind == Some(RequestType::ConfigQuery) => {
                     (RequestResult::Refused, response, refusal.config_body())
                 }
-                Shape::Typed => (RequestResult::Refused, response, refusal.body()),
+                ResponseShape::Typed => (RequestResult::Refused, response, refusal.body()),
             },
         };
         self.metrics.request(kind, outcome, code, since);
@@ -213,7 +215,7 @@ impl UnaryService {
         match request.into_inner() {
             wire::Request::HealthCheck => Ok(wire::done()),
             wire::Request::Config(request) => Box::pin(self.config(request, connection, principal)).await,
-            wire::Request::Names(request) => Box::pin(self.watch_names(request, connection, principal)).await,
+            wire::Request::Names(request) => Box::pin(self.fuzzy_watch(request, connection, principal)).await,
             wire::Request::NotImplemented(kind) => {
                 Err(RequestError::typed(501, format!("{} is not supported by this server", kind.name())))
             }
@@ -243,12 +245,12 @@ impl UnaryService {
                         unreachable!("a subscription is answered with a list")
                     };
                     let snapshot =
-                        if subscribe || principal.may_read(&service) { snapshot } else { Snapshot::default() };
+                        if subscribe || principal.may_read(&service) { snapshot } else { ListSnapshot::default() };
                     match runtime.reader().list(runtime.clock().tick(), &snapshot, most) {
                         // Clients ignore the list in the response to an unsubscription, so an empty one is sent if it is too
                         // long.
                         Err(NodeError::TooLong(_)) if !subscribe => {
-                            runtime.reader().list(runtime.clock().tick(), &Snapshot::default(), most)
+                            runtime.reader().list(runtime.clock().tick(), &ListSnapshot::default(), most)
                         }
                         list => list,
                     }

@@ -15,7 +15,7 @@ use crate::{
     proto::request_server::Request as _,
     runtime::{
         DataDir, Runtime,
-        connection::{ConnectionSettings, Connections, Limits, Liveness, Transport, payload},
+        connection::{ConnectionSettings, Connections, Limits, Liveness, TransportGuard, payload},
         metrics::Metrics,
     },
     wire::Setup,
@@ -52,7 +52,7 @@ struct TestClient {
     unary: UnaryService,
     connections: Arc<Connections>,
     group: Arc<PartitionedGroup>,
-    transport: Transport,
+    transport: TransportGuard,
     _data: tempfile::TempDir,
 }
 
@@ -63,7 +63,7 @@ impl TestClient {
         let membership = Membership::alone(NodeId(1), "n1:8848");
         let runtime = Runtime::start(NodeSettings::DEFAULT, membership, &data).expect("starts");
         let settings = ConnectionSettings {
-            liveness: Liveness { scan: 3_000, idle: 20_000, probe_timeout: 5_000 },
+            liveness: Liveness { scan: 3_000, idle: 20_000, detection_timeout: 5_000 },
             limits: Limits::default(),
             setup_hold: Duration::ZERO,
             setup_deadline: Duration::from_secs(10),

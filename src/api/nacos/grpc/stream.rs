@@ -10,7 +10,7 @@ use crate::{
     model::CloseReason,
     proto::{Payload, bi_request_stream_server},
     runtime::{
-        connection::{Connection, Connections, Outbound, OutboundStream, Reading},
+        connection::{Connection, Connections, Outbound, OutboundStream, ReadGuard},
         metrics::Metrics,
     },
     wire,
@@ -65,7 +65,7 @@ struct InboundStream {
     outbound: Arc<Outbound>,
     /// Whether pushes are sent on this stream.
     main: bool,
-    _reading: Reading,
+    _reading: ReadGuard,
 }
 
 impl InboundStream {

@@ -18,7 +18,7 @@ use crate::{
     auth::{ANNOUNCED_LIFETIME, AuthError, Authorizer, PasswordError},
     cluster::raft::GroupError,
     engine::{
-        acl::{AccessRules, OperationId, Target},
+        acl::{AccessRules, AccessTarget, OperationId},
         node::NodeError,
     },
     model::{
@@ -179,7 +179,7 @@ fn with_password(
     text: &'static str,
 ) -> Result<NextStep, NacosError> {
     // Also before the slow work.
-    call.authorize(Target::Account(user.into()))?;
+    call.authorize(AccessTarget::Account(user.into()))?;
     let (user, password, version) = (user.to_owned(), password.to_owned(), call.version);
     let (api, principal, id) = (call.context.api.clone(), call.principal.clone(), call.context.operation);
     Ok(NextStep::wait(async move {

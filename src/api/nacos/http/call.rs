@@ -12,7 +12,7 @@ use crate::{
     auth::{Authorized, Principal},
     engine::{acl::Protected, registry::ServiceView},
     model::{
-        ClientId, DEFAULT_CLUSTER, Instance, InstanceId, Metadata, Param, ParamError, ServiceKey, check_param,
+        ClientId, DEFAULT_CLUSTER, Instance, InstanceId, Metadata, ParamError, ParamName, ServiceKey, check_param,
         check_port, limits,
     },
 };
@@ -149,7 +149,7 @@ impl<'a> NacosCall<'a> {
     /// `udp_subscription.rs`.
     pub(super) fn address(&self) -> Result<(&str, u16), NacosError> {
         let ip = self.params.text("ip");
-        check_param(Param::Ip, ip)?;
+        check_param(ParamName::Ip, ip)?;
         if ip.trim().is_empty() {
             return Err(self.missing("ip", "String"));
         }
@@ -163,7 +163,7 @@ impl<'a> NacosCall<'a> {
     /// IP and port, for operations where both are optional.
     pub(super) fn any_address(&self) -> Result<(Option<&str>, Option<u16>), NacosError> {
         let ip = self.given("ip");
-        check_param(Param::Ip, ip.unwrap_or_default())?;
+        check_param(ParamName::Ip, ip.unwrap_or_default())?;
         Ok((ip, self.given("port").map(port).transpose()?))
     }
 
@@ -183,7 +183,7 @@ impl<'a> NacosCall<'a> {
     /// invalid names.
     pub(super) fn legal_clusters<'b>(&self, given: &'b str) -> Result<&'b str, NacosError> {
         if self.version == ApiVersion::V1 || !self.reads {
-            given.split(',').try_for_each(|cluster| check_param(Param::Cluster, cluster))?;
+            given.split(',').try_for_each(|cluster| check_param(ParamName::Cluster, cluster))?;
         }
         Ok(given)
     }

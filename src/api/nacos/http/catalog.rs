@@ -199,7 +199,7 @@ struct ClusterView<'a> {
 #[serde(untagged)]
 enum HostView<'a> {
     Short { ip: &'a str, port: u16, weight: f64, enabled: bool, valid: bool, metadata: MetadataJson<'a> },
-    Full(wire::Host<'a>),
+    Full(wire::HostJson<'a>),
 }
 
 impl From<(Arc<Service>, ServiceView)> for ServiceWithInstances {
@@ -318,18 +318,18 @@ fn instances(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
 /// The response in the v2 API.
 #[derive(Serialize)]
 struct CatalogInstancesV2<'a> {
-    instances: Vec<wire::Host<'a>>,
+    instances: Vec<wire::HostJson<'a>>,
     count: usize,
 }
 
-fn hosts<'a>(service: &'a ServiceKey, instances: &'a [PublishedInstance]) -> Vec<wire::Host<'a>> {
+fn hosts<'a>(service: &'a ServiceKey, instances: &'a [PublishedInstance]) -> Vec<wire::HostJson<'a>> {
     instances.iter().map(|it| it.host(service)).collect()
 }
 
 fn instances_of_cluster(call: &NacosCall<'_>, page: PageRange) -> Result<NextStep, NacosError> {
     #[derive(Serialize)]
     struct List<'a> {
-        list: Vec<wire::Host<'a>>,
+        list: Vec<wire::HostJson<'a>>,
         count: usize,
     }
     let (service, mut chosen) = instance::listed(call)?;

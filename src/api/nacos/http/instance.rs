@@ -245,8 +245,8 @@ impl PublishedInstance {
     }
 
     /// The instance in the JSON form for operators.
-    pub(super) fn host<'a>(&'a self, service: &'a ServiceKey) -> wire::Host<'a> {
-        wire::Host::new(service, &self.instance, self.instance.healthy, self.is_ephemeral())
+    pub(super) fn host<'a>(&'a self, service: &'a ServiceKey) -> wire::HostJson<'a> {
+        wire::HostJson::new(service, &self.instance, self.instance.healthy, self.is_ephemeral())
     }
 }
 

@@ -18,7 +18,7 @@ use crate::{
     cluster::raft::Status,
     engine::{acl::OperationId, membership::Cluster, node::MemberDetail},
     model::Millis,
-    wire::peer::{Phase, Regard},
+    wire::peer::{MemberState, Phase},
 };
 
 pub(super) const ROUTES: &[Route] = &[
@@ -106,12 +106,12 @@ fn members(cluster: &Cluster, others: &[MemberDetail], now: Millis) -> Vec<Nacos
     all
 }
 
-fn state(regard: Regard, phase: Phase) -> &'static str {
+fn state(regard: MemberState, phase: Phase) -> &'static str {
     match (regard, phase) {
-        (Regard::Down, _) => "DOWN",
-        (Regard::Suspect, _) => "SUSPICIOUS",
-        (Regard::Up, Phase::Loading) => "STARTING",
-        (Regard::Up, Phase::Serving | Phase::Leaving) => "UP",
+        (MemberState::Down, _) => "DOWN",
+        (MemberState::Suspect, _) => "SUSPICIOUS",
+        (MemberState::Up, Phase::Loading) => "STARTING",
+        (MemberState::Up, Phase::Serving | Phase::Leaving) => "UP",
     }
 }
 
@@ -123,7 +123,7 @@ pub(super) fn host_and_port(address: &str) -> (&str, &str) {
 
 impl NacosMember {
     fn this(cluster: &Cluster, now: Millis) -> Self {
-        Self { address: cluster.address.clone(), state: state(Regard::Up, cluster.phase), refreshed: now }
+        Self { address: cluster.address.clone(), state: state(MemberState::Up, cluster.phase), refreshed: now }
     }
 
     fn other(detail: &MemberDetail, now: Millis) -> Self {
@@ -272,10 +272,10 @@ mod tests {
             has_all: None,
         };
         let others = [
-            other("n3:1", Regard::Up, Phase::Serving, Some(30)),
-            other("n1:1", Regard::Suspect, Phase::Loading, Some(200)),
-            other("n4:1", Regard::Down, Phase::Serving, None),
-            other("n0:1", Regard::Up, Phase::Loading, Some(0)),
+            other("n3:1", MemberState::Up, Phase::Serving, Some(30)),
+            other("n1:1", MemberState::Suspect, Phase::Loading, Some(200)),
+            other("n4:1", MemberState::Down, Phase::Serving, None),
+            other("n0:1", MemberState::Up, Phase::Loading, Some(0)),
         ];
         let all = members(&cluster, &others, 100);
         let shown: Vec<_> = all.iter().map(|one| (one.address.as_str(), one.state, one.refreshed)).collect();

@@ -162,8 +162,8 @@ impl NacosCall<'_> {
     /// Checks the id or name of a namespace with the rules of Nacos' parameter filter, on routes where Nacos uses that filter.
     fn checked<'b>(&self, name: &str, given: &'b str) -> Result<&'b str, NacosError> {
         let rule = match name {
-            "namespaceId" | "customNamespaceId" => Some(model::Param::Namespace),
-            "namespaceName" => Some(model::Param::NamespaceName),
+            "namespaceId" | "customNamespaceId" => Some(model::ParamName::Namespace),
+            "namespaceName" => Some(model::ParamName::NamespaceName),
             _ => None,
         };
         if let Some(rule) = rule.filter(|_| self.is_checked) {
@@ -192,7 +192,7 @@ fn legal_id(id: &str) -> Result<&str, NacosError> {
 }
 
 fn legal_name(name: &str) -> Result<&str, NacosError> {
-    if name.trim().is_empty() || check_param(model::Param::NamespaceName, name).is_err() {
+    if name.trim().is_empty() || check_param(model::ParamName::NamespaceName, name).is_err() {
         return Err(NacosError::IllegalNamespace(format!("namespaceName [{name}] contains illegal char")));
     }
     Ok(name)

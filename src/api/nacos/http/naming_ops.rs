@@ -12,7 +12,7 @@ use crate::{
         },
     },
     engine::{acl::OperationId, node::Stats},
-    runtime::metrics::Usage,
+    runtime::metrics::MachineUsage,
 };
 
 pub(super) const ROUTES: &[Route] = &[
@@ -71,7 +71,7 @@ fn metrics(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         }
     }
     if call.version != V3 {
-        let Usage { cpu, load, memory } = call.api.metrics.usage();
+        let MachineUsage { cpu, load, memory } = call.api.metrics.usage();
         for (name, value) in [("cpu", cpu), ("load", load), ("mem", memory)] {
             all[name] = value.into();
         }

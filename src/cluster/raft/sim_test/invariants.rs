@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use openraft::ServerState;
 
 use super::{machine::Machine, trace::Trace};
-use crate::cluster::raft::group::{Part, Running};
+use crate::cluster::raft::group::{Participation, RunningRaft};
 
 /// What is visible of a node at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -44,15 +44,15 @@ fn look(machine: &Machine) -> NodeState {
     let Some(group) = machine.group.upgrade() else { return NodeState { part: "down", ..NodeState::default() } };
     let seen = NodeState { life: machine.lives, ..NodeState::default() };
     match group.part() {
-        Part::Starting => NodeState { part: "starting", ..seen },
-        Part::Waiting(_) => NodeState { part: "waiting", ..seen },
-        Part::Broken(_) => NodeState { part: "broken", ..seen },
-        Part::Removed => NodeState { part: "removed", ..seen },
-        Part::Running(running) => look_at(&running, machine.lives),
+        Participation::Starting => NodeState { part: "starting", ..seen },
+        Participation::Waiting(_) => NodeState { part: "waiting", ..seen },
+        Participation::Broken(_) => NodeState { part: "broken", ..seen },
+        Participation::Removed => NodeState { part: "removed", ..seen },
+        Participation::Running(running) => look_at(&running, machine.lives),
     }
 }
 
-fn look_at(running: &Running, life: u64) -> NodeState {
+fn look_at(running: &RunningRaft, life: u64) -> NodeState {
     let (metrics, applied) = (running.metrics(), running.shared.current());
     NodeState {
         life,

@@ -13,7 +13,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use turmoil::net::{TcpListener, TcpStream};
 
-use crate::cluster::peer::{AddressError, Calls, Peers};
+use crate::cluster::peer::{AddressError, PeerDialer, Peers};
 
 /// Distance between the main port and the cluster port.
 pub(super) const OFFSET: u16 = 1_001;
@@ -38,7 +38,7 @@ pub(super) async fn incoming(
 /// Calls other nodes like the product does, but over the simulated network.
 pub(super) struct SimulatedCalls(pub(super) Arc<Peers>);
 
-impl Calls for SimulatedCalls {
+impl PeerDialer for SimulatedCalls {
     fn channel(&self, address: &str) -> Result<Channel, AddressError> {
         self.0.channel_over(tower::service_fn(dial), address)
     }

@@ -36,12 +36,12 @@ const STEP_BYTES: usize = 1 << 20;
 pub(crate) struct AppliedStore {
     disk: Arc<dyn Disk>,
     /// Locked while a step is written, so that steps are written in order.
-    unwritten: Mutex<Unwritten>,
+    unwritten: Mutex<PendingWrites>,
 }
 
 /// The changes since the last step.
 #[derive(Default)]
-struct Unwritten {
+struct PendingWrites {
     /// The last log entry of the previous step or snapshot.
     after: Option<LogId>,
     changes: Vec<proto::Change>,
@@ -84,8 +84,8 @@ impl AppliedStore {
         self.write(&mut unwritten)
     }
 
-    fn write(&self, unwritten: &mut Unwritten) -> Result<(), StoreError> {
-        let Unwritten { after, changes, meta, .. } = std::mem::take(unwritten);
+    fn write(&self, unwritten: &mut PendingWrites) -> Result<(), StoreError> {
+        let PendingWrites { after, changes, meta, .. } = std::mem::take(unwritten);
         let Some((last, meta)) = meta.and_then(|meta| Some((meta.last_log_id?, meta))) else { return Ok(()) };
         unwritten.after = Some(last);
         let after = after.as_ref().map(encode_log_id);
@@ -100,7 +100,7 @@ impl AppliedStore {
 
     /// To be called when a snapshot of the leader, which ends with log entry `last`, replaces the whole state.
     pub(crate) fn replace(&self, last: Option<LogId>) -> Result<(), StoreError> {
-        *self.unwritten.lock() = Unwritten { after: last, ..Unwritten::default() };
+        *self.unwritten.lock() = PendingWrites { after: last, ..PendingWrites::default() };
         self.forget(last)
     }
 

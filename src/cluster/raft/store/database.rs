@@ -23,8 +23,8 @@ use futures_core::future::BoxFuture;
 use crate::{
     cluster::raft::store::{
         StoreError,
-        disk::{Change, Disk, Done, Each, Tree},
-        error::{Broken, panicked},
+        disk::{BarrierCallback, Disk, DiskWrite, ScanCallback, Tree},
+        error::{FirstError, panicked},
         files,
         flush::Flusher,
         record::FORMAT,
@@ -48,7 +48,7 @@ pub(super) const SNAPSHOTS_NAME: &str = "snapshots";
 pub(super) struct Database {
     dir: PathBuf,
     trees: [sled::Tree; 3],
-    broken: Broken,
+    broken: FirstError,
     flusher: Flusher,
 }
 
@@ -80,7 +80,7 @@ impl Database {
     }
 
     fn with_flusher(dir: &Path, path: &Path, database: sled::Db, trees: [sled::Tree; 3]) -> Result<Self, StoreError> {
-        let (broken, file_path) = (Broken::default(), path.join("db"));
+        let (broken, file_path) = (FirstError::default(), path.join("db"));
         let file = File::open(&file_path).map_err(|cause| StoreError::io(&file_path, cause))?;
         let dir_path = dir.to_owned();
         let barrier = move || {
@@ -177,10 +177,10 @@ fn witness(dir: &Path, bytes: &[u8]) -> Result<(), StoreError> {
     })
 }
 
-type Opened = (sled::Db, [sled::Tree; 3]);
+type OpenDatabase = (sled::Db, [sled::Tree; 3]);
 
 /// Opens sled on a thread of its own. If it does not finish in time, the thread is abandoned.
-fn open_sled(dir: &Path, path: &Path, patience: Duration) -> Result<Opened, StoreError> {
+fn open_sled(dir: &Path, path: &Path, patience: Duration) -> Result<OpenDatabase, StoreError> {
     let (sender, receiver) = mpsc::sync_channel(1);
     let (dir_path, path) = (dir.to_owned(), path.to_owned());
     let open = move || {
@@ -228,7 +228,7 @@ fn failed(dir: &Path, error: sled::Error) -> StoreError {
     }
 }
 
-fn batch(changes: Vec<Change>) -> sled::Batch {
+fn batch(changes: Vec<DiskWrite>) -> sled::Batch {
     let mut batch = sled::Batch::default();
     for (key, value) in changes {
         match value {
@@ -244,7 +244,7 @@ impl Disk for Database {
         &self.dir
     }
 
-    fn write(&self, tree: Tree, mut changes: Vec<Change>) -> Result<(), StoreError> {
+    fn write(&self, tree: Tree, mut changes: Vec<DiskWrite>) -> Result<(), StoreError> {
         let tree = self.tree(tree);
         let write = || match changes.len() {
             // For a batch sled flushes its buffer twice and wakes many threads. A single change is atomic without that.
@@ -265,7 +265,7 @@ impl Disk for Database {
         })
     }
 
-    fn scan(&self, tree: Tree, from: &[u8], before: Option<&[u8]>, each: Each<'_>) -> Result<(), StoreError> {
+    fn scan(&self, tree: Tree, from: &[u8], before: Option<&[u8]>, each: ScanCallback<'_>) -> Result<(), StoreError> {
         self.broken.guard(&self.dir, || {
             for pair in self.tree(tree).range(from..) {
                 let (key, value) = pair.map_err(|error| failed(&self.dir, error))?;
@@ -277,7 +277,7 @@ impl Disk for Database {
         })
     }
 
-    fn barrier(&self, done: Done) -> BoxFuture<'static, ()> {
+    fn barrier(&self, done: BarrierCallback) -> BoxFuture<'static, ()> {
         let queue = self.flusher.queue();
         Box::pin(async move {
             if let Err(refused) = queue.send(done).await {

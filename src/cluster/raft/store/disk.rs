@@ -24,25 +24,25 @@ pub(super) enum Tree {
 }
 
 /// A key and its new value. None deletes the key.
-pub(super) type Change = (Vec<u8>, Option<Vec<u8>>);
+pub(super) type DiskWrite = (Vec<u8>, Option<Vec<u8>>);
 /// Called with the result of a barrier, on a thread that may block.
-pub(super) type Done = Box<dyn FnOnce(Result<(), StoreError>) + Send>;
+pub(super) type BarrierCallback = Box<dyn FnOnce(Result<(), StoreError>) + Send>;
 /// Called for each key and value, sorted by key.
-pub(super) type Each<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>;
+pub(super) type ScanCallback<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>;
 
 pub(super) trait Disk: Send + Sync + 'static {
     /// Its name in error messages.
     fn dir(&self) -> &Path;
 
-    fn write(&self, tree: Tree, changes: Vec<Change>) -> Result<(), StoreError>;
+    fn write(&self, tree: Tree, changes: Vec<DiskWrite>) -> Result<(), StoreError>;
 
     fn get(&self, tree: Tree, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError>;
 
     /// Visits the keys from `from` on. Stops at `before` if that is given.
-    fn scan(&self, tree: Tree, from: &[u8], before: Option<&[u8]>, each: Each<'_>) -> Result<(), StoreError>;
+    fn scan(&self, tree: Tree, from: &[u8], before: Option<&[u8]>, each: ScanCallback<'_>) -> Result<(), StoreError>;
 
     /// Starts a barrier. Returns when it is started, not when it is done. Waits if too many are under way.
-    fn barrier(&self, done: Done) -> BoxFuture<'static, ()>;
+    fn barrier(&self, done: BarrierCallback) -> BoxFuture<'static, ()>;
 
     /// Stores a value outside the trees. Durable when this returns. It shows later whether the trees lost data.
     fn witness(&self, bytes: &[u8]) -> Result<(), StoreError>;

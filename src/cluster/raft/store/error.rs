@@ -93,9 +93,9 @@ impl From<StoreError> for io::Error {
 /// Remembers the first error of a store. From then on every operation fails: after a failed sync the system may have dropped
 /// the data, and the next sync would succeed without it.
 #[derive(Clone, Default)]
-pub(super) struct Broken(Arc<OnceLock<Arc<str>>>);
+pub(super) struct FirstError(Arc<OnceLock<Arc<str>>>);
 
-impl Broken {
+impl FirstError {
     pub(super) fn check(&self) -> Result<(), StoreError> {
         self.0.get().map_or(Ok(()), |why| Err(StoreError::Broken(why.clone())))
     }

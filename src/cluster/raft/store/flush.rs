@@ -7,13 +7,13 @@ use std::{io, path::PathBuf, thread};
 
 use tokio::sync::mpsc;
 
-use crate::cluster::raft::store::{StoreError, disk::Done, error::Broken};
+use crate::cluster::raft::store::{StoreError, disk::BarrierCallback, error::FirstError};
 
 /// The most callers that wait in the queue. Further ones wait before they can join it.
 const WAITING: usize = 1_024;
 
 pub(super) struct Flusher {
-    queue: Option<mpsc::Sender<Done>>,
+    queue: Option<mpsc::Sender<BarrierCallback>>,
     thread: Option<thread::JoinHandle<()>>,
 }
 
@@ -21,10 +21,10 @@ impl Flusher {
     /// Starts the thread. `barrier` must return when everything that was written before is durable.
     pub(super) fn start(
         dir: PathBuf,
-        broken: Broken,
+        broken: FirstError,
         mut barrier: impl FnMut() -> Result<(), StoreError> + Send + 'static,
     ) -> io::Result<Self> {
-        let (queue, mut waiting) = mpsc::channel::<Done>(WAITING);
+        let (queue, mut waiting) = mpsc::channel::<BarrierCallback>(WAITING);
         let flush = move || {
             let mut taken = Vec::new();
             while waiting.blocking_recv_many(&mut taken, WAITING) > 0 {
@@ -36,7 +36,7 @@ impl Flusher {
         Ok(Self { queue: Some(queue), thread: Some(thread) })
     }
 
-    pub(super) fn queue(&self) -> mpsc::Sender<Done> {
+    pub(super) fn queue(&self) -> mpsc::Sender<BarrierCallback> {
         self.queue.clone().expect("until it is dropped")
     }
 }
@@ -69,7 +69,7 @@ mod tests {
 
     async fn ask(flusher: &Flusher) -> Result<(), StoreError> {
         let (sender, receiver) = oneshot::channel();
-        let done: Done = Box::new(move |result| sender.send(result).expect("the receiver exists"));
+        let done: BarrierCallback = Box::new(move |result| sender.send(result).expect("the receiver exists"));
         assert!(flusher.queue().send(done).await.is_ok());
         receiver.await.expect("an answer")
     }
@@ -83,12 +83,12 @@ mod tests {
             counted.fetch_add(1, Ordering::SeqCst);
             Ok(())
         };
-        let flusher = Flusher::start("x".into(), Broken::default(), barrier).expect("starts");
+        let flusher = Flusher::start("x".into(), FirstError::default(), barrier).expect("starts");
         let closed = gate.lock();
         let mut receivers = Vec::new();
         for _ in 0..100 {
             let (sender, receiver) = oneshot::channel();
-            let done: Done =
+            let done: BarrierCallback =
                 Box::new(move |result: Result<(), _>| sender.send(result.is_ok()).expect("the receiver exists"));
             flusher.queue().try_send(done).map_err(|_| "full").expect("fits");
             receivers.push(receiver);
@@ -108,7 +108,7 @@ mod tests {
             // Like a kernel: it reports the error once and drops the data.
             if left == 0 { Err(StoreError::io(Path::new("/x/db"), io::Error::from_raw_os_error(28))) } else { Ok(()) }
         };
-        let flusher = Flusher::start("x".into(), Broken::default(), barrier).expect("starts");
+        let flusher = Flusher::start("x".into(), FirstError::default(), barrier).expect("starts");
         assert!(ask(&flusher).await.is_ok());
         let full = ask(&flusher).await.expect_err("fails").to_string();
         assert!(full.contains("/x/db") && full.contains("No space left"), "{full}");
@@ -121,7 +121,7 @@ mod tests {
     #[tokio::test]
     async fn a_barrier_that_panics_breaks_the_store_and_nothing_else() {
         let barrier = || panic!("tried to serialize Uninitialized");
-        let flusher = Flusher::start("/x".into(), Broken::default(), barrier).expect("starts");
+        let flusher = Flusher::start("/x".into(), FirstError::default(), barrier).expect("starts");
         let error = ask(&flusher).await.expect_err("fails").to_string();
         assert!(error.contains("Uninitialized") && error.contains("To rejoin"), "{error}");
         assert!(matches!(ask(&flusher).await, Err(StoreError::Broken(_))));

@@ -48,13 +48,13 @@ const READ_BYTES: usize = 1 << 20;
 /// The log. Clones share it.
 #[derive(Clone)]
 pub struct LogStore {
-    inner: Arc<Inner>,
+    inner: Arc<LogInner>,
 }
 
-struct Inner {
+struct LogInner {
     disk: Arc<dyn Disk>,
     tail: Mutex<Tail>,
-    durable: watch::Sender<Durable>,
+    durable: watch::Sender<DurableRange>,
 }
 
 /// The vote, the bounds of the log, and its newest entries.
@@ -70,7 +70,7 @@ struct Tail {
 }
 
 /// Which part of the log is durable.
-struct Durable {
+struct DurableRange {
     /// The index after the last durable entry.
     end: u64,
     /// Number of truncations when `end` was set. A barrier that began before the last truncation does not count.
@@ -136,9 +136,9 @@ impl Tail {
 
 impl LogStore {
     pub(super) fn new(disk: Arc<dyn Disk>, meta: LogMeta) -> Self {
-        let (durable, _) = watch::channel(Durable { end: meta.end(), truncations: 0, failed: None });
+        let (durable, _) = watch::channel(DurableRange { end: meta.end(), truncations: 0, failed: None });
         let tail = Tail { witnessed: meta.end(), meta, entries: VecDeque::new(), bytes: 0, truncations: 0 };
-        Self { inner: Arc::new(Inner { disk, tail: Mutex::new(tail), durable }) }
+        Self { inner: Arc::new(LogInner { disk, tail: Mutex::new(tail), durable }) }
     }
 
     /// Whether this node has ever voted or appended an entry.
@@ -249,13 +249,13 @@ impl LogStore {
 }
 
 /// Deletes some purged entries. Returns whether there were any.
-fn delete_some_purged(inner: &Inner) -> Result<bool, StoreError> {
+fn delete_some_purged(inner: &LogInner) -> Result<bool, StoreError> {
     let end = inner.tail.lock().meta.purged.map_or(0, |purged| purged.index + 1);
     runs::purge(&*inner.disk, end)
 }
 
 /// Deletes purged entries in the background as long as the log is open.
-async fn delete_purged(inner: Weak<Inner>) {
+async fn delete_purged(inner: Weak<LogInner>) {
     // First wait until the purge record is durable: without it the deleted entries would look like a loss. Do not hold `inner`
     // meanwhile, because that would keep the database open.
     let (sender, receiver) = tokio::sync::oneshot::channel();

@@ -16,8 +16,8 @@ use parking_lot::Mutex;
 
 use crate::cluster::raft::store::{
     Medium, Store, StoreError,
-    disk::{Change, Disk, Done, Each, Tree},
-    error::Broken,
+    disk::{BarrierCallback, Disk, DiskWrite, ScanCallback, Tree},
+    error::FirstError,
 };
 
 type Pairs = OrdMap<(Tree, Vec<u8>), Vec<u8>>;
@@ -48,7 +48,7 @@ impl Contents {
 #[derive(Clone)]
 pub(crate) struct MemoryDisk {
     contents: Arc<Mutex<Contents>>,
-    broken: Broken,
+    broken: FirstError,
 }
 
 impl Default for MemoryDisk {
@@ -59,7 +59,7 @@ impl Default for MemoryDisk {
 
 impl MemoryDisk {
     fn with(contents: Contents) -> Self {
-        Self { contents: Arc::new(Mutex::new(contents)), broken: Broken::default() }
+        Self { contents: Arc::new(Mutex::new(contents)), broken: FirstError::default() }
     }
 
     /// Sets the duration of later barriers, in the time of the current async runtime.
@@ -106,7 +106,7 @@ impl Disk for MemoryDisk {
         Path::new("memory")
     }
 
-    fn write(&self, tree: Tree, changes: Vec<Change>) -> Result<(), StoreError> {
+    fn write(&self, tree: Tree, changes: Vec<DiskWrite>) -> Result<(), StoreError> {
         self.broken.check()?;
         let mut contents = self.contents.lock();
         for (key, value) in changes {
@@ -125,7 +125,7 @@ impl Disk for MemoryDisk {
         Ok(self.contents.lock().pairs.get(&(tree, key.to_vec())).cloned())
     }
 
-    fn scan(&self, tree: Tree, from: &[u8], before: Option<&[u8]>, each: Each<'_>) -> Result<(), StoreError> {
+    fn scan(&self, tree: Tree, from: &[u8], before: Option<&[u8]>, each: ScanCallback<'_>) -> Result<(), StoreError> {
         let pairs = self.contents.lock().pairs.clone();
         let from: (Bound<(Tree, Vec<u8>)>, _) = (Bound::Included((tree, from.to_vec())), Bound::Unbounded);
         for ((_, key), value) in pairs.range(from).take_while(|((of, _), _)| *of == tree) {
@@ -136,7 +136,7 @@ impl Disk for MemoryDisk {
         Ok(())
     }
 
-    fn barrier(&self, done: Done) -> BoxFuture<'static, ()> {
+    fn barrier(&self, done: BarrierCallback) -> BoxFuture<'static, ()> {
         let (written, slowness) = {
             let contents = self.contents.lock();
             (contents.written, contents.slowness)

@@ -44,10 +44,10 @@ pub(super) use self::{
 pub use self::{
     error::StoreError,
     log::LogStore,
-    snapshots::{Receiving, SnapshotData, Snapshots, read_snapshot},
+    snapshots::{IncomingSnapshot, SnapshotData, Snapshots, read_snapshot},
 };
 pub use crate::cluster::raft::{
-    applied::{AppliedState, SharedState},
+    applied::{AppliedState, SharedAppliedState},
     state_machine::{ChangeListener, StateMachine},
 };
 use crate::cluster::raft::{
@@ -61,7 +61,7 @@ pub struct Store {
     log: LogStore,
     snapshots: Snapshots,
     applied: Arc<AppliedStore>,
-    shared: Arc<SharedState>,
+    shared: Arc<SharedAppliedState>,
 }
 
 impl Store {
@@ -95,7 +95,7 @@ impl Store {
         let log = LogStore::new(disk.clone(), meta);
         while log.delete_some_purged()? {}
         catch_up(&log, &applied, &mut state)?;
-        let shared = Arc::new(SharedState::new(state));
+        let shared = Arc::new(SharedAppliedState::new(state));
         Ok(Self { disk, log, snapshots, applied: Arc::new(applied), shared })
     }
 
@@ -111,7 +111,7 @@ impl Store {
     }
 
     /// The applied state in memory.
-    pub fn shared(&self) -> Arc<SharedState> {
+    pub fn shared(&self) -> Arc<SharedAppliedState> {
         self.shared.clone()
     }
 
@@ -121,14 +121,14 @@ impl Store {
     }
 
     /// Stores a small value under a name. Durable when this returns.
-    pub async fn keep(&self, name: &str, value: Bytes) -> Result<(), StoreError> {
-        record::write(&*self.disk, Tree::Meta, [(kept(name), Some(value))])?;
+    pub async fn put_value(&self, name: &str, value: Bytes) -> Result<(), StoreError> {
+        record::write(&*self.disk, Tree::Meta, [(value_key(name), Some(value))])?;
         disk::barrier(&*self.disk).await
     }
 
     /// The value that was stored under a name.
-    pub fn kept(&self, name: &str) -> Result<Option<Bytes>, StoreError> {
-        record::read(&*self.disk, Tree::Meta, &kept(name))
+    pub fn value(&self, name: &str) -> Result<Option<Bytes>, StoreError> {
+        record::read(&*self.disk, Tree::Meta, &value_key(name))
     }
 }
 
@@ -143,6 +143,6 @@ fn catch_up(log: &LogStore, applied: &AppliedStore, state: &mut AppliedState) ->
 }
 
 /// The prefix keeps these keys apart from those of the log.
-fn kept(name: &str) -> Vec<u8> {
+fn value_key(name: &str) -> Vec<u8> {
     [b"kept/", name.as_bytes()].concat()
 }

@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 
 use crate::cluster::raft::store::{
     StoreError,
-    disk::{Change, Disk, Tree},
+    disk::{Disk, DiskWrite, Tree},
 };
 
 /// The format of the whole store and of snapshots. Any change of what is in them needs another number.
@@ -18,7 +18,7 @@ const HEAD: usize = 1 + 4 + 4;
 pub(super) const PART: usize = 4_096 - HEAD;
 
 /// A key and its new value. None deletes the record.
-pub(super) type Record = (Vec<u8>, Option<Bytes>);
+pub(super) type SealedRecord = (Vec<u8>, Option<Bytes>);
 
 /// The database key of a part. Keys of the same length keep their order, and no record can be taken for a part of another.
 fn part_key(key: &[u8], part: u32) -> Vec<u8> {
@@ -66,7 +66,7 @@ fn hex(key: &[u8]) -> String {
 }
 
 /// Appends the parts of a value to `changes`. Returns how many there are.
-fn add(changes: &mut Vec<Change>, key: &[u8], value: &[u8]) -> u32 {
+fn add(changes: &mut Vec<DiskWrite>, key: &[u8], value: &[u8]) -> u32 {
     let parts = u32::try_from(value.len().div_ceil(PART).max(1)).expect("values are short");
     for part in 0..parts {
         let from = part as usize * PART;
@@ -79,7 +79,7 @@ fn add(changes: &mut Vec<Change>, key: &[u8], value: &[u8]) -> u32 {
 }
 
 /// The database changes that write records whose keys do not exist yet.
-pub(super) fn new_records(records: impl IntoIterator<Item = (Vec<u8>, Bytes)>) -> Vec<Change> {
+pub(super) fn new_records(records: impl IntoIterator<Item = (Vec<u8>, Bytes)>) -> Vec<DiskWrite> {
     let mut changes = Vec::new();
     for (key, value) in records {
         add(&mut changes, &key, &value);
@@ -88,7 +88,11 @@ pub(super) fn new_records(records: impl IntoIterator<Item = (Vec<u8>, Bytes)>) -
 }
 
 /// Writes records in one batch. Each key may occur only once.
-pub(super) fn write(disk: &dyn Disk, tree: Tree, records: impl IntoIterator<Item = Record>) -> Result<(), StoreError> {
+pub(super) fn write(
+    disk: &dyn Disk,
+    tree: Tree,
+    records: impl IntoIterator<Item = SealedRecord>,
+) -> Result<(), StoreError> {
     let mut changes = Vec::new();
     for (key, value) in records {
         let head = part_key(&key, 0);

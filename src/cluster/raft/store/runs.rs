@@ -13,7 +13,7 @@ use crate::{
         codec::{decode_entry, encode_entry},
         store::{
             StoreError,
-            disk::{Change, Disk, Tree},
+            disk::{Disk, DiskWrite, Tree},
             record,
         },
         types::Entry,
@@ -29,13 +29,13 @@ const DELETED_AT_ONCE: usize = 64;
 const OVERHEAD: usize = 4;
 
 /// A run that is being filled.
-struct Run {
+struct EntryRun {
     first: u64,
     bytes: usize,
     entries: Vec<proto::Entry>,
 }
 
-impl Run {
+impl EntryRun {
     fn begin(first: u64) -> Self {
         Self { first, bytes: 0, entries: Vec::new() }
     }
@@ -44,7 +44,7 @@ impl Run {
         self.entries.is_empty() || (self.entries.len() < RUN_ENTRIES as usize && self.bytes + bytes <= record::PART)
     }
 
-    fn changes(self) -> Vec<Change> {
+    fn changes(self) -> Vec<DiskWrite> {
         record::new_records([(key(self.first), proto::Run { entries: self.entries }.encode_to_vec().into())])
     }
 }
@@ -57,12 +57,12 @@ fn key(index: u64) -> Vec<u8> {
 /// may be lost in part. Returns the size of each entry.
 pub(super) fn append(disk: &dyn Disk, entries: &[Entry]) -> Result<Vec<usize>, StoreError> {
     let Some(first) = entries.first() else { return Ok(Vec::new()) };
-    let (mut run, mut sizes) = (Run::begin(first.log_id.index), Vec::with_capacity(entries.len()));
+    let (mut run, mut sizes) = (EntryRun::begin(first.log_id.index), Vec::with_capacity(entries.len()));
     for entry in entries {
         let encoded = encode_entry(entry);
         let bytes = encoded.encoded_len() + OVERHEAD;
         if !run.has_room(bytes) {
-            let full = std::mem::replace(&mut run, Run::begin(entry.log_id.index));
+            let full = std::mem::replace(&mut run, EntryRun::begin(entry.log_id.index));
             disk.write(Tree::Log, full.changes())?;
         }
         run.bytes += bytes;

@@ -65,17 +65,17 @@ impl SnapshotData {
 
     /// Reads the whole snapshot. `name` is its name in error messages.
     pub(crate) fn load(&self, name: &str) -> Result<(State, SnapshotMeta), StoreError> {
-        snapshot_file::read(name, Reader { data: self, offset: 0 }, self.size)
+        snapshot_file::read(name, SnapshotReader { data: self, offset: 0 }, self.size)
     }
 }
 
 /// Reads a snapshot from its beginning, independent of other readers.
-struct Reader<'a> {
+struct SnapshotReader<'a> {
     data: &'a SnapshotData,
     offset: u64,
 }
 
-impl io::Read for Reader<'_> {
+impl io::Read for SnapshotReader<'_> {
     fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
         let read = self.data.file.read_at(bytes, self.offset)?;
         self.offset += read as u64;
@@ -85,12 +85,12 @@ impl io::Read for Reader<'_> {
 
 /// A snapshot that is being received from another node.
 #[derive(Debug)]
-pub struct Receiving {
+pub struct IncomingSnapshot {
     file: File,
     size: u64,
 }
 
-impl Receiving {
+impl IncomingSnapshot {
     /// Appends bytes. Fails if the snapshot becomes too long. May block on the disk.
     pub fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.size += bytes.len() as u64;
@@ -110,10 +110,10 @@ impl Receiving {
 /// The directory. Clones share it.
 #[derive(Clone)]
 pub struct Snapshots {
-    inner: Arc<Inner>,
+    inner: Arc<SnapshotsInner>,
 }
 
-struct Inner {
+struct SnapshotsInner {
     dir: PathBuf,
     /// Locked only briefly, because the thread of raft needs it.
     newest: Mutex<Option<(SnapshotMeta, SnapshotData)>>,
@@ -143,7 +143,7 @@ impl Snapshots {
             applied = AppliedState { state, meta };
         }
         let (newest, writing, received) = (Mutex::new(newest), Arc::default(), AtomicU64::new(0));
-        let inner = Inner { dir: dir.to_owned(), newest, writing, received };
+        let inner = SnapshotsInner { dir: dir.to_owned(), newest, writing, received };
         Ok((Self { inner: Arc::new(inner) }, applied))
     }
 
@@ -189,7 +189,7 @@ impl Snapshots {
     }
 
     /// Creates a file for a snapshot from another node. May block on the disk.
-    pub fn receive(&self) -> Result<Receiving, StoreError> {
+    pub fn receive(&self) -> Result<IncomingSnapshot, StoreError> {
         let number = self.inner.received.fetch_add(1, Ordering::Relaxed);
         let path = self.inner.dir.join(format!("{RECEIVING}-{number}"));
         let open = || {
@@ -198,7 +198,7 @@ impl Snapshots {
             Ok(file)
         };
         let file = open().map_err(|cause| StoreError::io(&path, cause))?;
-        Ok(Receiving { file, size: 0 })
+        Ok(IncomingSnapshot { file, size: 0 })
     }
 }
 
@@ -232,7 +232,7 @@ mod tests {
 
     #[test]
     fn a_snapshot_that_is_too_long_is_refused() {
-        let mut receiving = Receiving { file: tempfile::tempfile().expect("a file"), size: LONGEST - 3 };
+        let mut receiving = IncomingSnapshot { file: tempfile::tempfile().expect("a file"), size: LONGEST - 3 };
         receiving.write(b"abc").expect("the longest");
         let error = receiving.write(b"d").expect_err("is too long");
         assert_eq!(

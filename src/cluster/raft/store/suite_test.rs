@@ -16,7 +16,7 @@ use tempfile::TempDir;
 
 use super::{memory::MemoryDisk, *};
 use crate::{
-    cluster::raft::types::{Command, Entry, LeaderId, LogId, TypeConfig, Vote},
+    cluster::raft::types::{Entry, LeaderId, LogId, RaftCommand, TypeConfig, Vote},
     engine::state_machine::State,
     model::{
         CommittedChange, Instance, Namespace, NamespaceOperation, PersistentOperation, Proposal, ProposalId, ServiceKey,
@@ -24,18 +24,18 @@ use crate::{
     wire::raft::{decode_command, encode_command},
 };
 
-fn command(number: u64, proposal: &Proposal) -> Command {
-    Command(encode_command(&ProposalId { origin: 7, number, oldest: 0 }, proposal))
+fn command(number: u64, proposal: &Proposal) -> RaftCommand {
+    RaftCommand(encode_command(&ProposalId { origin: 7, number, oldest: 0 }, proposal))
 }
 
-pub(super) fn registration(number: u64) -> Command {
+pub(super) fn registration(number: u64) -> RaftCommand {
     let instance = Instance { ip: format!("10.0.0.{number}").into(), port: 80, ..Instance::default() };
     let service = ServiceKey::new("", "", "orders").expect("legal");
     let operation = PersistentOperation::Register { service, instance: Box::new(instance) };
     command(number, &Proposal::Instance(operation))
 }
 
-pub(super) fn long(number: u64, length: usize) -> Command {
+pub(super) fn long(number: u64, length: usize) -> RaftCommand {
     let description = Some("x".repeat(length).into());
     let namespace = Namespace { id: "long".into(), name: "long".into(), description };
     let create = NamespaceOperation::Create(namespace.clone());
@@ -43,7 +43,7 @@ pub(super) fn long(number: u64, length: usize) -> Command {
     command(number, &Proposal::Namespace(operation))
 }
 
-pub(super) fn entry(term: u64, index: u64, command: Command) -> Entry {
+pub(super) fn entry(term: u64, index: u64, command: RaftCommand) -> Entry {
     Entry { log_id: LogId::new(LeaderId::new(term, 1), index), payload: EntryPayload::Normal(command) }
 }
 
@@ -142,8 +142,8 @@ async fn values_of_any_length_can_be_stored_and_replaced() {
         append(&mut log, vec![entry(1, index, long(index, length))]).await;
         apply(&mut machine, vec![entry(1, index, long(index, length))]).await;
         machine.get_snapshot_builder().await.build_snapshot().await.expect("is written");
-        store.keep("long", Bytes::from(vec![7; length])).await.expect("is kept");
-        assert_eq!(store.kept("long").expect("reads").map(|value| value.len()), Some(length));
+        store.put_value("long", Bytes::from(vec![7; length])).await.expect("is kept");
+        assert_eq!(store.value("long").expect("reads").map(|value| value.len()), Some(length));
         hash = store.shared().current().state.hash();
     }
 }
@@ -304,7 +304,7 @@ async fn a_store_on_a_full_disk_acknowledges_and_applies_nothing() {
 async fn an_entry_that_cannot_be_decoded_changes_nothing() {
     let (_dir, _disk, store) = in_memory();
     let mut machine = machine(&store);
-    let broken = vec![entry(1, 0, registration(1)), entry(1, 1, Command(Bytes::from_static(b"\xff")))];
+    let broken = vec![entry(1, 0, registration(1)), entry(1, 1, RaftCommand(Bytes::from_static(b"\xff")))];
     let error = try_apply(&mut machine, broken).await.expect_err("stops").to_string();
     assert!(error.contains("entry T1-N1.1"), "{error}");
     assert!(store.shared().current().state.is_empty());
