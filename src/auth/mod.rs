@@ -43,7 +43,7 @@ use crate::{
         node::NodeError,
     },
     model::{AccessOperation, Proposal, User, limits},
-    runtime::{Runtime, connection::Quota},
+    runtime::{Quota, Runtime},
 };
 
 /// Whether permissions are needed.

@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::{
     model::{Millis, Tick, limits},
-    runtime::connection::{FairQueue, KeyedLock, Party, Turn},
+    runtime::{FairQueue, KeyedLock, Party, Turn},
 };
 
 /// Longest password, in bytes. Nacos has the same limit, because bcrypt ignores all further bytes.

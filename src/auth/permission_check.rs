@@ -12,7 +12,7 @@ use crate::{
         node::{Input, Poll},
     },
     model::{ChangedBy, Requester, ServiceKey},
-    runtime::connection::{Party, Share},
+    runtime::{Party, Share},
 };
 
 /// A value that its sender may read or execute. Only a [`Principal`] can create this, and nobody can change the value inside.

@@ -34,10 +34,7 @@ use crate::{
     cluster::{peer::Peers, raft::Consensus},
     engine::{membership::Cluster, node::NodeError},
     ops::{recorder::FlightRecorder, search::SearchCache},
-    runtime::{
-        connection::{Connections, FairQueue},
-        metrics::Metrics,
-    },
+    runtime::{FairQueue, connection::Connections, metrics::Metrics},
 };
 
 /// The parts of a running node that operations use.

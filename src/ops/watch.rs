@@ -21,11 +21,7 @@ use crate::{
         registry::{RevisionError, Service, ServiceView, StateHash, WatchEvent, WatchScope, WatchUpdate, Watcher},
     },
     model::{Address, HealthStatus, Instance, ServiceKey, ServiceMetadata, limits},
-    runtime::{
-        Runtime, connection,
-        connection::{Connections, Quota, Share},
-        metrics::names,
-    },
+    runtime::{Quota, Runtime, Share, connection, connection::Connections, metrics::names},
     wire::peer::Phase,
 };
 

@@ -9,13 +9,13 @@ mod committed;
 pub mod connection;
 mod data_dir;
 pub mod durable;
+mod fairness;
 mod journal;
 mod log;
 pub mod metrics;
 mod node_id;
 mod node_lock;
 pub mod probe;
-mod sources;
 pub mod terminal;
 pub mod tls;
 
@@ -34,10 +34,10 @@ use tokio::sync::{Notify, watch};
 pub use clock::Clock;
 pub use clock_ceiling::CeilingError;
 pub use data_dir::{DataDir, DataDirError};
+pub use fairness::{FairLimit, FairQueue, KeyedLock, LogLimit, Party, Quota, Share, Source, Turn};
 pub use journal::PublicationsFileError;
 pub use log::{Log, LogError};
 pub use node_id::{NodeIdFileError, draw_bits};
-pub use sources::{FairLimit, LogLimit, Source};
 
 use crate::{
     engine::{

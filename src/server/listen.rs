@@ -9,7 +9,7 @@ use std::{
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::{
-    runtime::connection,
+    runtime::{Party, connection},
     server::{
         StartError,
         tls::{ClientStream, ClientTls},
@@ -47,7 +47,7 @@ async fn serve(app: Arc<App>, tls: Option<Arc<ClientTls>>, stream: TcpStream, pe
     let Ok(local) = stream.local_addr() else {
         return;
     };
-    let Some(_socket) = app.sockets.take(connection::Party::Address(peer.ip().into()), 1) else {
+    let Some(_socket) = app.sockets.take(Party::Address(peer.ip().into()), 1) else {
         return tracing::debug!(%peer, "refused a connection: this address has its share of the limit for open files");
     };
     // Without this, a small response could wait for the TCP ack of the response before it.

@@ -33,7 +33,10 @@ use crate::{
         nacos::grpc::Grpc,
     },
     model::{CloseReason, Tick, limits},
-    runtime::connection::{Connection, Connections, Party, Quota, Reservation},
+    runtime::{
+        Party, Quota,
+        connection::{Connection, Connections, Reservation},
+    },
     server::{settings::ServerSettings, tls::ClientStream, unread_body::ReadToEnd},
 };
 

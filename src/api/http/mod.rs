@@ -48,7 +48,8 @@ use crate::{
     model::{Consistency, limits},
     ops::{Ops, OpsError, watch::Watches},
     runtime::{
-        connection::{BudgetError, Connections, FairQueue},
+        FairQueue,
+        connection::{BudgetError, Connections},
         metrics::Metrics,
     },
     wire::peer::Phase,

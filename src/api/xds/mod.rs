@@ -45,7 +45,8 @@ use crate::{
         aggregated_discovery_service_server::{AggregatedDiscoveryService, AggregatedDiscoveryServiceServer},
     },
     runtime::{
-        connection::{Connection, Connections, Quota, Share},
+        Quota, Share,
+        connection::{Connection, Connections},
         metrics::names,
     },
     wire::peer::Phase,

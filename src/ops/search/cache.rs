@@ -12,7 +12,7 @@ use crate::{
     auth::Principal,
     engine::registry::Views,
     ops::{Ops, OpsError, search::SearchIndex},
-    runtime::connection::FairQueue,
+    runtime::FairQueue,
 };
 
 /// An index that is unused for this time is dropped. The next search builds it again.

@@ -19,10 +19,7 @@ use hyper::{
 };
 use thiserror::Error;
 
-use crate::runtime::{
-    connection::{Party, Quota, Share},
-    metrics::names,
-};
+use crate::runtime::{Party, Quota, Share, metrics::names};
 
 /// Messages up to this length reserve nothing.
 const SHORT: usize = 16 * 1024;

@@ -7,7 +7,6 @@
 //! - Nothing here waits for a client.
 
 mod budget;
-mod fair;
 mod idle_ejector;
 mod listen;
 mod login;
@@ -31,7 +30,6 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 pub use budget::{BudgetError, ReadGuard, Reservation};
-pub use fair::{FairQueue, KeyedLock, Party, Quota, Share, Turn};
 pub use idle_ejector::Liveness;
 pub use listen::listen;
 pub use login::ConnectionLogin;

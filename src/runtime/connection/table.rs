@@ -22,10 +22,9 @@ use crate::{
     },
     model::{Attributes, ClientId, CloseReason, ConfigKey, Millis, ServiceKey, Tick},
     runtime::{
-        Runtime,
+        Party, Runtime,
         connection::{
-            BudgetError, Connection, ConnectionPhase, DiscoveryReaders, KeyWatches, Liveness, Outbound, Party,
-            Reservation,
+            BudgetError, Connection, ConnectionPhase, DiscoveryReaders, KeyWatches, Liveness, Outbound, Reservation,
             budget::Budget,
             idle_ejector::{IdleAction, idle_action},
             request_id,

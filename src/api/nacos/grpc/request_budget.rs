@@ -13,7 +13,10 @@ use crate::{
     api::nacos::grpc::{Grpc, authorization::credentials},
     model::limits,
     proto::{Metadata, Payload},
-    runtime::connection::{BudgetError, Connection, Party, Reservation},
+    runtime::{
+        Party,
+        connection::{BudgetError, Connection, Reservation},
+    },
 };
 
 /// Length of the gRPC prefix: a byte that says whether the message is compressed, and the length of the message.
