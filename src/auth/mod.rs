@@ -1,7 +1,11 @@
-//! Decides who sends a request, and whether they may do what they ask for.
+//! Authentication, authorization and the audit trail.
 //!
-//! [`Authorizer::authenticate`] turns credentials into a [`Principal`]. That turns a decoded value into an [`Authorized`] one, by
-//! the table in `engine/acl/operation.rs`. Handlers read and write only with such a proof.
+//! Start in `permission_check.rs`. [`Authorizer::authenticate`] turns credentials into a [`Principal`]. That turns a decoded
+//! value into an [`Authorized`] one, by the table in `engine/acl/operation.rs`. Handlers read and write only with such a proof.
+//!
+//! - `password.rs` and `token.rs`: password hashes and JWTs. `first_admin.rs` creates the first user.
+//! - `revocation.rs` applies changed permissions to connected clients.
+//! - `audit.rs` records changes, and `refusals.rs` refused requests.
 
 pub mod audit;
 mod first_admin;

@@ -1,4 +1,4 @@
-//! Who sends a request, and the proof that they may do what it says.
+//! The permission check: the principal of a request, and the proof that it is authorized.
 
 use std::{fmt, net::IpAddr, ops::Deref, sync::Arc};
 

@@ -1,4 +1,4 @@
-//! Bugs that can be switched on, to prove that `roster chaos` and the tests find them.
+//! Failpoints: injected bugs, to prove that `roster chaos` and the tests find them.
 //!
 //! They exist only in debug builds with the feature `failpoints`. The environment variable `FAILPOINT` names the bug of a process.
 

@@ -1,10 +1,11 @@
 //! The registry as plain data: no sockets, files, clocks or tasks, so all of it runs in the simulator.
 //!
-//! Start in `node/`, the only entrance: `handle(now, input)` and `poll(now)`.
+//! Start in `node/`, the only entry point: `handle(now, input)` and `poll(now)`.
 //!
-//! - `distro/` replicates ephemeral instances, and `membership/` tells it which nodes are up and which one is responsible.
-//! - `state_machine/` applies the Raft log: persistent instances, configurations (`configs/`) and users (`acl/`).
-//! - Both feed `registry/`, the index, whose changes `push/` sends to subscribers.
+//! - `distro/` replicates ephemeral instances. `membership/` has the failure detector, and hashes clients to nodes in
+//!   `responsible_node.rs`.
+//! - `state_machine/` applies the Raft log: persistent instances, configs (`configs/`) and users (`acl/`).
+//! - Both feed `registry/`, the index, whose changes `push/` sends to subscribers. `push/retry.rs` repeats failed pushes.
 //! - `health/` tracks heartbeats and schedules probes. `task/` is the delayed task engine that they all use.
 
 pub mod acl;

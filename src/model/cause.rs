@@ -76,7 +76,7 @@ pub enum Cause {
     Replaced,
     /// The node of the client does not know it any more.
     Unknown,
-    /// All nodes agreed on it, because somebody asked for it.
+    /// Raft committed it, on request.
     Committed,
     /// The node of the client said so, and perhaps why.
     Told(NodeId, Option<Box<Cause>>),

@@ -1,4 +1,4 @@
-//! The things that all nodes agree on.
+//! The values in the Raft state machine, with their keys and changes.
 //!
 //! A new kind is a variant of [`CommittedValue`] and of [`CommittedKey`]. `engine/state_machine/apply.rs` says how proposals change it, and
 //! `engine/node/committed.rs` what a change does to the node. The log, the disk and snapshots need no change.
@@ -12,7 +12,7 @@ use crate::model::{
     RoleMember, ServiceKey, ServiceMetadata, Switch, TokenKeys, User,
 };
 
-/// One thing that all nodes agree on.
+/// A value in the Raft state machine.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the fields are named after their types")]
 pub enum CommittedValue {
@@ -44,7 +44,7 @@ pub enum CommittedValue {
     Drained { service: ServiceKey, address: Address, at: HybridTime },
 }
 
-/// Identifies an [`CommittedValue`]. Those of one kind and service are neighbours in their order.
+/// The key of a [`CommittedValue`]. Keys of one kind and service sort next to each other.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum CommittedKey {
     /// What operators set on a service.
@@ -75,7 +75,7 @@ pub enum CommittedKey {
     Drained(ServiceKey, Address),
 }
 
-/// A change of what all nodes agree on.
+/// A change of the state machine.
 #[derive(Clone, Debug, PartialEq)]
 pub enum CommittedChange {
     /// This is new, or replaces the one with the same key.

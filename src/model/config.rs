@@ -1,4 +1,4 @@
-//! Configs: small texts that applications keep next to the registry, such as their configuration (Nacos `ConfigInfo`).
+//! Configs of applications (Nacos `ConfigInfo`).
 
 use std::net::IpAddr;
 
@@ -58,7 +58,7 @@ impl ChangedBy {
     }
 }
 
-/// A text with its name.
+/// A config: its key, content and version.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Config {
     /// Its name.

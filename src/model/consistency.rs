@@ -1,4 +1,4 @@
-//! How new a read must be.
+//! The consistency levels of reads.
 
 use std::str::FromStr;
 

@@ -1,4 +1,4 @@
-//! Why a change of the registry is refused, in the words that Nacos clients know where Nacos has any.
+//! Errors of the registry, with the messages of Nacos where it has any.
 
 use compact_str::CompactString;
 use serde::{Deserialize, Serialize};

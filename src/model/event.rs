@@ -1,4 +1,4 @@
-//! What happens to instances, services and nodes, as the flight recorder of each node keeps it.
+//! The events that the flight recorder stores.
 //!
 //! Events are stored and sent in MessagePack (`wire/raft.rs` says what that means for changes of these types).
 

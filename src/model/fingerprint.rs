@@ -1,4 +1,4 @@
-//! Hashes that all nodes compute alike, to compare what they have.
+//! Stable hashes, with which nodes compare their data.
 //!
 //! This is XXH3 with 64 bits over the parts in their order. Each text follows its length, and numbers are little endian.
 

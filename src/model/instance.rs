@@ -1,4 +1,4 @@
-//! One published address of a service, and what a client publishes at once.
+//! Instances, and the set of them that a client registers for one service.
 
 use std::fmt;
 

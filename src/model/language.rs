@@ -1,4 +1,4 @@
-//! The languages in which nodes tell people what happened.
+//! The languages of messages for operators.
 
 /// A language. English unless somebody wants Chinese.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -1,6 +1,12 @@
-//! The types that all modules use: names, instances, client ids, times, proposals and limits.
+//! The types that all other folders use. Constructors validate, and refuse with the messages that Nacos clients know.
 //!
-//! Values of these types are always valid: constructors refuse everything else, with the messages that Nacos clients know.
+//! Start in `instance.rs` and `name.rs`.
+//!
+//! - Naming: `instance.rs`, `publication.rs` (a client's instances of one service), `service_metadata.rs`, `probe.rs`.
+//! - Raft: `proposal.rs` goes into the log, `committed.rs` comes out of the state machine.
+//! - Configs and access control: `config.rs`, `acl.rs`.
+//! - Clocks: `time.rs` (monotonic and hybrid) and `steady.rs` (orders writes across nodes).
+//! - `limits.rs` has all fixed limits, `switches.rs` the Nacos switches.
 
 mod acl;
 mod attributes;

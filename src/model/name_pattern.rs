@@ -1,4 +1,4 @@
-//! Patterns for names of services (Nacos fuzzy watch, grpc.md 9.1).
+//! Patterns for names of services (Nacos fuzzy watch).
 
 use compact_str::CompactString;
 

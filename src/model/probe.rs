@@ -1,4 +1,4 @@
-//! Health probes: how an instance is probed, what a probe found, and what follows for its health.
+//! Probes (active health checks): their settings, their results, and the resulting health status.
 
 use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
@@ -125,7 +125,7 @@ pub enum ProbeResult {
     Unknown,
 }
 
-/// What probes found out about an instance. It wins over the health that was registered.
+/// The health of an instance according to probes. It overrides the registered health.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HealthStatus {
     /// Whether the instance works.

@@ -1,4 +1,4 @@
-//! Changes that all nodes must agree on, and their outcomes.
+//! Proposals to the Raft log, and their outcomes.
 //!
 //! A proposal contains all that is needed to apply it. It is never compared with ephemeral instances, because nodes may know
 //! different ones for a while. The node that proposes checks those first.
@@ -11,7 +11,7 @@ use crate::model::{
     NamespaceOperation, RegistryError, ServiceKey, ServiceMetadata, Switch,
 };
 
-/// A change that all nodes must agree on.
+/// A change that is proposed to the Raft log.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Proposal {
     /// Changes a persistent instance.
@@ -86,7 +86,7 @@ pub struct ProposalId {
     pub oldest: u64,
 }
 
-/// What came of a proposal. It is the same on all nodes.
+/// The outcome of a proposal. It is the same on all nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
     /// The change is made.

@@ -1,4 +1,4 @@
-//! Stores what clients publish, so that lists are not empty after all nodes restarted.
+//! The journal: persists ephemeral instances, so that lists are not empty after all nodes restarted.
 //!
 //! The file also has new publications of other nodes' clients. Otherwise a publication that just changed its owner could be in
 //! no file.

@@ -1,7 +1,11 @@
-//! Runs the node: holds the lock around it, gives it the time, and passes on its outputs.
+//! Runs the engine in a process: its lock, clock, files and sockets. Start at [`Runtime`].
 //!
-//! The node takes one input at a time. Work under the lock is bounded and never waits. A panic under the lock ends the process,
-//! because a node in a broken state would give wrong answers. This module does not interpret inputs and outputs.
+//! - `node_lock.rs`: the node handles one input at a time. Work under the lock is bounded and never waits. A panic under the
+//!   lock ends the process, because a broken node would give wrong answers.
+//! - `connection/`: the connection table, outbound streams, and `idle_ejector.rs`, which expels idle connections.
+//! - `data_dir.rs`, `journal.rs`, `clock_ceiling.rs`, `node_id.rs`: what a node persists outside of Raft.
+//! - `probe/` runs TCP, HTTP and MySQL health checks.
+//! - `fairness.rs` has limits per source address and user. `tls/` loads certificates. `metrics/` exports to Prometheus.
 
 mod clock;
 mod clock_ceiling;

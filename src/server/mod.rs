@@ -1,4 +1,9 @@
-//! Starts and stops a node with all its parts.
+//! Wires all parts into a running node, and shuts it down. Start at [`Server::start`].
+//!
+//! - `settings/`: flags, environment and file. `settings/raw.rs` lists all settings.
+//! - `listen.rs`, `tls/`, `transport.rs`: accept connections, and pass their requests to `api/`.
+//! - `cluster.rs` starts Raft and the peer streams, and delivers the outputs of the engine. `own_entry.rs` finds this node in
+//!   `peers`.
 
 mod cluster;
 mod cluster_log;

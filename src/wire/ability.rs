@@ -1,4 +1,4 @@
-//! What this server can do beyond the basics, as told to clients that negotiate.
+//! The abilities that the server announces to clients.
 
 use serde::Serialize;
 

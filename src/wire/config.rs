@@ -1,4 +1,4 @@
-//! Requests and responses about configs, and the push that tells of a change (Nacos config module).
+//! The requests, responses and change notifications of the Nacos config module.
 
 use compact_str::CompactString;
 use serde::{Deserialize, Serialize};

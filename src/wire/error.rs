@@ -40,17 +40,17 @@ struct ErrorBody<'a> {
 }
 
 impl RequestError {
-    /// A state of the transport or the server: `resultCode` 500 and `code` (grpc.md 3.3, first shape).
+    /// A state of the transport or the server: `resultCode` 500 and `code`.
     pub fn state(code: i32, message: impl Into<Cow<'static, str>>) -> Self {
         Self { shape: ResponseShape::Error, result: 500, code, message: Some(message.into()) }
     }
 
-    /// What the real server throws: both codes are `code` (grpc.md 3.3, second shape).
+    /// What the real server throws: both codes are `code`.
     pub fn thrown(code: i32, message: impl Into<Cow<'static, str>>) -> Self {
         Self { shape: ResponseShape::Error, result: code, code, message: Some(message.into()) }
     }
 
-    /// A refusal in the request's own response class (grpc.md 3.2).
+    /// A refusal in the request's own response class.
     pub fn typed(code: i32, message: impl Into<Cow<'static, str>>) -> Self {
         Self { shape: ResponseShape::Typed, result: 500, code, message: Some(message.into()) }
     }

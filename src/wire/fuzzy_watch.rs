@@ -1,4 +1,4 @@
-//! Requests to watch which services exist, and the pushes that tell of them (Nacos fuzzy watch, grpc.md 9).
+//! The requests and pushes of Nacos fuzzy watch.
 
 use std::sync::Arc;
 

@@ -1,7 +1,10 @@
-//! Bytes to types and back: the JSON of Nacos gRPC payloads and datagrams, and the codes and texts Nacos clients know.
+//! Encoding and decoding, without I/O or state. Any input becomes a typed value or a [`RequestError`], and never a panic.
 //!
-//! Promises: whatever arrives becomes a typed request or a [`RequestError`]; nothing here panics on input, and no byte from
-//! outside gets past here unchecked. Never decides what a request means, never keeps anything.
+//! Start in `request.rs`.
+//!
+//! - Nacos gRPC payloads: `request.rs`, `response.rs`, `push.rs`, `config.rs`, `fuzzy_watch.rs`, and `error.rs` for refusals.
+//! - `service_info.rs` encodes instance lists, and `udp.rs` wraps them for UDP push. `json.rs` has Jackson's coercions.
+//! - `peer/` has the messages between nodes, and `raft.rs` the encoding of Raft entries.
 
 mod ability;
 mod beat;

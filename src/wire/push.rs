@@ -1,4 +1,4 @@
-//! What the server sends on the stream, and the acks that come back.
+//! Requests from the server on a client's stream, and their acks.
 
 use bytes::Bytes;
 use compact_str::CompactString;
@@ -65,7 +65,7 @@ pub fn setup_ack() -> Body {
 
 /// What a response on the stream says: the `requestId` it answers, if it names one that reads, and whether it succeeded.
 ///
-/// Success is `resultCode` 200 or none (grpc.md 5.2); `success` is not believed, Go sends `false` with code 200.
+/// Success is `resultCode` 200 or none; `success` is not believed, Go sends `false` with code 200.
 /// None when the body does not read: such a message is ignored.
 pub fn ack(body: &[u8]) -> Option<(Option<u64>, bool)> {
     #[derive(Default, Deserialize)]

@@ -1,4 +1,4 @@
-//! What nodes agree on, in bytes: the types of `model` in MessagePack, as the log, the store and other members have them.
+//! Encodes proposals and committed values in MessagePack, for the log, the store and other members.
 //!
 //! The same value is the same bytes on every node. Fields have no names in the bytes, and variants have: whoever adds a field
 //! appends it with `#[serde(default)]`, and a variant may be added anywhere. Any other change needs a new format of the store.
@@ -9,7 +9,7 @@ use thiserror::Error;
 
 use crate::model::{Proposal, ProposalId};
 
-/// Why bytes are not a value that nodes agree on.
+/// Why bytes are not a valid Raft value.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("this cannot be decoded: {0}")]
 pub struct DecodeError(String);

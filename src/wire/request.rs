@@ -136,7 +136,7 @@ struct RequestForm {
     page_size: i32,
 }
 
-/// Reads the JSON `body` of a request of type `request`, in the order of checks of a Nacos server (grpc.md 3.1, 8). Only what
+/// Reads the JSON `body` of a request of type `request`, in the order of checks of a Nacos server. Only what
 /// the operation uses is checked: a client whose instance became illegal can still take it back.
 pub fn decode(request: RequestType, body: &[u8]) -> Result<Request, RequestError> {
     if request.is_about_configs() {

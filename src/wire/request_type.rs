@@ -35,7 +35,7 @@ pub enum RequestType {
     ClusterOnly(&'static str),
 }
 
-/// Types of clients that expect more than naming, each with the response class its SDK waits for (grpc.md 9.2 and 11).
+/// Types of clients that expect more than naming, each with the response class its SDK waits for.
 const NOT_IMPLEMENTED: [(&str, &str); 9] = [
     ("ConfigFuzzyWatchRequest", "ConfigFuzzyWatchResponse"),
     ("LockOperationRequest", "LockOperationResponse"),
@@ -48,7 +48,7 @@ const NOT_IMPLEMENTED: [(&str, &str); 9] = [
     ("QueryPromptRequest", "QueryPromptResponse"),
 ];
 
-/// Types that are for the cluster port only (grpc.md 10).
+/// Types that are for the cluster port only.
 const CLUSTER_ONLY: [&str; 5] = [
     "DistroDataRequest",
     "MemberReportRequest",

@@ -1,4 +1,4 @@
-//! Pushes to subscribers that are reached over UDP, and the acks that come back (http.md 9.2; Nacos `AckEntry`).
+//! UDP pushes and their acks (Nacos `AckEntry`).
 //!
 //! A datagram is an object around a list that is written as a *text*, compressed as a whole when it is long.
 

@@ -1,4 +1,4 @@
-//! Connections to the cluster ports of other nodes, for all modules that call something there.
+//! Dials the cluster ports of other nodes.
 //!
 //! A connection begins with the handshake, so no call needs to identify its caller. If a connection ends, the next call opens a new
 //! one.

@@ -1,4 +1,4 @@
-//! How two nodes check each other when one of them opens a connection.
+//! The handshake: mutual authentication of two nodes.
 //!
 //! With certificates, the connection first becomes a TLS connection. Then both nodes send a `Hello` with random bytes, and a proof
 //! that they know the secret of the cluster. The secret itself is never sent. `proto/peer.proto` describes the steps.

@@ -1,4 +1,4 @@
-//! How a node becomes a member: it bootstraps a group together with other new nodes, or it joins an existing group.
+//! Bootstrap: a new node forms a group with the other initial members, or joins an existing group.
 //!
 //! Promises that nodes which start together bootstrap only one group. The first of them by address bootstraps it, and only after each
 //! other one has said that it has no data and was started with the same addresses. A node that finds an existing group asks to

@@ -1,4 +1,4 @@
-//! What the other modules ask of the raft group.
+//! The interface of the Raft group for all other modules.
 
 use std::fs::File;
 
@@ -19,7 +19,7 @@ pub enum MemberChange {
     Transfer(Option<String>),
 }
 
-/// A way to change and read what all nodes agree on. The server uses [`Group`](crate::cluster::raft::Group); tests use simpler ones.
+/// Proposes to and reads the replicated state machine. The server uses [`Group`](crate::cluster::raft::Group); tests use simpler ones.
 #[tonic::async_trait]
 pub trait Consensus: Send + Sync {
     /// Makes a change. When this returns `Ok`, the change is committed and this node has applied it.

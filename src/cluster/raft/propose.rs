@@ -1,5 +1,5 @@
-//! How a change is made: this node checks it, the leader writes it to the log, and the caller is answered when this node has
-//! applied it.
+//! The write path: this node validates a change, the leader commits it, and the caller is answered when this node has applied
+//! it.
 //!
 //! The node repeats the proposal until the deadline, through elections and lost answers. Promises:
 //!

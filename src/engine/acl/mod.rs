@@ -1,4 +1,4 @@
-//! Who may do what: the table of all operations, and the users with their permissions.
+//! Access control: the permission that each operation needs, and the users with their permissions.
 
 mod operation;
 mod rules;

@@ -1,4 +1,4 @@
-//! What an operation is for. It is derived from the decoded value that is executed, and never from the text of a request.
+//! The resource that an operation accesses. It is derived from the decoded value that is executed, never from the raw request.
 
 use std::fmt;
 

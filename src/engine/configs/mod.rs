@@ -18,7 +18,7 @@ use crate::{
     wire::raft::decode,
 };
 
-/// Limits of the texts that a node accepts. Nodes may have different ones.
+/// Size limits of configs. Nodes may have different ones.
 #[derive(Clone, Copy, Debug)]
 pub struct ConfigLimits {
     /// Bytes of one text.

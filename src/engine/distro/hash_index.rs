@@ -1,4 +1,4 @@
-//! Finds records by the hash of something in them, which takes a few bytes a record.
+//! A compact hash index of records, with a few bytes per record.
 
 use std::hash::BuildHasher as _;
 

@@ -1,4 +1,4 @@
-//! What this node keeps on its disk, so that its next life begins with it.
+//! Selects the publications that this node persists, to restore them after a restart.
 //!
 //! The file on disk is numbered like the records here. Whoever writes it asks for what changed since it asked last.
 
@@ -15,7 +15,7 @@ use crate::{
     wire::peer::JournalEntry,
 };
 
-/// Some changes to the file of entries.
+/// A batch of changes to the journal.
 #[derive(Clone, Debug)]
 pub struct JournalBatch {
     /// Hybrid time when they were read.
@@ -26,7 +26,7 @@ pub struct JournalBatch {
     pub more: bool,
 }
 
-/// Which records may differ from the file: those with a mark, and all from `rest` on.
+/// The records that may differ from the journal: those with a mark, and all from `rest` on.
 #[derive(Debug, Default)]
 pub(super) struct DirtyRecords {
     marks: BTreeSet<RecordNo>,
@@ -34,7 +34,7 @@ pub(super) struct DirtyRecords {
     /// Where this pass over the records has come to. A record that changes behind it waits for the next pass, so each pass
     /// ends, however fast records change.
     next: RecordNo,
-    /// Copies that are kept only while they are new, due when they no longer are.
+    /// Replicas that are persisted only while they are new, due when they no longer are.
     copies: DelayedTasks<RecordNo, ()>,
 }
 
@@ -66,10 +66,10 @@ impl DirtyRecords {
 }
 
 impl Distro {
-    /// Some of what changed since this was asked last, or with `all` the beginning of all there is.
+    /// The next batch of changes since the last call. With `all` it restarts from the first record.
     ///
-    /// Kept are this node's own publications, those whose owner is gone, and for [`limits::JOURNAL_OF_ALL_MILLIS`] whatever is
-    /// new: its owner may have been another node until now, and neither has it on disk.
+    /// The journal has this node's own publications and those without an owner. For [`limits::JOURNAL_OF_ALL_MILLIS`] it also
+    /// has new replicas: they may just have changed their owner, so that no other journal has them.
     pub fn journal_batch(
         &mut self,
         (now, at): (Tick, Millis),

@@ -1,15 +1,15 @@
-//! Keeps publications the same on all nodes (Nacos `DistroProtocol` with `DistroClientDataProcessor`).
+//! Replicates ephemeral instances to all nodes (Nacos `DistroProtocol` with `DistroClientDataProcessor`).
 //!
-//! A publication is what one client publishes for one service. It has an owner, which is the only node that changes it, and a
-//! version. Each is replicated on its own. This module keeps a [`record`] of each publication; its content stays in the
-//! registry and is read when it is sent. What each member lacks is in its `member::Progress`.
+//! A publication is what one client publishes for one service. It has a version, and an owner, which is the only node that
+//! changes it. Each is replicated on its own. This module has a `record` of each publication. The instances stay in the registry
+//! and are read when they are sent. What each member lacks is in its `membership::Progress`.
 //!
-//! An older state never replaces a newer one. Publications of a dead node stay for their lease and no longer. Every few seconds
-//! a node compares its copies with their owner by one digest, and only what differs is sent again. No call takes more steps
-//! because there are more publications: work on all of them is done some at a time.
+//! An older state never replaces a newer one. Publications of a dead node stay until their lease ends. Anti-entropy compares
+//! digests with the owner every few seconds, and resends only what differs. Work on all publications is done in batches, so each
+//! call is bounded.
 //!
-//! `sync.rs` makes what is sent, `verify.rs` compares, `ownership.rs` has leases and who takes over, `handover.rs` has the rules for
-//! clients that move, `journal.rs` says what this node keeps on its disk.
+//! `sync.rs` builds the messages, `verify.rs` is anti-entropy, `ownership.rs` has leases and takeover, `handover.rs` the rules
+//! for clients that move, and `journal.rs` selects what is persisted.
 
 mod digest;
 #[cfg(test)]
@@ -77,16 +77,16 @@ pub struct DistroCounts {
     pub claimed: u64,
 }
 
-/// How a state that came in compares with what is known.
+/// How a received state compares with the local one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StateComparison {
     /// It is about a client of this node, and only this node knows the state of that.
     Ours,
     /// It is known.
     Known,
-    /// Something newer is known.
+    /// The local state is newer.
     Older,
-    /// It is news.
+    /// The received state is newer.
     Newer,
 }
 
@@ -293,7 +293,7 @@ impl Distro {
         self.tombstones.get(self.records.find(id)?)?.cause.as_ref()
     }
 
-    /// A publication is gone, which is remembered until all members know it.
+    /// Replaces a publication with a tombstone, which stays until all members know it.
     fn add_tombstone(
         &mut self,
         now: Tick,

@@ -1,4 +1,4 @@
-//! What happens to publications when members come and go: leases, and who takes over.
+//! Leases and takeover of publications when members join, leave or die.
 
 use crate::{
     engine::{
@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// How long each SDK may take to notice that its node is gone, to reconnect and to register again, in milliseconds with room to
-/// spare (clients.md 3.5 and the table of its section 5).
+/// spare.
 const LEASE_BY_AGENT: [(&str, Millis); 4] = [
     ("Nacos-Java-Client", 15_000),
     ("Nacos-Go-Client", 15_000),
@@ -26,7 +26,7 @@ const LEASE_BY_AGENT: [(&str, Millis); 4] = [
 /// The lease of Python clients, which register again every 30 s, and of unknown ones.
 pub const LONGEST_LEASE_MILLIS: Millis = 35_000;
 
-/// What is left of a tombstone's time when no node keeps the publication on its disk any more.
+/// The remaining time of a tombstone when no journal has the publication any more.
 pub(super) const OLD_GRAVE: Millis = limits::TOMBSTONE_MILLIS - 2 * LONGEST_LEASE_MILLIS;
 
 /// How long the publications of a client stay after their owner is gone.

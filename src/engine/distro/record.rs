@@ -1,4 +1,4 @@
-//! What is known of each publication beside its content: its owner and version, or that it is gone.
+//! The replication metadata of each publication: its owner and version, or its tombstone.
 
 use std::{collections::BTreeMap, sync::Arc};
 

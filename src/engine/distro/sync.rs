@@ -1,4 +1,4 @@
-//! Makes the messages that members are sent: states of publications in batches, and a digest after them.
+//! Builds the sync messages for a member: batches of publication states, followed by a digest.
 
 use std::{collections::BTreeMap, sync::Arc};
 

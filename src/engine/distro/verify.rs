@@ -1,4 +1,4 @@
-//! Compares copies with what their owner has: first one digest, then the buckets that differ, then what is in them.
+//! Anti-entropy. Compares replicas with their owner: first one digest, then the buckets that differ, then their contents.
 
 use std::collections::BTreeSet;
 

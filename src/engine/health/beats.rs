@@ -1,5 +1,4 @@
-//! Which instances must beat, and which of them are silent (Nacos `ClientBeatCheckTaskV2` with `UnhealthyInstanceChecker`
-//! and `ExpiredInstanceChecker`).
+//! Heartbeat timeouts (Nacos `ClientBeatCheckTaskV2` with `UnhealthyInstanceChecker` and `ExpiredInstanceChecker`).
 //!
 //! This module knows when each instance beat last. How long an instance may be silent is read from the registry. An instance
 //! becomes unhealthy after its timeout and is removed after its delete timeout: exactly then, where Nacos is up to 5 s late.

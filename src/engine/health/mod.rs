@@ -1,10 +1,10 @@
-//! The health of instances: missing heartbeats, and active probes.
+//! Instance health: heartbeat timeouts, and probes (active health checks).
 //!
-//! - `beats.rs`: which instances must beat, and which of them are silent.
-//! - `probes.rs`: which instances this node probes and when, and what follows from the results.
-//! - `status_sync.rs`: tells the other nodes what probes found out.
+//! - `beats.rs`: heartbeat timeouts.
+//! - `probes.rs`: schedules probes and evaluates their results. `runtime/probe/` runs them.
+//! - `status_sync.rs`: replicates the resulting health statuses.
 //!
-//! This module never changes the registry, and has no sockets. `runtime/probe/` makes the probes.
+//! This module never changes the registry.
 
 mod beats;
 mod probes;

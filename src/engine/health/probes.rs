@@ -1,4 +1,4 @@
-//! Which instances this node probes and when, and what follows from the results.
+//! Schedules the probes of this node, and turns their results into health changes.
 //!
 //! Every node knows all instances that are probed, and their moments: these follow from a hash of the instance and from the
 //! hybrid time, which all nodes share. So the probes are spread evenly over the interval, and a node that takes over an instance
@@ -38,7 +38,7 @@ pub struct ProbeId {
     number: u64,
 }
 
-/// A probe to be made.
+/// A probe that is due.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScheduledProbe {
     /// For the result.
@@ -116,7 +116,7 @@ impl ProbedInstance {
     }
 }
 
-/// The probes of a node.
+/// Schedules the probes of a node.
 #[derive(Debug)]
 pub struct ProbeScheduler {
     /// Due when the next moment of an instance is to be looked at.

@@ -1,4 +1,4 @@
-//! Tells the other nodes what probes found out.
+//! Replicates health statuses to the other nodes.
 //!
 //! A new health status is sent to all members at once. Messages may be lost, so heartbeats between nodes have a digest of all health statuses.
 //! If two nodes find for a while that theirs differ, each sends the other all that it has. The newer health status counts on both.
@@ -18,7 +18,7 @@ const PAUSE: Millis = 50;
 /// New health statuses that may wait to be sent. More are left to the comparison of digests.
 const WAITING: usize = 64 * limits::HEALTH_STATUSES;
 
-/// What is to be told.
+/// The health statuses that wait to be sent.
 #[derive(Debug, Default)]
 pub struct StatusSync {
     /// Found out by this node since the last poll.
@@ -40,7 +40,7 @@ struct DivergedMember {
 }
 
 impl StatusSync {
-    /// This node found out something.
+    /// Queues a new health status for all members.
     pub fn broadcast(&mut self, status: InstanceHealth) {
         if self.news.len() < WAITING {
             self.news.push(status);

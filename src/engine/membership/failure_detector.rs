@@ -1,4 +1,4 @@
-//! Who is heard, who is missed, and what follows from that.
+//! The failure detector: heartbeats between nodes decide whether a member is up, suspect or down.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -32,7 +32,7 @@ impl MemberSettings {
 /// node for so long.
 pub const ALONE_MILLIS: Millis = 180_000;
 
-/// What happened to a life of a member.
+/// A change in the liveness of a member's incarnation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Transition {
     /// It is heard, for the first time or again.
@@ -338,7 +338,7 @@ impl Members {
             }
     }
 
-    /// Draws the conclusions from silence.
+    /// Marks silent members as suspect or down.
     pub fn poll(&mut self, now: Tick) {
         // All of them before any is judged: a silent member has no vote.
         for member in &mut self.all {

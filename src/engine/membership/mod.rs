@@ -1,11 +1,9 @@
 //! The members of the cluster (Nacos `ServerMemberManager`).
 //!
-//! [`Member`] is all that this node knows of one other member: whether it is heard, what it has of the publications here, and
-//! what is on its way to it. [`Cluster`] is what readers see of all members.
+//! [`Member`] has the liveness and the replication progress of one other member. [`Cluster`] is the view for readers.
 //!
-//! A member that was silent for a while is suspect, and so is one that does not hear this node. It is down when most members
-//! miss it, or when this node alone missed it for [`ALONE_MILLIS`]. If this node itself did not run for a while, nobody counts
-//! as silent. This module sends nothing.
+//! A member is suspect when it is silent, or does not hear this node. It is down when a majority misses it, or when this node
+//! alone missed it for [`ALONE_MILLIS`]. A pause of this node does not count as silence. This module sends nothing.
 
 mod cluster;
 mod failure_detector;

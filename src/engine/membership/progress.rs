@@ -1,4 +1,4 @@
-//! What a member has of the publications that this node knows, and what is on its way to it (like etcd's `Progress`).
+//! The replication progress of one member: what it lacks, and what is in flight (like etcd's `Progress`).
 
 use std::collections::{BTreeMap, BTreeSet};
 

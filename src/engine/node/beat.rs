@@ -1,5 +1,4 @@
-//! Heartbeats of instances that were registered over HTTP (Nacos `InstanceOperatorClientImpl.handleBeat`), and the end of
-//! those that are silent.
+//! Heartbeats of instances that were registered over HTTP, and their expiry (Nacos `InstanceOperatorClientImpl.handleBeat`).
 
 use crate::{
     engine::{

@@ -1,4 +1,4 @@
-//! What other members say, what is said to them, and what happens when they come and go.
+//! Messages from and to other members, and membership changes.
 
 use std::sync::Arc;
 
@@ -36,7 +36,7 @@ impl Node {
         }
     }
 
-    /// Has replication follow what happened to members, and shows it to readers.
+    /// Passes membership transitions on to Distro, and publishes them to readers.
     pub(super) fn follow_members(&mut self, now: Now) {
         self.distro.follow(now.tick, &self.registry, &mut self.members);
         self.probes.follow_members(now.tick, self.members.cluster());
@@ -63,7 +63,7 @@ impl Node {
         }
     }
 
-    /// Takes a message of a member.
+    /// Handles a message from a member.
     pub(super) fn receive_message(&mut self, now: Now, address: &str, from: Incarnation, message: Message) {
         self.wake(now);
         if self.members.meet(address, from).is_none() {
@@ -119,7 +119,7 @@ impl Node {
         self.push.clock_jumped(clock.now(now) - before);
     }
 
-    /// Sends a message with the next poll. Without a stream it is dropped, because whatever matters is said again.
+    /// Queues a message for the next poll. Without a stream it is dropped, because all important messages are repeated.
     fn queue_message(&mut self, to: NodeId, message: Message) {
         if self.members.get_mut(to).is_some_and(|member| member.progress.is_linked()) {
             self.outputs.push(Output::Peer { to, message });
@@ -248,7 +248,7 @@ impl Node {
     }
 }
 
-/// Loses some of what a member tells, and all by which that would be noticed.
+/// Failpoint: drops some sync messages, and the digests that would reveal that.
 #[cfg(feature = "failpoints")]
 fn with_failpoints(message: Message) -> Option<Message> {
     use crate::engine::failpoints::Bug;

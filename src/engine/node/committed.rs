@@ -1,4 +1,4 @@
-//! Applies what Raft committed. It is never refused here, because it was checked before it was committed.
+//! Validates proposals, and applies committed changes. A committed change is never refused.
 
 use std::collections::BTreeMap;
 

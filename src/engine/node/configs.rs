@@ -1,4 +1,4 @@
-//! Clients listen to configs, and are told when one changes.
+//! Config listeners and their notifications.
 
 use compact_str::CompactString;
 

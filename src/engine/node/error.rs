@@ -13,7 +13,7 @@ pub enum NodeError {
     /// The registry refuses the change, here or on all nodes.
     #[error("errCode: {}, errMsg: {} ", .0.code(), .0)]
     Registry(#[from] RegistryError),
-    /// This node may lack changes that the other nodes agreed on while it was away, and they could change the answer.
+    /// This node may lack changes that were committed while it was away, and they could change the answer.
     #[error("server is STARTING now, please try again later! (this node is still catching up with the cluster)")]
     Recovering,
     /// A write waited for so long that its client may have made a newer one at another node.

@@ -1,4 +1,4 @@
-//! Clients watch which services exist.
+//! Fuzzy watch: clients watch which services match a pattern.
 
 use std::sync::Arc;
 

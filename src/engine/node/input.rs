@@ -1,4 +1,4 @@
-//! All that can happen to a node.
+//! The inputs of a node.
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -29,7 +29,7 @@ pub enum Input {
     Disconnect(ClientId, CloseReason),
     /// A client answered a detection request, see [`Output::Resumed`](crate::engine::node::Output::Resumed).
     DetectionAnswered { client: ClientId, sent: Tick },
-    /// A client changes what it publishes for a service.
+    /// A registration, heartbeat or deregistration.
     Write(Write),
     /// A client subscribes to a service, and asks for its list.
     Subscribe {
@@ -48,20 +48,19 @@ pub enum Input {
     Listen { client: ClientId, configs: Vec<(ConfigKey, CompactString)> },
     /// A client does not listen to configs any more.
     Unlisten { client: ClientId, configs: Vec<ConfigKey> },
-    /// A client watches which services exist whose names match a pattern. An `initial`
-    /// request waits until the client has heard of all of them.
+    /// Starts a fuzzy watch. An `initial` request waits until the client has received all matching services.
     FuzzyWatch { client: ClientId, pattern: Arc<NamePattern>, visibility: Visibility, initial: bool },
-    /// Services of which the client of [`Input::FuzzyWatch`] has to hear, some at a time.
+    /// A batch of services to send to the client of [`Input::FuzzyWatch`].
     FuzzySync { client: ClientId, pattern: Arc<NamePattern>, services: Vec<Arc<ServiceKey>>, last: bool },
-    /// A client does not watch a pattern any more.
+    /// Cancels a fuzzy watch.
     CancelFuzzyWatch { client: ClientId, pattern: Arc<NamePattern> },
     /// An operator sets a switch on this node alone.
     Switch(Switch),
-    /// Asks whether a proposal can be made, and for a generated id for its instance, if that needs one.
+    /// Validates a proposal, and generates the id of its instance if needed.
     Validate(Box<Proposal>),
     /// Changes that Raft committed, in their order.
     Committed(Vec<CommittedChange>),
-    /// Asks for settings that are not used any more, of some services after this one.
+    /// Finds expired metadata, in a batch of services after this one.
     FindExpired { after: Option<ServiceNo> },
     /// Whether this node may lack changes that Raft committed while it was away.
     Recovering(bool),
@@ -69,7 +68,7 @@ pub enum Input {
     Acked { client: ClientId, push: Option<PushNo>, success: bool },
     /// An ack over UDP. It counts only if the push was sent to this address.
     AckedByUdp { from: IpAddr, push: PushNo },
-    /// The result of a check that this node gave out.
+    /// The result of a probe that this node scheduled.
     Probed { probe: ProbeId, result: ProbeResult },
     /// Asks which subscribers of a service, of some after this one, have not acknowledged a list of a later revision.
     FindUnacked { service: ServiceKey, before: HybridTime, after: Option<ClientNo> },
@@ -95,14 +94,14 @@ pub enum Input {
     },
     /// The state after a write that this node forwarded.
     Learn(Arc<PublicationState>),
-    /// Publications from the disk of this node, some at a time. Comes before all other inputs.
+    /// A batch of publications from the journal. Comes before all other inputs.
     Restore {
         /// Hybrid time of the last write to the disk.
         at: Millis,
         /// As [`crate::engine::distro::JournalBatch`] had them.
         states: Vec<PublicationState>,
     },
-    /// Asks for changes of the publications on disk since the last call.
+    /// Asks for the changes to the journal since the last call.
     ReadJournal {
         /// Whether the disk is empty: begins again with all publications.
         all: bool,

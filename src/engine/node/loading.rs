@@ -1,4 +1,4 @@
-//! What a node does before it serves: it learns what the others know, and brings back what it kept of its earlier life.
+//! Startup: before it serves, a node loads the data of the other members and replays its journal.
 
 use crate::{
     engine::{
@@ -21,13 +21,13 @@ pub(super) struct Loading {
     journal: Option<LoadedJournal>,
 }
 
-/// What a node kept of its earlier life.
+/// The journal of the previous incarnation.
 #[derive(Debug)]
 struct LoadedJournal {
-    /// Hybrid time when it was kept.
+    /// Hybrid time when it was written.
     at: Millis,
     states: Vec<PublicationState>,
-    /// Whether it is being taken, some at a time.
+    /// Whether its replay has begun.
     decided: bool,
 }
 
@@ -38,7 +38,7 @@ impl Loading {
 }
 
 impl Node {
-    /// Takes some of what this node kept of its earlier life. In a cluster it counts only if nobody knows better.
+    /// Loads a batch of the journal. In a cluster it is replayed only where no member has newer data.
     pub(super) fn restore(&mut self, now: Now, at: Millis, mut states: Vec<PublicationState>) {
         for lease in states.iter_mut().filter_map(|state| state.lease.as_mut()) {
             *lease = lease.saturating_sub(at);
@@ -75,7 +75,7 @@ impl Node {
         }
     }
 
-    /// Whether nothing is left of what this node kept.
+    /// Whether the whole journal was replayed.
     pub(super) fn has_replayed_journal(&self) -> bool {
         self.loading.as_ref().is_none_or(|loading| loading.journal.is_none())
     }
@@ -97,8 +97,8 @@ impl Node {
         }
     }
 
-    /// Whether this node can take what it kept: all who serve have told what they know, and the others were met. So nodes that
-    /// start together serve with what all of them kept.
+    /// Whether the journal may be replayed: all serving members have sent their data, and the others were reached. So nodes that
+    /// start together serve with the data of all their journals.
     fn may_replay_journal(&self, now: Tick) -> bool {
         let Some(Loading { patience, journal: Some(journal), .. }) = &self.loading else { return false };
         let is_met = |member: &Member| match member.peer.phase {
@@ -108,8 +108,8 @@ impl Node {
         journal.decided || self.members.all.iter().all(is_met)
     }
 
-    /// Takes some of what this node kept. If other nodes serve, its clients could go there. Those that did not within their
-    /// lease are gone.
+    /// Replays a batch of the journal. If other nodes serve, its clients could move there. Those that did not within their lease
+    /// are gone.
     fn replay_journal(&mut self, now: Now) {
         let Some(journal) = self.loading.as_mut().and_then(|loading| loading.journal.as_mut()) else { return };
         journal.decided = true;

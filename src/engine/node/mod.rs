@@ -151,7 +151,7 @@ pub struct Stats {
     pub pending_pushes: usize,
     /// Counts of heartbeats.
     pub health: HealthCounts,
-    /// Counts of active health checks.
+    /// Counts of probes.
     pub probes: ProbeCounts,
     /// Counts of the replication.
     pub distro: DistroCounts,
@@ -170,13 +170,13 @@ pub struct Stats {
 pub struct Node {
     registry: Registry,
     push: PushEngine,
-    /// Clients that watch which services exist.
+    /// Fuzzy watches.
     names: FuzzyWatches,
     beats: Beats,
     /// What was deregistered a moment ago: hashes of service and client.
     just_left: DelayedTasks<u64, ()>,
     probes: ProbeScheduler,
-    /// What other nodes are to know of the results of checks.
+    /// Replicates health statuses.
     status_sync: StatusSync,
     /// Subscriptions that last only while they are polled, each with the time of its last poll.
     polling: DelayedTasks<(ServiceNo, ClientNo), Tick>,
@@ -384,7 +384,7 @@ impl Node {
         }
     }
 
-    /// Panics when the node contradicts itself.
+    /// Panics if an invariant is violated.
     pub fn assert_invariants(&self) {
         self.registry.assert_invariants();
         self.push.assert_invariants(&self.registry);

@@ -1,4 +1,4 @@
-//! The answers and the actions of a node.
+//! The replies and outputs of a node.
 
 use std::sync::Arc;
 
@@ -30,7 +30,7 @@ pub enum Reply {
     Snapshot(ListSnapshot),
     /// The state of a publication. None if nothing is known of it.
     State(Option<Arc<PublicationState>>),
-    /// Changes of the publications on disk.
+    /// Changes to write to the journal.
     JournalBatch(JournalBatch),
     /// The proposal to make. None if it would change nothing.
     Validated(Option<Box<Proposal>>),
@@ -79,7 +79,7 @@ pub enum Output {
     Push(Push),
     /// Tell a listener that a config changed.
     ConfigPush(ConfigPush),
-    /// Tell a client which services exist.
+    /// Send a fuzzy watch notification.
     FuzzyPush(FuzzyPush),
     /// Readers may see a service differently. Only while somebody watches services.
     ServiceChanged(Arc<ServiceKey>),
@@ -87,17 +87,17 @@ pub enum Output {
     ConfigChanged(ConfigKey),
     /// Tell the operator that this list is too long for some subscribers, or soon will be.
     LargeList(LargeList),
-    /// Check an instance, and bring the result with [`Input::Probed`](crate::engine::node::Input::Probed).
+    /// Probe an instance, and report the result with [`Input::Probed`](crate::engine::node::Input::Probed).
     Probe(Box<ScheduledProbe>),
-    /// Checks of this node changed the health of an instance.
+    /// Probes of this node changed the health of an instance.
     HealthChanged(Box<InstanceHealth>),
     /// Send this message to a member.
     #[expect(missing_docs, reason = "described above")]
     Peer { to: NodeId, message: Message },
     /// Store a ceiling of the clock that is at least this, because the clock of another node is ahead.
     Ceiling(Millis),
-    /// This node did not run for so long that clients may have left. Probe all connections, and bring each answer with
-    /// [`Input::DetectionAnswered`](crate::engine::node::Input::DetectionAnswered).
+    /// This node was paused for so long that clients may have left. Send a detection request on all connections, and report each
+    /// answer with [`Input::DetectionAnswered`](crate::engine::node::Input::DetectionAnswered).
     Resumed(Millis),
     /// The node serves clients from now on.
     Loaded,

@@ -1,4 +1,4 @@
-//! A node that did not run for a while, and the connections that end after that.
+//! Recovery from a pause of the process, such as a stopped VM.
 //!
 //! Clients leave a node that does not answer. When it runs again, it finds their last requests and their closed connections,
 //! before it hears where they are now. So each connection is *in doubt* until its client has answered a detection request. Meanwhile

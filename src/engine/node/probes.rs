@@ -1,4 +1,4 @@
-//! Health probes: gives out those that are due, takes the results, and follows what other nodes found out.
+//! Emits due probes, takes their results, and applies the health statuses of other nodes.
 
 use crate::{
     engine::{
@@ -44,7 +44,7 @@ impl Node {
         self.outputs.push(Output::HealthChanged(Box::new(told)));
     }
 
-    /// Takes what another node found out. What is not known here yet, is told again later.
+    /// Applies health statuses of another node. Those of unknown instances are resent later.
     pub(super) fn receive_statuses(&mut self, now: Now, from: NodeId, told: &[InstanceHealth]) {
         self.change(now, Cause::Told(from, None), |registry| {
             for InstanceHealth { publication, address, status } in told {

@@ -31,13 +31,13 @@ pub struct Write {
 /// What a [`Write`] does.
 #[derive(Clone, Debug, PartialEq)]
 pub enum WriteOperation {
-    /// The client publishes this and nothing else, until it disconnects. A client known by its address is added.
+    /// Registers these instances, replacing the previous ones, until the client disconnects. Adds an IP-port client.
     Register(Published),
-    /// The client publishes this for as long as it beats. The registration counts as a beat.
+    /// Registers instances that expire without heartbeats. The registration counts as one.
     RegisterBeating(Box<Instance>),
-    /// What the client publishes is alive, and thus healthy. If it publishes nothing, this instance is registered.
+    /// A heartbeat: the client's instances are healthy. If it has none, this instance is registered.
     Beat(Option<Box<Instance>>),
-    /// The client publishes nothing any more. A client known by its address is removed with its last publication.
+    /// Deregisters the client's instances. An IP-port client is removed with its last publication.
     Deregister,
 }
 
@@ -49,12 +49,12 @@ impl WriteOperation {
 }
 
 impl Input {
-    /// A client changes what it publishes for a service.
+    /// A registration, heartbeat or deregistration.
     pub fn write(client: ClientId, service: ServiceKey, what: WriteOperation) -> Self {
         Self::Write(Write { client, service, what, by: None })
     }
 
-    /// Somebody has a client publish nothing for a service any more.
+    /// Deregisters the client's instances, possibly on behalf of an operator.
     pub fn deregister(client: ClientId, service: ServiceKey, by: Requester) -> Self {
         Self::Write(Write { client, service, what: WriteOperation::Deregister, by: Some(Box::new(by)) })
     }
@@ -88,8 +88,8 @@ impl Node {
         reply
     }
 
-    /// Has a client publish `content` for a service, in place of what it published before. A `beating` registration ends when
-    /// its heartbeats do, any other one when the client disconnects or deregisters it.
+    /// Registers the client's instances, replacing its previous ones. A `beating` registration expires without heartbeats. Any
+    /// other one ends when the client disconnects or deregisters it.
     pub(super) fn register(
         &mut self,
         now: Now,

@@ -23,8 +23,7 @@ use crate::{
     wire::EncodedList,
 };
 
-/// Answers questions about a node. While the node may lack committed changes, it answers only for ephemeral services that it
-/// knows.
+/// Read access to a node. While the node may lack committed changes, it answers only for ephemeral services that it knows.
 #[derive(Debug)]
 pub struct Reader {
     views: Arc<Views>,
@@ -224,7 +223,7 @@ impl Reader {
         self.views.forget_unread(now);
     }
 
-    /// Refuses a question if this node may lack committed changes that decide the answer.
+    /// Refuses a read if this node may lack committed changes that decide the answer.
     pub(super) fn check_certain(&self, service: Option<&ServiceView>) -> Result<(), NodeError> {
         let is_certain = !self.is_recovering() || service.is_some_and(|view| view.listed && view.ephemeral);
         if is_certain { Ok(()) } else { Err(NodeError::Recovering) }

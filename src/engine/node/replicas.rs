@@ -1,4 +1,4 @@
-//! Copies of publications that other nodes own. They enter the same registry as all others.
+//! Replicas of publications that other nodes own. They enter the same registry as local ones.
 
 use crate::{
     engine::{

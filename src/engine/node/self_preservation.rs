@@ -1,5 +1,4 @@
-//! Self-preservation: when much of a service would expire at once, the network is more likely at fault than all of
-//! the instances.
+//! Self-preservation: delays mass expiry, which more likely means a network fault than dead instances.
 //!
 //! Self-preservation is off unless it is set. It never holds back what clients ask for themselves, such as deregistrations and ended
 //! connections. What it holds back may go after `limits::SELF_PRESERVATION_MILLIS`.
@@ -12,7 +11,7 @@ use crate::{
     model::{Tick, limits},
 };
 
-/// Self-preservation.
+/// Limits how much of each service may expire within a short time.
 #[derive(Debug, Default)]
 pub(super) struct SelfPreservation {
     /// The share of a service, in percent, that may expire within a window. None for no limit.

@@ -1,4 +1,4 @@
-//! Finds out when all subscribers of a service have acknowledged a change.
+//! Measures when all subscribers of a service have acknowledged a change.
 //!
 //! Subscribers that are reached over UDP do not count, because many of them never answer.
 

@@ -1,4 +1,4 @@
-//! Clients that watch which services exist (Nacos fuzzy watch).
+//! Fuzzy watch: pushes the names of services that match a pattern.
 //!
 //! A client names a pattern. It first hears of all services that match, and then of each that appears or disappears. The log has
 //! only names. Whether a service exists is read when the message is made, so a late message is never wrong.
@@ -23,7 +23,7 @@ use crate::{
     model::{NamePattern, RegistryError, ServiceKey, Tick, limits},
 };
 
-/// All clients that watch names, and what they have not heard yet.
+/// All fuzzy watchers, and their pending notifications.
 #[derive(Debug)]
 pub struct FuzzyWatches {
     settings: PushSettings,
@@ -141,7 +141,7 @@ impl FuzzyWatches {
         }
     }
 
-    /// A client does not watch a pattern any more.
+    /// Cancels a fuzzy watch.
     pub fn cancel(&mut self, client: ClientNo, pattern: &NamePattern) {
         let Some(watcher) = self.watchers.get_mut(&client) else { return };
         if watcher.patterns.remove(pattern).is_none() {

@@ -1,4 +1,4 @@
-//! What one client still has to hear about the names that it watches.
+//! The fuzzy watch state of one client.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,7 +27,7 @@ pub(super) enum ClientKnowledge {
     Hidden,
 }
 
-/// A client that watches names.
+/// A client with fuzzy watches.
 #[derive(Debug)]
 pub(super) struct FuzzyWatcher {
     pub(super) visibility: Visibility,

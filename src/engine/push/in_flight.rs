@@ -1,4 +1,4 @@
-//! Finds pushes without an ack.
+//! The index of pushes in flight: sent, and not yet acknowledged.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Checks what must always hold for pushes. Tests call this after each step.
+//! The invariants of the push engine. Tests assert them after each step.
 
 use crate::engine::{
     push::PushEngine,

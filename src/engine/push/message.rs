@@ -52,7 +52,7 @@ pub struct ConfigPush {
     pub namespace: CompactString,
 }
 
-/// Tells a client which services exist.
+/// A fuzzy watch notification.
 #[derive(Clone, Debug)]
 pub struct FuzzyPush {
     /// The client.
@@ -63,7 +63,7 @@ pub struct FuzzyPush {
     pub news: FuzzyUpdate,
 }
 
-/// What a client hears about the names that it watches.
+/// The content of a fuzzy watch notification.
 #[derive(Clone, Debug)]
 pub enum FuzzyUpdate {
     /// These services exist. The client asked for all that match the pattern.

@@ -110,7 +110,7 @@ enum PushTask {
     Subscriber(Topic, ClientNo),
 }
 
-/// A topic that is being pushed to all subscribers.
+/// A fan-out in progress: a topic is being pushed to all its subscribers.
 #[derive(Clone, Copy, Debug)]
 struct FanOut {
     topic: Topic,

@@ -1,4 +1,4 @@
-//! The names of services that appeared or disappeared lately. All watchers share it: each has a place in it, and no queue.
+//! A log of recently created and removed services. Each fuzzy watcher has a cursor into it, and no queue.
 
 use std::{
     collections::{BTreeMap, VecDeque},

@@ -1,4 +1,4 @@
-//! How long changes of one service are merged.
+//! Debouncing: how long changes of one service are merged before a push.
 //!
 //! The first change of a quiet service is pushed at once. Later ones wait for a window, which is longer if pushes of the
 //! service are expensive. Many changes of such a service at once, for example when a thousand clients reconnect, wait until

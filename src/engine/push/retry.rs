@@ -1,4 +1,4 @@
-//! The state of one subscription, and when a failed push is repeated.
+//! Push retries, and the delivery state of one subscription.
 //!
 //! On a stream a push is repeated until the client answers or disconnects. A UDP push is repeated only once: many clients cannot be
 //! reached, and all of them poll anyway.

@@ -1,4 +1,4 @@
-//! What the pushes of one mark share.
+//! The state that all pushes of one push task share.
 
 use compact_str::CompactString;
 

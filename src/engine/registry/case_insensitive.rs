@@ -1,4 +1,4 @@
-//! Finds services by a name whose upper and lower case is unknown, as in questions over DNS.
+//! Case-insensitive lookup of services, for DNS queries.
 //!
 //! The search jumps through the sorted names: from each name that it meets, it computes the next spelling that could exist. So
 //! it needs no second index, and a few steps in a registry of any size.

@@ -1,4 +1,4 @@
-//! What changed in the registry, in the words of Nacos's events.
+//! The change events of the registry, named after those of Nacos.
 
 use crate::engine::registry::{ClientNo, ConfigNo, ServiceNo};
 

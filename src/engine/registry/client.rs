@@ -1,4 +1,4 @@
-//! Clients: how they come and go (Nacos `AbstractClient`).
+//! Clients, and their connect and disconnect (Nacos `AbstractClient`).
 
 use std::sync::Arc;
 

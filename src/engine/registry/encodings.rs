@@ -1,4 +1,4 @@
-//! Encoded lists, kept while somebody reads them.
+//! The cache of encoded instance lists.
 //!
 //! One encoding serves all subscribers and readers of a selection until the service changes. All encodings share a budget.
 //! When it is full, those that were not used for longest go first.
@@ -67,7 +67,7 @@ pub struct ListTooLongError {
     pub bytes: usize,
 }
 
-/// A list that is made by the first who asks for it. Others wait for it.
+/// A list that its first reader encodes. Others wait for it.
 pub(super) type LazyEncoding = Arc<OnceLock<EncodedHosts>>;
 
 #[derive(Debug)]
@@ -82,7 +82,7 @@ struct CachedEncoding {
     turn: u64,
 }
 
-/// All encodings that are kept.
+/// The cache of encoded lists.
 #[derive(Debug)]
 pub(super) struct Encodings {
     budget: usize,

@@ -1,4 +1,4 @@
-//! What health probes found out, beside what clients publish.
+//! The health statuses that probes produced. They override the registered health.
 //!
 //! A health status belongs to one instance of one publication, and ends with it. It stays when the client publishes the instance
 //! again. Instances that always worked have none, so a healthy registry has no health statuses.

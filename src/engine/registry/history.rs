@@ -1,4 +1,4 @@
-//! What changed lately, so that watchers get only that.
+//! The bounded change history that watchers read.
 //!
 //! The history says which instances changed, and not how: a watcher reads them as they are when it gets there. So the history is
 //! small, and nothing is kept for a watcher.

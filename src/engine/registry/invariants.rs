@@ -1,4 +1,4 @@
-//! Checks that the registry does not contradict itself.
+//! The invariants of the registry. Tests assert them after each step.
 
 use crate::engine::registry::{Registry, ServiceView, config_listeners::LISTENER_BYTES};
 

@@ -1,4 +1,4 @@
-//! How services come and go. A service exists while somebody publishes or subscribes to it, or while something is set on it.
+//! Creates and removes services. A service exists while it has publishers, subscribers or metadata.
 
 use std::sync::Arc;
 

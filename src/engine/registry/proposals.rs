@@ -1,4 +1,4 @@
-//! Checks changes before they are proposed to all nodes, and finds settings that nobody needs any more.
+//! Validates changes before they are proposed to Raft, and finds expired metadata.
 
 use std::ops::Bound;
 

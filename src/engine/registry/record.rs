@@ -1,4 +1,4 @@
-//! What operators set on one service (Nacos `NamingMetadataManager`).
+//! The metadata that operators set on one service (Nacos `NamingMetadataManager`).
 
 use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
 

@@ -1,4 +1,4 @@
-//! Which clients want to hear of which services.
+//! Subscriptions of clients to services.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! What happened in the registry since somebody last took it, for the flight recorder.
+//! Collects events of the registry for the flight recorder.
 //!
 //! An entry shares what the registry had, so that noting it takes a few steps under the node's lock. Whoever takes the entries has
 //! them described as [`Event`]s outside of it.

@@ -1,4 +1,4 @@
-//! What threads may read of the registry without the node's lock.
+//! Concurrent read access to the registry, without the node's lock.
 //!
 //! The node changes services and clients in place, and an index when one is added or removed. Each lock is held for a few steps
 //! only. Lock the index first, then one service or client. Encoded lists have a lock of their own.

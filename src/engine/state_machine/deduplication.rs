@@ -1,4 +1,4 @@
-//! Remembers which proposals were applied, so that one that is repeated is not applied again.
+//! Deduplicates proposals, so that a retry is not applied twice.
 //!
 //! An origin is one life of one node. It numbers its proposals, and says with each one which is the oldest that somebody still
 //! waits for. Outcomes of older ones are forgotten. If such an old one comes after all, it is refused as late, because nobody

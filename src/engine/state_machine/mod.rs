@@ -1,4 +1,4 @@
-//! What all nodes agree on: the state machine of the Raft group.
+//! The Raft state machine.
 //!
 //! The state has persistent instances, settings of operators, users with their permissions, configs, and the proposals that were applied
 //! lately. The same log makes the same state on all nodes, down to the bytes, so one fingerprint compares them. A proposal that

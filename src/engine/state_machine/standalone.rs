@@ -1,4 +1,4 @@
-//! A group of one for tests: what is proposed is committed at once.
+//! A state machine without Raft, for tests: each proposal is committed at once.
 
 use crate::{
     engine::state_machine::State,

@@ -1,8 +1,7 @@
-//! Work that is due later (Nacos `NacosDelayTaskExecuteEngine`), as a value that never reads a clock.
+//! The delayed task engine (Nacos `NacosDelayTaskExecuteEngine`). It never reads a clock.
 //!
-//! [`DelayedTasks`] serves two purposes. Changes that follow each other merge into one task, which stays due when the first
-//! change wanted it. And whatever lives by signs of life (heartbeats, polls) has its last sign as its task: a sign is one
-//! write that leaves the due time alone, and only who comes due is asked for the last sign and added again.
+//! [`DelayedTasks`] serves two purposes. It debounces: successive changes merge into one task, which keeps its first due time.
+//! And it tracks timeouts of heartbeats and polls: each only updates the task, which is rescheduled when it comes due.
 
 mod slots;
 pub mod steps;

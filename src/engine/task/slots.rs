@@ -1,4 +1,4 @@
-//! Numbered values.
+//! A slab: values in numbered slots.
 
 use std::ops::{Index, IndexMut};
 

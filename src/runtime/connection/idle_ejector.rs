@@ -1,18 +1,18 @@
-//! Decides which idle connections are probed and which silent ones are closed (Nacos `NacosRuntimeConnectionEjector`).
+//! Expels idle connections: sends them a client detection request, and closes those that stay silent (Nacos
+//! `NacosRuntimeConnectionEjector`).
 //!
-//! Each connection is judged only by its own responses. Nacos may close a connection although its client responded to the detection request
-//! (semantics.md W12).
+//! Only a connection's own responses count. Nacos may close a connection although its client responded.
 
 use crate::model::{Millis, Tick};
 
-/// When silent clients are probed and disconnected.
+/// When silent clients get a detection request, and when they are disconnected.
 #[derive(Clone, Copy, Debug)]
 pub struct Liveness {
     /// Interval between checks.
     pub scan: Millis,
-    /// A client is probed after this long without a message from it.
+    /// A client gets a detection request after this long without a message from it.
     pub idle: Millis,
-    /// A probed client that sends nothing within this time is disconnected.
+    /// A client that then sends nothing within this time is disconnected.
     pub detection_timeout: Millis,
 }
 
@@ -29,7 +29,7 @@ pub(super) enum IdleAction {
     Close,
 }
 
-/// Decides about a connection whose client last sent something at `last_active` and was last probed at `detected`.
+/// Decides about a connection whose client last sent something at `last_active` and last got a detection request at `detected`.
 pub(super) fn idle_action(now: Tick, last_active: Tick, detected: Option<Tick>, times: &Liveness) -> IdleAction {
     match detected.filter(|detected| last_active < *detected) {
         Some(detected) if now >= detected + times.detection_timeout => IdleAction::Close,

@@ -46,7 +46,7 @@ pub struct Limits {
 /// Settings of client connections.
 #[derive(Clone, Copy, Debug)]
 pub struct ConnectionSettings {
-    /// When silent clients are probed and disconnected.
+    /// When silent clients get a detection request, and when they are disconnected.
     pub liveness: Liveness,
     /// Limits for the number of connections.
     pub limits: Limits,
@@ -347,7 +347,7 @@ impl Connections {
         self.table.read().connections.values().cloned().collect()
     }
 
-    /// Probes idle clients and disconnects silent ones. Never completes.
+    /// Sends detection requests to idle clients, and disconnects silent ones. Never completes.
     pub async fn detect(self: Arc<Self>) {
         loop {
             let now = self.runtime.clock().tick();
@@ -382,7 +382,7 @@ impl Connections {
         next
     }
 
-    /// Probes all clients. The node is told of each answer.
+    /// Sends a detection request to all clients. The node is told of each answer.
     pub fn detect_all(&self) {
         let id = self.next_request_id();
         *self.detection_of_all.lock() = Some((id, self.runtime.clock().tick()));

@@ -1,4 +1,4 @@
-//! Tells tasks what changed: configs for HTTP requests that wait, and services for streams.
+//! Notifies tasks of changes: long polls of changed configs, and streams of changed services.
 //!
 //! A watch has a set of what changed since it was last read, and no queue. So a slow reader needs no more memory than its names.
 

@@ -1,4 +1,4 @@
-//! Makes the health probes that the node gives out, and brings the results back.
+//! Runs the probes that the engine schedules, and reports their results.
 //!
 //! `engine/health/` decides which instance is probed when, and what a result means. Here are the sockets. Their number is bounded, and
 //! each is closed as soon as its probe ends. What fails on this node itself, such as a missing file descriptor, is no result.
@@ -39,7 +39,7 @@ const AT_ONCE: usize = 16_384;
 /// The most host names that are looked up at one time. Each lookup blocks a thread.
 const LOOKUPS: usize = 16;
 
-/// The probes that are running.
+/// Runs probes.
 pub struct Prober {
     runtime: Arc<Runtime>,
     running: Mutex<JoinSet<()>>,

@@ -1,4 +1,4 @@
-//! What is wrong with something a node says, and the checks that all readers share.
+//! Errors in messages of other nodes, and the validation that all decoders share.
 
 use compact_str::CompactString;
 use thiserror::Error;

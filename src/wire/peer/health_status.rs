@@ -1,4 +1,4 @@
-//! What health checks found out about instances.
+//! Encodes health statuses.
 
 use std::sync::Arc;
 

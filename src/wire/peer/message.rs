@@ -1,4 +1,4 @@
-//! The messages.
+//! The messages between nodes.
 
 use std::sync::Arc;
 
@@ -75,7 +75,7 @@ pub struct Heartbeat {
     pub status_digest: Option<u64>,
 }
 
-/// A member that the receiver lacks, as the sender knows it.
+/// Gossip about a member that the receiver cannot reach.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberGossip {
     /// Its main address, as the receiver said it.
@@ -86,7 +86,7 @@ pub struct MemberGossip {
     pub told: bool,
 }
 
-/// What a node is about.
+/// The lifecycle phase of a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Phase {
     /// It learns what others know and serves nobody yet.
@@ -98,7 +98,7 @@ pub enum Phase {
     Leaving,
 }
 
-/// What one member holds of another.
+/// The liveness of a member, as another one sees it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum MemberState {
     /// Hears it.

@@ -1,8 +1,7 @@
-//! What nodes of a cluster say to each other, and how that looks in bytes (`proto/peer.proto`).
+//! The messages between nodes, and their encoding (`proto/peer.proto`).
 //!
-//! Owns the vocabulary of the cluster port. Every message stands for itself: one that is lost, comes twice or comes late
-//! does no harm, though the stream between two nodes keeps their order while it lasts. Bytes carry a version; those of an
-//! unknown one are refused, unknown fields are left out.
+//! Each message is self-contained: loss, duplication and delay do no harm. Frames carry a version. Unknown versions are refused,
+//! and unknown fields are ignored.
 
 #[cfg(test)]
 mod codec_test;

@@ -1,5 +1,5 @@
-//! States of publications as a node keeps them on its own disk: a version, the hybrid time of the writing, and numbered
-//! entries, each a state behind its length or nothing.
+//! The format of the journal: a version, the hybrid time of the write, and numbered entries. Each entry is a length-prefixed
+//! state, or empty.
 
 use bytes::Buf;
 use prost::Message;
