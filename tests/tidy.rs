@@ -1,8 +1,9 @@
-//! Checks the rules that no compiler checks: layers, the pure core, sizes of files and functions, and paths in the documentation.
+//! Checks the rules that no compiler checks: layers, the pure core, sizes, unique type names, and paths in the documentation.
 //!
 //! `rules_notice_what_they_forbid` shows that the rules can fail.
 
 use std::{
+    collections::BTreeMap,
     fs,
     path::{Path, PathBuf},
 };
@@ -174,6 +175,42 @@ fn functions_are_short() {
     }
 }
 
+/// Collects the names of structs, enums, traits and type aliases, also inside of functions.
+struct TypeNames(Vec<String>);
+
+impl<'ast> Visit<'ast> for TypeNames {
+    fn visit_item(&mut self, item: &'ast syn::Item) {
+        let name = match item {
+            syn::Item::Struct(item) => Some(&item.ident),
+            syn::Item::Enum(item) => Some(&item.ident),
+            syn::Item::Trait(item) => Some(&item.ident),
+            syn::Item::Type(item) => Some(&item.ident),
+            _ => None,
+        };
+        self.0.extend(name.map(ToString::to_string));
+        syn::visit::visit_item(self, item);
+    }
+}
+
+/// The type names that are defined more than once outside of tests, each with its files.
+fn duplicate_types(files: &[(PathBuf, String)]) -> BTreeMap<String, Vec<&Path>> {
+    let mut places: BTreeMap<String, Vec<&Path>> = BTreeMap::new();
+    for (path, text) in files {
+        let mut names = TypeNames(Vec::new());
+        names.visit_file(&syn::parse_file(without_tests(path, text)).expect("Rust"));
+        names.0.into_iter().for_each(|name| places.entry(name).or_default().push(path));
+    }
+    places.retain(|_, paths| paths.len() > 1);
+    places
+}
+
+#[test]
+fn type_names_are_unique() {
+    let files = sources("src");
+    let duplicates = duplicate_types(&files);
+    assert!(duplicates.is_empty(), "one name, one meaning: {duplicates:#?}");
+}
+
 #[test]
 fn http_handlers_cannot_read_without_a_proof() {
     let handlers = ["src/api/http", "src/api/nacos/http", "src/api/native", "src/ops"].into_iter().flat_map(sources);
@@ -254,5 +291,8 @@ fn rules_notice_what_they_forbid() {
     let long = format!("fn f() {{\n{}}}", "let _ = 1;\n".repeat(FUNCTION_LINES));
     assert_eq!(long_functions(&long).len(), 1);
     assert_eq!(long_functions("fn f() {}"), []);
+    let files = [("a.rs", "struct A; struct B;"), ("b.rs", "fn f() { enum A {} }"), ("b_test.rs", "struct B;")];
+    let files = files.map(|(path, text)| (PathBuf::from(path), text.to_owned()));
+    assert_eq!(duplicate_types(&files).into_keys().collect::<Vec<_>>(), ["A"]);
     assert_eq!(paths("See `src/a` and `b/c.rs`, not `d` or e.rs:\n```sh\ncargo test src/f\n```"), ["src/a", "b/c.rs"]);
 }
