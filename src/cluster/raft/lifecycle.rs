@@ -58,7 +58,7 @@ impl Group {
             match built {
                 Ok(runtime) => runtime.block_on(group.run(stop)),
                 Err(error) => {
-                    group.set_part(Participation::Broken(format!("cannot start the async runtime of raft: {error}")))
+                    group.set_part(Participation::Broken(format!("cannot start the async runtime of raft: {error}")));
                 }
             }
         })
@@ -130,7 +130,7 @@ impl Group {
             match &end {
                 StopReason::Stopped => self.set_part(Participation::Waiting("this node is stopping".into())),
                 StopReason::IdentityChanged => {
-                    self.set_part(Participation::Waiting("this node is becoming another member".into()))
+                    self.set_part(Participation::Waiting("this node is becoming another member".into()));
                 }
                 StopReason::Broken(why) => self.set_broken(why.clone()),
                 StopReason::Removed => self.set_removed(),

@@ -59,7 +59,7 @@ impl Registry {
                 });
             }
             CommittedChange::Put(CommittedValue::Instance { service, instance }) => {
-                self.register_persistent(&service, *instance)
+                self.register_persistent(&service, *instance);
             }
             CommittedChange::Gone(CommittedKey::Instance(service, ip, port)) => {
                 self.deregister_persistent(&service, &ip, port);

@@ -60,7 +60,7 @@ fn the_newest_status_wins_over_the_registered_health() {
     registry.put(Instance { metadata, ..instance(1) });
     assert_eq!(registry.healthy("db"), [(1, false)], "it was registered again");
     registry.change(|registry| {
-        registry.apply_committed(CommittedChange::Gone(CommittedKey::Instance(key("db"), "10.0.0.1".into(), 1)))
+        registry.apply_committed(CommittedChange::Gone(CommittedKey::Instance(key("db"), "10.0.0.1".into(), 1)));
     });
     assert_eq!(registry.registry.status_digest(), empty);
     registry.put(instance(1));

@@ -118,7 +118,7 @@ impl Callers {
             }
             // "Nothing changed" is a promise, so such a write counts as never made. A failed read has no effect either.
             (Answer::NotDone(_), _) | (Answer::Unknown(_), RegisterOperation::Read(_)) => {
-                self.histories.take_back(key, caller)
+                self.histories.take_back(key, caller);
             }
             (Answer::Unknown(_), _) => {
                 self.unknown.fetch_add(1, Relaxed);
