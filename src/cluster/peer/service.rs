@@ -209,7 +209,7 @@ struct NewestStream {
 }
 
 /// A stream that is being read. Dropping it unregisters it.
-struct StreamGuard<'a> {
+struct IncomingGuard<'a> {
     streams: &'a IncomingStreams,
     node: NodeId,
     number: u64,
@@ -218,7 +218,7 @@ struct StreamGuard<'a> {
 
 impl IncomingStreams {
     /// Registers a new stream and ends the older one of the same node.
-    fn begin(&self, life: Incarnation) -> Result<StreamGuard<'_>, HandshakeError> {
+    fn begin(&self, life: Incarnation) -> Result<IncomingGuard<'_>, HandshakeError> {
         let mut streams = self.0.lock();
         let before = streams.get(&life.node);
         if before.is_some_and(|before| before.life.since > life.since) {
@@ -229,11 +229,11 @@ impl IncomingStreams {
         if let Some(before) = streams.insert(life.node, NewestStream { life, cut: cut.clone(), number }) {
             before.cut.cancel();
         }
-        Ok(StreamGuard { streams: self, node: life.node, number, cut })
+        Ok(IncomingGuard { streams: self, node: life.node, number, cut })
     }
 }
 
-impl Drop for StreamGuard<'_> {
+impl Drop for IncomingGuard<'_> {
     fn drop(&mut self) {
         let mut streams = self.streams.0.lock();
         if streams.get(&self.node).is_some_and(|newest| newest.number == self.number) {

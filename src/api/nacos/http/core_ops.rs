@@ -66,7 +66,7 @@ pub(super) const GROUPS: [&str; 4] = [
 const DISABLED: [&str; 3] = ["resetRaftCluster", "removePeers", "changePeers"];
 
 /// A supported Raft command.
-enum RaftCommand {
+enum RaftOperation {
     Snapshot,
     Change(MemberChange),
 }
@@ -107,10 +107,10 @@ fn raft(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
                     return refused(format!("{this} makes no snapshot on {asked}; send the command to {asked} itself"));
                 }
             }
-            RaftCommand::Snapshot
+            RaftOperation::Snapshot
         }
-        "transferLeader" => RaftCommand::Change(MemberChange::Transfer(Some(member()?))),
-        "removePeer" => RaftCommand::Change(MemberChange::Remove(member()?)),
+        "transferLeader" => RaftOperation::Change(MemberChange::Transfer(Some(member()?))),
+        "removePeer" => RaftOperation::Change(MemberChange::Remove(member()?)),
         disabled if DISABLED.contains(&disabled) => {
             let text = format!("{disabled} is not supported; use `roster cluster join` and `roster cluster remove`");
             return Err(NacosError::disabled(&text));
@@ -120,8 +120,8 @@ fn raft(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let (consensus, version) = (call.api.group.clone(), call.version);
     Ok(NextStep::wait(async move {
         match command {
-            RaftCommand::Snapshot => consensus.snapshot().await?,
-            RaftCommand::Change(change) => {
+            RaftOperation::Snapshot => consensus.snapshot().await?,
+            RaftOperation::Change(change) => {
                 consensus.change_members(change).await?;
             }
         }
