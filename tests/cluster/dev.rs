@@ -7,15 +7,14 @@ use std::{
     net::{TcpListener, TcpStream},
     path::Path,
     process::{Child, Command, Stdio},
-    sync::{
-        atomic::{AtomicU16, Ordering},
-        mpsc::{Receiver, SyncSender, sync_channel},
-    },
+    sync::mpsc::{Receiver, SyncSender, sync_channel},
     time::{Duration, Instant},
 };
 
-use crate::support::roster;
 use parking_lot::{Mutex, MutexGuard};
+use roster::chaos::free_ports;
+
+use crate::support::roster;
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
@@ -35,17 +34,14 @@ fn kill(signal: &str, pid: u32) {
     assert!(sent.success());
 }
 
-/// The first main port of three nodes whose ports are all free. The ports are below those that the system uses for outgoing
-/// connections, because after other tests thousands of these are blocked for a minute.
-fn free_ports() -> u16 {
+/// The first main port of three nodes, ten ports apart, whose ports are all free.
+fn first_port() -> u16 {
     let is_free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
     let all_free = |first: &u16| {
         [0, 10, 20].iter().all(|node| [0, 1_000, 1_001].iter().all(|above| is_free(first + node + above)))
     };
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let own = (std::process::id() % 600) as u16;
-    let mut tried = (0..600).map(|_| 10_000 + (own + NEXT.fetch_add(1, Ordering::Relaxed)) % 600 * 30);
-    tried.find(all_free).expect("free ports")
+    // Eight ports span those of the three nodes, so no other test gets one in between.
+    (0..100).map(|_| free_ports(8).expect("free ports")[0]).find(all_free).expect("free ports")
 }
 
 fn collect(from: impl Read + Send + 'static, into: SyncSender<String>) {
@@ -56,7 +52,7 @@ fn collect(from: impl Read + Send + 'static, into: SyncSender<String>) {
 impl Dev {
     fn start(data: &Path) -> Self {
         let one_at_a_time = ONE_AT_A_TIME.lock();
-        let port = free_ports();
+        let port = first_port();
         let mut command = roster();
         command.args(["dev", "--nodes", "3", "--port", &port.to_string(), "--data"]).arg(data);
         let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("starts");
@@ -141,7 +137,7 @@ fn all_nodes_stop_when_the_command_is_killed() {
 fn a_taken_port_is_reported_before_a_node_starts() {
     let data = tempfile::tempdir().expect("a directory");
     let _one_at_a_time = ONE_AT_A_TIME.lock();
-    let port = free_ports();
+    let port = first_port();
     let _taken = TcpListener::bind(("127.0.0.1", port + 1_010)).expect("free");
     let mut command = roster();
     let output = command.args(["dev", "--port", &port.to_string(), "--data"]).arg(data.path().join("none")).output();
