@@ -1,12 +1,12 @@
 //! Compiles the library that `roster chaos` preloads into its nodes. With the feature `protoc`, also generates `proto/generated`.
 //!
-//! Run `cargo check --features protoc` after each change in `proto/`. `tests/tidy.rs` fails if somebody forgot it. No `protoc`
+//! Run `cargo check --features protoc` after each change in `proto/`. `.ci/run` fails if somebody forgot it. No `protoc`
 //! binary is needed: protox parses the files and tonic generates the code.
 
 use std::{env, error::Error, fs, path::Path, process::Command};
 
 /// The protocols of clients, between nodes, of the Raft log, between nodes for operators, xDS, and watches.
-#[cfg(any(test, feature = "protoc"))]
+#[cfg(feature = "protoc")]
 const PROTOCOLS: [&str; 6] = [
     "proto/nacos.proto",
     "proto/peer.proto",
@@ -44,8 +44,8 @@ fn compile_shim(library: &Path) -> Result<(), Box<dyn Error>> {
 }
 
 /// Writes the code of all protocols to a directory.
-#[cfg(any(test, feature = "protoc"))]
-pub fn generate(to: &Path) -> Result<(), Box<dyn Error>> {
+#[cfg(feature = "protoc")]
+fn generate(to: &Path) -> Result<(), Box<dyn Error>> {
     tonic_prost_build::configure()
         // Bodies are slices of the received buffer, and all pushes share one encoded body.
         .bytes(".")

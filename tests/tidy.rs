@@ -10,10 +10,6 @@ use std::{
 
 use syn::{spanned::Spanned, visit::Visit};
 
-#[path = "../build.rs"]
-#[expect(dead_code, reason = "its main is for cargo")]
-mod build;
-
 /// The modules of `src/`, from the bottom. Each may only use those before it.
 const LAYERS: [&str; 15] = [
     "proto", "model", "wire", "engine", "runtime", "cluster", "auth", "ops", "api", "server", "chaos", "bench", "cli",
@@ -226,18 +222,6 @@ fn no_test_sleeps_to_wait_for_something() {
     for (path, text) in sources("tests").into_iter().chain(sources("src")) {
         let slept = text.lines().filter(|line| line.contains("thread::sleep(") && !line.contains("contains("));
         assert_eq!(slept.count(), 0, "{}", path.display());
-    }
-}
-
-#[test]
-fn the_generated_code_is_that_of_proto() {
-    let made = tempfile::tempdir().expect("a directory");
-    build::generate(made.path()).expect("proto/ is legal");
-    for entry in fs::read_dir(made.path()).expect("a directory") {
-        let made = entry.expect("an entry");
-        let kept = Path::new(env!("CARGO_MANIFEST_DIR")).join("proto/generated").join(made.file_name());
-        let [made, kept] = [made.path(), kept].map(|path| fs::read_to_string(path).unwrap_or_default());
-        assert!(made == kept, "proto/ was changed: run `cargo check --features protoc` and commit proto/generated");
     }
 }
 

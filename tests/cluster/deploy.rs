@@ -9,13 +9,13 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::support::RunningNode;
-use crate::support::roster;
 use roster::{
     runtime::metrics::names,
     server::settings::{GRPC_OFFSET, PEER_OFFSET, RawSettings},
 };
 use serde_json::Value;
+
+use crate::support::{RunningNode, roster};
 
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))

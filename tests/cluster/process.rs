@@ -9,10 +9,10 @@ use std::{
     sync::mpsc::sync_channel,
 };
 
-use crate::support::RunningNode;
-use crate::support::roster;
 use roster::chaos::free_ports;
 use serde_json::Value;
+
+use crate::support::{RunningNode, roster};
 
 fn start(data: &Path) -> RunningNode {
     RunningNode::start(data, &[])
