@@ -356,6 +356,9 @@ pub struct ForwardRequest {
     /// Who asked for a deregistration. Absent if the client did.
     #[prost(message, optional, tag = "8")]
     pub by: ::core::option::Option<Requester>,
+    /// Steady time at which the caller received the write. It becomes the time of its version.
+    #[prost(uint64, tag = "9")]
+    pub received: u64,
     #[prost(oneof = "forward_request::Write", tags = "3, 4, 5, 6")]
     pub write: ::core::option::Option<forward_request::Write>,
 }

@@ -6,7 +6,7 @@ use roster::{
     model::{Incarnation, Millis, ProbeResult, PublicationState, SteadyTime, Tick},
     wire::peer::Message,
 };
-use std::sync::Arc;
+use std::{ops::Range, sync::Arc};
 
 /// Simulated time since the start, in microseconds.
 pub type Micros = u64;
@@ -127,7 +127,7 @@ pub enum AtHost {
         ticket: u64,
         client: usize,
         request: Request,
-        expires: SteadyTime,
+        valid: Range<SteadyTime>,
     },
     ForwardAnswered {
         life: u32,

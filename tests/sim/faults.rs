@@ -4,6 +4,7 @@ use crate::{
     event::{AtClient, AtHost, Event, MILLI, SECOND, Timer},
     host::Session,
     plan::{Deed, Fault},
+    properties,
     world::World,
 };
 
@@ -33,6 +34,8 @@ impl World {
                 self.hosts[host].down += 1;
                 self.kill(host);
                 self.hosts[host].wipe(host);
+                self.oracle.wiped_at = Some(self.now);
+                properties::host_lost(self);
             }
             Fault::Pause { host } => self.pause(host),
             Fault::Stop { host } => self.stop(host),
@@ -107,6 +110,7 @@ impl World {
         let Some(process) = self.hosts[host].process.take() else { return };
         self.hosts[host].inbox.clear();
         self.oracle.killed_at = self.now;
+        properties::host_lost(self);
         self.note(|| format!("host {host} is gone"));
         for (connection, session) in process.sessions {
             self.orphan(host, connection, &session);

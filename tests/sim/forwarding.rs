@@ -1,7 +1,7 @@
 //! Requests of HTTP clients. The host forwards them to the responsible node. If that does not answer in time, the host handles
 //! them itself.
 
-use std::sync::Arc;
+use std::{ops::Range, sync::Arc};
 
 use roster::{
     engine::node::{Beat, Input, NodeError, Reply, Write, WriteOperation},
@@ -25,9 +25,9 @@ impl World {
         let current = self.hosts[host].process.as_ref().map(|_| self.hosts[host].life);
         match what {
             AtHost::Http { client, ticket, request } => self.called(host, client, ticket, request),
-            AtHost::Forwarded { from, life, ticket, client, request, expires } => {
+            AtHost::Forwarded { from, life, ticket, client, request, valid } => {
                 let serves = self.hosts[host].serves() && self.hosts[host].knows(from);
-                let answered = if serves { self.perform(host, client, &request, Some(expires)) } else { None };
+                let answered = if serves { self.perform(host, client, &request, Some(valid)) } else { None };
                 let (answer, state) = answered.map_or((None, None), |(answer, state)| (Some(answer), state));
                 if let Some(at) = self.network.once(self.now, host, from) {
                     let what = AtHost::ForwardAnswered { life, ticket, answer, state };
@@ -64,9 +64,10 @@ impl World {
         let (life, here) = (self.hosts[host].life, self.hosts[host].now(self.now));
         let process = self.hosts[host].process.as_mut().expect("it serves");
         process.forwarded.insert(ticket, (client, request.clone(), here.tick));
-        let expires = process.node.steady_time(here.tick) + FORWARD_DEADLINE / MILLI * 2 / 3;
+        let received = process.node.steady_time(here.tick);
+        let valid = received..received + FORWARD_DEADLINE / MILLI * 2 / 3;
         if let Some(at) = self.network.once(self.now, host, target) {
-            let what = AtHost::Forwarded { from: host, life, ticket, client, request, expires };
+            let what = AtHost::Forwarded { from: host, life, ticket, client, request, valid };
             self.at(at, Event::Host { host: target, what });
         }
         self.later_at_host(FORWARD_DEADLINE, host, AtHost::ForwardDeadline { life, ticket });
@@ -81,11 +82,11 @@ impl World {
     ) {
         let process = self.hosts[host].process.as_mut().expect("it runs");
         let Some((client, request, began)) = process.forwarded.remove(&ticket) else { return };
-        let expires = process.node.steady_time(began + limits::CLIENT_TIMEOUT_MILLIS);
+        let valid = process.node.steady_time(began)..process.node.steady_time(began + limits::CLIENT_TIMEOUT_MILLIS);
         let is_lost = state.is_some_and(|state| matches!(self.feed(host, Input::Learn(state)), Some(Err(_))));
         let answer = match answer.filter(|_| !(is_lost && matches!(request, Request::Publish { .. }))) {
             Some(answer) => Some(answer),
-            None => self.perform(host, client, &request, Some(expires)).map(|(answer, _)| answer),
+            None => self.perform(host, client, &request, Some(valid)).map(|(answer, _)| answer),
         };
         self.finish(host, (client, ticket), &request, answer);
     }
@@ -98,13 +99,13 @@ impl World {
         self.give_back(client, ticket, answer);
     }
 
-    /// Handles a request, and returns the response. It `expires` if it was forwarded.
+    /// Handles a request, and returns the response. If it was forwarded, it is only `valid` for a while.
     fn perform(
         &mut self,
         host: usize,
         client: usize,
         request: &Request,
-        expires: Option<SteadyTime>,
+        valid: Option<Range<SteadyTime>>,
     ) -> Option<(Answer, Option<Arc<PublicationState>>)> {
         let id = address_id(client);
         let (Request::Publish { service: of, .. }
@@ -126,8 +127,8 @@ impl World {
             Request::Subscribe { .. } | Request::Unsubscribe { .. } => return None,
         };
         let write = Write { client: id, service: service(*of), what, by: None };
-        let input = match expires {
-            Some(expires) => Input::Forwarded { expires, write },
+        let input = match valid {
+            Some(valid) => Input::Forwarded { valid, write },
             None => Input::Write(write),
         };
         let answer = match (request, self.feed(host, input)?) {

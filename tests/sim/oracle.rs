@@ -27,6 +27,8 @@ pub struct Oracle {
     pub disturbed_at: Micros,
     /// When a process last ended.
     pub killed_at: Micros,
+    /// When a disk was last lost.
+    pub wiped_at: Option<Micros>,
     /// When a clock was last changed.
     pub clocks_set_at: Micros,
     /// When the process of each host started.
@@ -69,6 +71,7 @@ impl Oracle {
             unreachable: vec![0; hosts * hosts],
             disturbed_at: 0,
             killed_at: 0,
+            wiped_at: None,
             clocks_set_at: 0,
             began: vec![0; hosts],
             beats: BTreeMap::new(),

@@ -170,8 +170,8 @@ impl Api {
             }
             Err(error) => tracing::debug!(client = %write.client, %error, "not forwarded"),
         }
-        let expires = runtime.steady_time(began + limits::CLIENT_TIMEOUT_MILLIS);
-        runtime.handle(Input::Forwarded { expires, write })
+        let received = runtime.steady_time(began);
+        runtime.handle(Input::Forwarded { valid: received..received + limits::CLIENT_TIMEOUT_MILLIS, write })
     }
 
     /// Waits until this node may answer a read with the requested consistency.

@@ -3,7 +3,7 @@
 //! The answer contains what the client publishes now. The forwarding node stores that before it answers its own caller, so the
 //! caller can read its own write.
 
-use std::time::Duration;
+use std::{ops::Range, time::Duration};
 
 use thiserror::Error;
 
@@ -58,7 +58,7 @@ impl ForwardError {
     }
 }
 
-pub(super) fn encode_write(write: &Write, expires: SteadyTime) -> proto::ForwardRequest {
+pub(super) fn encode_write(write: &Write, valid: Range<SteadyTime>) -> proto::ForwardRequest {
     let kind = match &write.what {
         WriteOperation::Register(content) => Kind::Register(encode_content(content)),
         WriteOperation::RegisterBeating(instance) => Kind::RegisterBeating(encode_instance(instance)),
@@ -71,7 +71,8 @@ pub(super) fn encode_write(write: &Write, expires: SteadyTime) -> proto::Forward
         client: write.client.as_str().into(),
         service: Some(encode_service(&write.service)),
         write: Some(kind),
-        expires: expires.0,
+        received: valid.start.0,
+        expires: valid.end.0,
         by: write.by.as_deref().map(|Requester { address, user }| proto::Requester {
             address: address.to_string(),
             user: user.as_deref().map(Into::into),
@@ -155,7 +156,7 @@ mod tests {
             let by = (what == WriteOperation::Deregister)
                 .then(|| Box::new(Requester { address: [10, 0, 0, 9].into(), user }));
             let write = Write { client: client.clone(), service: service.clone(), what, by };
-            assert_eq!(decode_write(encode_write(&write, SteadyTime(7))), Ok(write));
+            assert_eq!(decode_write(encode_write(&write, SteadyTime(5)..SteadyTime(7))), Ok(write));
         }
     }
 
@@ -163,7 +164,7 @@ mod tests {
     fn writes_of_connected_clients_are_never_forwarded() {
         let client = ClientId::connection(1, ([10, 0, 0, 1], 80).into());
         let what = WriteOperation::Deregister;
-        let write = encode_write(&Write { client, service: service(), what, by: None }, SteadyTime(7));
+        let write = encode_write(&Write { client, service: service(), what, by: None }, SteadyTime(5)..SteadyTime(7));
         assert!(decode_write(write).is_err());
     }
 

@@ -197,8 +197,8 @@ impl Peers {
         let found = self.links().iter().find_map(|link| link.client(to));
         let mut client = found.ok_or(ForwardError::NotLinked(to))?;
         // After the deadline this node does the write itself, and the client goes on. The last third is for the skew of clocks.
-        let expires = self.core.steady_time() + deadline.as_millis() as u64 * 2 / 3;
-        let mut request = Request::new(encode_write(write, expires));
+        let now = self.core.steady_time();
+        let mut request = Request::new(encode_write(write, now..now + deadline.as_millis() as u64 * 2 / 3));
         // The other node then does not work on writes whose caller has given up.
         request.set_timeout(deadline);
         let answer = timeout(deadline, client.forward(request)).await.map_err(|_| ForwardError::Late(deadline))?;

@@ -153,11 +153,11 @@ impl Peer for PeerService {
 
     async fn forward(&self, request: Request<proto::ForwardRequest>) -> Result<Response<proto::ForwardAnswer>, Status> {
         let request = request.into_inner();
-        let expires = SteadyTime(request.expires);
+        let valid = SteadyTime(request.received)..SteadyTime(request.expires);
         let write = decode_write(request).map_err(|illegal| Status::invalid_argument(illegal.to_string()))?;
         let core = self.peers.core();
         let id = PublicationId { client: write.client.clone(), service: Arc::new(write.service.clone()) };
-        let result = core.handle(Input::Forwarded { expires, write });
+        let result = core.handle(Input::Forwarded { valid, write });
         if matches!(result, Err(NodeError::Late)) {
             return Err(Status::deadline_exceeded("this write arrived too late: its caller has given up"));
         }

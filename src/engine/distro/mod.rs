@@ -183,8 +183,7 @@ impl Distro {
             client: registry.client(client).id.clone(),
             service: registry.service(service).key.clone(),
         };
-        let known = self.records.find(&id).map(|number| self.records.get(number).version());
-        let version = next(known.unwrap_or(Version::initial(self.this.node)));
+        let version = next(self.version(&id).unwrap_or(Version::initial(self.this.node)));
         let number = self.records.put(&id, Some(location), version, self.this, None);
         self.orphans.remove(number);
         self.tombstones.remove(number);
@@ -256,6 +255,11 @@ impl Distro {
     fn has_connection(&self, client: &ClientId, registry: &Registry) -> bool {
         let one = registry.client_no(client).and_then(|client| Some((registry.next_published(client, None)?, client)));
         one.is_some_and(|location| self.owns(location))
+    }
+
+    /// The version of a publication, or of its removal.
+    pub fn version(&self, id: &PublicationId) -> Option<Version> {
+        self.records.find(id).map(|number| self.records.get(number).version())
     }
 
     /// Whether this node owns a publication.

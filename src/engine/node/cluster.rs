@@ -1,6 +1,6 @@
 //! Messages from and to other members, and membership changes.
 
-use std::sync::Arc;
+use std::{ops::Range, sync::Arc};
 
 use compact_str::CompactString;
 
@@ -8,7 +8,7 @@ use crate::{
     engine::{
         distro::{LeaseAction, StateComparison},
         membership::{Cluster, Member},
-        node::{MemberDetail, Node, NodeError, Output, Reply, Write},
+        node::{MemberDetail, Node, NodeError, Output, Reply, Write, WriteOperation},
     },
     model::{
         Cause, ClockMerge, HybridTime, Incarnation, Millis, NodeId, Now, PublicationId, PublicationState, SteadyTime,
@@ -153,12 +153,20 @@ impl Node {
             .for_each(|member| self.distro.send_state(now, member, id));
     }
 
-    /// Does a write that had to wait, unless that took so long that it could overwrite a newer one.
-    pub(super) fn forwarded(&mut self, now: Now, expires: SteadyTime, write: Write) -> Result<Reply, NodeError> {
-        if self.steady_time(now.tick) > expires {
+    /// Does a write that had to wait. Its version has the time when it was received, so it loses against a write that another node
+    /// took meanwhile. It is refused if this node knows such a write, or if it has expired.
+    pub(super) fn forwarded(&mut self, now: Now, valid: Range<SteadyTime>, write: Write) -> Result<Reply, NodeError> {
+        let steady = self.steady_time(now.tick);
+        let id = PublicationId { client: write.client.clone(), service: Arc::new(write.service.clone()) };
+        let meanwhile = valid.start + limits::STEADY_SKEW_MILLIS..steady + limits::STEADY_SKEW_MILLIS;
+        let is_overtaken = self.distro.version(&id).is_some_and(|version| meanwhile.contains(&version.time));
+        if steady > valid.end || (is_overtaken && !matches!(write.what, WriteOperation::Beat(_))) {
             return Err(NodeError::Late);
         }
-        self.write(now, write)
+        self.received = Some(valid.start.min(steady));
+        let reply = self.write(now, write);
+        self.received = None;
+        reply
     }
 
     /// Takes the state that a forwarded write led to. Fails if this node has a newer one, which the other node did not know.

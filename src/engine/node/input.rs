@@ -1,6 +1,6 @@
 //! The inputs of a node.
 
-use std::{net::IpAddr, sync::Arc};
+use std::{net::IpAddr, ops::Range, sync::Arc};
 
 use compact_str::CompactString;
 
@@ -88,8 +88,8 @@ pub enum Input {
     State(PublicationId),
     /// A write that another member forwards to this node, or that this node could not forward.
     Forwarded {
-        /// After this time its sender may have tried it elsewhere, so it is refused.
-        expires: SteadyTime,
+        /// From when the first node received it, which is its place in the order of writes, until its sender may try it elsewhere.
+        valid: Range<SteadyTime>,
         write: Write,
     },
     /// The state after a write that this node forwarded.

@@ -189,6 +189,8 @@ pub struct Node {
     loading: Option<Loading>,
     loading_limit: Millis,
     pause: Pause,
+    /// When the write was received that is being done, if it had to wait.
+    received: Option<SteadyTime>,
     config_limits: ConfigLimits,
     /// How many configs there are, and their bytes.
     config_size: (usize, usize),
@@ -227,6 +229,7 @@ impl Node {
             preservation: SelfPreservation::new(settings.self_preservation),
             loading,
             pause: Pause::default(),
+            received: None,
             leaving: false,
             outputs: Vec::new(),
             reader: Arc::new(Reader::new(registry.views().clone(), clock.clone())),
@@ -248,7 +251,7 @@ impl Node {
         self.check_recovered(&input)?;
         match input {
             Input::Write(write) => return self.write(now, write),
-            Input::Forwarded { expires, write } => return self.forwarded(now, expires, write),
+            Input::Forwarded { valid, write } => return self.forwarded(now, valid, write),
             Input::Subscribe { client, service, clusters, app } => {
                 return self.subscribe(now, &client, &service, clusters, &app);
             }
@@ -405,7 +408,7 @@ impl Node {
         let result = change(&mut self.registry);
         // It is another one if this goes on with a client that left before.
         let cause = self.registry.cause().clone();
-        let steady = self.steady_time(now.tick);
+        let steady = self.received.unwrap_or(self.steady_time(now.tick));
         let next = |before: Version| match &cause {
             Cause::Silence(_) => before.silent(node),
             Cause::Heard => before.heard(clock.lock().give(now, before.heard), node),

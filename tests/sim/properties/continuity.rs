@@ -9,7 +9,7 @@ use crate::{
     client::Link,
     event::{Micros, SECOND},
     forwarding::address_id,
-    host::{DUTY_PERIOD, Entry, Session},
+    host::{DUTY_PERIOD, Entry, Host, Session},
     plan::Theme,
     properties::presence::{SLACK, shows},
     world::World,
@@ -144,5 +144,14 @@ pub fn closing(world: &mut World, host: usize, connection: u64, session: &Sessio
         if own.is_empty() || own.iter().any(|entry| entry.client == session.id) {
             world.properties.continuity.0.retain(|(_, of, client), _| (*of, *client) != (service, session.client));
         }
+    }
+}
+
+/// A process or a disk is gone. Usually only the disk of its owner has an instance. If that disk is lost, the others need time to
+/// notice and to store the instance. If none of them serves until then, no copy is left.
+pub fn host_lost(world: &mut World) {
+    let was_wiped = world.oracle.wiped_at.is_some_and(|at| world.now < at + 2 * DUTY_PERIOD);
+    if was_wiped && !world.hosts.iter().any(Host::serves) {
+        world.properties.continuity.0.clear();
     }
 }

@@ -15,7 +15,7 @@ mod versions;
 mod watched;
 mod written;
 
-pub use continuity::{closing, look as changed};
+pub use continuity::{closing, host_lost, look as changed};
 pub use probes::probed;
 pub use stamps::dropped;
 pub use watched::Moves;
