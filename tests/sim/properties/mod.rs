@@ -21,7 +21,7 @@ pub use stamps::dropped;
 pub use watched::Moves;
 pub use written::look as written;
 
-use roster::model::limits;
+use roster::model::{Millis, limits};
 
 use crate::{
     client::Held,
@@ -103,6 +103,14 @@ pub fn settles(world: &World) -> Micros {
 fn follow_one_clock(world: &World) -> bool {
     let skews = || world.hosts.iter().map(|host| host.skew);
     skews().max().zip(skews().min()).is_some_and(|(most, least)| most - least < limits::FOLLOWED_MILLIS as i64)
+}
+
+/// Whether the members can follow the clock that gave a stamp. They cannot if their clocks are days apart, or if all that had
+/// heard that clock were removed or have lost their disks.
+fn can_follow(world: &World, stamp: Millis) -> bool {
+    let has_lost_one = world.hosts.iter().any(|host| host.away > 0 || !host.wiped.is_empty());
+    let is_remembered = world.hosts.iter().any(|host| host.away == 0 && host.disk.ceiling >= stamp);
+    follow_one_clock(world) && (is_remembered || !has_lost_one)
 }
 
 /// A subscriber has got a new list.

@@ -8,7 +8,7 @@ use roster::{engine::registry::Selection, model::Millis};
 use crate::{
     client::Link,
     event::{Micros, SECOND},
-    properties::follow_one_clock,
+    properties::can_follow,
     service,
     world::World,
 };
@@ -70,8 +70,9 @@ impl Pushed {
                 if world.now - confirmed.max(*since).max(answering) <= SOON || held.hosts == *hosts {
                     continue;
                 }
-                // It ignores lists of a node whose clock is days behind that of its last one.
-                if held.host != host && !follow_one_clock(world) {
+                // It ignores lists of a node that cannot follow the clock of its last one.
+                let is_foreign = held.host != host || !world.hosts[host].wiped.is_empty();
+                if is_foreign && !can_follow(world, held.stamp) {
                     continue;
                 }
                 let (number, shown) = (client.number, String::from_utf8_lossy(hosts));

@@ -1,13 +1,15 @@
 //! Property 8: the timestamps of a service's lists always grow for a subscriber, also when it connects to another node. Otherwise
 //! its SDK would ignore the list.
 
+use roster::model::Millis;
+
 use crate::{
-    properties::{follow_one_clock, settles},
+    properties::{can_follow, settles},
     world::World,
 };
 
 /// The SDK of a subscriber ignores a list of host `to`, because the one from host `from` has a later timestamp.
-pub fn dropped(world: &mut World, (from, to): (usize, usize), what: String) {
+pub fn dropped(world: &mut World, (from, to): (usize, usize), held: Millis, what: String) {
     let (now, oracle) = (world.now, &world.oracle);
     // This may happen if the nodes did not hear each other, or if a clock was just changed.
     let knew = oracle.was_well(from, to, now) > settles(world) && now - oracle.clocks_set_at > settles(world);
@@ -16,7 +18,7 @@ pub fn dropped(world: &mut World, (from, to): (usize, usize), what: String) {
         |other: usize| oracle.trouble(other, to, now).is_some_and(|trouble| oracle.began[other] + trouble > now);
     let missed_restart = (0..world.hosts.len()).filter(|other| *other != to).any(is_unheard);
     if knew
-        && follow_one_clock(world)
+        && can_follow(world, held)
         && !missed_restart
         && oracle.trouble(from, to, now).is_none_or(|trouble| trouble < settles(world))
     {
