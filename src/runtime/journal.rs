@@ -27,9 +27,9 @@ use crate::{
         distro::JournalBatch,
         node::{Input, Reply},
     },
-    model::{Millis, PublicationState},
+    model::PublicationState,
     runtime::{DataDir, Runtime, durable},
-    wire::peer::{Phase, StatesError, append_state, begin_states, decode_states},
+    wire::peer::{JournalTime, Phase, StatesError, append_state, begin_states, decode_states},
 };
 
 /// Interval for writing changes.
@@ -99,14 +99,14 @@ impl PublicationsFile {
     }
 
     /// Returns the time of the last write, and the current publications. An incomplete record at the end is ignored.
-    fn load(&self) -> Result<(Millis, Vec<PublicationState>), PublicationsFileError> {
+    fn load(&self) -> Result<(JournalTime, Vec<PublicationState>), PublicationsFileError> {
         let path = || self.path.clone();
         let mut file = match File::open(&self.path) {
             Ok(file) => BufReader::new(file),
-            Err(cause) if cause.kind() == ErrorKind::NotFound => return Ok((0, Vec::new())),
+            Err(cause) if cause.kind() == ErrorKind::NotFound => return Ok(Default::default()),
             Err(cause) => return Err(PublicationsFileError::Io { path: path(), cause }),
         };
-        let (mut last, mut states) = (0, BTreeMap::new());
+        let (mut last, mut states) = (JournalTime::default(), BTreeMap::new());
         loop {
             let record = match read_record(&mut file) {
                 Ok(Some(record)) => record,
@@ -215,8 +215,8 @@ fn read_record(file: &mut impl BufRead) -> io::Result<Option<Vec<u8>>> {
 }
 
 impl DataDir {
-    /// Reads the publications that an earlier run stored, and the hybrid time of its last write. Empty if there is no file.
-    pub fn load_publications(&self) -> Result<(Millis, Vec<PublicationState>), PublicationsFileError> {
+    /// Reads the publications that an earlier run stored, and the time of its last write. Empty if there is no file.
+    pub fn load_publications(&self) -> Result<(JournalTime, Vec<PublicationState>), PublicationsFileError> {
         self.entries.load()
     }
 }
@@ -285,9 +285,9 @@ mod tests {
     }
 
     /// A function that returns publications with these numbers. Without a port the publication is removed.
-    fn changes(at: Millis, entries: &[(u32, Option<u16>)]) -> impl FnMut(bool) -> Option<JournalBatch> {
+    fn changes(at: u64, entries: &[(u32, Option<u16>)]) -> impl FnMut(bool) -> Option<JournalBatch> {
         let entries: Vec<_> = entries.iter().map(|(number, port)| (*number, port.map(state))).collect();
-        move |_| Some(JournalBatch { at, entries: entries.clone(), more: false })
+        move |_| Some(JournalBatch { at: time(at), entries: entries.clone(), more: false })
     }
 
     #[test]
@@ -296,7 +296,11 @@ mod tests {
         PublicationsFile::new(dir.path()).store(changes(7, &[(0, Some(80))])).expect("stores");
         let restarted = PublicationsFile::new(dir.path());
         restarted.store(|_| None).expect("stores nothing");
-        assert_eq!(restarted.load().expect("loads"), (7, vec![state(80)]));
+        assert_eq!(restarted.load().expect("loads"), (time(7), vec![state(80)]));
+    }
+
+    fn time(at: u64) -> JournalTime {
+        JournalTime { hybrid: at, leases: 2 * at }
     }
 
     fn bytes(file: &PublicationsFile) -> Vec<u8> {
@@ -307,11 +311,11 @@ mod tests {
     fn the_last_entry_with_a_number_counts() {
         let dir = tempfile::tempdir().expect("a directory");
         let file = PublicationsFile::new(dir.path());
-        assert_eq!(file.load().expect("none yet"), (0, vec![]));
+        assert_eq!(file.load().expect("none yet"), (time(0), vec![]));
         file.store(changes(7, &[(0, Some(1)), (1, Some(2)), (2, Some(3))])).expect("stores");
-        assert_eq!(file.load().expect("loads"), (7, vec![state(1), state(2), state(3)]));
+        assert_eq!(file.load().expect("loads"), (time(7), vec![state(1), state(2), state(3)]));
         file.store(changes(8, &[(1, None), (2, Some(4)), (9, None)])).expect("stores");
-        assert_eq!(file.load().expect("loads"), (8, vec![state(1), state(4)]));
+        assert_eq!(file.load().expect("loads"), (time(8), vec![state(1), state(4)]));
     }
 
     #[test]
@@ -324,7 +328,7 @@ mod tests {
         let whole = bytes(&file);
         for at in 0..whole.len() {
             fs::write(&file.path, &whole[..at]).expect("writes");
-            let beginning = if at < first { (0, vec![]) } else { (7, vec![state(1)]) };
+            let beginning = if at < first { (time(0), vec![]) } else { (time(7), vec![state(1)]) };
             assert_eq!(file.load().expect("a beginning"), beginning, "cut off at {at}");
             let mut flipped = whole.clone();
             flipped[at] ^= 0x10;
@@ -336,7 +340,7 @@ mod tests {
         }
         // A file system may add zeros after a power cut.
         fs::write(&file.path, [&whole[..], &[0; 100]].concat()).expect("writes");
-        assert_eq!(file.load().expect("loads"), (8, vec![state(1), state(2)]));
+        assert_eq!(file.load().expect("loads"), (time(8), vec![state(1), state(2)]));
     }
 
     #[test]
@@ -360,9 +364,9 @@ mod tests {
         let read = |all| {
             anew.set(anew.get() + u32::from(all));
             at.set(at.get() + 1);
-            Some(JournalBatch { at: at.get(), entries: vec![(0, Some(long.clone()))], more: false })
+            Some(JournalBatch { at: time(at.get()), entries: vec![(0, Some(long.clone()))], more: false })
         };
-        let loads = |at| assert_eq!(file.load().expect("loads"), (at, vec![long.clone()]));
+        let loads = |at| assert_eq!(file.load().expect("loads"), (time(at), vec![long.clone()]));
         let mut longest = 0;
         while anew.get() < 3 {
             file.store(read).expect("stores");

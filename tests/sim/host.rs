@@ -14,7 +14,7 @@ use roster::{
         ClientId, Event, EventKind, HybridTime, Instance, Millis, NodeId, Now, PublicationState, ServiceKey, Tick,
     },
     ops::explain::NodeEvents,
-    wire::peer::Phase,
+    wire::peer::{JournalTime, Phase},
 };
 
 use crate::{
@@ -73,8 +73,8 @@ pub struct Disk {
     pub ceiling: Millis,
     /// The stored publications, by the numbers that the node assigned.
     pub entries: BTreeMap<u32, PublicationState>,
-    /// When they were stored, in hybrid time.
-    pub kept_at: Millis,
+    /// When they were stored.
+    pub kept_at: JournalTime,
 }
 
 #[derive(Debug)]
@@ -304,6 +304,6 @@ impl Disk {
     fn empty(number: usize, life: u32) -> Self {
         // The order of the node ids differs from the order of the hosts.
         let node = NodeId((0x9E37_79B9_7F4A_7C15 * (1 + number as u128 + 100 * u128::from(life))).rotate_left(61));
-        Self { node, ceiling: 0, entries: BTreeMap::new(), kept_at: 0 }
+        Self { node, ceiling: 0, entries: BTreeMap::new(), kept_at: JournalTime::default() }
     }
 }

@@ -12,15 +12,15 @@ use crate::{
         task::DelayedTasks,
     },
     model::{Incarnation, Millis, PublicationState, Tick, limits},
-    wire::peer::JournalEntry,
+    wire::peer::{JournalEntry, JournalTime},
 };
 
 /// A batch of changes to the journal.
 #[derive(Clone, Debug)]
 pub struct JournalBatch {
-    /// Hybrid time when they were read.
-    pub at: Millis,
-    /// A lease in them is the hybrid time when it ends.
+    /// When they were read.
+    pub at: JournalTime,
+    /// A lease in them is its end by [`JournalTime::leases`].
     pub entries: Vec<JournalEntry>,
     /// Whether to ask again at once.
     pub more: bool,
@@ -85,22 +85,23 @@ impl Distro {
             let Some((number, ())) = dirty.copies.pop_due(now) else { break };
             dirty.mark(number);
         }
+        let time = JournalTime { hybrid: at, leases: self.orphans.elapsed(now) };
         let (mut entries, mut instances) = (Vec::new(), 0);
         while entries.len() < limits::JOURNAL_BATCH && instances < limits::SYNC_INSTANCES {
             let end = self.records.end();
             let Some(number) = self.records.dirty.pop(end) else {
                 let more = self.records.dirty.copies.next_due().is_some_and(|due| due <= now);
-                return JournalBatch { at, entries, more };
+                return JournalBatch { at: time, entries, more };
             };
             let state = self.is_persisted(number, (now, at), cluster).then(|| {
                 let state = self.read(now, number, registry);
-                PublicationState { lease: state.lease.map(|left| at + left), ..state }
+                PublicationState { lease: state.lease.map(|left| time.leases + left), ..state }
             });
             let publication = state.as_ref().and_then(|state| state.publication.as_ref());
             instances += publication.map_or(0, |publication| publication.content.weight());
             entries.push((number.0, state));
         }
-        JournalBatch { at, entries, more: true }
+        JournalBatch { at: time, entries, more: true }
     }
 
     fn is_persisted(&mut self, number: RecordNo, (now, at): (Tick, Millis), cluster: &Cluster) -> bool {

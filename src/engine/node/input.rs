@@ -16,7 +16,7 @@ use crate::{
         Attributes, ClientId, CloseReason, CommittedChange, ConfigKey, HybridTime, Incarnation, Millis, NamePattern,
         ProbeResult, Proposal, PublicationId, PublicationState, ServiceKey, SteadyTime, Switch, Tick,
     },
-    wire::peer::Message,
+    wire::peer::{JournalTime, Message},
 };
 
 /// One event: a request, or a change of a connection or of the cluster. Addresses of members are main addresses.
@@ -96,8 +96,8 @@ pub enum Input {
     Learn(Arc<PublicationState>),
     /// A batch of publications from the journal. Comes before all other inputs.
     Restore {
-        /// Hybrid time of the last write to the disk.
-        at: Millis,
+        /// The time of the last write to the disk.
+        at: JournalTime,
         /// As [`crate::engine::distro::JournalBatch`] had them.
         states: Vec<PublicationState>,
     },

@@ -7,7 +7,7 @@ use crate::{
         node::{Node, Output},
     },
     model::{Millis, Now, PublicationState, SteadyTime, Tick, limits},
-    wire::peer::Phase,
+    wire::peer::{JournalTime, Phase},
 };
 
 /// The state of a node that does not serve yet.
@@ -39,13 +39,14 @@ impl Loading {
 
 impl Node {
     /// Loads a batch of the journal. In a cluster it is replayed only where no member has newer data.
-    pub(super) fn restore(&mut self, now: Now, at: Millis, mut states: Vec<PublicationState>) {
+    pub(super) fn restore(&mut self, now: Now, at: JournalTime, mut states: Vec<PublicationState>) {
         for lease in states.iter_mut().filter_map(|state| state.lease.as_mut()) {
-            *lease = lease.saturating_sub(at);
+            *lease = lease.saturating_sub(at.leases);
         }
         match &mut self.loading {
             Some(loading) => {
-                let journal = loading.journal.get_or_insert(LoadedJournal { at, states: Vec::new(), decided: false });
+                let journal =
+                    loading.journal.get_or_insert(LoadedJournal { at: at.hybrid, states: Vec::new(), decided: false });
                 journal.states.extend(states);
                 loading.patience = now.tick + limits::TOGETHER_MILLIS;
             }

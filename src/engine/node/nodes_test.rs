@@ -7,7 +7,7 @@ use crate::{
     engine::membership::Cluster,
     model::{Attributes, Instance, NodeId, ProbeResult, PublicationState, Published, ServiceKey},
     ops::explain::{NodeEvents, Timeline},
-    wire::peer::{Heartbeat, Message},
+    wire::peer::{Heartbeat, JournalTime, Message},
 };
 
 pub(super) const SETTINGS: NodeSettings = NodeSettings::DEFAULT;
@@ -30,7 +30,7 @@ pub(super) struct Nodes {
     pub(super) said: usize,
     pub(super) settings: NodeSettings,
     /// What each node kept of its earlier life, and when.
-    pub(super) kept: Vec<(Millis, Vec<PublicationState>)>,
+    pub(super) kept: Vec<(JournalTime, Vec<PublicationState>)>,
     /// The file of entries of each node that runs.
     files: Vec<Entries>,
     /// Which messages are lost.
@@ -283,7 +283,7 @@ impl Nodes {
     }
 
     pub(super) fn keep(&mut self, index: usize) {
-        self.kept[index] = (self.now().wall, self.what_to_keep(index));
+        self.kept[index] = (JournalTime { hybrid: self.now().wall, leases: self.tick.0 }, self.what_to_keep(index));
     }
 
     /// The story of what happened since the last call.

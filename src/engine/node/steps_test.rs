@@ -14,7 +14,7 @@ use crate::{
         Attributes, CommittedChange, CommittedValue, HybridTime, Instance, NamePattern, ProbeResult, Publication,
         PublicationId, PublicationState, Published, Requester, ServiceKey, limits,
     },
-    wire::peer::{BucketContents, Heartbeat, MemberState, Message},
+    wire::peer::{BucketContents, Heartbeat, JournalTime, MemberState, Message},
 };
 
 const INSTANCES: usize = 100_000;
@@ -350,7 +350,7 @@ fn no_hold_of_the_lock_grows_with_the_registry() {
     let mut again = Counted::new(SETTINGS, node.now.wall);
     again.begin("a node starts with what it kept");
     for some in kept.chunks(limits::JOURNAL_BATCH) {
-        again.handle(Input::Restore { at: EPOCH, states: some.to_vec() });
+        again.handle(Input::Restore { at: JournalTime { hybrid: EPOCH, leases: 0 }, states: some.to_vec() });
     }
     for node in [2, 3] {
         again.handle(Input::Unlinked { address: address(node), vacant: true });

@@ -112,6 +112,11 @@ impl<K: Ord + Copy, T: Task> DelayedTasks<K, T> {
         self.postponed += by;
     }
 
+    /// The time without all postponements. By this clock a due time never changes.
+    pub fn elapsed(&self, now: Tick) -> Millis {
+        now.0.saturating_sub(self.postponed)
+    }
+
     /// How many keys have a task.
     pub fn len(&self) -> usize {
         self.tasks.len()

@@ -13,9 +13,9 @@ use crate::{
     },
     proto::peer as proto,
     wire::peer::{
-        Bucket, BucketContents, DIGEST_BUCKETS, Digest, Heartbeat, MemberGossip, MemberState, Message, MessageError,
-        Phase, StatesError, append_state, begin_states, decode, decode_content, decode_instance, decode_states, encode,
-        encode_content, encode_instance,
+        Bucket, BucketContents, DIGEST_BUCKETS, Digest, Heartbeat, JournalTime, MemberGossip, MemberState, Message,
+        MessageError, Phase, StatesError, append_state, begin_states, decode, decode_content, decode_instance,
+        decode_states, encode, encode_content, encode_instance,
     },
 };
 
@@ -162,11 +162,12 @@ fn message() -> impl Strategy<Value = Message> {
     ]
 }
 
-/// Weights by their bits: `-0.0` equals `0.0`.
-/// States as a node keeps them, numbered in their order.
+const AT: JournalTime = JournalTime { hybrid: 7, leases: 9 };
+
+/// States as the journal has them, numbered in their order.
 fn encode_states(states: &[PublicationState]) -> Vec<u8> {
     let mut out = Vec::new();
-    begin_states(7, &mut out);
+    begin_states(AT, &mut out);
     states.iter().zip(0..).for_each(|(state, number)| append_state(number, Some(state), &mut out));
     out
 }
@@ -189,7 +190,7 @@ proptest! {
     #[test]
     fn kept_states_come_out_as_they_went_in(states in prop::collection::vec(state(), 0..4)) {
         let read = decode_states(&encode_states(&states)).expect("readable");
-        prop_assert_eq!(read.0, 7);
+        prop_assert_eq!(read.0, AT);
         let read: Vec<_> = read.1.into_iter().filter_map(|(_, state)| state).collect();
         prop_assert_eq!(weights(&read), weights(&states));
         prop_assert_eq!(read, states);
@@ -201,7 +202,7 @@ proptest! {
             let _ = decode(frame);
         }
         let _ = decode_states(&bytes);
-        let _ = decode_states(&[&[1], bytes.as_slice()].concat());
+        let _ = decode_states(&[&[2], bytes.as_slice()].concat());
     }
 
     #[test]
@@ -291,13 +292,13 @@ fn from_hex(text: &str) -> Vec<u8> {
 
 /// Written by the first release that had this version. Must be read for ever.
 #[test]
-fn version_1_reads_for_ever() {
-    let (at, entries) = decode_states(&from_hex(include_str!("fixtures/states-1.hex"))).expect("readable");
-    assert_eq!(at, 7);
+fn version_2_reads_for_ever() {
+    let (at, entries) = decode_states(&from_hex(include_str!("fixtures/states-2.hex"))).expect("readable");
+    assert_eq!(at, AT);
     let states: Vec<_> = entries.into_iter().filter_map(|(_, state)| state).collect();
     assert_eq!(states, examples());
     assert_eq!(weights(&states), weights(&examples()));
-    assert_eq!(encode_states(&states), from_hex(include_str!("fixtures/states-1.hex")), "and is written so still");
+    assert_eq!(encode_states(&states), from_hex(include_str!("fixtures/states-2.hex")), "and is written so still");
 
     let frame = proto::Frame::decode(from_hex(include_str!("fixtures/sync-1.hex")).as_slice()).expect("a frame");
     assert_eq!(decode(frame), Ok(Message::Sync { number: 7, states: vec![Arc::new(example())] }));
@@ -385,10 +386,10 @@ fn what_cannot_be_is_refused() {
 
     assert_eq!(decode(proto::Frame::default()), Err(MessageError::Missing("a message")));
     assert_eq!(decode_states(&[]), Err(StatesError::Short));
-    assert_eq!(decode_states(&[2]), Err(StatesError::Version(2)));
+    assert_eq!(decode_states(&[3]), Err(StatesError::Version(3)));
     let whole = encode_states(&[example()]);
     assert!(matches!(decode_states(&whole[..whole.len() - 1]), Err(StatesError::Encoding(_))), "cut off");
     let mut gone = whole;
     append_state(0, None, &mut gone);
-    assert_eq!(decode_states(&gone), Ok((7, vec![(0, Some(example())), (0, None)])));
+    assert_eq!(decode_states(&gone), Ok((AT, vec![(0, Some(example())), (0, None)])));
 }

@@ -21,7 +21,7 @@ pub use state::{
     decode_content, decode_instance, decode_life, decode_node, decode_service, decode_state, encode_content,
     encode_instance, encode_life, encode_node, encode_service, encode_state,
 };
-pub use states::{JournalEntry, StatesError, append_state, begin_states, decode_states};
+pub use states::{JournalEntry, JournalTime, StatesError, append_state, begin_states, decode_states};
 
 /// Version of what is said on the cluster port.
 pub const PROTOCOL_VERSION: u32 = 3;

@@ -1,4 +1,4 @@
-//! The format of the journal: a version, the hybrid time of the write, and numbered entries. Each entry is a length-prefixed
+//! The format of the journal: a version, the time of the write, and numbered entries. Each entry is a length-prefixed
 //! state, or empty.
 
 use bytes::Buf;
@@ -15,7 +15,16 @@ use crate::{
 };
 
 /// The first byte. A change of meaning is another version.
-const STATES_VERSION: u8 = 1;
+const STATES_VERSION: u8 = 2;
+
+/// When a record of the journal was written.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct JournalTime {
+    /// Hybrid time. It tells the next run for how long the node was down.
+    pub hybrid: Millis,
+    /// The time of the lease clock, which does not jump. A lease in the journal is its end by this clock.
+    pub leases: Millis,
+}
 
 /// What is kept under a number from now on; nothing once the publication is gone. Its number is given to another one then.
 pub type JournalEntry = (u32, Option<PublicationState>);
@@ -38,9 +47,10 @@ pub enum StatesError {
 }
 
 /// Begins a list of entries: the version and the time.
-pub fn begin_states(at: Millis, out: &mut Vec<u8>) {
+pub fn begin_states(at: JournalTime, out: &mut Vec<u8>) {
     out.push(STATES_VERSION);
-    out.extend(at.to_be_bytes());
+    out.extend(at.hybrid.to_be_bytes());
+    out.extend(at.leases.to_be_bytes());
 }
 
 /// Appends one entry: a state, or nothing where there was one.
@@ -53,13 +63,14 @@ pub fn append_state(number: u32, state: Option<&PublicationState>, out: &mut Vec
 }
 
 /// The time, and all entries in their order.
-pub fn decode_states(mut bytes: &[u8]) -> Result<(Millis, Vec<JournalEntry>), StatesError> {
+pub fn decode_states(mut bytes: &[u8]) -> Result<(JournalTime, Vec<JournalEntry>), StatesError> {
     let short = |_| StatesError::Short;
     let version = bytes.try_get_u8().map_err(short)?;
     if version != STATES_VERSION {
         return Err(StatesError::Version(version));
     }
-    let (at, mut entries) = (bytes.try_get_u64().map_err(short)?, Vec::new());
+    let at = JournalTime { hybrid: bytes.try_get_u64().map_err(short)?, leases: bytes.try_get_u64().map_err(short)? };
+    let mut entries = Vec::new();
     while !bytes.is_empty() {
         let number = bytes.try_get_u32().map_err(short)?;
         let state = if bytes.first() == Some(&0) {
