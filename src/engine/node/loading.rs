@@ -6,7 +6,7 @@ use crate::{
         membership::Member,
         node::{Node, Output},
     },
-    model::{Millis, Now, PublicationState, SteadyTime, Tick, limits},
+    model::{Cause, Millis, Now, PublicationState, SteadyTime, Tick, limits},
     wire::peer::{JournalTime, Phase},
 };
 
@@ -64,11 +64,12 @@ impl Node {
 
     fn revive(&mut self, now: Now, states: &[PublicationState]) {
         for state in states {
-            match self.distro.compare_state(state, false, &self.registry) {
+            // This node knows best until when its own clients were connected. The others may have lost it much earlier.
+            let is_own = state.owner.node == self.cluster().this.node;
+            let has_expired_elsewhere = matches!(self.distro.ended(&state.id), Some(Cause::LeaseOver(_)));
+            match self.distro.compare_state(state, is_own && has_expired_elsewhere, &self.registry) {
                 StateComparison::Newer => self.learn(now, state),
-                StateComparison::Known if state.owner.node == self.cluster().this.node => {
-                    self.distro.renew_lease(now.tick, state);
-                }
+                StateComparison::Known if is_own => self.distro.renew_lease(now.tick, state),
                 _ => {}
             }
             // Also what a member has told this node. That member may not have told another one that starts now.
