@@ -278,7 +278,9 @@ impl Members {
             for node in misses.difference(&member.misses) {
                 member.progress.scan(Some(*node), recent(time));
             }
-            (member.misses, member.is_deaf, phase) = (misses, heartbeat.regard != MemberState::Up, heartbeat.phase);
+            (member.misses, member.is_deaf) = (misses, heartbeat.regard != MemberState::Up);
+            // A heartbeat may have been overtaken.
+            phase = phase.max(heartbeat.phase);
             member.peer.skewed = now.wall.abs_diff(heartbeat.wall) > self.settings.skew;
             member.known = heartbeat.known.clone();
             member.progress.set_lacks(now.tick, lacks.unwrap_or_default());

@@ -86,8 +86,8 @@ pub struct MemberGossip {
     pub told: bool,
 }
 
-/// The lifecycle phase of a node.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+/// The lifecycle phase of a node. An incarnation goes through them in this order.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Phase {
     /// It learns what others know and serves nobody yet.
     #[default]
