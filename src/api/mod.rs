@@ -6,9 +6,9 @@
 //! - `xds/` and `dns/` serve programs without a Nacos client.
 //! - `console/` is the web console. It is a client of the two HTTP APIs.
 
-pub mod console;
+pub(crate) mod console;
 pub mod dns;
 pub mod http;
-pub mod nacos;
+pub(crate) mod nacos;
 pub(crate) mod native;
 pub mod xds;

@@ -221,7 +221,7 @@ fn fair_share(mut sizes: Vec<u64>, mut room: u64) -> u64 {
 }
 
 /// The members in which two JSON objects differ. Other values are returned whole.
-pub fn differences(before: Value, after: Value) -> (Value, Value) {
+pub(crate) fn differences(before: Value, after: Value) -> (Value, Value) {
     if before == after {
         return (Value::Null, Value::Null);
     }

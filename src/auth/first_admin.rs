@@ -20,7 +20,7 @@ pub const PASSWORD_FILE: &str = "admin-password";
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// The task that creates the first admin.
-pub struct FirstAdmin {
+pub(crate) struct FirstAdmin {
     /// The authorizer of this node.
     pub authorizer: Arc<Authorizer>,
     /// The data directory.
@@ -31,7 +31,7 @@ pub struct FirstAdmin {
 
 impl FirstAdmin {
     /// Returns when there is an admin. Does nothing if no permissions are needed.
-    pub async fn create(self) {
+    pub(crate) async fn create(self) {
         if self.authorizer.mode() != AuthMode::On {
             return;
         }

@@ -7,7 +7,7 @@
 //! - `revocation.rs` applies changed permissions to connected clients.
 //! - `audit.rs` records changes, and `refusals.rs` refused requests.
 
-pub mod audit;
+pub(crate) mod audit;
 mod first_admin;
 mod password;
 mod permission_check;
@@ -24,14 +24,17 @@ use std::{
 };
 
 use compact_str::CompactString;
-pub use first_admin::{FirstAdmin, PASSWORD_FILE};
-pub use password::{PASSWORD_BYTES, PasswordError, check_new_password};
+pub(crate) use first_admin::FirstAdmin;
+pub use first_admin::PASSWORD_FILE;
+pub use password::PasswordError;
+pub(crate) use password::check_new_password;
 pub use permission_check::{Authorized, Principal};
 pub use refusals::Refusal;
 use refusals::Refusals;
 use thiserror::Error;
 use token::VerifiedTokens;
-pub use token::{ANNOUNCED_LIFETIME, KEY_BYTES, LIFETIME, TokenError, verify};
+pub(crate) use token::{ANNOUNCED_LIFETIME, KEY_BYTES, LIFETIME};
+pub use token::{TokenError, verify};
 use tokio::sync::watch;
 
 use crate::{
@@ -150,20 +153,20 @@ impl Authorizer {
     pub const FIRST_ADMIN: &str = "nacos";
 
     /// A random key.
-    pub fn draw_key() -> Result<[u8; KEY_BYTES], getrandom::Error> {
+    pub(crate) fn draw_key() -> Result<[u8; KEY_BYTES], getrandom::Error> {
         let mut key = [0; KEY_BYTES];
         getrandom::fill(&mut key)?;
         Ok(key)
     }
 
     /// Another key for tokens from now on. With `revoke`, the tokens of all earlier keys end at once.
-    pub fn new_key(&self, key: Vec<u8>, revoke: bool) -> AccessOperation {
+    pub(crate) fn new_key(&self, key: Vec<u8>, revoke: bool) -> AccessOperation {
         let now = self.runtime.clock().now().wall;
         AccessOperation::NewKey { key: key.into(), now, until: if revoke { now } else { now + LIFETIME * 1_000 } }
     }
 
     /// A random password.
-    pub fn draw_password() -> Result<String, getrandom::Error> {
+    pub(crate) fn draw_password() -> Result<String, getrandom::Error> {
         Ok(Self::draw_key()?[..12].iter().map(|byte| format!("{byte:02x}")).collect())
     }
 
@@ -222,7 +225,7 @@ impl Authorizer {
     }
 
     /// Like [`Authorizer::authenticate`], without waiting. A password counts as no login.
-    pub fn authenticate_token(self: &Arc<Self>, credentials: Credentials<'_>, address: IpAddr) -> Principal {
+    pub(crate) fn authenticate_token(self: &Arc<Self>, credentials: Credentials<'_>, address: IpAddr) -> Principal {
         self.principal(address, || {
             let Credentials::Token(token) = credentials else { return Err(AuthError::NoLogin) };
             let rules = self.rules();
@@ -261,7 +264,7 @@ impl Authorizer {
     }
 
     /// Checks the password of a user, also while no permissions are needed. A wrong one is [`AuthError::NoLogin`].
-    pub async fn check_password(&self, user: &str, password: &str, from: IpAddr) -> Result<Session, AuthError> {
+    pub(crate) async fn check_password(&self, user: &str, password: &str, from: IpAddr) -> Result<Session, AuthError> {
         let rules = self.rules();
         let hash = rules.password(user);
         match self.passwords.check(self.runtime.clock().tick(), from, (user, password), hash).await? {
@@ -301,12 +304,12 @@ impl Authorizer {
     }
 
     /// A user with a new password, which `by` has chosen.
-    pub async fn user_with(&self, name: &str, password: &str, by: &Principal) -> Result<User, PasswordError> {
+    pub(crate) async fn user_with(&self, name: &str, password: &str, by: &Principal) -> Result<User, PasswordError> {
         Ok(User::new(name, &self.passwords.hash(by.party(), password).await?))
     }
 
     /// Writes the number of refused requests of each kind to the audit trail, once a minute. Never returns.
-    pub async fn audit_refusals(&self) {
+    pub(crate) async fn audit_refusals(&self) {
         loop {
             tokio::time::sleep(AUDIT_PAUSE).await;
             let news = self.refusals.news();

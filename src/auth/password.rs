@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// Longest password, in bytes. Nacos has the same limit, because bcrypt ignores all further bytes.
-pub const PASSWORD_BYTES: usize = 72;
+pub(crate) const PASSWORD_BYTES: usize = 72;
 /// How long a checked password is remembered. The Node SDK sends its password with each request, and a check takes tens of
 /// milliseconds of CPU time.
 const REMEMBERED: Millis = 5 * 60_000;
@@ -56,7 +56,7 @@ impl From<getrandom::Error> for PasswordError {
 }
 
 /// Refuses a password that is too short to be set by a person.
-pub fn check_new_password(password: &str) -> Result<(), PasswordError> {
+pub(crate) fn check_new_password(password: &str) -> Result<(), PasswordError> {
     if password.chars().count() < PASSWORD_CHARACTERS { Err(PasswordError::Short) } else { Ok(()) }
 }
 
@@ -64,7 +64,7 @@ pub fn check_new_password(password: &str) -> Result<(), PasswordError> {
 type LoginDigest = [u8; 32];
 
 /// Checks passwords, and remembers the results for a while.
-pub struct Passwords {
+pub(crate) struct Passwords {
     /// A random key for the fingerprints. So the memory of this process contains no password that can be guessed offline.
     key: hmac::Key,
     checked: Mutex<HashMap<LoginDigest, (bool, Tick)>>,
@@ -75,13 +75,13 @@ pub struct Passwords {
 
 impl Passwords {
     /// Remembers nothing yet. `key` is random.
-    pub fn new(key: &[u8]) -> Self {
+    pub(crate) fn new(key: &[u8]) -> Self {
         let key = hmac::Key::new(hmac::HMAC_SHA256, key);
         Self { key, checked: Mutex::default(), queue: FairQueue::default(), names: KeyedLock::default() }
     }
 
     /// Whether the password has this hash. Without a hash the user does not exist.
-    pub async fn check(
+    pub(crate) async fn check(
         &self,
         now: Tick,
         from: IpAddr,
@@ -118,7 +118,7 @@ impl Passwords {
     }
 
     /// The hash of a new password.
-    pub async fn hash(&self, by: Party, password: &str) -> Result<String, PasswordError> {
+    pub(crate) async fn hash(&self, by: Party, password: &str) -> Result<String, PasswordError> {
         if password.is_empty() || password.len() > PASSWORD_BYTES {
             return Err(PasswordError::Length);
         }

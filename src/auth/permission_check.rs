@@ -89,17 +89,17 @@ impl Principal {
     }
 
     /// Whether the sender may see a service.
-    pub fn may_read(&self, service: &ServiceKey) -> bool {
+    pub(crate) fn may_read(&self, service: &ServiceKey) -> bool {
         self.filter(OperationId::Subscribe, service).is_some()
     }
 
     /// Whether the sender may do everything.
-    pub fn is_admin(&self) -> bool {
+    pub(crate) fn is_admin(&self) -> bool {
         !self.is_restricted() || self.session().is_some_and(|session| self.authorizer.rules().is_admin(&session.user))
     }
 
     /// Refuses a sender without a login if the operation needs one. This comes before the work of decoding a request.
-    pub fn require_login(&self, operation: OperationId) -> Result<(), AuthError> {
+    pub(crate) fn require_login(&self, operation: OperationId) -> Result<(), AuthError> {
         if self.is_restricted() && self.session().is_none() {
             self.authorize(operation, AccessTarget::Server)?;
         }
@@ -128,12 +128,12 @@ impl Principal {
     }
 
     /// Whether the login has ended since it was checked.
-    pub fn is_revoked(&self) -> bool {
+    pub(crate) fn is_revoked(&self) -> bool {
         self.is_restricted() && self.session().is_none_or(|session| !self.authorizer.rules().is_valid(session))
     }
 
     /// Completes when the login has ended.
-    pub async fn revoked(&self) {
+    pub(crate) async fn revoked(&self) {
         // The sender lives as long as this principal.
         let _ = self.authorizer.changes.subscribe().wait_for(|()| self.is_revoked()).await;
     }
@@ -166,7 +166,7 @@ impl Principal {
     }
 
     /// Who is charged for what the sender uses.
-    pub fn party(&self) -> Party {
+    pub(crate) fn party(&self) -> Party {
         match self.visibility() {
             Visibility::Nothing => Party::Anonymous(self.address.into()),
             Visibility::User(user) => Party::User(user),
@@ -175,12 +175,12 @@ impl Principal {
     }
 
     /// Takes one of the places for proposals in progress.
-    pub fn begin_proposal(&self) -> Result<Share, GroupError> {
+    pub(crate) fn begin_proposal(&self) -> Result<Share, GroupError> {
         self.authorizer.proposals.take(self.party(), 1).ok_or(GroupError::Busy)
     }
 
     /// An entry of the audit trail for what the sender does now, without details.
-    pub fn audit_entry(&self, operation: OperationId, target: &AccessTarget) -> AuditEntry {
+    pub(crate) fn audit_entry(&self, operation: OperationId, target: &AccessTarget) -> AuditEntry {
         let (at, user, from) = (self.authorizer.runtime.clock().now().wall, self.user(), self.address);
         let (operation, target) = (operation.name().into(), target.to_string().into());
         let (agent, request, before, after, status) = Default::default();
@@ -188,12 +188,12 @@ impl Principal {
     }
 
     /// The sender as the cause of a deregistration.
-    pub fn requester(&self) -> Requester {
+    pub(crate) fn requester(&self) -> Requester {
         Requester { address: self.address, user: self.user() }
     }
 
     /// The sender as the author of a config that changes now.
-    pub fn author(&self) -> ChangedBy {
+    pub(crate) fn author(&self) -> ChangedBy {
         ChangedBy::new(self.authorizer.runtime.clock().now().wall, self.user(), self.address)
     }
 }

@@ -30,7 +30,7 @@ pub(super) type UdpSubscriptions = Mutex<HashMap<(SocketAddr, ServiceKey), (Sess
 
 impl Principal {
     /// Remembers a subscription with pushes over UDP, to end it together with the permission.
-    pub fn subscribed_over_udp(&self, address: SocketAddr, service: &ServiceKey, now: Tick) {
+    pub(crate) fn subscribed_over_udp(&self, address: SocketAddr, service: &ServiceKey, now: Tick) {
         if let Some(session) = self.session().filter(|_| self.is_restricted()) {
             self.authorizer.udp.lock().insert((address, service.clone()), (session.clone(), now));
         }
@@ -39,7 +39,7 @@ impl Principal {
 
 impl Authorizer {
     /// Applies each change of the permissions to the connections. Returns at once if no permissions are needed.
-    pub async fn follow_changes(self: Arc<Self>, connections: Arc<Connections>) {
+    pub(crate) async fn follow_changes(self: Arc<Self>, connections: Arc<Connections>) {
         if self.mode != AuthMode::On {
             return;
         }
@@ -66,7 +66,7 @@ impl Authorizer {
     }
 
     /// Closes a connection if it is affected by what changed since the rules were `known`.
-    pub fn review(&self, connections: &Connections, connection: &Connection, known: &Arc<AccessRules>) {
+    pub(crate) fn review(&self, connections: &Connections, connection: &Connection, known: &Arc<AccessRules>) {
         let rules = self.rules();
         if self.mode != AuthMode::On || Arc::ptr_eq(known, &rules) {
             return;

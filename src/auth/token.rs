@@ -23,12 +23,12 @@ use crate::{
 };
 
 /// How long a token is valid, in seconds. Nacos has the same default.
-pub const LIFETIME: u64 = 18_000;
+pub(crate) const LIFETIME: u64 = 18_000;
 /// What clients are told, in seconds. They then log in more often, so they recover faster after a change of the key
 /// (security.md 5).
-pub const ANNOUNCED_LIFETIME: u64 = 1_800;
+pub(crate) const ANNOUNCED_LIFETIME: u64 = 1_800;
 /// The shortest key that Nacos accepts, in bytes.
-pub const KEY_BYTES: usize = 32;
+pub(crate) const KEY_BYTES: usize = 32;
 
 /// The most tokens that are remembered, and the longest one, in bytes.
 const MOST_VERIFIED: usize = 10_000;
@@ -59,7 +59,7 @@ struct Claims {
 }
 
 /// Issues a token for a user. `now` is the wall clock time in milliseconds since 1970.
-pub fn issue(keys: &TokenKeys, session: &Session, nonce: u64, now: Millis) -> Result<String, TokenError> {
+pub(crate) fn issue(keys: &TokenKeys, session: &Session, nonce: u64, now: Millis) -> Result<String, TokenError> {
     install_hmac();
     let claims = Claims { sub: session.user.clone(), exp: now / 1_000 + LIFETIME, pwd: session.password, sid: nonce };
     // Nacos derives the algorithm from the length of the key, too.

@@ -56,7 +56,7 @@ impl GrpcLoad {
 }
 
 /// Makes one call after the other.
-pub trait LoopWorker: Send + 'static {
+pub(crate) trait LoopWorker: Send + 'static {
     fn step(&mut self) -> impl Future<Output = Result<(), CallError>> + Send;
 }
 
@@ -77,7 +77,7 @@ impl CallBudget {
 }
 
 /// Runs all workers. Each makes one call before the measurement begins, because the first call may create things.
-pub async fn measure<W: LoopWorker>(
+pub(crate) async fn measure<W: LoopWorker>(
     session: &BenchSession,
     length: &RunLength,
     mut workers: Vec<W>,

@@ -149,7 +149,7 @@ async fn hold(session: &BenchSession, args: &HoldWorkload) -> Result<ResourceMet
 }
 
 /// Registers the share of each client. Several clients work at the same time, and each makes one call after the other.
-pub async fn publish(
+pub(crate) async fn publish(
     session: &BenchSession,
     spread: InstanceDistribution,
     services: usize,

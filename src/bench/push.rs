@@ -51,7 +51,7 @@ pub struct PushWorkload {
 
 /// The nodes that subscribers connect to.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum SubscriberNodes {
+pub(crate) enum SubscriberNodes {
     /// All nodes.
     AllNodes,
     /// All nodes but the one of the publisher.
@@ -72,7 +72,11 @@ pub async fn run(session: &BenchSession, args: &PushWorkload) -> Result<RunResul
     measure(session, args, SubscriberNodes::AllNodes).await
 }
 
-pub async fn measure(session: &BenchSession, args: &PushWorkload, placing: SubscriberNodes) -> Result<RunResult> {
+pub(crate) async fn measure(
+    session: &BenchSession,
+    args: &PushWorkload,
+    placing: SubscriberNodes,
+) -> Result<RunResult> {
     ensure!(args.subscribers > 0 && args.instances > 0, "--subscribers and --instances must be at least 1");
     let participants = Participants::connect(session, args, placing).await?;
     session.phase("rounds", args.rounds);

@@ -18,17 +18,17 @@ pub type Latencies = Histogram<u64>;
 
 const HOUR_IN_MICROS: u64 = 3_600_000_000;
 
-pub fn latencies() -> Latencies {
+pub(crate) fn latencies() -> Latencies {
     Histogram::new_with_bounds(1, HOUR_IN_MICROS, 3).expect("one microsecond to one hour is a valid range")
 }
 
-pub fn record(latencies: &mut Latencies, took: Duration) {
+pub(crate) fn record(latencies: &mut Latencies, took: Duration) {
     latencies.saturating_record(u64::try_from(took.as_micros()).unwrap_or(HOUR_IN_MICROS).max(1));
 }
 
 /// The results of a workload, for one server or for several.
 #[derive(Debug, Serialize)]
-pub struct BenchReport {
+pub(crate) struct BenchReport {
     pub workload: &'static str,
     pub runs: Vec<RunResult>,
     /// The values of each later run divided by those of the first run.
@@ -133,22 +133,22 @@ impl RunResult {
     }
 
     /// CPU time of the server for each operation, in microseconds. 0 if it was not measured.
-    pub fn cpu_per_operation(&self) -> f64 {
+    pub(crate) fn cpu_per_operation(&self) -> f64 {
         let found = self.figures.0.iter().find(|(name, _)| name == "server_cpu_us_per_op");
         found.and_then(|(_, value)| value.as_f64()).unwrap_or_default()
     }
 
-    pub fn with_rate(mut self) -> Self {
+    pub(crate) fn with_rate(mut self) -> Self {
         self.ops_per_second = Some(rounded(per(self.ops as f64, self.seconds)));
         self
     }
 
-    pub fn headed(mut self, heading: String) -> Self {
+    pub(crate) fn headed(mut self, heading: String) -> Self {
         self.heading = Some(heading);
         self
     }
 
-    pub fn with_latencies(mut self, latencies: &Latencies) -> Self {
+    pub(crate) fn with_latencies(mut self, latencies: &Latencies) -> Self {
         self.latency_us = Percentiles::of(latencies);
         self
     }
@@ -163,13 +163,13 @@ impl RunResult {
         self.figures.0.push((name.to_owned(), value.into()));
     }
 
-    pub fn maybe(&mut self, name: &str, value: Option<u64>) {
+    pub(crate) fn maybe(&mut self, name: &str, value: Option<u64>) {
         if let Some(value) = value {
             self.count(name, value);
         }
     }
 
-    pub fn percentiles(&mut self, name: &str, latencies: &Latencies) {
+    pub(crate) fn percentiles(&mut self, name: &str, latencies: &Latencies) {
         if let Some(percentiles) = Percentiles::of(latencies) {
             self.count(&format!("{name}_p50_us"), percentiles.p50);
             self.count(&format!("{name}_p99_us"), percentiles.p99);
@@ -207,17 +207,17 @@ impl RunResult {
 }
 
 impl BenchReport {
-    pub fn new(workload: &'static str, runs: Vec<RunResult>) -> Self {
+    pub(crate) fn new(workload: &'static str, runs: Vec<RunResult>) -> Self {
         let ratios = runs.split_first().map(|(first, rest)| rest.iter().map(|run| ratios(first, run)).collect());
         Self { workload, runs, ratios: ratios.unwrap_or_default(), goals: &[] }
     }
 
     /// Creates a report whose runs are not compared with each other.
-    pub fn apart(workload: &'static str, runs: Vec<RunResult>) -> Self {
+    pub(crate) fn apart(workload: &'static str, runs: Vec<RunResult>) -> Self {
         Self { workload, runs, ratios: Vec::new(), goals: &[] }
     }
 
-    pub fn print(&self, json: bool) -> anyhow::Result<()> {
+    pub(crate) fn print(&self, json: bool) -> anyhow::Result<()> {
         if json {
             print(format_args!("{}", serde_json::to_string(self)?))?;
             return Ok(());
@@ -231,7 +231,7 @@ impl BenchReport {
         Ok(())
     }
 
-    pub fn exit_code(&self) -> ExitCode {
+    pub(crate) fn exit_code(&self) -> ExitCode {
         if self.runs.iter().any(RunResult::failed) { ExitCode::FAILURE } else { ExitCode::SUCCESS }
     }
 
@@ -301,7 +301,7 @@ fn shown(name: &str, value: f64) -> String {
     if value.fract() == 0.0 { format!("{value:.0}") } else { format!("{value:.3}") }
 }
 
-pub fn per(amount: f64, divisor: f64) -> f64 {
+pub(crate) fn per(amount: f64, divisor: f64) -> f64 {
     if divisor > 0.0 { amount / divisor } else { 0.0 }
 }
 

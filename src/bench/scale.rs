@@ -24,7 +24,7 @@ use crate::chaos::{
 };
 
 /// The highest good value of each figure, for the default sizes on two cores.
-pub const GOALS: &[(&str, f64)] = &[
+pub(crate) const GOALS: &[(&str, f64)] = &[
     ("idle_rss_bytes", 20_971_520.0),
     ("load_slowest_registration_us", 50_000.0),
     ("rss_bytes_per_instance", 400.0),

@@ -127,7 +127,7 @@ impl BenchSession {
         format!("bench-{}-{number:05}", self.id)
     }
 
-    pub fn meter(&self) -> Result<ResourceMeter> {
+    pub(crate) fn meter(&self) -> Result<ResourceMeter> {
         ResourceMeter::start(&self.target.pids)
     }
 
@@ -148,12 +148,16 @@ impl BenchSession {
     }
 
     /// Opens connections, spread over all nodes. Fails if one of them fails, because fewer clients would be another workload.
-    pub async fn connect_all(&self, count: usize, on_push: impl Fn(usize) -> PushCallback) -> Result<Vec<NacosClient>> {
+    pub(crate) async fn connect_all(
+        &self,
+        count: usize,
+        on_push: impl Fn(usize) -> PushCallback,
+    ) -> Result<Vec<NacosClient>> {
         self.connect_to(count, |index| self.target.node(index), on_push).await
     }
 
     /// Opens one connection to each of these nodes.
-    pub async fn connect_to<'a>(
+    pub(crate) async fn connect_to<'a>(
         &self,
         count: usize,
         node: impl Fn(usize) -> &'a BenchNode,

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 
 /// For each connection, the number of instances by service.
 #[derive(Debug, PartialEq, Eq)]
-pub struct InstanceDistribution(Vec<BTreeMap<usize, usize>>);
+pub(crate) struct InstanceDistribution(Vec<BTreeMap<usize, usize>>);
 
 impl InstanceDistribution {
     /// Instance k belongs to service k modulo `services`. Each connection gets the next `per_connection` instances.
-    pub fn new(connections: usize, per_connection: usize, services: usize) -> Self {
+    pub(crate) fn new(connections: usize, per_connection: usize, services: usize) -> Self {
         let share = |connection: usize| {
             let mut share = BTreeMap::new();
             for number in connection * per_connection..(connection + 1) * per_connection {
@@ -20,7 +20,7 @@ impl InstanceDistribution {
         Self((0..connections).map(share).collect())
     }
 
-    pub fn of(&self, connection: usize) -> &BTreeMap<usize, usize> {
+    pub(crate) fn of(&self, connection: usize) -> &BTreeMap<usize, usize> {
         &self.0[connection]
     }
 }

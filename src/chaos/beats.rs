@@ -20,7 +20,7 @@ const AGAIN: Duration = Duration::from_millis(200);
 /// The code in the answer to a beat if the server does not know the instance.
 const UNKNOWN: &[u8] = b"20404";
 
-pub struct BeatingInstance {
+pub(crate) struct BeatingInstance {
     place: ServiceAndAddress,
     /// The time of the registration, in milliseconds since the start of the run.
     version: u64,
@@ -30,12 +30,12 @@ pub struct BeatingInstance {
 }
 
 impl BeatingInstance {
-    pub fn new(number: usize, service: &str, nodes: Arc<Vec<String>>, http: HttpClient) -> Self {
+    pub(crate) fn new(number: usize, service: &str, nodes: Arc<Vec<String>>, http: HttpClient) -> Self {
         Self { place: beat_address(number, service), version: 1, nodes, next: number, http }
     }
 
     /// Registers the instance and sends beats until `end`.
-    pub async fn beat(mut self, shared: Arc<SharedChecks>, end: CancellationToken) {
+    pub(crate) async fn beat(mut self, shared: Arc<SharedChecks>, end: CancellationToken) {
         self.version = shared.journal.millis();
         self.until_answered(&end, Method::POST, "/nacos/v1/ns/instance").await;
         shared.steady.lock().acknowledged.insert(self.place.clone(), self.version);

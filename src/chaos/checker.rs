@@ -25,7 +25,7 @@ const LOOK: Duration = Duration::from_millis(250);
 
 /// Whether a promise was kept.
 #[derive(Clone, Debug, Serialize)]
-pub struct PromiseResult {
+pub(crate) struct PromiseResult {
     pub promise: Promise,
     pub kept: bool,
     /// The summary of each incident.
@@ -33,7 +33,7 @@ pub struct PromiseResult {
 }
 
 /// Compares all lists with the expected state until they agree. Returns how long that took.
-pub async fn converge(
+pub(crate) async fn converge(
     nodes: &ChaosCluster,
     watches: &[Arc<CheckedSubscriber>],
     truth: &ExpectedLists,
@@ -113,7 +113,11 @@ async fn one_state(nodes: &ChaosCluster) -> Option<String> {
 }
 
 /// Checks the histories of persistent instances and configs. Returns the number of operations.
-pub async fn histories(callers: Arc<PersistentWorkload>, nodes: &ChaosCluster, journal: &RunJournal) -> Result<usize> {
+pub(crate) async fn histories(
+    callers: Arc<PersistentWorkload>,
+    nodes: &ChaosCluster,
+    journal: &RunJournal,
+) -> Result<usize> {
     for node in &nodes.all {
         callers.read_all(&node.main).await?;
     }
@@ -126,7 +130,7 @@ pub async fn histories(callers: Arc<PersistentWorkload>, nodes: &ChaosCluster, j
 }
 
 /// Searches the logs of the nodes for errors and panics.
-pub fn logs(nodes: &ChaosCluster, journal: &RunJournal) {
+pub(crate) fn logs(nodes: &ChaosCluster, journal: &RunJournal) {
     let injected = journal.read().injected;
     for node in &nodes.all {
         let name = format!("node {}", node.number + 1);
@@ -150,7 +154,7 @@ fn is_alarming(line: &str, disk_broke: bool) -> bool {
 }
 
 /// Records the requested faults that did not happen.
-pub fn coverage(asked: &[FaultKind], journal: &RunJournal) {
+pub(crate) fn coverage(asked: &[FaultKind], journal: &RunJournal) {
     let injected = journal.read().injected;
     for kind in asked {
         if !injected.iter().any(|one| one.fault.kind == *kind && one.evidence.is_some()) {
@@ -160,7 +164,7 @@ pub fn coverage(asked: &[FaultKind], journal: &RunJournal) {
 }
 
 /// Returns the result for each promise.
-pub fn checks(incidents: &[Incident]) -> Vec<PromiseResult> {
+pub(crate) fn checks(incidents: &[Incident]) -> Vec<PromiseResult> {
     let check = |promise| {
         let of_it = incidents.iter().filter(|incident| incident.promise == promise);
         let says: Vec<String> = of_it.map(Incident::summary).collect();

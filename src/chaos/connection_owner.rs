@@ -3,7 +3,7 @@
 use std::{fs, net::SocketAddr};
 
 /// Returns the index of the process that connected from `from` to `to`. None if it is no process of the list.
-pub fn connecting_process(from: SocketAddr, to: SocketAddr, pids: &[u32]) -> Option<usize> {
+pub(crate) fn connecting_process(from: SocketAddr, to: SocketAddr, pids: &[u32]) -> Option<usize> {
     let inode = inode(&fs::read_to_string("/proc/net/tcp").ok()?, from.port(), to.port())?;
     let wanted = format!("socket:[{inode}]");
     pids.iter().position(|pid| {

@@ -23,7 +23,7 @@ const AFTER: usize = 2;
 /// The response of `/roster/v1/explain`.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(rename_all(deserialize = "camelCase"))]
-pub struct IncidentExplanation {
+pub(crate) struct IncidentExplanation {
     answer: Vec<String>,
     events: Vec<ExplainedEvent>,
     silent_nodes: Vec<String>,
@@ -43,7 +43,7 @@ struct ExplainedEvent {
 
 impl IncidentExplanation {
     /// The answer, and what happened to the instance around a time. Of several updates in a row only the last is told.
-    pub fn lines(&self, at: f64) -> Vec<String> {
+    pub(crate) fn lines(&self, at: f64) -> Vec<String> {
         let mut events: Vec<&ExplainedEvent> = self.events.iter().filter(|event| event.ip.is_some()).collect();
         events.sort_by(|a, b| a.at.total_cmp(&b.at));
         let is_repeated = |a: &&ExplainedEvent, b: &&ExplainedEvent| {
@@ -60,7 +60,7 @@ impl IncidentExplanation {
 }
 
 /// Adds an explanation to each incident that begins before `end`.
-pub async fn collect(nodes: Arc<ChaosCluster>, journal: Arc<RunJournal>, end: CancellationToken) {
+pub(crate) async fn collect(nodes: Arc<ChaosCluster>, journal: Arc<RunJournal>, end: CancellationToken) {
     let (mut asking, mut next, mut goes_on) = (JoinSet::new(), 0, true);
     while goes_on {
         goes_on = end.run_until_cancelled(sleep(PAUSE)).await.is_some();

@@ -7,11 +7,11 @@ use clap::ValueEnum;
 use serde::Serialize;
 
 /// The largest jump of a clock, in seconds.
-pub const LARGEST_JUMP: usize = 600;
+pub(crate) const LARGEST_JUMP: usize = 600;
 
 /// A fault with all that is needed to repeat it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-pub struct TargetedFault {
+pub(crate) struct TargetedFault {
     pub kind: FaultKind,
     /// Counts from 0. A fault of several nodes hits this one and those after it.
     #[serde(skip)]
@@ -24,7 +24,7 @@ pub struct TargetedFault {
 /// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
-pub enum FaultKind {
+pub(crate) enum FaultKind {
     /// Kill a node that is not the leader, and start it again.
     KillFollower,
     /// Kill the leader, and start it again.
@@ -71,7 +71,7 @@ pub enum FaultKind {
 
 /// Faults of one group happen one after the other. The groups run at the same time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FaultGroup {
+pub(crate) enum FaultGroup {
     /// Faults of processes, clocks and disks.
     Processes,
     /// Faults of the network between nodes.
@@ -81,11 +81,11 @@ pub enum FaultGroup {
 }
 
 impl FaultGroup {
-    pub const ALL: [Self; 3] = [Self::Processes, Self::Network, Self::Clients];
+    pub(crate) const ALL: [Self; 3] = [Self::Processes, Self::Network, Self::Clients];
 }
 
 impl FaultKind {
-    pub fn group(self) -> FaultGroup {
+    pub(crate) fn group(self) -> FaultGroup {
         match self {
             Self::KillFollower
             | Self::KillLeader
@@ -110,7 +110,7 @@ impl FaultKind {
     }
 
     /// How often the fault is injected, compared with the rarest faults of its group.
-    pub fn frequency(self) -> usize {
+    pub(crate) fn frequency(self) -> usize {
         match self {
             Self::KillFollower | Self::KillLeader | Self::Terminate | Self::Pause => 3,
             Self::CutOff | Self::OneWay | Self::ConnectionStorm | Self::EmptiedDisk | Self::SlowRestart => 2,
@@ -119,17 +119,17 @@ impl FaultKind {
     }
 
     /// False if the fault hits all nodes.
-    pub fn has_node(self) -> bool {
+    pub(crate) fn has_node(self) -> bool {
         !matches!(self, Self::KillAll | Self::Delay | Self::Loss)
     }
 
     /// Whether the fault needs the preloaded library of `shim/mod.rs`.
-    pub fn needs_shim(self) -> bool {
+    pub(crate) fn needs_shim(self) -> bool {
         matches!(self, Self::ClockJump | Self::FullDisk | Self::FailingSync)
     }
 }
 
 /// The name on the command line and in reports.
-pub fn name(of: &impl ValueEnum) -> String {
+pub(crate) fn name(of: &impl ValueEnum) -> String {
     of.to_possible_value().map_or_else(String::new, |value| value.get_name().to_owned())
 }

@@ -19,10 +19,10 @@ use crate::runtime::tls;
 const DEADLINE: Duration = Duration::from_secs(5);
 
 #[derive(Clone)]
-pub struct HttpClient(Client<HttpsConnector<HttpConnector>, Full<Bytes>>);
+pub(crate) struct HttpClient(Client<HttpsConnector<HttpConnector>, Full<Bytes>>);
 
 impl HttpClient {
-    pub fn new() -> Result<Self> {
+    pub(crate) fn new() -> Result<Self> {
         // No TLS is needed. But the commands use this type of client, so it is compiled only once.
         let connector = HttpsConnectorBuilder::new().with_tls_config(tls::client(tls::RootCertStore::empty(), None)?);
         let connector = connector.https_or_http().enable_http1().build();
@@ -30,7 +30,7 @@ impl HttpClient {
     }
 
     /// Sends a request and returns the status and the body.
-    pub async fn call(&self, method: Method, node: &str, target: &str, form: Bytes) -> Result<(u16, Bytes)> {
+    pub(crate) async fn call(&self, method: Method, node: &str, target: &str, form: Bytes) -> Result<(u16, Bytes)> {
         let mut request = Request::builder().method(method).uri(format!("http://{node}{target}"));
         if !form.is_empty() {
             request = request.header(hyper::header::CONTENT_TYPE, "application/x-www-form-urlencoded");
@@ -45,7 +45,7 @@ impl HttpClient {
     }
 
     /// Sends a GET request. Returns the JSON body if the status is 200.
-    pub async fn get(&self, node: &str, target: &str) -> Option<Value> {
+    pub(crate) async fn get(&self, node: &str, target: &str) -> Option<Value> {
         let (status, body) = self.call(Method::GET, node, target, Bytes::new()).await.ok()?;
         if status == 200 { serde_json::from_slice(&body).ok() } else { None }
     }

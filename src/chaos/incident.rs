@@ -22,14 +22,14 @@ const WINDOW: f64 = 15.0;
 
 /// An instance that was wrong in a list, and the node that sent the list.
 #[derive(Clone, Debug)]
-pub struct Sighting {
+pub(crate) struct Sighting {
     /// Counts from 0.
     pub node: usize,
     pub instance: ServiceAndAddress,
 }
 
 /// A violation of a promise.
-pub struct Violation {
+pub(crate) struct Violation {
     pub promise: Promise,
     /// In seconds since the start.
     pub at: f64,
@@ -38,7 +38,7 @@ pub struct Violation {
 }
 
 #[derive(Clone, Debug, Serialize)]
-pub struct Incident {
+pub(crate) struct Incident {
     pub promise: Promise,
     /// The times of the first and the last violation, in seconds since the start.
     pub from: f64,
@@ -55,7 +55,7 @@ pub struct Incident {
 }
 
 /// Adds a violation to its incident, which may be a new one.
-pub fn record(incidents: &mut Vec<Incident>, Violation { promise, at, what, sighting }: Violation) {
+pub(crate) fn record(incidents: &mut Vec<Incident>, Violation { promise, at, what, sighting }: Violation) {
     let node = sighting.as_ref().map(|sighting| sighting.node + 1);
     if let Some(known) = incidents.iter_mut().rfind(|known| known.promise == promise && at - known.until < GAP) {
         known.until = known.until.max(at);
@@ -81,7 +81,7 @@ pub fn record(incidents: &mut Vec<Incident>, Violation { promise, at, what, sigh
 
 impl Incident {
     /// One line. Logged errors and missing faults have a line each: they are found together, but have different causes.
-    pub fn summary(&self) -> String {
+    pub(crate) fn summary(&self) -> String {
         let shown = if matches!(self.promise, Promise::Healthy | Promise::Covered) { self.violations.len() } else { 1 };
         let first = format!("{:.1} s: {}", self.from, self.violations[..shown].join("\n"));
         if self.count == shown {
@@ -93,7 +93,7 @@ impl Incident {
     }
 
     /// The faults of the last seconds. Empty if the promise is checked at the end: then the time says nothing about the cause.
-    pub fn window<'a>(&self, injected: &'a [InjectedFault]) -> Vec<&'a InjectedFault> {
+    pub(crate) fn window<'a>(&self, injected: &'a [InjectedFault]) -> Vec<&'a InjectedFault> {
         if !matches!(self.promise, Promise::NothingVanishes | Promise::NeverBack | Promise::Bounded | Promise::Recovers)
         {
             return Vec::new();
@@ -106,7 +106,7 @@ impl Incident {
 }
 
 /// The value of `--schedule` that repeats these faults. They must be sorted by their start.
-pub fn schedule(window: &[&InjectedFault]) -> String {
+pub(crate) fn schedule(window: &[&InjectedFault]) -> String {
     let each = window.iter().map(|one| {
         ScheduledFault { fault: one.fault, at: Duration::from_secs_f64(one.from - window[0].from) }.to_string()
     });

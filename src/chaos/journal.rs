@@ -17,7 +17,7 @@ use super::{
 /// The promises that a cluster must keep. The report prints their descriptions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
-pub enum Promise {
+pub(crate) enum Promise {
     /// No acknowledged persistent write is lost; writes and strong reads are linearizable.
     Linearizable,
     /// In the end all nodes list exactly the registered instances, and have one Raft state.
@@ -40,7 +40,7 @@ pub enum Promise {
 
 /// An injected fault. Times are in seconds since the start.
 #[derive(Clone, Debug, Serialize)]
-pub struct InjectedFault {
+pub(crate) struct InjectedFault {
     #[serde(flatten)]
     pub fault: TargetedFault,
     pub from: f64,
@@ -54,7 +54,7 @@ pub struct InjectedFault {
 
 /// Measurements at one moment.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
-pub struct RunSample {
+pub(crate) struct RunSample {
     pub at: f64,
     /// Number of nodes that are ready.
     pub ready: usize,
@@ -72,43 +72,43 @@ pub struct RunSample {
 
 /// All records.
 #[derive(Clone, Default)]
-pub struct RunRecords {
+pub(crate) struct RunRecords {
     /// Sorted by their start.
     pub injected: Vec<InjectedFault>,
     pub incidents: Vec<Incident>,
     pub samples: Vec<RunSample>,
 }
 
-pub struct RunJournal {
+pub(crate) struct RunJournal {
     began: Instant,
     records: Mutex<RunRecords>,
     pub progress: ProgressDisplay,
 }
 
 impl RunJournal {
-    pub fn begin(progress: ProgressDisplay) -> Self {
+    pub(crate) fn begin(progress: ProgressDisplay) -> Self {
         Self { began: Instant::now(), records: Mutex::default(), progress }
     }
 
-    pub fn elapsed(&self) -> Duration {
+    pub(crate) fn elapsed(&self) -> Duration {
         self.began.elapsed()
     }
 
-    pub fn seconds(&self) -> f64 {
+    pub(crate) fn seconds(&self) -> f64 {
         (self.elapsed().as_secs_f64() * 1_000.0).round() / 1_000.0
     }
 
     /// Converts milliseconds since 1970 to seconds since the start.
-    pub fn seconds_at(&self, millis: f64) -> f64 {
+    pub(crate) fn seconds_at(&self, millis: f64) -> f64 {
         let began = UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(self.elapsed());
         (millis - began.as_millis() as f64) / 1_000.0
     }
 
-    pub fn millis(&self) -> u64 {
+    pub(crate) fn millis(&self) -> u64 {
         u64::try_from(self.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
-    pub fn injected(&self, injected: InjectedFault) {
+    pub(crate) fn injected(&self, injected: InjectedFault) {
         let evidence = injected.evidence.as_deref().unwrap_or("it did not take effect");
         let line = format_args!("{:<17}{}: {evidence}", name(&injected.fault.kind), injected.target);
         self.progress.line(injected.until, line);
@@ -116,12 +116,12 @@ impl RunJournal {
     }
 
     /// Records a violation.
-    pub fn violated(&self, promise: Promise, what: String) {
+    pub(crate) fn violated(&self, promise: Promise, what: String) {
         self.record(promise, what, None);
     }
 
     /// Records a violation in a list that a subscriber got.
-    pub fn sighted(&self, promise: Promise, what: String, sighting: Sighting) {
+    pub(crate) fn sighted(&self, promise: Promise, what: String, sighting: Sighting) {
         self.record(promise, what, Some(sighting));
     }
 
@@ -131,21 +131,21 @@ impl RunJournal {
     }
 
     /// Returns a copy of an incident. They count from 0.
-    pub fn incident(&self, number: usize) -> Option<Incident> {
+    pub(crate) fn incident(&self, number: usize) -> Option<Incident> {
         self.records.lock().incidents.get(number).cloned()
     }
 
-    pub fn explained(&self, incident: usize, explanation: IncidentExplanation) {
+    pub(crate) fn explained(&self, incident: usize, explanation: IncidentExplanation) {
         self.records.lock().incidents[incident].explanation = Some(explanation);
     }
 
-    pub fn sample(&self, sample: RunSample) {
+    pub(crate) fn sample(&self, sample: RunSample) {
         self.progress.bar(&sample);
         self.records.lock().samples.push(sample);
     }
 
     /// Returns a copy of all records.
-    pub fn read(&self) -> RunRecords {
+    pub(crate) fn read(&self) -> RunRecords {
         let mut records = self.records.lock().clone();
         records.injected.sort_by(|a, b| a.from.total_cmp(&b.from));
         records

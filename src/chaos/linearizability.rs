@@ -20,7 +20,7 @@ use todc_utils::{
 
 /// An operation on a register. A read contains its answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RegisterOperation {
+pub(crate) enum RegisterOperation {
     Put(u64),
     Delete,
     Read(Option<u64>),
@@ -50,7 +50,7 @@ impl Specification for RegisterModel {
 type RegisterHistory = Vec<(usize, Action<RegisterOperation>)>;
 
 /// The calls and answers of all registers, in the order in which they happened.
-pub struct Histories<K> {
+pub(crate) struct Histories<K> {
     actions: Mutex<BTreeMap<K, RegisterHistory>>,
     callers: AtomicUsize,
 }
@@ -63,22 +63,22 @@ impl<K> Default for Histories<K> {
 
 impl<K: Copy + Ord> Histories<K> {
     /// A new caller. A caller whose call gets no answer cannot make another one, so take a new one then.
-    pub fn caller(&self) -> usize {
+    pub(crate) fn caller(&self) -> usize {
         self.callers.fetch_add(1, Relaxed)
     }
 
     /// Records that a caller makes a call.
-    pub fn called(&self, key: K, caller: usize, operation: RegisterOperation) {
+    pub(crate) fn called(&self, key: K, caller: usize, operation: RegisterOperation) {
         self.actions.lock().entry(key).or_default().push((caller, Action::Call(operation)));
     }
 
     /// Records the answer to the last call of a caller.
-    pub fn answered(&self, key: K, caller: usize, operation: RegisterOperation) {
+    pub(crate) fn answered(&self, key: K, caller: usize, operation: RegisterOperation) {
         self.actions.lock().entry(key).or_default().push((caller, Action::Response(operation)));
     }
 
     /// Removes the last call of a caller. To be used when it certainly had no effect.
-    pub fn take_back(&self, key: K, caller: usize) {
+    pub(crate) fn take_back(&self, key: K, caller: usize) {
         let mut all = self.actions.lock();
         let actions = all.entry(key).or_default();
         let call = actions.iter().rposition(|(known, _)| *known == caller).expect("the caller made a call");
@@ -86,12 +86,12 @@ impl<K: Copy + Ord> Histories<K> {
     }
 
     /// All registers with operations.
-    pub fn keys(&self) -> BTreeSet<K> {
+    pub(crate) fn keys(&self) -> BTreeSet<K> {
         self.actions.lock().keys().copied().collect()
     }
 
     /// Returns the number of operations of each register, and the registers whose history is not linearizable. May take long.
-    pub fn check(&self) -> (BTreeMap<K, usize>, Vec<(K, String)>) {
+    pub(crate) fn check(&self) -> (BTreeMap<K, usize>, Vec<(K, String)>) {
         let all = self.actions.lock().clone();
         let counts = all.iter().map(|(key, actions)| (*key, actions.len() / 2)).collect();
         let broken = all.into_iter().filter(|(_, actions)| !is_linearizable(actions));

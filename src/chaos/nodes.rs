@@ -21,13 +21,13 @@ use super::{free_ports, http_client::HttpClient, platform::Platform, proxy::Prox
 use crate::server::settings::PEER_OFFSET;
 
 /// Longest wait for a node to be ready. Nodes may wait 30 s for the data of other nodes.
-pub const READY: Duration = Duration::from_secs(60);
+pub(crate) const READY: Duration = Duration::from_secs(60);
 const LOOK: Duration = Duration::from_millis(50);
 /// Longest wait for a node to stop after SIGTERM.
 const STOPPING: Duration = Duration::from_secs(30);
 
 /// A node and its process.
-pub struct ChaosNode {
+pub(crate) struct ChaosNode {
     /// Counts from 0.
     pub number: usize,
     /// Host and main port for clients.
@@ -42,7 +42,7 @@ pub struct ChaosNode {
 }
 
 /// All nodes.
-pub struct ChaosCluster {
+pub(crate) struct ChaosCluster {
     pub all: Vec<ChaosNode>,
     pub links: Arc<ProxyLinks>,
     pub http: HttpClient,
@@ -50,7 +50,7 @@ pub struct ChaosCluster {
 
 impl ChaosCluster {
     /// Starts the nodes. They use the proxy and the preloaded library if these work here.
-    pub async fn start(count: usize, platform: &Platform) -> Result<Self> {
+    pub(crate) async fn start(count: usize, platform: &Platform) -> Result<Self> {
         let ports = free_ports(count)?;
         let links = ProxyLinks::new(count);
         let (library, has_proxy) = (platform.library.as_ref().ok(), platform.proxy.is_ok());
@@ -86,7 +86,7 @@ impl ChaosCluster {
     }
 
     /// Starts the process of a node.
-    pub fn launch(&self, number: usize) -> Result<()> {
+    pub(crate) fn launch(&self, number: usize) -> Result<()> {
         let node = &self.all[number];
         let child = node.spawn().with_context(|| format!("cannot start node {}", number + 1))?;
         self.links.is_now(number, child.id());
@@ -95,7 +95,7 @@ impl ChaosCluster {
     }
 
     /// Waits until a node is ready.
-    pub async fn ready(&self, number: usize) -> Result<()> {
+    pub(crate) async fn ready(&self, number: usize) -> Result<()> {
         let until = Instant::now() + READY;
         while !self.is_ready(number).await {
             ensure!(Instant::now() < until, "node {} is not ready in {READY:?}", number + 1);
@@ -104,24 +104,24 @@ impl ChaosCluster {
         Ok(())
     }
 
-    pub async fn all_ready(&self) -> Result<()> {
+    pub(crate) async fn all_ready(&self) -> Result<()> {
         for number in 0..self.all.len() {
             self.ready(number).await?;
         }
         Ok(())
     }
 
-    pub async fn is_ready(&self, number: usize) -> bool {
+    pub(crate) async fn is_ready(&self, number: usize) -> bool {
         self.http.get(&self.all[number].main, "/v2/console/health/readiness").await.is_some()
     }
 
     /// The state of the cluster as one node reports it.
-    pub async fn cluster(&self, number: usize) -> Option<Value> {
+    pub(crate) async fn cluster(&self, number: usize) -> Option<Value> {
         self.http.get(&self.all[number].main, "/roster/v1/cluster").await
     }
 
     /// Waits for a leader and returns it.
-    pub async fn leader(&self) -> Result<usize> {
+    pub(crate) async fn leader(&self) -> Result<usize> {
         let until = Instant::now() + READY;
         while Instant::now() < until {
             for number in 0..self.all.len() {
@@ -149,37 +149,37 @@ impl ChaosNode {
         Ok(command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(log).spawn()?)
     }
 
-    pub fn pid(&self) -> Option<u32> {
+    pub(crate) fn pid(&self) -> Option<u32> {
         self.child.lock().as_ref().map(Child::id)
     }
 
-    pub fn signal(&self, signal: Signal) -> Result<()> {
+    pub(crate) fn signal(&self, signal: Signal) -> Result<()> {
         let guard = self.child.lock();
         let child = guard.as_ref().context("the node is not running")?;
         Ok(kill_process(Pid::from_child(child), signal)?)
     }
 
     /// Whether the kernel reports the process as stopped by a signal.
-    pub fn is_paused(&self) -> bool {
+    pub(crate) fn is_paused(&self) -> bool {
         let Some(pid) = self.child.lock().as_ref().map(Pid::from_child) else { return false };
         let options = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
         matches!(waitid(WaitId::Pid(pid), options), Ok(Some(status)) if status.stopped())
     }
 
     /// The exit status if the process exited by itself.
-    pub fn ended(&self) -> Option<ExitStatus> {
+    pub(crate) fn ended(&self) -> Option<ExitStatus> {
         self.child.lock().as_mut()?.try_wait().ok().flatten()
     }
 
     /// Kills the process and returns its exit status.
-    pub fn kill(&self) -> Result<ExitStatus> {
+    pub(crate) fn kill(&self) -> Result<ExitStatus> {
         let mut child = self.child.lock().take().context("the node is not running")?;
         child.kill()?;
         Ok(child.wait()?)
     }
 
     /// Sends SIGTERM and waits for the process to exit. Kills it if it takes too long, and returns an error.
-    pub async fn terminate(&self) -> Result<ExitStatus> {
+    pub(crate) async fn terminate(&self) -> Result<ExitStatus> {
         self.signal(Signal::TERM)?;
         let mut child = self.child.lock().take().context("the node is not running")?;
         let until = Instant::now() + STOPPING;
@@ -195,7 +195,7 @@ impl ChaosNode {
     }
 
     /// Removes the data of the node.
-    pub fn empty(&self) -> Result<()> {
+    pub(crate) fn empty(&self) -> Result<()> {
         Ok(std::fs::remove_dir_all(&self.data)?)
     }
 }

@@ -38,7 +38,7 @@ const IP: &str = "127.0.2.1";
 
 /// What is written: an instance, with its port, or a config.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum RegisterKind {
+pub(crate) enum RegisterKind {
     Instance,
     Config,
 }
@@ -55,7 +55,7 @@ enum CallOutcome {
 }
 
 /// The state that all callers share.
-pub struct PersistentWorkload {
+pub(crate) struct PersistentWorkload {
     pub nodes: Vec<String>,
     pub http: HttpClient,
     pub journal: Arc<RunJournal>,
@@ -67,7 +67,7 @@ pub struct PersistentWorkload {
 
 impl PersistentWorkload {
     /// Makes one call after the other until `quiet`.
-    pub async fn act(self: Arc<Self>, mut chance: SeededRng, quiet: CancellationToken) {
+    pub(crate) async fn act(self: Arc<Self>, mut chance: SeededRng, quiet: CancellationToken) {
         let mut caller = self.histories.caller();
         while !quiet.is_cancelled() {
             let era = (self.journal.elapsed().as_secs() / ERA.as_secs()) as usize;
@@ -148,7 +148,7 @@ impl PersistentWorkload {
     }
 
     /// Reads all instances at a node and records the reads. Repeats a read, because a node that has just started refuses it.
-    pub async fn read_all(&self, node: &str) -> Result<()> {
+    pub(crate) async fn read_all(&self, node: &str) -> Result<()> {
         let caller = self.histories.caller();
         let mut last: Option<(usize, ListedService)> = None;
         for key @ (kind, number, port) in self.histories.keys() {

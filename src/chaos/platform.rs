@@ -25,7 +25,7 @@ use super::{
 const OPEN_FILES: u64 = 4_096;
 
 /// What works on this machine.
-pub struct Platform {
+pub(crate) struct Platform {
     /// The directory for the files of the nodes.
     pub dir: PathBuf,
     /// The library to preload.
@@ -36,7 +36,7 @@ pub struct Platform {
 }
 
 impl Platform {
-    pub fn test(dir: &Path) -> Self {
+    pub(crate) fn test(dir: &Path) -> Self {
         let limit = getrlimit(Resource::Nofile);
         if limit.current.is_some_and(|current| current < OPEN_FILES) {
             // If this fails, storms are smaller.
@@ -48,7 +48,7 @@ impl Platform {
 
     /// Returns the faults to inject, and what is skipped with the reason. Without a request these are all faults that work here.
     /// A requested fault that does not work is an error.
-    pub fn select(&self, requested: Vec<FaultKind>) -> Result<(Vec<FaultKind>, Vec<String>)> {
+    pub(crate) fn select(&self, requested: Vec<FaultKind>) -> Result<(Vec<FaultKind>, Vec<String>)> {
         let is_default = requested.is_empty();
         let mut kinds = if is_default { FaultKind::value_variants().to_vec() } else { requested };
         let mut skipped = Vec::new();

@@ -11,7 +11,7 @@ const TICK_ERROR: Duration = Duration::from_millis(50);
 
 /// The values of a process at one moment.
 #[derive(Clone, Debug, Default)]
-pub struct ProcessStats {
+pub(crate) struct ProcessStats {
     ticks: Duration,
     /// CPU time in nanoseconds, by thread.
     threads: BTreeMap<u32, u64>,
@@ -19,7 +19,7 @@ pub struct ProcessStats {
 }
 
 impl ProcessStats {
-    pub fn take(pid: u32) -> Result<Self> {
+    pub(crate) fn take(pid: u32) -> Result<Self> {
         let read = |name: &str| {
             let path = format!("/proc/{pid}/{name}");
             fs::read_to_string(&path).with_context(|| format!("reading {path}"))
@@ -31,7 +31,7 @@ impl ProcessStats {
     }
 
     /// The sum over several processes. None if there are none.
-    pub fn of(pids: &[u32]) -> Result<Option<Self>> {
+    pub(crate) fn of(pids: &[u32]) -> Result<Option<Self>> {
         let each = pids.iter().map(|pid| Self::take(*pid)).collect::<Result<Vec<_>>>()?;
         Ok(each.into_iter().reduce(|mut sum, one| {
             sum.ticks += one.ticks;
@@ -44,7 +44,7 @@ impl ProcessStats {
 
     /// CPU time between `earlier` and this reading. The sum over the threads is exact, but misses threads that ended. The ticks
     /// miss nothing, but are coarse. So the ticks are used only if they are clearly higher.
-    pub fn cpu_since(&self, earlier: &Self) -> Duration {
+    pub(crate) fn cpu_since(&self, earlier: &Self) -> Duration {
         let fine = self
             .threads
             .iter()
@@ -56,7 +56,7 @@ impl ProcessStats {
 }
 
 /// Bytes that a process has written to disks. Files in memory do not count.
-pub fn written_bytes(pid: u32) -> Result<u64> {
+pub(crate) fn written_bytes(pid: u32) -> Result<u64> {
     let path = format!("/proc/{pid}/io");
     let text = fs::read_to_string(&path).with_context(|| format!("reading {path}"))?;
     let bytes = text.lines().find_map(|line| line.strip_prefix("write_bytes: ")?.parse().ok());
@@ -98,7 +98,7 @@ fn resident_bytes(status: &str) -> Option<u64> {
 
 /// Measures one phase of a workload.
 #[derive(Debug)]
-pub struct ResourceMeter {
+pub(crate) struct ResourceMeter {
     pids: Vec<u32>,
     start: Option<ProcessStats>,
     own_start: Option<ProcessStats>,
@@ -117,14 +117,14 @@ pub struct ResourceUsage {
 }
 
 impl ResourceMeter {
-    pub fn start(pids: &[u32]) -> Result<Self> {
+    pub(crate) fn start(pids: &[u32]) -> Result<Self> {
         let start = ProcessStats::of(pids)?;
         let own_start = ProcessStats::take(std::process::id()).ok();
         Ok(Self { pids: pids.to_vec(), start, own_start, began: std::time::Instant::now() })
     }
 
     /// Ends the phase. If the process is gone, its values are missing; the failed calls show that it ended.
-    pub fn read(&self) -> ResourceUsage {
+    pub(crate) fn read(&self) -> ResourceUsage {
         let elapsed = self.began.elapsed();
         let own = ProcessStats::take(std::process::id()).ok();
         let now = ProcessStats::of(&self.pids).ok().flatten();

@@ -13,28 +13,28 @@ const WIDTH: usize = 30;
 /// Moves to the start of the line and erases it.
 const ERASE: &str = "\r\x1b[K";
 
-pub struct ProgressDisplay {
+pub(crate) struct ProgressDisplay {
     planned: Duration,
     /// [`ERASE`] on a terminal. None elsewhere.
     erase: Option<&'static str>,
 }
 
 impl ProgressDisplay {
-    pub fn new(planned: Duration) -> Self {
+    pub(crate) fn new(planned: Duration) -> Self {
         Self { planned, erase: io::stderr().is_terminal().then_some(ERASE) }
     }
 
-    pub fn line(&self, seconds: f64, text: fmt::Arguments<'_>) {
+    pub(crate) fn line(&self, seconds: f64, text: fmt::Arguments<'_>) {
         say(format_args!("{}{seconds:>5.0} s  {text}", self.erase.unwrap_or_default()));
     }
 
-    pub fn bar(&self, RunSample { at, ready, .. }: &RunSample) {
+    pub(crate) fn bar(&self, RunSample { at, ready, .. }: &RunSample) {
         // The last repairs and the checks come after the planned time.
         let done = ((at / self.planned.as_secs_f64() * WIDTH as f64) as usize).min(WIDTH - 1);
         self.replace_bar(format_args!("{at:>5.0} s  [{:<WIDTH$}] {ready} nodes ready", "#".repeat(done)));
     }
 
-    pub fn clear(&self) {
+    pub(crate) fn clear(&self) {
         self.replace_bar(format_args!(""));
     }
 

@@ -21,11 +21,11 @@ use crate::chaos::client::{
 };
 
 /// Service, IP address and port of an instance.
-pub type ServiceAndAddress = (CompactString, CompactString, u16);
+pub(crate) type ServiceAndAddress = (CompactString, CompactString, u16);
 
 /// The instances that their clients never deregister.
 #[derive(Default)]
-pub struct SteadyInstances {
+pub(crate) struct SteadyInstances {
     /// The newest acknowledged version of each, in milliseconds since the start.
     pub acknowledged: BTreeMap<ServiceAndAddress, u64>,
     /// Whether all nodes have had enough time to get the instances. From then on every list must contain them.
@@ -33,7 +33,7 @@ pub struct SteadyInstances {
 }
 
 /// What the checks of all subscribers share.
-pub struct SharedChecks {
+pub(crate) struct SharedChecks {
     pub journal: Arc<RunJournal>,
     pub steady: Mutex<SteadyInstances>,
     /// The slowest push since the last sample, in milliseconds.
@@ -49,7 +49,7 @@ impl SharedChecks {
 }
 
 /// A subscriber with all its connections, one after the other.
-pub struct CheckedSubscriber {
+pub(crate) struct CheckedSubscriber {
     name: String,
     shared: Arc<SharedChecks>,
     now: Mutex<Option<Weak<ConnectionViews>>>,
@@ -62,25 +62,25 @@ struct ConnectionViews {
 }
 
 /// Checks one connection of a subscriber.
-pub struct ConnectionChecker {
+pub(crate) struct ConnectionChecker {
     shown: Arc<ConnectionViews>,
     watch: Arc<CheckedSubscriber>,
 }
 
 impl CheckedSubscriber {
-    pub fn new(name: String, shared: Arc<SharedChecks>) -> Arc<Self> {
+    pub(crate) fn new(name: String, shared: Arc<SharedChecks>) -> Arc<Self> {
         Arc::new(Self { name, shared, now: Mutex::default() })
     }
 
     /// Begins a new connection to a node, without any lists.
-    pub fn open(self: &Arc<Self>, node: usize) -> ConnectionChecker {
+    pub(crate) fn open(self: &Arc<Self>, node: usize) -> ConnectionChecker {
         let shown = Arc::new(ConnectionViews { node, views: Mutex::default() });
         *self.now.lock() = Some(Arc::downgrade(&shown));
         ConnectionChecker { shown, watch: self.clone() }
     }
 
     /// The name of the subscriber, with its node if it is connected.
-    pub fn describe(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         let shown = self.now.lock().as_ref().and_then(Weak::upgrade);
         shown.map_or_else(|| self.name.clone(), |shown| self.name_at(shown.node))
     }
@@ -90,7 +90,7 @@ impl CheckedSubscriber {
     }
 
     /// The last list of a service, if the subscriber is connected.
-    pub fn hosts(&self, service: &str) -> Option<Vec<ListedInstance>> {
+    pub(crate) fn hosts(&self, service: &str) -> Option<Vec<ListedInstance>> {
         let shown = self.now.lock().as_ref().and_then(Weak::upgrade)?;
         let views = shown.views.lock();
         views.get(service).map(ListedService::sorted_hosts)
@@ -98,7 +98,7 @@ impl CheckedSubscriber {
 }
 
 impl ConnectionChecker {
-    pub fn on_push(&self) -> PushCallback {
+    pub(crate) fn on_push(&self) -> PushCallback {
         let (shown, watch) = (self.shown.clone(), self.watch.clone());
         Arc::new(move |push| match push.view() {
             Ok(view) => shown.take(&watch, &view, true),
@@ -107,7 +107,7 @@ impl ConnectionChecker {
     }
 
     /// Checks the response to a subscription.
-    pub fn seen(&self, view: &ListedService) {
+    pub(crate) fn seen(&self, view: &ListedService) {
         self.shown.take(&self.watch, view, false);
     }
 }
@@ -165,7 +165,7 @@ impl CheckedSubscriber {
     }
 
     /// The age in milliseconds of the oldest change that this subscriber does not have. None if it is not connected.
-    pub fn lag(&self, now: u64) -> Option<u64> {
+    pub(crate) fn lag(&self, now: u64) -> Option<u64> {
         let shown = self.now.lock().as_ref().and_then(Weak::upgrade)?;
         let (views, steady) = (shown.views.lock(), self.shared.steady.lock());
         let behind = steady.acknowledged.iter().filter_map(|((service, ip, port), newest)| {

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 #[derive(Clone, Debug)]
-pub struct SeededRng(u64);
+pub(crate) struct SeededRng(u64);
 
 impl SeededRng {
     /// Creates a generator. The same seed with another `stream` gives unrelated numbers.
-    pub fn new(seed: u64, stream: u64) -> Self {
+    pub(crate) fn new(seed: u64, stream: u64) -> Self {
         let mut chance = Self(seed ^ stream.wrapping_mul(0xD1B5_4A32_D192_ED03));
         chance.next();
         chance
@@ -21,12 +21,12 @@ impl SeededRng {
     }
 
     /// A number below `bound`, which must not be 0. Slightly biased, which does not matter for a load.
-    pub fn below(&mut self, bound: usize) -> usize {
+    pub(crate) fn below(&mut self, bound: usize) -> usize {
         usize::try_from(self.next() % bound as u64).expect("the remainder is below a usize")
     }
 
     /// A random duration between half of the mean and one and a half times the mean.
-    pub fn around(&mut self, mean: Duration) -> Duration {
+    pub(crate) fn around(&mut self, mean: Duration) -> Duration {
         mean.mul_f64(0.5 + self.below(1_000) as f64 / 1_000.0)
     }
 }

@@ -18,7 +18,7 @@ use super::{
 use crate::runtime::terminal::print;
 
 #[derive(Debug, Serialize)]
-pub struct ChaosReport {
+pub(crate) struct ChaosReport {
     /// `passed` or `failed`.
     pub result: &'static str,
     pub seed: u64,
@@ -37,7 +37,7 @@ pub struct ChaosReport {
 }
 
 #[derive(Debug, Default, Serialize)]
-pub struct RunStatistics {
+pub(crate) struct RunStatistics {
     /// Number of persistent writes and reads in the checked histories.
     pub checked: usize,
     /// Number of persistent calls that were answered and that failed during the faults.
@@ -57,7 +57,7 @@ pub struct RunStatistics {
 
 impl RunStatistics {
     /// The highest values of all samples.
-    pub fn peaks(samples: &[RunSample]) -> Self {
+    pub(crate) fn peaks(samples: &[RunSample]) -> Self {
         let most = |value: fn(&RunSample) -> u64| samples.iter().map(value).max().unwrap_or(0);
         Self {
             slowest_push: most(|sample| sample.push),
@@ -70,7 +70,7 @@ impl RunStatistics {
 }
 
 /// How often each kind of fault really happened.
-pub fn count_by_kind(injected: &[InjectedFault]) -> BTreeMap<String, usize> {
+pub(crate) fn count_by_kind(injected: &[InjectedFault]) -> BTreeMap<String, usize> {
     let mut counts = BTreeMap::new();
     for one in injected.iter().filter(|one| one.evidence.is_some()) {
         *counts.entry(name(&one.fault.kind)).or_default() += 1;
@@ -80,7 +80,7 @@ pub fn count_by_kind(injected: &[InjectedFault]) -> BTreeMap<String, usize> {
 
 impl ChaosReport {
     /// Writes `report.json`, `faults.txt` and `timeline.svg`.
-    pub fn write(&self, dir: &Path) -> Result<()> {
+    pub(crate) fn write(&self, dir: &Path) -> Result<()> {
         let failed = || format!("cannot write to {}", dir.display());
         let whole = serde_json::json!({ "report": self, "samples": self.samples });
         fs::write(dir.join("report.json"), serde_json::to_vec_pretty(&whole)?).with_context(failed)?;
@@ -100,7 +100,7 @@ impl ChaosReport {
         fs::write(dir.join("timeline.svg"), timeline::draw(self)).with_context(failed)
     }
 
-    pub fn print(&self, json: bool) -> Result<()> {
+    pub(crate) fn print(&self, json: bool) -> Result<()> {
         if json {
             print(format_args!("{}", serde_json::to_string(self)?))?;
             return Ok(());
@@ -165,7 +165,7 @@ impl ChaosReport {
         lines
     }
 
-    pub fn exit_code(&self) -> ExitCode {
+    pub(crate) fn exit_code(&self) -> ExitCode {
         if self.result == PASSED { ExitCode::SUCCESS } else { ExitCode::FAILURE }
     }
 }
@@ -176,5 +176,5 @@ fn table(heads: &[&str]) -> Table {
     table
 }
 
-pub const PASSED: &str = "passed";
-pub const FAILED: &str = "failed";
+pub(crate) const PASSED: &str = "passed";
+pub(crate) const FAILED: &str = "failed";

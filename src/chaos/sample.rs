@@ -24,7 +24,7 @@ const RESIDENT: u64 = 512 << 20;
 const DESCRIPTORS: usize = 1_500;
 
 /// What the sampler reads.
-pub struct Sampler {
+pub(crate) struct Sampler {
     pub nodes: Arc<ChaosCluster>,
     pub journal: Arc<RunJournal>,
     pub shared: Arc<SharedChecks>,
@@ -34,7 +34,7 @@ pub struct Sampler {
 
 impl Sampler {
     /// Takes measurements until `end`.
-    pub async fn run(self, end: CancellationToken) {
+    pub(crate) async fn run(self, end: CancellationToken) {
         let mut ticks = interval(EVERY);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut answered, mut failed) = (0, 0);

@@ -14,7 +14,7 @@ const LATEST: Duration = Duration::from_secs(24 * 3_600);
 
 /// A fault, and when it starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ScheduledFault {
+pub(crate) struct ScheduledFault {
     pub fault: TargetedFault,
     pub at: Duration,
 }

@@ -25,12 +25,12 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(3);
 
 /// The instances and subscriptions of a client.
 #[derive(Default)]
-pub struct SdkState {
+pub(crate) struct SdkState {
     pub published: BTreeMap<String, Vec<ClientInstance>>,
     pub watched: Vec<String>,
 }
 
-pub struct ReconnectingClient {
+pub(crate) struct ReconnectingClient {
     servers: Arc<Vec<ServerEndpoint>>,
     next: usize,
     chance: SeededRng,
@@ -42,7 +42,7 @@ pub struct ReconnectingClient {
 }
 
 impl ReconnectingClient {
-    pub fn new(
+    pub(crate) fn new(
         servers: Arc<Vec<ServerEndpoint>>,
         number: usize,
         seed: u64,
@@ -60,18 +60,18 @@ impl ReconnectingClient {
         }
     }
 
-    pub fn chance(&mut self) -> &mut SeededRng {
+    pub(crate) fn chance(&mut self) -> &mut SeededRng {
         &mut self.chance
     }
 
     /// Whether the connection is open, as far as the client knows.
-    pub fn is_connected(&self) -> bool {
+    pub(crate) fn is_connected(&self) -> bool {
         self.client.as_ref().is_some_and(|(client, _)| client.is_connected())
     }
 
     /// Connects and restores instances and subscriptions, with as many attempts as necessary. Returns false if `stop` came
     /// first.
-    pub async fn connected(&mut self, stop: &CancellationToken) -> bool {
+    pub(crate) async fn connected(&mut self, stop: &CancellationToken) -> bool {
         let mut pause = FIRST_PAUSE;
         while !self.is_connected() {
             self.disconnect();
@@ -109,12 +109,12 @@ impl ReconnectingClient {
     }
 
     /// Disconnects without deregistering, as a process that dies.
-    pub fn disconnect(&mut self) {
+    pub(crate) fn disconnect(&mut self) {
         self.client = None;
     }
 
     /// Publishes instances, and remembers them even if the call fails. Returns whether the server acknowledged them.
-    pub async fn publish(&mut self, service: &str, instances: Vec<ClientInstance>) -> bool {
+    pub(crate) async fn publish(&mut self, service: &str, instances: Vec<ClientInstance>) -> bool {
         self.holds.published.insert(service.to_owned(), instances.clone());
         let Some((client, _)) = &self.client else { return false };
         let done = publish(client, service, &instances).await;
@@ -122,7 +122,7 @@ impl ReconnectingClient {
     }
 
     /// Deregisters an instance. Returns whether the server acknowledged it.
-    pub async fn deregister(&mut self, service: &str) -> bool {
+    pub(crate) async fn deregister(&mut self, service: &str) -> bool {
         let Some(instances) = self.holds.published.remove(service) else { return false };
         let (Some((client, _)), Some(first)) = (&self.client, instances.first()) else { return false };
         let done = client.deregister(service, first).await;
@@ -130,7 +130,7 @@ impl ReconnectingClient {
     }
 
     /// Queries a service, to check the connection. Disconnects if there is no answer.
-    pub async fn look(&mut self) -> bool {
+    pub(crate) async fn look(&mut self) -> bool {
         let (Some((client, _)), Some(service)) = (&self.client, self.holds.watched.first()) else { return false };
         let done = client.query(service).await;
         self.settled(done.is_ok())

@@ -38,7 +38,7 @@ const CURVES: [Curve; 4] = [
 ];
 
 /// Returns the SVG document.
-pub fn draw(report: &ChaosReport) -> String {
+pub(crate) fn draw(report: &ChaosReport) -> String {
     let end = report.samples.last().map_or(1.0, |last| last.at.max(1.0));
     let x = |at: f64| LEFT + (RIGHT - LEFT) * at / end;
     let mut kinds: Vec<FaultKind> = report.injected.iter().map(|one| one.fault.kind).collect();

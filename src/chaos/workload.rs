@@ -42,9 +42,9 @@ const PAUSE: Duration = Duration::from_millis(800);
 const BEGINNING: Duration = Duration::from_secs(30);
 
 /// The instances that each service must have in the end, sorted.
-pub type ExpectedLists = BTreeMap<String, Vec<ListedInstance>>;
+pub(crate) type ExpectedLists = BTreeMap<String, Vec<ListedInstance>>;
 
-pub struct ChaosWorkload {
+pub(crate) struct ChaosWorkload {
     pub shared: Arc<SharedChecks>,
     pub watches: Vec<Arc<CheckedSubscriber>>,
     pub callers: Arc<PersistentWorkload>,
@@ -60,7 +60,7 @@ pub struct ChaosWorkload {
 
 impl ChaosWorkload {
     /// Starts all clients, and waits until those that keep their instances have registered.
-    pub async fn begin(nodes: &ChaosCluster, journal: &Arc<RunJournal>, seed: u64) -> Result<Self> {
+    pub(crate) async fn begin(nodes: &ChaosCluster, journal: &Arc<RunJournal>, seed: u64) -> Result<Self> {
         let shared =
             Arc::new(SharedChecks { journal: journal.clone(), steady: Mutex::default(), slowest: Mutex::default() });
         let address = |main: &String| -> Result<ServerEndpoint> {
@@ -134,7 +134,7 @@ impl ChaosWorkload {
     }
 
     /// Stops all changes. Connected clients keep their instances, and these are returned as the expected state.
-    pub async fn quiet(&mut self) -> Result<(ExpectedLists, Vec<ReconnectingClient>)> {
+    pub(crate) async fn quiet(&mut self) -> Result<(ExpectedLists, Vec<ReconnectingClient>)> {
         self.quiet.cancel();
         while let Some(ended) = self.calling.join_next().await {
             ended.context("a caller task panicked")?;
@@ -274,6 +274,6 @@ async fn pause(sdk: &mut ReconnectingClient) {
 }
 
 /// The address of an instance with heartbeats.
-pub fn beat_address(number: usize, service: &str) -> ServiceAndAddress {
+pub(crate) fn beat_address(number: usize, service: &str) -> ServiceAndAddress {
     (service.into(), format_compact!("127.0.3.{}", number + 1), 7_000)
 }

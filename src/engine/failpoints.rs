@@ -26,7 +26,7 @@ static TIMES: AtomicU64 = AtomicU64::new(0);
 
 /// A bug that can be switched on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Bug {
+pub(crate) enum Bug {
     /// The leader acknowledges a write before any other member has it.
     AcknowledgeBeforeCommit,
     /// The store acknowledges data before it is durable.
@@ -51,18 +51,18 @@ impl Bug {
     }
 
     /// Whether this process has the bug.
-    pub fn is_planted(self) -> bool {
+    pub(crate) fn is_planted(self) -> bool {
         *PLANTED == self.name()
     }
 
     /// Whether a rare bug appears this time.
-    pub fn shows(self) -> bool {
+    pub(crate) fn shows(self) -> bool {
         self.is_planted() && TIMES.fetch_add(1, Relaxed) % RARELY == RARELY - 1
     }
 }
 
 /// The list to push to the subscribers of a service. With [`Bug::PushOldView`] it is sometimes the one before the last.
-pub fn hosts(service: &ServiceKey, new: Bytes) -> Bytes {
+pub(crate) fn hosts(service: &ServiceKey, new: Bytes) -> Bytes {
     static BEFORE: Mutex<BTreeMap<String, [Bytes; 2]>> = Mutex::new(BTreeMap::new());
     if !Bug::PushOldView.is_planted() {
         return new;

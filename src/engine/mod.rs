@@ -9,10 +9,10 @@
 //! - `health/` tracks heartbeats and schedules probes. `task/` is the delayed task engine that they all use.
 
 pub mod acl;
-pub mod configs;
-pub mod distro;
+pub(crate) mod configs;
+pub(crate) mod distro;
 #[cfg(feature = "failpoints")]
-pub mod failpoints;
+pub(crate) mod failpoints;
 pub mod health;
 pub mod membership;
 pub mod node;

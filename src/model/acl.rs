@@ -9,7 +9,7 @@ use thiserror::Error;
 use crate::model::{DEFAULT_NAMESPACE, Millis, limits};
 
 /// The role whose users may do everything.
-pub const ADMIN_ROLE: &str = "ROLE_ADMIN";
+pub(crate) const ADMIN_ROLE: &str = "ROLE_ADMIN";
 
 /// A person or a program that can log in.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,7 +30,7 @@ impl User {
     }
 
     /// Whether a token ended with a logout. If it is so old that its logout may be forgotten, it counts as ended.
-    pub fn has_logged_out(&self, token: &TokenId) -> bool {
+    pub(crate) fn has_logged_out(&self, token: &TokenId) -> bool {
         self.logouts.contains(token) || (self.logouts.len() >= limits::LOGOUTS && self.logouts.first() > Some(token))
     }
 }
@@ -105,7 +105,7 @@ impl Action {
     }
 
     /// Whether this permission includes `needed`.
-    pub fn includes(self, needed: Self) -> bool {
+    pub(crate) fn includes(self, needed: Self) -> bool {
         self == Self::ReadWrite || self == needed
     }
 }
@@ -183,7 +183,7 @@ impl Resource {
 }
 
 /// Whether a whole text matches a pattern, in which `*` stands for any text.
-pub fn matches_pattern(pattern: &str, text: &str) -> bool {
+pub(crate) fn matches_pattern(pattern: &str, text: &str) -> bool {
     let Some((start, rest)) = pattern.split_once('*') else { return pattern == text };
     let Some(mut left) = text.strip_prefix(start) else { return false };
     let (middle, end) = rest.rsplit_once('*').unwrap_or(("", rest));

@@ -32,7 +32,7 @@ impl Attributes {
     }
 
     /// Largest gRPC message that the client accepts, in bytes. After a larger one SDKs reconnect again and again.
-    pub fn message_limit(&self) -> usize {
+    pub(crate) fn message_limit(&self) -> usize {
         let reads_more = ["Nacos-Java-Client", "Nacos-Go-Client"].iter().any(|sdk| self.agent.starts_with(sdk));
         if reads_more { limits::LARGE_CLIENT_MESSAGE_BYTES } else { limits::CLIENT_MESSAGE_BYTES }
     }

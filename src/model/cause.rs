@@ -88,7 +88,7 @@ pub enum Cause {
 
 impl Cause {
     /// Whether another node or all nodes decided it. Then this node has nothing to tell the others.
-    pub fn is_replicated(&self) -> bool {
+    pub(crate) fn is_replicated(&self) -> bool {
         match self {
             Cause::Client | Cause::Request(_) | Cause::Closed(_) | Cause::Heard | Cause::Silence(_) => false,
             Cause::Instead => false,

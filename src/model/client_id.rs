@@ -30,7 +30,7 @@ impl ClientId {
     }
 
     /// Whether it publishes a persistent instance.
-    pub fn is_persistent(&self) -> bool {
+    pub(crate) fn is_persistent(&self) -> bool {
         self.0.ends_with("#false")
     }
 
@@ -40,18 +40,18 @@ impl ClientId {
     }
 
     /// The client that gets UDP pushes at `address`.
-    pub fn reached_at(address: SocketAddr) -> Self {
+    pub(crate) fn reached_at(address: SocketAddr) -> Self {
         Self::address(&address.ip().to_string(), address.port())
     }
 
     /// Where the client gets UDP pushes. None for a connection, and for an instance with a host name.
-    pub fn udp_address(&self) -> Option<SocketAddr> {
+    pub(crate) fn udp_address(&self) -> Option<SocketAddr> {
         let (host, port) = self.is_address().then(|| self.host_port())?;
         Some(SocketAddr::new(host.parse::<IpAddr>().ok()?, port))
     }
 
     /// Host and port of the client, in all forms of the id.
-    pub fn host_port(&self) -> (&str, u16) {
+    pub(crate) fn host_port(&self) -> (&str, u16) {
         let parts = match self.0.split_once('#') {
             Some((address, _)) => address.rsplit_once(':'),
             None => self.0.split_once('_').and_then(|(_, peer)| peer.rsplit_once('_')),

@@ -18,7 +18,7 @@ impl ClusterFilter {
     }
 
     /// Refuses a list that is too long to be kept.
-    pub fn check_length(list: &str) -> Result<(), ParamError> {
+    pub(crate) fn check_length(list: &str) -> Result<(), ParamError> {
         if list.len() > limits::CLUSTERS { Err(ParamError::Length("clusters", limits::CLUSTERS)) } else { Ok(()) }
     }
 

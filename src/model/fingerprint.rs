@@ -8,32 +8,32 @@ use crate::model::{Instance, ServiceKey};
 
 /// A hash in the making.
 #[derive(Default)]
-pub struct Fingerprint(Xxh3);
+pub(crate) struct Fingerprint(Xxh3);
 
 impl Fingerprint {
     /// Adds bytes without their length.
-    pub fn bytes(&mut self, bytes: &[u8]) {
+    pub(crate) fn bytes(&mut self, bytes: &[u8]) {
         self.0.update(bytes);
     }
 
     /// Adds a number.
-    pub fn number(&mut self, number: u64) {
+    pub(crate) fn number(&mut self, number: u64) {
         self.0.update(&number.to_le_bytes());
     }
 
     /// Adds a text.
-    pub fn text(&mut self, text: &str) {
+    pub(crate) fn text(&mut self, text: &str) {
         self.number(text.len() as u64);
         self.0.update(text.as_bytes());
     }
 
     /// Adds the name of a service.
-    pub fn service(&mut self, ServiceKey { namespace, group, name }: &ServiceKey) {
+    pub(crate) fn service(&mut self, ServiceKey { namespace, group, name }: &ServiceKey) {
         [namespace, group, name].into_iter().for_each(|part| self.text(part));
     }
 
     /// Adds an instance without its id, which follows from the rest or came with it.
-    pub fn instance(&mut self, instance: &Instance) {
+    pub(crate) fn instance(&mut self, instance: &Instance) {
         self.text(&instance.ip);
         self.number(u64::from(instance.port));
         self.text(&instance.cluster);
@@ -46,7 +46,7 @@ impl Fingerprint {
     }
 
     /// The hash of all that was added.
-    pub fn finish(&self) -> u64 {
+    pub(crate) fn finish(&self) -> u64 {
         self.0.digest()
     }
 }

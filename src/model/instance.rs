@@ -52,7 +52,7 @@ pub enum InstanceId {
 
 /// The heart beat times of an instance, from its `preserved.*` metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct HeartBeat {
+pub(crate) struct HeartBeat {
     /// How often a client that beats is to beat.
     pub interval: Millis,
     /// Silence after which it counts as unhealthy.
@@ -66,7 +66,7 @@ pub struct HeartBeat {
 
 /// Why an instance may not be registered (Nacos `NamingUtils.checkInstanceIsLegal` and the id generators).
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum InstanceError {
+pub(crate) enum InstanceError {
     /// The beat interval exceeds one of the time-outs.
     #[error("Instance 'heart beat interval' must less than 'heart beat timeout' and 'ip delete timeout'.")]
     HeartBeat,
@@ -78,11 +78,11 @@ pub enum InstanceError {
 /// An id generator that there is not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("The InstanceIdGenerator type is not found ")]
-pub struct IdGeneratorError;
+pub(crate) struct IdGeneratorError;
 
 impl InstanceId {
     /// The id of an instance that names its generator in its metadata, or none.
-    pub fn generated(metadata: &Metadata) -> Result<Self, IdGeneratorError> {
+    pub(crate) fn generated(metadata: &Metadata) -> Result<Self, IdGeneratorError> {
         match metadata.get(ID_GENERATOR) {
             None | Some("simple" | "") => Ok(Self::Derived),
             Some("snowflake") => Ok(Self::Snowflake),
@@ -93,12 +93,12 @@ impl InstanceId {
 
 impl Instance {
     /// Whether clients call it: it is healthy and enabled, and has a weight.
-    pub fn is_callable(&self) -> bool {
+    pub(crate) fn is_callable(&self) -> bool {
         self.healthy && self.enabled && self.weight > 0.0
     }
 
     /// The times after which a silent instance is unhealthy and removed.
-    pub fn heart_beat(&self) -> HeartBeat {
+    pub(crate) fn heart_beat(&self) -> HeartBeat {
         HeartBeat {
             interval: self.own_beat_interval().unwrap_or(5_000),
             timeout: self.metadata.number(HEART_BEAT_TIMEOUT).unwrap_or(15_000),
@@ -111,17 +111,17 @@ impl Instance {
     }
 
     /// How often the instance says that it beats, if it does.
-    pub fn own_beat_interval(&self) -> Option<Millis> {
+    pub(crate) fn own_beat_interval(&self) -> Option<Millis> {
         self.metadata.number(HEART_BEAT_INTERVAL)
     }
 
     /// The id generator readers are told of: the one asked for, or `simple` for an instance without metadata.
-    pub fn id_generator(&self) -> Option<&str> {
+    pub(crate) fn id_generator(&self) -> Option<&str> {
         if self.metadata.is_empty() { Some("simple") } else { self.metadata.get(ID_GENERATOR) }
     }
 
     /// Checks what a single registration is checked for; batches are not, as in Nacos.
-    pub fn check_legal(&self) -> Result<(), InstanceError> {
+    pub(crate) fn check_legal(&self) -> Result<(), InstanceError> {
         let beat = self.heart_beat();
         if beat.timeout < beat.interval || beat.delete_timeout < beat.interval {
             return Err(InstanceError::HeartBeat);
@@ -134,7 +134,7 @@ impl Instance {
     }
 
     /// The id readers see, for an instance of `service`.
-    pub fn display_id<'a>(&'a self, service: &'a ServiceKey) -> impl fmt::Display + 'a {
+    pub(crate) fn display_id<'a>(&'a self, service: &'a ServiceKey) -> impl fmt::Display + 'a {
         fmt::from_fn(move |out| match &self.id {
             InstanceId::Given(id) => out.write_str(id),
             InstanceId::Derived | InstanceId::Snowflake => {
@@ -200,7 +200,7 @@ impl Published {
     }
 
     /// The instances, to be completed before they are published.
-    pub fn instances_mut(&mut self) -> &mut [Instance] {
+    pub(crate) fn instances_mut(&mut self) -> &mut [Instance] {
         match self {
             Published::One(instance) => std::slice::from_mut(instance),
             Published::Batch(instances) => instances,

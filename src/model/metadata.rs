@@ -57,7 +57,7 @@ impl Metadata {
     }
 
     /// Refuses metadata of more than `most` bytes.
-    pub fn check_length(&self, most: usize) -> Result<(), ParamError> {
+    pub(crate) fn check_length(&self, most: usize) -> Result<(), ParamError> {
         if self.bytes() > most { Err(ParamError::Length("Metadata", most)) } else { Ok(()) }
     }
 

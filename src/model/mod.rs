@@ -36,37 +36,43 @@ mod steady;
 mod switches;
 mod time;
 
+pub(crate) use acl::{ADMIN_ROLE, AccessError, matches_pattern};
 pub use acl::{
-    ADMIN_ROLE, AccessError, AccessOperation, Action, ActionError, Permission, Resource, ResourceError, ResourceKind,
-    RoleMember, TokenId, TokenKeys, User, matches_pattern,
+    AccessOperation, Action, ActionError, Permission, Resource, ResourceError, ResourceKind, RoleMember, TokenId,
+    TokenKeys, User,
 };
 pub use attributes::Attributes;
 pub use cause::{Cause, CloseReason, Requester};
 pub use client_id::ClientId;
 pub use cluster_filter::ClusterFilter;
 pub use committed::{CommittedChange, CommittedKey, CommittedValue};
-pub use config::{ChangedBy, Config, ConfigError, ConfigKey, ConfigOperation, FormerConfig};
-pub use consistency::{CONSISTENCY, Consistency, ConsistencyError};
+pub(crate) use config::ConfigError;
+pub use config::{ChangedBy, Config, ConfigKey, ConfigOperation, FormerConfig};
+pub(crate) use consistency::{CONSISTENCY, Consistency, ConsistencyError};
 pub use error::RegistryError;
 pub use event::{Event, EventKind, InstanceDiff, MemberEvent};
-pub use fingerprint::Fingerprint;
+pub(crate) use fingerprint::Fingerprint;
 pub use host_port::{HostPort, HostPortError};
-pub use instance::{HeartBeat, IdGeneratorError, Instance, InstanceError, InstanceId, Published};
+pub(crate) use instance::{HeartBeat, IdGeneratorError, InstanceError};
+pub use instance::{Instance, InstanceId, Published};
 pub use language::Language;
 pub(crate) use language::phrase;
 pub use metadata::Metadata;
-pub use name::{
-    DEFAULT_CLUSTER, DEFAULT_GROUP, DEFAULT_NAMESPACE, ParamError, ParamName, ServiceKey, check_param, check_port,
-};
+pub(crate) use name::{DEFAULT_CLUSTER, DEFAULT_GROUP, DEFAULT_NAMESPACE, ParamName, check_param, check_port};
+pub use name::{ParamError, ServiceKey};
 pub use name_pattern::NamePattern;
 pub use namespace::{Namespace, NamespaceOperation};
 pub use node_id::{Incarnation, NodeId, NodeIdError};
-pub use probe::{HealthStatus, HttpProbeError, InstanceHealth, Probe, ProbePace, ProbePaceError, ProbeResult};
+pub(crate) use probe::ProbePaceError;
+pub use probe::{HealthStatus, HttpProbeError, InstanceHealth, Probe, ProbePace, ProbeResult};
 pub use proposal::{ExpiredValue, MetadataOperation, Outcome, PersistentOperation, Proposal, ProposalId};
 pub use publication::{Publication, PublicationId, PublicationState, Version};
 pub use service_metadata::{
     Address, Amended, AmendedMetadata, Amendment, ClusterMetadata, HealthChecker, Override, Selector, ServiceMetadata,
 };
-pub use steady::{SteadyClock, SteadyTime};
-pub use switches::{SWITCHES, ServerStatus, Switch, SwitchKind, Switches};
-pub use time::{ClockMerge, HybridClock, HybridTime, Millis, Now, SharedClock, Tick};
+pub(crate) use steady::SteadyClock;
+pub use steady::SteadyTime;
+pub(crate) use switches::{SWITCHES, ServerStatus, SwitchKind};
+pub use switches::{Switch, Switches};
+pub(crate) use time::{ClockMerge, HybridClock, SharedClock};
+pub use time::{HybridTime, Millis, Now, Tick};

@@ -9,11 +9,11 @@ use thiserror::Error;
 use crate::model::limits;
 
 /// The namespace if a client sends none, or an empty one.
-pub const DEFAULT_NAMESPACE: &str = "public";
+pub(crate) const DEFAULT_NAMESPACE: &str = "public";
 /// The group if a client sends none.
-pub const DEFAULT_GROUP: &str = "DEFAULT_GROUP";
+pub(crate) const DEFAULT_GROUP: &str = "DEFAULT_GROUP";
 /// The cluster if a client sends none.
-pub const DEFAULT_CLUSTER: &str = "DEFAULT";
+pub(crate) const DEFAULT_CLUSTER: &str = "DEFAULT";
 
 /// Identifies a service. All parts have only legal characters.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -65,7 +65,7 @@ pub(super) fn or_default<'a>(value: &'a str, default: &'a str) -> &'a str {
 
 /// A parameter with a rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ParamName {
+pub(crate) enum ParamName {
     /// Namespace id.
     Namespace,
     /// Name of a namespace for people.
@@ -114,7 +114,7 @@ impl ParamName {
 }
 
 /// Checks one parameter. Blank values are legal: callers check those that are required.
-pub fn check_param(param: ParamName, value: &str) -> Result<(), ParamError> {
+pub(crate) fn check_param(param: ParamName, value: &str) -> Result<(), ParamError> {
     if value.trim().is_empty() {
         return Ok(());
     }
@@ -126,7 +126,7 @@ pub fn check_param(param: ParamName, value: &str) -> Result<(), ParamError> {
 }
 
 /// Checks a port.
-pub fn check_port(port: i64) -> Result<u16, ParamError> {
+pub(crate) fn check_port(port: i64) -> Result<u16, ParamError> {
     u16::try_from(port).map_err(|_| ParamError::Port)
 }
 

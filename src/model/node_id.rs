@@ -52,12 +52,12 @@ pub struct Incarnation {
 
 impl Incarnation {
     /// The owner of what a running node has given up, because the client may have moved. No life is this one, so it is never alive.
-    pub fn detached(node: NodeId) -> Self {
+    pub(crate) fn detached(node: NodeId) -> Self {
         Self { node, since: 0 }
     }
 
     /// Whether this is [`Incarnation::detached`].
-    pub fn is_detached(self) -> bool {
+    pub(crate) fn is_detached(self) -> bool {
         self == Self::detached(self.node)
     }
 }

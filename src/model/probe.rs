@@ -26,7 +26,7 @@ pub struct ProbePace {
 
 /// Why a [`ProbePace`] is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-pub enum ProbePaceError {
+pub(crate) enum ProbePaceError {
     /// The interval is too short or too long.
     #[error("the interval of health checks must be between 1 second and 1 hour")]
     Interval,
@@ -62,7 +62,7 @@ impl ProbePace {
     }
 
     /// Refuses values that make no sense.
-    pub fn check_legal(&self) -> Result<(), ProbePaceError> {
+    pub(crate) fn check_legal(&self) -> Result<(), ProbePaceError> {
         if !limits::PROBE_INTERVALS.contains(&self.interval()) {
             return Err(ProbePaceError::Interval);
         }
@@ -91,7 +91,7 @@ impl ProbePace {
     }
 
     /// Whether nothing is set.
-    pub fn is_default(&self) -> bool {
+    pub(crate) fn is_default(&self) -> bool {
         *self == Self::default()
     }
 }
@@ -181,7 +181,7 @@ impl Instance {
 
     /// Whether this node would probe the instance if its cluster allows it. Persistent instances are always probed, because
     /// they send no heartbeats.
-    pub fn can_be_probed(&self, is_persistent: bool) -> bool {
+    pub(crate) fn can_be_probed(&self, is_persistent: bool) -> bool {
         is_persistent || self.own_probe().is_some()
     }
 }

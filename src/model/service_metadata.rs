@@ -87,7 +87,7 @@ pub struct Address {
 
 impl Address {
     /// Host and port as in a URL: an IPv6 address is in brackets.
-    pub fn host_port(&self) -> String {
+    pub(crate) fn host_port(&self) -> String {
         HostPort { host: self.ip.clone(), port: self.port }.to_string()
     }
 }

@@ -18,7 +18,7 @@ impl SteadyTime {
     const PER_MILLI: u64 = 1_024;
 
     /// Whether it stands for no time.
-    pub fn is_zero(&self) -> bool {
+    pub(crate) fn is_zero(&self) -> bool {
         self.0 == 0
     }
 
@@ -42,7 +42,7 @@ impl Add<Millis> for SteadyTime {
 
 /// A monotonic clock that all serving nodes share.
 #[derive(Clone, Copy, Debug)]
-pub struct SteadyClock {
+pub(crate) struct SteadyClock {
     /// The time at `Tick(0)`.
     origin: SteadyTime,
     /// Whether a serving node uses this time. Until then it is only a proposal.
@@ -52,22 +52,22 @@ pub struct SteadyClock {
 impl SteadyClock {
     /// The clock of a starting node, in case no other node serves. Hybrid times count a thousand times faster, so after a
     /// restart of all nodes the clock begins far above all that they have stored.
-    pub fn proposed(hybrid: Millis) -> Self {
+    pub(crate) fn proposed(hybrid: Millis) -> Self {
         Self { origin: SteadyTime(HybridTime::at(hybrid).0), in_use: false }
     }
 
     /// The time at a tick, which may be in the past.
-    pub fn at(&self, tick: Tick) -> SteadyTime {
+    pub(crate) fn at(&self, tick: Tick) -> SteadyTime {
         self.origin + tick.0
     }
 
     /// This node serves, so it keeps its time.
-    pub fn start_serving(&mut self) {
+    pub(crate) fn start_serving(&mut self) {
         self.in_use = true;
     }
 
     /// Follows the time of another node. A time in use wins over a proposal. Otherwise the later one wins.
-    pub fn merge(&mut self, now: Tick, told: SteadyTime, in_use: bool) {
+    pub(crate) fn merge(&mut self, now: Tick, told: SteadyTime, in_use: bool) {
         // Ticks are rounded. Without the extra millisecond, nodes would push each other ahead.
         let origin = told.before((now + 1).0);
         (self.in_use, self.origin) = (self.in_use, self.origin).max((in_use, origin));

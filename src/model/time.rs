@@ -77,7 +77,7 @@ impl fmt::Debug for HybridTime {
 /// The clock follows the fastest clock of the cluster, whose time comes with messages. While it is ahead of the wall clock, it
 /// runs a thousandth slower, until both agree again.
 #[derive(Clone, Debug)]
-pub struct HybridClock {
+pub(crate) struct HybridClock {
     last: Millis,
     /// The last time that did not come from ticks, and when that was.
     base: (Millis, Tick),
@@ -86,11 +86,11 @@ pub struct HybridClock {
 }
 
 /// The clock of the node and its readers.
-pub type SharedClock = Arc<Mutex<HybridClock>>;
+pub(crate) type SharedClock = Arc<Mutex<HybridClock>>;
 
 /// What a clock does with the time of another node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ClockMerge {
+pub(crate) enum ClockMerge {
     /// The clock is not behind it any more.
     Followed,
     /// The clock follows as far as its ceiling allows. It needs a ceiling of at least this.
@@ -104,13 +104,13 @@ impl HybridClock {
     const ROOM: Millis = 2_000;
 
     /// A clock that starts at `tick` above `stored`, the ceiling on disk.
-    pub fn above(stored: Millis, tick: Tick) -> Self {
+    pub(crate) fn above(stored: Millis, tick: Tick) -> Self {
         let first = stored.saturating_add(1);
         Self { last: first, base: (first, tick), ceiling: first, given: HybridTime::default() }
     }
 
     /// The hybrid time, in milliseconds.
-    pub fn now(&mut self, now: Now) -> Millis {
+    pub(crate) fn now(&mut self, now: Now) -> Millis {
         let run_on = self.run_on(now).min(self.reach());
         self.last = self.last.max(run_on);
         if now.wall >= self.last {
@@ -121,7 +121,7 @@ impl HybridClock {
     }
 
     /// The time that follows from the ticks, without the ceiling.
-    pub fn run_on(&self, now: Now) -> Millis {
+    pub(crate) fn run_on(&self, now: Now) -> Millis {
         let (from, since) = self.base;
         let elapsed = now.tick.since(since);
         from + elapsed - elapsed / 1_000
@@ -133,7 +133,7 @@ impl HybridClock {
     }
 
     /// Follows the time of another node, unless that is more than `most` ahead of the wall clock.
-    pub fn merge(&mut self, now: Now, told: Millis, most: Millis) -> ClockMerge {
+    pub(crate) fn merge(&mut self, now: Now, told: Millis, most: Millis) -> ClockMerge {
         let here = self.now(now);
         // Not `here`, which stands at the ceiling after a pause. A message that waited meanwhile must not set the base back.
         if told <= here.max(self.run_on(now)) {
@@ -149,7 +149,7 @@ impl HybridClock {
 
     /// A stamp that is not below `floor`, unless that is above the ceiling. Only a service that changes and is read thousands
     /// of times a second gets so far. It then repeats a stamp, because a restart could repeat a greater one.
-    pub fn stamp(&mut self, now: Now, floor: Millis) -> Millis {
+    pub(crate) fn stamp(&mut self, now: Now, floor: Millis) -> Millis {
         let here = self.now(now);
         // After a pause the wall clock may be above the ceiling, which soon follows.
         let most = if here > self.ceiling { here + Self::ROOM } else { self.ceiling };
@@ -157,12 +157,12 @@ impl HybridClock {
     }
 
     /// Whether a time comes from a clock that is too far ahead to be followed.
-    pub fn is_skewed(&mut self, now: Now, time: HybridTime) -> bool {
+    pub(crate) fn is_skewed(&mut self, now: Now, time: HybridTime) -> bool {
         time.millis() > self.now(now).saturating_add(limits::FOLLOWED_MILLIS)
     }
 
     /// A new time that is later than `above`. If that is skewed, it has no effect on other times.
-    pub fn give(&mut self, now: Now, above: HybridTime) -> HybridTime {
+    pub(crate) fn give(&mut self, now: Now, above: HybridTime) -> HybridTime {
         if self.is_skewed(now, above) {
             return above.next();
         }
@@ -171,7 +171,7 @@ impl HybridClock {
     }
 
     /// A greater ceiling is on disk.
-    pub fn raise_ceiling(&mut self, ceiling: Millis) {
+    pub(crate) fn raise_ceiling(&mut self, ceiling: Millis) {
         self.ceiling = self.ceiling.max(ceiling);
     }
 }

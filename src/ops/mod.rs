@@ -17,7 +17,7 @@ pub mod explain;
 pub(crate) mod name_patterns;
 mod operator_service;
 pub(crate) mod reads;
-pub mod recorder;
+pub(crate) mod recorder;
 mod scatter_gather;
 pub mod search;
 pub(crate) mod subscribers;
@@ -26,7 +26,7 @@ pub mod watch;
 use std::sync::Arc;
 
 use compact_str::CompactString;
-pub use operator_service::operator_service;
+pub(crate) use operator_service::operator_service;
 use thiserror::Error;
 
 use crate::{

@@ -55,10 +55,10 @@ fn unavailable(error: impl Display) -> Status {
 }
 
 /// Answers the requests of other nodes.
-pub struct OperatorService(Arc<Ops>);
+pub(crate) struct OperatorService(Arc<Ops>);
 
 /// The gRPC service for the cluster port.
-pub fn operator_service(ops: Arc<Ops>) -> OperatorServer<OperatorService> {
+pub(crate) fn operator_service(ops: Arc<Ops>) -> OperatorServer<OperatorService> {
     OperatorServer::new(OperatorService(ops))
 }
 

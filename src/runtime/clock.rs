@@ -26,7 +26,7 @@ impl Clock {
     }
 
     /// A clock with another source for the time of day.
-    pub fn with_wall(wall: impl Fn() -> SystemTime + Send + Sync + 'static) -> Self {
+    pub(crate) fn with_wall(wall: impl Fn() -> SystemTime + Send + Sync + 'static) -> Self {
         Self { start: Instant::now(), wall: Box::new(wall) }
     }
 
@@ -47,7 +47,7 @@ impl Clock {
     }
 
     /// Completes at `tick`. Without one it never completes.
-    pub async fn sleep_until(&self, tick: Option<Tick>) {
+    pub(crate) async fn sleep_until(&self, tick: Option<Tick>) {
         match tick {
             Some(tick) => tokio::time::sleep_until(self.start + Duration::from_millis(tick.0)).await,
             None => std::future::pending().await,

@@ -17,7 +17,7 @@ impl Runtime {
     }
 
     /// Waits for overrides that have ended here but are still in the Raft group. Returns `most` of them, with their times.
-    pub async fn ended_overrides(&self, most: usize) -> Vec<(CommittedKey, SteadyTime)> {
+    pub(crate) async fn ended_overrides(&self, most: usize) -> Vec<(CommittedKey, SteadyTime)> {
         self.override_ended.notified().await;
         let locked = self.locked.hold(&self.clock);
         locked.node.ended_overrides().iter().take(most).map(|(key, at)| (key.clone(), *at)).collect()

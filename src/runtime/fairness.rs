@@ -23,7 +23,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// An IPv4 address or an IPv6 /64 network, because one machine can have all addresses of that. The default is an unknown one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Source(Option<IpAddr>);
+pub(crate) struct Source(Option<IpAddr>);
 
 impl From<IpAddr> for Source {
     fn from(ip: IpAddr) -> Self {
@@ -35,7 +35,7 @@ impl From<IpAddr> for Source {
 }
 
 /// Limits work in progress. New work never waits: the source that has most loses its oldest.
-pub struct FairLimit {
+pub(crate) struct FairLimit {
     most: usize,
     running: Mutex<RunningWork>,
 }
@@ -84,12 +84,12 @@ impl Drop for Permit<'_> {
 
 impl FairLimit {
     /// Allows `most` at the same time.
-    pub fn new(most: usize) -> Self {
+    pub(crate) fn new(most: usize) -> Self {
         Self { most, running: Mutex::default() }
     }
 
     /// Does work for a source. None if it had to make room for other work.
-    pub async fn run<T>(&self, source: Source, work: impl Future<Output = T>) -> Option<T> {
+    pub(crate) async fn run<T>(&self, source: Source, work: impl Future<Output = T>) -> Option<T> {
         let evicted = CancellationToken::new();
         let _permit = self.acquire(source, evicted.clone().drop_guard());
         evicted.run_until_cancelled(work).await
@@ -118,7 +118,7 @@ const LOGGED_PROBLEMS: usize = 16;
 
 /// Limits how often problems of callers are logged.
 #[derive(Default)]
-pub struct LogLimit(Mutex<LoggedProblems>);
+pub(crate) struct LogLimit(Mutex<LoggedProblems>);
 
 #[derive(Default)]
 struct LoggedProblems {
@@ -128,7 +128,7 @@ struct LoggedProblems {
 
 impl LogLimit {
     /// Whether to log a problem now.
-    pub fn allows(&self, source: Source, problem: impl Hash) -> bool {
+    pub(crate) fn allows(&self, source: Source, problem: impl Hash) -> bool {
         let LoggedProblems { since, problems } = &mut *self.0.lock();
         if since.is_none_or(|since| since.elapsed() >= REPEAT) {
             problems.clear();
@@ -145,7 +145,7 @@ impl LogLimit {
 
 /// Who is charged for a resource.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Party {
+pub(crate) enum Party {
     /// A caller at this address that has not logged in, although the node needs logins.
     Anonymous(Source),
     /// A caller at this address, where no login is needed.
@@ -157,7 +157,7 @@ pub enum Party {
 /// An amount that parties share. Each may hold three quarters of what the others leave, so there is room for the next one
 /// (dynamic thresholds, Choudhury and Hahne 1998).
 #[derive(Debug)]
-pub struct Quota {
+pub(crate) struct Quota {
     capacity: usize,
     usage: Mutex<QuotaUsage>,
 }
@@ -170,7 +170,7 @@ struct QuotaUsage {
 
 /// A part of a [`Quota`]. Dropping it gives it back.
 #[derive(Debug)]
-pub struct Share {
+pub(crate) struct Share {
     quota: Arc<Quota>,
     party: Party,
     amount: usize,
@@ -178,7 +178,7 @@ pub struct Share {
 
 impl Quota {
     /// A quota of which nothing is taken.
-    pub fn new(capacity: usize) -> Arc<Self> {
+    pub(crate) fn new(capacity: usize) -> Arc<Self> {
         Arc::new(Self { capacity, usage: Mutex::default() })
     }
 
@@ -189,7 +189,7 @@ impl Quota {
     }
 
     /// Takes an amount. `None` if the party would hold too much.
-    pub fn take(self: &Arc<Self>, party: Party, amount: usize) -> Option<Share> {
+    pub(crate) fn take(self: &Arc<Self>, party: Party, amount: usize) -> Option<Share> {
         let mut share = Share { quota: self.clone(), party, amount: 0 };
         share.resize(amount).then_some(share)
     }
@@ -220,13 +220,13 @@ impl Drop for Share {
 }
 
 /// A lock for each key. It takes memory only while somebody holds it or waits for it.
-pub struct KeyedLock<K>(Mutex<HashMap<K, CountedLock>>);
+pub(crate) struct KeyedLock<K>(Mutex<HashMap<K, CountedLock>>);
 
 /// A lock, and the number of its guards.
 type CountedLock = (Arc<AsyncMutex<()>>, usize);
 
 /// Holds the lock of a key, or waits for it.
-pub struct KeyGuard<'a, K: Eq + Hash> {
+pub(crate) struct KeyGuard<'a, K: Eq + Hash> {
     locks: &'a KeyedLock<K>,
     key: K,
     held: Option<OwnedMutexGuard<()>>,
@@ -240,7 +240,7 @@ impl<K> Default for KeyedLock<K> {
 
 impl<K: Clone + Eq + Hash> KeyedLock<K> {
     /// Waits until those who came before with this key are done.
-    pub async fn lock(&self, key: K) -> KeyGuard<'_, K> {
+    pub(crate) async fn lock(&self, key: K) -> KeyGuard<'_, K> {
         let lock = {
             let mut all = self.0.lock();
             let (lock, guards) = all.entry(key.clone()).or_default();
@@ -265,17 +265,17 @@ impl<K: Eq + Hash> Drop for KeyGuard<'_, K> {
 
 /// A queue for work that is done one at a time. Parties take turns, however many requests each has.
 #[derive(Default)]
-pub struct FairQueue {
+pub(crate) struct FairQueue {
     parties: KeyedLock<Party>,
     turn: Arc<AsyncMutex<()>>,
 }
 
 /// The turn of a party in a [`FairQueue`]. Dropping it ends the turn.
-pub type Turn = OwnedMutexGuard<()>;
+pub(crate) type Turn = OwnedMutexGuard<()>;
 
 impl FairQueue {
     /// Waits for a turn.
-    pub async fn turn(&self, party: Party) -> Turn {
+    pub(crate) async fn turn(&self, party: Party) -> Turn {
         let _first_of_its_party = self.parties.lock(party).await;
         self.turn.clone().lock_owned().await
     }

@@ -44,7 +44,7 @@ const HEAD: usize = 8;
 
 /// Why the file cannot be read or written. The node can run without it.
 #[derive(Debug, Error)]
-pub enum PublicationsFileError {
+pub(crate) enum PublicationsFileError {
     /// The disk reports an error.
     #[error("cannot access the publications file {path}: {cause}")]
     Io {
@@ -216,7 +216,7 @@ fn read_record(file: &mut impl BufRead) -> io::Result<Option<Vec<u8>>> {
 
 impl DataDir {
     /// Reads the publications that an earlier run stored, and the time of its last write. Empty if there is no file.
-    pub fn load_publications(&self) -> Result<(JournalTime, Vec<PublicationState>), PublicationsFileError> {
+    pub(crate) fn load_publications(&self) -> Result<(JournalTime, Vec<PublicationState>), PublicationsFileError> {
         self.entries.load()
     }
 }
@@ -224,7 +224,7 @@ impl DataDir {
 impl Runtime {
     /// Stores the publications when the node has loaded, and then writes the changes every few seconds. Call it after the
     /// publications of the last run were restored, because it overwrites them. Never completes.
-    pub async fn write_journal(self: Arc<Self>, data: Arc<DataDir>) {
+    pub(crate) async fn write_journal(self: Arc<Self>, data: Arc<DataDir>) {
         let mut stored = None;
         // A loading node has nothing to store. `self` holds the sender, so this cannot fail.
         let _ = self.cluster_changes().wait_for(|cluster| cluster.phase != Phase::Loading).await;
@@ -247,7 +247,10 @@ impl Runtime {
     }
 
     /// Writes all changes of the publications. They are on disk when this completes.
-    pub async fn store_publications_now(self: &Arc<Self>, data: &Arc<DataDir>) -> Result<(), PublicationsFileError> {
+    pub(crate) async fn store_publications_now(
+        self: &Arc<Self>,
+        data: &Arc<DataDir>,
+    ) -> Result<(), PublicationsFileError> {
         let (runtime, data) = (self.clone(), data.clone());
         let read = move |all| match runtime.handle(Input::ReadJournal { all }) {
             Ok(Reply::JournalBatch(some)) => Some(some),

@@ -12,7 +12,7 @@ mod clock_ceiling;
 mod committed;
 pub mod connection;
 mod data_dir;
-pub mod durable;
+pub(crate) mod durable;
 mod fairness;
 mod journal;
 mod log;
@@ -38,10 +38,10 @@ use tokio::sync::{Notify, watch};
 pub use clock::Clock;
 pub use clock_ceiling::CeilingError;
 pub use data_dir::{DataDir, DataDirError};
-pub use fairness::{FairLimit, FairQueue, KeyedLock, LogLimit, Party, Quota, Share, Source, Turn};
-pub use journal::PublicationsFileError;
+pub(crate) use fairness::{FairLimit, FairQueue, KeyedLock, LogLimit, Party, Quota, Share, Source, Turn};
 pub use log::{Log, LogError};
-pub use node_id::{NodeIdFileError, draw_bits};
+pub use node_id::NodeIdFileError;
+pub(crate) use node_id::draw_bits;
 
 use crate::{
     engine::{
@@ -85,7 +85,7 @@ impl Runtime {
     }
 
     /// Like [`Runtime::start`], with another clock.
-    pub fn start_by(
+    pub(crate) fn start_by(
         clock: Clock,
         settings: NodeSettings,
         membership: Membership,
@@ -161,7 +161,7 @@ impl Runtime {
     }
 
     /// A channel that gets each change of the members.
-    pub fn cluster_changes(&self) -> watch::Receiver<Arc<Cluster>> {
+    pub(crate) fn cluster_changes(&self) -> watch::Receiver<Arc<Cluster>> {
         self.cluster.subscribe()
     }
 
@@ -180,7 +180,7 @@ impl Runtime {
     }
 
     /// Waits until something happened since the last call of [`Runtime::take_trace`].
-    pub async fn happened(&self) {
+    pub(crate) async fn happened(&self) {
         self.happened.notified().await;
     }
 
@@ -230,7 +230,7 @@ impl Runtime {
     }
 
     /// Raises the ceiling soon, so that the clock of this node can follow a faster one.
-    pub fn ask_ceiling(&self, ceiling: Millis) {
+    pub(crate) fn ask_ceiling(&self, ceiling: Millis) {
         self.asked.fetch_max(ceiling, Ordering::Relaxed);
         self.ask.notify_one();
     }
@@ -240,7 +240,7 @@ impl Runtime {
     /// No timestamp is above the stored ceiling, so timestamps can start above it after a restart. If the disk fails,
     /// timestamps go on without a stored ceiling. They could only be repeated after a restart with a clock that was set back.
     /// Timestamps that stand still would be worse, because clients ignore lists with old timestamps.
-    pub async fn persist_clock_ceiling(self: Arc<Self>, data: Arc<DataDir>) {
+    pub(crate) async fn persist_clock_ceiling(self: Arc<Self>, data: Arc<DataDir>) {
         loop {
             tokio::select! {
                 () = tokio::time::sleep(CEILING_PERIOD) => {}

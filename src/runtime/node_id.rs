@@ -51,7 +51,7 @@ pub(super) fn load_or_draw(dir: &Path) -> Result<NodeId, NodeIdFileError> {
 }
 
 /// 128 random bits.
-pub fn draw_bits() -> Result<u128, getrandom::Error> {
+pub(crate) fn draw_bits() -> Result<u128, getrandom::Error> {
     let mut bits = [0; size_of::<u128>()];
     getrandom::fill(&mut bits)?;
     Ok(u128::from_be_bytes(bits))

@@ -11,7 +11,7 @@ use std::{
 use anyhow::Context;
 
 /// Writes a line to standard output. A closed pipe is not an error, but a full disk is.
-pub fn print(line: fmt::Arguments<'_>) -> anyhow::Result<()> {
+pub(crate) fn print(line: fmt::Arguments<'_>) -> anyhow::Result<()> {
     match writeln!(io::stdout(), "{line}") {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
             Err(error).context("cannot write to standard output")

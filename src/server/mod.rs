@@ -162,7 +162,7 @@ impl Server {
     }
 
     /// Like [`Server::start`]. Operators can change the log level of `log` over HTTP.
-    pub async fn start_with_log(settings: &ServerSettings, log: Option<Arc<Log>>) -> Result<Self, StartError> {
+    pub(crate) async fn start_with_log(settings: &ServerSettings, log: Option<Arc<Log>>) -> Result<Self, StartError> {
         // Ports first, because a second start on the same machine should fail with "cannot listen".
         let (listeners, cluster_port) = listen_all(settings.host, settings.port)?;
         let addresses = [local(&listeners[0])?, local(&listeners[1])?];

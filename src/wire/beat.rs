@@ -10,7 +10,7 @@ use crate::{
 
 /// A full beat. Of an instance that is known only the address counts; the rest is for one that is not.
 #[derive(Debug)]
-pub struct FullBeat {
+pub(crate) struct FullBeat {
     /// Address of the instance: an IP or a host name, never blank.
     pub ip: CompactString,
     /// Its port.
@@ -46,7 +46,7 @@ struct BeatInstanceForm {
 
 /// Reads a full beat; none when it is the JSON `null`. Fails when it names no address. The instance may have `most` bytes of
 /// metadata.
-pub fn decode_beat(body: &[u8], most: usize) -> Result<Option<FullBeat>, String> {
+pub(crate) fn decode_beat(body: &[u8], most: usize) -> Result<Option<FullBeat>, String> {
     let unreadable = |fault: serde_json::Error| format!("the beat does not read: {fault}");
     let Some(AddressForm { ip, port }) = json::read(body).map_err(unreadable)? else { return Ok(None) };
     if ip.trim().is_empty() {

@@ -161,7 +161,7 @@ fn absent() -> RequestError {
 }
 
 /// The answer to a query. None if the config does not exist.
-pub fn config(config: Option<&Config>) -> Result<Body, RequestError> {
+pub(crate) fn config(config: Option<&Config>) -> Result<Body, RequestError> {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
     struct ConfigQueryBody<'a> {
@@ -196,7 +196,7 @@ struct ConfigKeyJson<'a> {
 }
 
 /// The answer to a request to listen: the configs that differ from what the client has.
-pub fn changed_configs<'a>(changed: impl Iterator<Item = &'a ListenContext>) -> Body {
+pub(crate) fn changed_configs<'a>(changed: impl Iterator<Item = &'a ListenContext>) -> Body {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
     struct ChangedConfigsBody<'a> {
@@ -212,7 +212,7 @@ pub fn changed_configs<'a>(changed: impl Iterator<Item = &'a ListenContext>) -> 
 }
 
 /// Tells a listener that a config changed: `ConfigChangeNotifyRequest`. `namespace` is as the listener wrote it.
-pub fn notify_listener(request_id: u64, key: &ConfigKey, namespace: &str) -> Body {
+pub(crate) fn notify_listener(request_id: u64, key: &ConfigKey, namespace: &str) -> Body {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
     struct ConfigNotifyBody<'a> {

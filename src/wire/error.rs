@@ -46,7 +46,7 @@ impl RequestError {
     }
 
     /// What the real server throws: both codes are `code`.
-    pub fn thrown(code: i32, message: impl Into<Cow<'static, str>>) -> Self {
+    pub(crate) fn thrown(code: i32, message: impl Into<Cow<'static, str>>) -> Self {
         Self { shape: ResponseShape::Error, result: code, code, message: Some(message.into()) }
     }
 

@@ -86,7 +86,7 @@ impl ServiceChangeJson {
 
 /// Tells of services that exist: `NamingFuzzyWatchSyncRequest`. Without services it says that the client has heard of all.
 /// `batch` is the number of this message, and how many there are.
-pub fn notify_names(
+pub(crate) fn notify_names(
     request_id: u64,
     pattern: &str,
     services: &[Arc<ServiceKey>],
@@ -123,7 +123,7 @@ pub fn notify_names(
 }
 
 /// Tells that a service appeared or disappeared: `NamingFuzzyWatchChangeNotifyRequest`.
-pub fn notify_name_changed(request_id: u64, service: &ServiceKey, exists: bool) -> Body {
+pub(crate) fn notify_name_changed(request_id: u64, service: &ServiceKey, exists: bool) -> Body {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
     struct FuzzyChangeBody<'a> {

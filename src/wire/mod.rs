@@ -24,18 +24,23 @@ mod service_metadata;
 mod setup;
 mod udp;
 
-pub use beat::{FullBeat, decode_beat};
-pub use config::{ConfigRequest, ListenContext, changed_configs, config, notify_listener};
+pub(crate) use beat::{FullBeat, decode_beat};
+pub use config::{ConfigRequest, ListenContext};
+pub(crate) use config::{changed_configs, config, notify_listener};
 pub use error::{RequestError, ResponseShape};
-pub use fuzzy_watch::{FuzzyWatchParams, FuzzyWatchRequest, notify_name_changed, notify_names};
-pub use push::{ack, client_detection, connect_reset, notify_subscriber, setup_ack};
+pub use fuzzy_watch::{FuzzyWatchParams, FuzzyWatchRequest};
+pub(crate) use fuzzy_watch::{notify_name_changed, notify_names};
+pub use push::{ack, client_detection, notify_subscriber};
+pub(crate) use push::{connect_reset, setup_ack};
 pub use request::{InstanceOperation, PersistentInstanceOperation, Request, decode};
 pub use request_type::RequestType;
-pub use response::{Body, batch_registered, deregistered, done, registered, server_check, service_list, service_view};
-pub use service_info::{EncodedList, HostJson, ServiceInfo, encode_host, room_for_hosts};
-pub use service_metadata::{
-    CheckerJson, HealthCheckerError, MASK, MetadataJson, PaceForm, SELECTOR_TYPES, SelectorError, SelectorJson,
-    decode_checker, decode_selector,
+pub use response::{Body, done, registered, service_view};
+pub(crate) use response::{batch_registered, deregistered, server_check, service_list};
+pub use service_info::{EncodedList, ServiceInfo, encode_host};
+pub(crate) use service_info::{HostJson, room_for_hosts};
+pub(crate) use service_metadata::{
+    CheckerJson, MASK, MetadataJson, SELECTOR_TYPES, SelectorError, SelectorJson, decode_checker, decode_selector,
 };
 pub use setup::{Setup, decode_setup};
-pub use udp::{DatagramTooLargeError, decode_udp_ack, udp_push};
+pub use udp::decode_udp_ack;
+pub(crate) use udp::udp_push;

@@ -25,7 +25,7 @@ pub fn client_detection(request_id: u64) -> Body {
 
 /// Tells a client to connect elsewhere: `ConnectResetRequest`, to `target` (host and main port) or to wherever it likes.
 /// `connection` is the receiving connection's own id and goes along with a target only, as in Nacos.
-pub fn connect_reset(request_id: u64, target: Option<(&str, &str)>, connection: &str) -> Body {
+pub(crate) fn connect_reset(request_id: u64, target: Option<(&str, &str)>, connection: &str) -> Body {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
     struct ResetBody<'a> {
@@ -52,7 +52,7 @@ pub fn connect_reset(request_id: u64, target: Option<(&str, &str)>, connection: 
 pub(super) struct Headers {}
 
 /// The answer to a set-up that negotiates: `SetupAckRequest` with our abilities.
-pub fn setup_ack() -> Body {
+pub(crate) fn setup_ack() -> Body {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
     struct SetupAck<'a> {

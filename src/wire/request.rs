@@ -59,7 +59,7 @@ pub enum Request {
 
 impl Request {
     /// Refuses instances that are to be published with more than `most` bytes of metadata each.
-    pub fn check_metadata(&self, most: usize) -> Result<(), RequestError> {
+    pub(crate) fn check_metadata(&self, most: usize) -> Result<(), RequestError> {
         let instances = match self {
             Request::Instance(_, InstanceOperation::Register(instance))
             | Request::PersistentInstance(_, PersistentInstanceOperation::Register(instance)) => {

@@ -28,17 +28,17 @@ pub fn registered() -> Body {
 }
 
 /// The answer to a deregistration.
-pub fn deregistered() -> Body {
+pub(crate) fn deregistered() -> Body {
     Bytes::from_static(br#"{"resultCode":200,"errorCode":0,"success":true,"type":"deregisterInstance"}"#)
 }
 
 /// The answer to a batch.
-pub fn batch_registered() -> Body {
+pub(crate) fn batch_registered() -> Body {
     Bytes::from_static(br#"{"resultCode":200,"errorCode":0,"success":true,"type":"batchRegisterInstance"}"#)
 }
 
 /// The answer to a server check: the id of the transport it came on.
-pub fn server_check(connection: &ClientId) -> Body {
+pub(crate) fn server_check(connection: &ClientId) -> Body {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
     struct ServerCheck<'a> {
@@ -58,7 +58,7 @@ pub fn server_check(connection: &ClientId) -> Body {
 }
 
 /// A page of service names with the count of all, or its length when it does not fit into a message of `limit` bytes.
-pub fn service_list(count: usize, names: &[impl AsRef<str>], limit: usize) -> Result<Body, usize> {
+pub(crate) fn service_list(count: usize, names: &[impl AsRef<str>], limit: usize) -> Result<Body, usize> {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
     struct ServiceList<'a> {

@@ -85,7 +85,7 @@ fn write_open(out: &mut Vec<u8>, head: &impl Serialize) {
 pub(super) const ENVELOPE: usize = 256;
 
 /// How many bytes of hosts fit into a gRPC message of `limit` bytes for a reader that asked for these clusters.
-pub fn room_for_hosts(service: &ServiceKey, clusters: &str, limit: usize) -> usize {
+pub(crate) fn room_for_hosts(service: &ServiceKey, clusters: &str, limit: usize) -> usize {
     let list = EncodedList { hosts: Bytes::new(), count: 0, stamp: Millis::MAX, protected: false, cache: Millis::MAX };
     let around = ServiceInfo { service, clusters, list: &list };
     limit.saturating_sub(around.to_json().len() + ENVELOPE)
@@ -149,14 +149,14 @@ impl ServiceInfo<'_> {
     }
 
     /// The object alone.
-    pub fn to_json(&self) -> Bytes {
+    pub(crate) fn to_json(&self) -> Bytes {
         let mut out = Vec::with_capacity(self.size_hint());
         self.write(&self.service.name, &mut out);
         out.into()
     }
 
     /// The object alone with the grouped name, as clients of the HTTP API key it.
-    pub fn to_grouped_json(&self) -> Bytes {
+    pub(crate) fn to_grouped_json(&self) -> Bytes {
         let mut out = Vec::with_capacity(self.size_hint());
         self.write(format_args!("{}", self.service.grouped()), &mut out);
         out.into()
@@ -166,7 +166,7 @@ impl ServiceInfo<'_> {
 /// One instance as lists show it.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct HostJson<'a> {
+pub(crate) struct HostJson<'a> {
     #[serde(serialize_with = "display")]
     instance_id: DisplayId<'a>,
     ip: &'a str,
@@ -198,7 +198,7 @@ fn grouped<S: Serializer>(service: &&ServiceKey, to: S) -> Result<S::Ok, S::Erro
 
 impl<'a> HostJson<'a> {
     /// An instance of `service`. `healthy` is what readers are told.
-    pub fn new(service: &'a ServiceKey, instance: &'a Instance, healthy: bool, ephemeral: bool) -> Self {
+    pub(crate) fn new(service: &'a ServiceKey, instance: &'a Instance, healthy: bool, ephemeral: bool) -> Self {
         let beat = instance.heart_beat();
         Self {
             instance_id: DisplayId(instance, service),

@@ -17,7 +17,7 @@ use crate::{
 
 /// Why a selector is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-pub enum SelectorError {
+pub(crate) enum SelectorError {
     /// It is no JSON object.
     #[error("the selector is not a JSON object")]
     Unreadable,
@@ -31,7 +31,7 @@ pub enum SelectorError {
 
 /// Why a health checker is refused.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum HealthCheckerError {
+pub(crate) enum HealthCheckerError {
     /// It is no JSON object of a checker.
     #[error("healthChecker is not a JSON object: {0}")]
     Unreadable(String),
@@ -44,10 +44,10 @@ pub enum HealthCheckerError {
 }
 
 /// Types of selectors there are.
-pub const SELECTOR_TYPES: [&str; 2] = ["label", "none"];
+pub(crate) const SELECTOR_TYPES: [&str; 2] = ["label", "none"];
 
 /// Reads a selector.
-pub fn decode_selector(text: &str) -> Result<Selector, SelectorError> {
+pub(crate) fn decode_selector(text: &str) -> Result<Selector, SelectorError> {
     #[derive(Default, Deserialize)]
     #[serde(default)]
     struct SelectorForm {
@@ -82,7 +82,7 @@ fn labels(expression: &str) -> Result<Vec<CompactString>, SelectorError> {
 }
 
 /// A selector as it is written.
-pub struct SelectorJson<'a>(pub &'a Selector);
+pub(crate) struct SelectorJson<'a>(pub &'a Selector);
 
 impl Serialize for SelectorJson<'_> {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
@@ -106,7 +106,7 @@ impl Serialize for SelectorJson<'_> {
 }
 
 /// Reads a health checker. A type that there is not means none, as in Nacos. The pace is not part of the Nacos protocol.
-pub fn decode_checker(text: &str) -> Result<(HealthChecker, ProbePace), HealthCheckerError> {
+pub(crate) fn decode_checker(text: &str) -> Result<(HealthChecker, ProbePace), HealthCheckerError> {
     #[derive(Default, Deserialize)]
     #[serde(default, rename_all = "camelCase")]
     struct CheckerForm {
@@ -143,7 +143,7 @@ pub fn decode_checker(text: &str) -> Result<(HealthChecker, ProbePace), HealthCh
 /// The pace of health checks in JSON. Durations are texts such as `5s`.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct PaceForm {
+pub(crate) struct PaceForm {
     #[serde(skip_serializing_if = "Option::is_none")]
     interval: Option<DurationText>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -189,23 +189,23 @@ impl From<ProbePace> for PaceForm {
 
 /// A health checker as it is written. The pace is shown only where it is set.
 /// Its password and its headers are masked.
-pub struct CheckerJson<'a> {
+pub(crate) struct CheckerJson<'a> {
     checker: &'a HealthChecker,
     pace: ProbePace,
     shows_secrets: bool,
 }
 
 /// What is shown in place of a secret.
-pub const MASK: &str = "******";
+pub(crate) const MASK: &str = "******";
 
 impl<'a> CheckerJson<'a> {
     /// Shows a health check without its secrets.
-    pub fn new(checker: &'a HealthChecker, pace: ProbePace) -> Self {
+    pub(crate) fn new(checker: &'a HealthChecker, pace: ProbePace) -> Self {
         Self { checker, pace, shows_secrets: false }
     }
 
     /// Shows the secrets to an admin, whose tools write back what they read.
-    pub fn with_secrets(self, is_admin: bool) -> Self {
+    pub(crate) fn with_secrets(self, is_admin: bool) -> Self {
         Self { shows_secrets: is_admin, ..self }
     }
 
@@ -250,7 +250,7 @@ impl Serialize for CheckerJson<'_> {
 }
 
 /// Labels as they are written.
-pub struct MetadataJson<'a>(pub &'a Metadata);
+pub(crate) struct MetadataJson<'a>(pub &'a Metadata);
 
 impl Serialize for MetadataJson<'_> {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {

@@ -21,7 +21,7 @@ const COMPRESSED_FROM: usize = 1_024;
 /// A list that no datagram holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("a datagram of {bytes} bytes cannot be sent")]
-pub struct DatagramTooLargeError {
+pub(crate) struct DatagramTooLargeError {
     /// How long it is, compressed if it was worth the try.
     pub bytes: usize,
 }
@@ -29,7 +29,7 @@ pub struct DatagramTooLargeError {
 /// The datagram that pushes a list; its ack will name `number`.
 ///
 /// `number` must stay below 2^53: some clients read it as a floating-point number.
-pub fn udp_push(number: u64, info: &ServiceInfo<'_>) -> Result<Bytes, DatagramTooLargeError> {
+pub(crate) fn udp_push(number: u64, info: &ServiceInfo<'_>) -> Result<Bytes, DatagramTooLargeError> {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
     struct Packet<'a> {

@@ -99,14 +99,14 @@ impl<'de> Deserialize<'de> for ZoneName {
 }
 
 /// The DNS server of a node.
-pub struct Dns {
+pub(crate) struct Dns {
     address: SocketAddr,
     responder: Arc<Responder>,
 }
 
 impl Dns {
     /// Opens the sockets. The second value answers queries until `stop` completes, first with SERVFAIL.
-    pub fn open<S: Future<Output = ()>>(
+    pub(crate) fn open<S: Future<Output = ()>>(
         host: IpAddr,
         settings: &DnsSettings,
         runtime: Arc<Runtime>,
@@ -119,7 +119,7 @@ impl Dns {
     }
 
     /// The node knows its services, so queries get real answers from now on. Returns the address of both sockets.
-    pub fn begin(&self) -> SocketAddr {
+    pub(crate) fn begin(&self) -> SocketAddr {
         self.responder.has_begun.store(true, Ordering::Release);
         tracing::info!(address = %self.address, "answers DNS queries");
         self.address

@@ -75,7 +75,7 @@ fn host<'a>(uri: &'a Uri, headers: &'a HeaderMap) -> &'a str {
 
 /// Whether a page of this node sent the request. Browsers say this in one of three headers, and pages cannot change them. The
 /// first one is missing without TLS.
-pub fn is_from_own_page(uri: &Uri, headers: &HeaderMap) -> bool {
+pub(crate) fn is_from_own_page(uri: &Uri, headers: &HeaderMap) -> bool {
     let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
     let host = host(uri, headers);
     let is_own = |page: &str| page.split_once("://").is_some_and(|(_, rest)| rest.split('/').next() == Some(host));

@@ -32,7 +32,7 @@ impl ContextPath {
     }
 
     /// The prefixes of pages that are served below the context path and at the root.
-    pub fn and_root(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn and_root(&self) -> impl Iterator<Item = &str> {
         let root = (!self.0.is_empty()).then_some("");
         [self.prefix()].into_iter().chain(root)
     }

@@ -74,7 +74,7 @@ impl fmt::Display for Origin {
 }
 
 /// Allows pages of these origins to call the node. `None` if there are no origins.
-pub fn cors(origins: &[Origin]) -> Option<CorsLayer> {
+pub(crate) fn cors(origins: &[Origin]) -> Option<CorsLayer> {
     if origins.is_empty() {
         return None;
     }

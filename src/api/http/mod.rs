@@ -30,10 +30,12 @@ use axum::{
 use compact_str::CompactString;
 use serde_json::{Value, json};
 
-pub use browser::{BrowserRules, is_from_own_page};
-pub use caller::{ClientAddress, SESSION_COOKIE, session_token};
+pub use browser::BrowserRules;
+pub(crate) use browser::is_from_own_page;
+pub(crate) use caller::{ClientAddress, SESSION_COOKIE, session_token};
 pub use context_path::{ContextPath, ContextPathError};
-pub use cors::{Origin, OriginError, cors};
+pub(crate) use cors::cors;
+pub use cors::{Origin, OriginError};
 pub use process::Process;
 pub(crate) use router::BoxHandler;
 pub use router::router;
@@ -56,10 +58,10 @@ use crate::{
 };
 
 /// Largest body of an HTTP request, in bytes. A batch of thousands of instances fits.
-pub const BODY_BYTES: usize = 1024 * 1024;
+pub(crate) const BODY_BYTES: usize = 1024 * 1024;
 /// Timeout for operations on the cluster. It is longer than [`OPERATION_TIMEOUT`], so that the caller gets the error of the
 /// operation.
-pub const OPERATION: Duration = OPERATION_TIMEOUT.saturating_add(Duration::from_secs(5));
+pub(crate) const OPERATION: Duration = OPERATION_TIMEOUT.saturating_add(Duration::from_secs(5));
 
 /// The error while the node is loading, in the words of Nacos.
 pub(super) const STARTING: &str = "server is STARTING now, please try again later!";
@@ -184,7 +186,7 @@ impl Api {
 }
 
 /// The response, or status 408 if it takes longer than `limit`.
-pub async fn in_time(limit: Duration, answer: impl Future<Output = Response>) -> Response {
+pub(crate) async fn in_time(limit: Duration, answer: impl Future<Output = Response>) -> Response {
     tokio::time::timeout(limit, answer).await.unwrap_or_else(|_| timed_out())
 }
 
@@ -271,7 +273,7 @@ impl From<OpsError> for ApiError {
 }
 
 /// The response when a memory limit is reached. The client can try another node or try again.
-pub fn overloaded(full: BudgetError) -> Response {
+pub(crate) fn overloaded(full: BudgetError) -> Response {
     ApiError(StatusCode::SERVICE_UNAVAILABLE, full.to_string()).into_response()
 }
 

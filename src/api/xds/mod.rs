@@ -58,7 +58,7 @@ const AGGREGATED: &str = "/envoy.service.discovery.v3.AggregatedDiscoveryService
 const ENDPOINTS: &str = "/envoy.service.endpoint.v3.EndpointDiscoveryService/";
 
 /// The path at which [`Xds::service`] serves a request to `path`. None if it is not for xDS.
-pub fn served_path(path: &str) -> Option<&'static str> {
+pub(crate) fn served_path(path: &str) -> Option<&'static str> {
     let method = path.strip_prefix(AGGREGATED).or_else(|| path.strip_prefix(ENDPOINTS))?;
     match method {
         "StreamAggregatedResources" | "StreamEndpoints" => {
@@ -111,7 +111,7 @@ impl ResourceSource {
 }
 
 /// Serves xDS on the gRPC port.
-pub struct Xds {
+pub(crate) struct Xds {
     source: Arc<ResourceSource>,
     group: Arc<dyn Consensus>,
     streams: Arc<Quota>,
@@ -139,7 +139,7 @@ impl Drop for StreamGuard {
 
 impl Xds {
     /// The service for [`served_path`].
-    pub fn service(
+    pub(crate) fn service(
         connections: Arc<Connections>,
         group: Arc<dyn Consensus>,
         authorizer: Arc<Authorizer>,

@@ -31,7 +31,7 @@ const PAUSE_AFTER_FAULT: Duration = Duration::from_millis(10);
 
 /// The subscribed services of one client, each with the newest list from a response or a push.
 #[derive(Default)]
-pub struct ActorViews {
+pub(crate) struct ActorViews {
     open: Mutex<HashMap<String, ActorView>>,
     not_newer: AtomicU64,
 }
@@ -48,7 +48,7 @@ impl ActorViews {
         Self { open: Mutex::default(), not_newer: previous.not_newer().into() }
     }
 
-    pub fn push_handler(self: &Arc<Self>, tally: &Arc<CallCounters>) -> PushCallback {
+    pub(crate) fn push_handler(self: &Arc<Self>, tally: &Arc<CallCounters>) -> PushCallback {
         let (views, tally) = (Arc::clone(self), Arc::clone(tally));
         Arc::new(move |push| match push.view() {
             Ok(view) => views.pushed(view),
@@ -83,24 +83,24 @@ impl ActorViews {
     }
 
     /// The number of pushes that were not newer than the one before. Some SDKs ignore such pushes.
-    pub fn not_newer(&self) -> u64 {
+    pub(crate) fn not_newer(&self) -> u64 {
         self.not_newer.load(Relaxed)
     }
 
-    pub fn hosts(&self, service: &str) -> Option<Vec<ListedInstance>> {
+    pub(crate) fn hosts(&self, service: &str) -> Option<Vec<ListedInstance>> {
         self.open.lock().get(service).map(|watched| watched.view.sorted_hosts())
     }
 }
 
 /// What all clients of a run share.
-pub struct ChurnState {
+pub(crate) struct ChurnState {
     pub address: ServerEndpoint,
     pub tally: Arc<CallCounters>,
     pub names: Arc<Vec<String>>,
     pub reconnects: usize,
 }
 
-pub struct ChurnActor {
+pub(crate) struct ChurnActor {
     pub number: usize,
     pub client: NacosClient,
     pub views: Arc<ActorViews>,
@@ -116,7 +116,13 @@ pub struct ChurnActor {
 }
 
 impl ChurnActor {
-    pub fn new(number: usize, client: NacosClient, views: Arc<ActorViews>, shared: ChurnState, seed: u64) -> Self {
+    pub(crate) fn new(
+        number: usize,
+        client: NacosClient,
+        views: Arc<ActorViews>,
+        shared: ChurnState,
+        seed: u64,
+    ) -> Self {
         Self {
             number,
             client,
@@ -132,7 +138,7 @@ impl ChurnActor {
         }
     }
 
-    pub async fn act(mut self, until: Instant, pause: Duration) -> Self {
+    pub(crate) async fn act(mut self, until: Instant, pause: Duration) -> Self {
         while Instant::now() < until {
             if self.chance.below(1000) < self.shared.reconnects {
                 self.reconnect().await;

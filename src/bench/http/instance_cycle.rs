@@ -8,12 +8,12 @@ use crate::{bench::http::message::HttpInstance, chaos::client::message::ClientIn
 const PORT: u16 = 8080;
 
 /// An instance with the metadata of a round. Versions always have seven digits, so all requests have the same size.
-pub fn publication(names: &[String], number: usize, round: u64) -> HttpInstance {
+pub(crate) fn publication(names: &[String], number: usize, round: u64) -> HttpInstance {
     let instance = ClientInstance::new(number, PORT, 1_000_000 + round);
     HttpInstance { service: names[number % names.len()].clone(), instance }
 }
 
-pub struct InstanceCycle {
+pub(crate) struct InstanceCycle {
     names: Arc<Vec<String>>,
     first: usize,
     step: usize,
@@ -24,12 +24,12 @@ pub struct InstanceCycle {
 
 impl InstanceCycle {
     /// The instances of one caller, of `count` instances in total.
-    pub fn new(names: &Arc<Vec<String>>, caller: usize, callers: usize, count: usize) -> Self {
+    pub(crate) fn new(names: &Arc<Vec<String>>, caller: usize, callers: usize, count: usize) -> Self {
         Self { names: Arc::clone(names), first: caller, step: callers, count, next: caller, round: 0 }
     }
 
     /// The next instance. After the last comes the first again; if `changes` is set, it gets other metadata.
-    pub fn next(&mut self, changes: bool) -> HttpInstance {
+    pub(crate) fn next(&mut self, changes: bool) -> HttpInstance {
         let publication = publication(&self.names, self.next, self.round);
         self.next += self.step;
         if self.next >= self.count {

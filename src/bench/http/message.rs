@@ -33,7 +33,7 @@ pub struct HttpRequest {
 
 /// An instance and its service.
 #[derive(Clone, Debug)]
-pub struct HttpInstance {
+pub(crate) struct HttpInstance {
     pub service: String,
     pub instance: ClientInstance,
 }
@@ -72,7 +72,7 @@ impl HttpRequest {
 }
 
 impl HttpInstance {
-    pub fn register(&self) -> HttpRequest {
+    pub(crate) fn register(&self) -> HttpRequest {
         let metadata = serde_json::to_string(&self.instance.metadata).expect("texts only");
         let more = [
             ("clusterName", "DEFAULT"),
@@ -86,7 +86,7 @@ impl HttpInstance {
     }
 
     /// Registers a persistent instance. API v2 is used for that.
-    pub fn persist(&self) -> HttpRequest {
+    pub(crate) fn persist(&self) -> HttpRequest {
         let metadata = serde_json::to_string(&self.instance.metadata).expect("texts only");
         let mut query = Serializer::new(String::new());
         query.append_pair("namespaceId", NAMESPACE).append_pair("groupName", GROUP);
@@ -96,16 +96,16 @@ impl HttpInstance {
         ask(Method::POST, "/v2/ns/instance", &query)
     }
 
-    pub fn deregister(&self) -> HttpRequest {
+    pub(crate) fn deregister(&self) -> HttpRequest {
         let more = [("clusterName", "DEFAULT"), ("ephemeral", "true")];
         ask(Method::DELETE, "/v1/ns/instance", &self.address(&more))
     }
 
-    pub fn light_beat(&self) -> HttpRequest {
+    pub(crate) fn light_beat(&self) -> HttpRequest {
         ask(Method::PUT, "/v1/ns/instance/beat", &self.address(&[("clusterName", "DEFAULT")]))
     }
 
-    pub fn full_beat(&self) -> HttpRequest {
+    pub(crate) fn full_beat(&self) -> HttpRequest {
         let info = BeatInfo {
             port: self.instance.port,
             ip: &self.instance.ip,
@@ -130,7 +130,7 @@ impl HttpInstance {
 }
 
 /// Queries the instances of a service.
-pub fn list(service: &str, healthy_only: bool) -> HttpRequest {
+pub(crate) fn list(service: &str, healthy_only: bool) -> HttpRequest {
     let healthy_only = if healthy_only { "true" } else { "false" };
     let mut query = service_query(service);
     let more = [("clusters", ""), ("udpPort", "0"), ("clientIP", "127.0.0.1"), ("healthyOnly", healthy_only)];
@@ -148,12 +148,12 @@ pub fn metrics() -> HttpRequest {
 }
 
 /// Asks whether a node is ready.
-pub fn ready() -> HttpRequest {
+pub(crate) fn ready() -> HttpRequest {
     HttpRequest { method: Method::GET, target: "/v2/console/health/readiness".into(), form: Bytes::new() }
 }
 
 /// Logs in.
-pub fn login(user: &str, password: &str) -> HttpRequest {
+pub(crate) fn login(user: &str, password: &str) -> HttpRequest {
     let form = Serializer::new(String::new()).append_pair("username", user).append_pair("password", password).finish();
     HttpRequest { method: Method::POST, target: "/v1/auth/login".into(), form: form.into() }
 }
@@ -165,7 +165,7 @@ pub fn token(body: &[u8]) -> Result<String, CallError> {
 }
 
 /// Checks the answer of API v2 to a write.
-pub fn check_done(body: &[u8]) -> Result<(), CallError> {
+pub(crate) fn check_done(body: &[u8]) -> Result<(), CallError> {
     match serde_json::from_slice(body) {
         Ok(CodeResponse { code: 0 }) => Ok(()),
         Ok(CodeResponse { code }) => Err(CallError::Wrong(format!("a write was answered with code {code}"))),
@@ -174,7 +174,7 @@ pub fn check_done(body: &[u8]) -> Result<(), CallError> {
 }
 
 /// Checks the answer to a beat. If the server does not know the instance, the answer is wrong.
-pub fn check_beat(body: &[u8]) -> Result<(), CallError> {
+pub(crate) fn check_beat(body: &[u8]) -> Result<(), CallError> {
     match serde_json::from_slice(body) {
         Ok(CodeResponse { code: BEAT_OK }) => Ok(()),
         Ok(CodeResponse { code }) => Err(CallError::Wrong(format!("a beat was answered with code {code}"))),
@@ -183,7 +183,7 @@ pub fn check_beat(body: &[u8]) -> Result<(), CallError> {
 }
 
 /// The service name with its group, as this API returns it.
-pub fn grouped(service: &str) -> String {
+pub(crate) fn grouped(service: &str) -> String {
     format!("{GROUP}@@{service}")
 }
 

@@ -3,8 +3,8 @@
 //! A call fails when its timeout is over or the status is not 200. Calls are never repeated, because that would hide errors.
 //! After a failed call the next one opens a new connection.
 
-pub mod instance_cycle;
-pub mod message;
+pub(crate) mod instance_cycle;
+pub(crate) mod message;
 
 use std::{future::Future, sync::Arc, time::Duration};
 
@@ -31,7 +31,7 @@ use message::{HttpInstance, HttpRequest};
 
 /// The number of callers, and when the measurement ends.
 #[derive(Clone, Debug, clap::Args)]
-pub struct HttpLoad {
+pub(crate) struct HttpLoad {
     /// Number of connections. Each makes one call at a time
     #[arg(long, default_value_t = 32)]
     pub connections: usize,
@@ -40,12 +40,12 @@ pub struct HttpLoad {
 }
 
 impl HttpLoad {
-    pub fn check(&self) -> Result<()> {
+    pub(crate) fn check(&self) -> Result<()> {
         ensure!(self.connections > 0, "--connections must be at least 1");
         Ok(())
     }
 
-    pub fn callers(&self, session: &BenchSession) -> Vec<HttpCaller> {
+    pub(crate) fn callers(&self, session: &BenchSession) -> Vec<HttpCaller> {
         (0..self.connections).map(|number| HttpCaller::new(session, number)).collect()
     }
 }
@@ -134,7 +134,7 @@ impl HttpCaller {
 }
 
 /// Does `count` steps, divided among the callers. Each caller does one after the other. Stops at the first error.
-pub async fn each<F>(
+pub(crate) async fn each<F>(
     session: &BenchSession,
     phase: &'static str,
     callers: Vec<HttpCaller>,
@@ -164,7 +164,7 @@ where
 }
 
 /// Sends the same kind of request for all publications, for example to register them.
-pub async fn write_all(
+pub(crate) async fn write_all(
     session: &BenchSession,
     phase: &'static str,
     callers: Vec<HttpCaller>,

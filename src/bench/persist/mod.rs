@@ -26,7 +26,7 @@ use crate::{
 pub use fdatasync::DiskSpeed;
 pub use load::{PersistLoad, WriteTarget};
 use raft_status::{RaftStatus, SnapshotCounter};
-pub use temporary_cluster::TemporaryCluster;
+pub(crate) use temporary_cluster::TemporaryCluster;
 
 /// Pause before memory is measured.
 const SETTLE: Duration = Duration::from_secs(1);
@@ -47,7 +47,7 @@ pub struct PersistWorkload {
 
 impl PersistWorkload {
     /// Starts a temporary cluster. It stops when the returned value is dropped.
-    pub fn start_nodes(&self, context: &ContextPath) -> Result<TemporaryCluster> {
+    pub(crate) fn start_nodes(&self, context: &ContextPath) -> Result<TemporaryCluster> {
         let mut more = vec!["--context-path".to_owned(), format!("{}/", context.prefix())];
         if let Some(entries) = self.snapshot_entries {
             more.extend(["--snapshot-entries".to_owned(), entries.to_string()]);

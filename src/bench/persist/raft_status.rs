@@ -25,7 +25,7 @@ const POLL: Duration = Duration::from_millis(100);
 const LOOK: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct RaftStatus {
+pub(crate) struct RaftStatus {
     pub leads: bool,
     knows_leader: bool,
     snapshot: Option<u64>,
@@ -47,7 +47,7 @@ impl RaftStatus {
     }
 }
 
-pub async fn of_all(session: &BenchSession) -> Result<Vec<RaftStatus>> {
+pub(crate) async fn of_all(session: &BenchSession) -> Result<Vec<RaftStatus>> {
     let mut all = Vec::new();
     for number in 0..session.target.size() {
         all.push(RaftStatus::of(&mut HttpCaller::new(session, number)).await?);
@@ -56,7 +56,7 @@ pub async fn of_all(session: &BenchSession) -> Result<Vec<RaftStatus>> {
 }
 
 /// Waits until all nodes know the leader and are ready.
-pub async fn settled(session: &BenchSession) -> Result<()> {
+pub(crate) async fn settled(session: &BenchSession) -> Result<()> {
     session.phase("waiting for a leader", 0);
     let until = Instant::now() + SETTLING;
     loop {
@@ -86,20 +86,20 @@ async fn all_ready(session: &BenchSession) -> bool {
 }
 
 /// Counts snapshots and purges of all nodes until `end` is called. Several between two reads count as one.
-pub struct SnapshotCounter {
+pub(crate) struct SnapshotCounter {
     end: oneshot::Sender<()>,
     task: JoinHandle<Result<(u64, u64), CallError>>,
 }
 
 impl SnapshotCounter {
-    pub fn start(session: &BenchSession) -> Self {
+    pub(crate) fn start(session: &BenchSession) -> Self {
         let callers = (0..session.target.size()).map(|number| HttpCaller::new(session, number)).collect();
         let (end, ended) = oneshot::channel();
         Self { end, task: tokio::spawn(count(callers, ended)) }
     }
 
     /// Stops and returns the numbers of snapshots and purges.
-    pub async fn end(self) -> Result<(u64, u64)> {
+    pub(crate) async fn end(self) -> Result<(u64, u64)> {
         // If the task has failed already, the next line returns its error.
         let _ = self.end.send(());
         Ok(self.task.await.context("the task that counts snapshots panicked")??)

@@ -12,7 +12,7 @@ use anyhow::{Context, Result};
 
 use crate::{chaos::free_ports, runtime::terminal::say};
 
-pub struct TemporaryCluster {
+pub(crate) struct TemporaryCluster {
     dir: PathBuf,
     nodes: Vec<(u16, Child)>,
 }
@@ -20,7 +20,7 @@ pub struct TemporaryCluster {
 impl TemporaryCluster {
     /// Starts the nodes. `more` are additional arguments of each node. Settings can also be given as ROSTER_NAME in the
     /// environment.
-    pub fn start(binary: &Path, count: usize, below: &Path, more: &[String]) -> Result<Self> {
+    pub(crate) fn start(binary: &Path, count: usize, below: &Path, more: &[String]) -> Result<Self> {
         let ports = free_ports(count)?;
         let dir = below.join(format!("roster-bench-{}-{}", std::process::id(), ports[0]));
         fs::create_dir(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
@@ -43,11 +43,11 @@ impl TemporaryCluster {
         Ok(command.stdin(Stdio::piped()).stdout(Stdio::null()).spawn()?)
     }
 
-    pub fn addresses(&self) -> Vec<String> {
+    pub(crate) fn addresses(&self) -> Vec<String> {
         self.nodes.iter().map(|(port, _)| address(*port)).collect()
     }
 
-    pub fn pids(&self) -> Vec<u32> {
+    pub(crate) fn pids(&self) -> Vec<u32> {
         self.nodes.iter().map(|(_, child)| child.id()).collect()
     }
 }

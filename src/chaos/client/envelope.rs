@@ -5,7 +5,7 @@ use bytes::Bytes;
 use crate::proto::{Metadata, Payload, google::protobuf::Any};
 
 /// The largest message, in bytes, that the Java and Go clients accept.
-pub const MESSAGE_LIMIT: usize = 10 * 1024 * 1024;
+pub(crate) const MESSAGE_LIMIT: usize = 10 * 1024 * 1024;
 
 pub fn payload(kind: &str, body: impl Into<Bytes>) -> Payload {
     Payload {

@@ -67,13 +67,13 @@ impl ClientInstance {
 
 /// A request of a client. `service` is the name without the group.
 #[derive(Clone, Copy, Debug)]
-pub struct ClientRequest<'a> {
+pub(crate) struct ClientRequest<'a> {
     pub service: &'a str,
     pub action: ClientAction<'a>,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub enum ClientAction<'a> {
+pub(crate) enum ClientAction<'a> {
     Register(&'a ClientInstance),
     Deregister(&'a ClientInstance),
     Batch(&'a [ClientInstance]),
@@ -107,7 +107,7 @@ enum ClientRequestFields<'a> {
 
 impl ClientRequest<'_> {
     /// The types of the request and of its response.
-    pub fn types(&self) -> (&'static str, &'static str) {
+    pub(crate) fn types(&self) -> (&'static str, &'static str) {
         match self.action {
             ClientAction::Register(_) | ClientAction::Deregister(_) => ("InstanceRequest", "InstanceResponse"),
             ClientAction::Batch(_) => ("BatchInstanceRequest", "BatchInstanceResponse"),
@@ -116,7 +116,7 @@ impl ClientRequest<'_> {
         }
     }
 
-    pub fn body(&self) -> serde_json::Result<Vec<u8>> {
+    pub(crate) fn body(&self) -> serde_json::Result<Vec<u8>> {
         let fields = match self.action {
             ClientAction::Register(instance) => ClientRequestFields::One { r#type: "registerInstance", instance },
             ClientAction::Deregister(instance) => ClientRequestFields::One { r#type: "deregisterInstance", instance },
@@ -138,7 +138,7 @@ impl ClientRequest<'_> {
 /// The fields that all responses have, and the service that some of them have.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct ServerResponse {
+pub(crate) struct ServerResponse {
     pub result_code: i64,
     pub error_code: i64,
     pub message: Option<String>,
@@ -148,13 +148,13 @@ pub struct ServerResponse {
 /// The only field of a server's request that is needed to acknowledge it.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct PushHead {
+pub(crate) struct PushHead {
     pub request_id: Option<CompactString>,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct PushBody {
+pub(crate) struct PushBody {
     pub service_info: ListedService,
 }
 
@@ -178,7 +178,7 @@ impl ListedService {
         newer
     }
 
-    pub fn sorted_hosts(&self) -> Vec<ListedInstance> {
+    pub(crate) fn sorted_hosts(&self) -> Vec<ListedInstance> {
         let mut hosts = self.hosts.clone();
         hosts.sort_unstable();
         hosts

@@ -90,7 +90,7 @@ impl NacosClient {
     }
 
     /// Whether the push stream is open. If the network is cut, this stays true until a call fails.
-    pub fn is_connected(&self) -> bool {
+    pub(crate) fn is_connected(&self) -> bool {
         !self.tasks[0].is_finished()
     }
 
@@ -235,7 +235,7 @@ fn elapsed_ms(since: Instant) -> u64 {
 }
 
 /// The error with all its causes. tonic itself says only "transport error".
-pub fn chain(error: &dyn std::error::Error) -> String {
+pub(crate) fn chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
     while let Some(next) = cause {

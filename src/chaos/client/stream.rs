@@ -48,12 +48,12 @@ impl ReceivedPush {
 }
 
 /// For clients without subscriptions.
-pub fn ignore_pushes() -> PushCallback {
+pub(crate) fn ignore_pushes() -> PushCallback {
     Arc::new(|_| {})
 }
 
 /// Reads the stream until it ends or the client aborts this task.
-pub async fn listen(channel: Channel, tally: Arc<CallCounters>, on_push: PushCallback) {
+pub(crate) async fn listen(channel: Channel, tally: Arc<CallCounters>, on_push: PushCallback) {
     let (acks, outgoing) = mpsc::channel(ACKS_WAITING);
     let version = env!("CARGO_PKG_VERSION");
     // Without an ability table the server sends no optional requests.

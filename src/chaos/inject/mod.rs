@@ -20,7 +20,7 @@ use super::{
 use crate::chaos::{client::ServerEndpoint, random::SeededRng};
 
 /// Injects one fault after the other.
-pub struct Injector {
+pub(crate) struct Injector {
     pub nodes: Arc<ChaosCluster>,
     pub journal: Arc<RunJournal>,
     pub servers: Arc<Vec<ServerEndpoint>>,
@@ -35,7 +35,7 @@ struct Injection {
 
 impl Injector {
     /// Chooses where a fault happens. Any change to the numbers that are drawn here changes the faults of all seeds.
-    pub async fn draw(&mut self, kind: FaultKind) -> Result<TargetedFault> {
+    pub(crate) async fn draw(&mut self, kind: FaultKind) -> Result<TargetedFault> {
         let node = match kind {
             FaultKind::KillFollower | FaultKind::SlowRestart => self.led(false).await?,
             FaultKind::KillLeader | FaultKind::CutOffLeader => self.led(true).await?,
@@ -62,7 +62,7 @@ impl Injector {
         Ok(TargetedFault { kind: FaultKind::ClockJump, node, jump })
     }
 
-    pub async fn inject(&mut self, fault: TargetedFault) -> Result<()> {
+    pub(crate) async fn inject(&mut self, fault: TargetedFault) -> Result<()> {
         let from = self.journal.seconds();
         let done = self.do_it(fault).await;
         let until = self.journal.seconds();

@@ -30,7 +30,7 @@ impl PeerDialer for Peers {
 
 impl Peers {
     /// Like [`PeerDialer::channel`], over any kind of connection.
-    pub fn channel_over<C, S>(&self, connector: C, address: &str) -> Result<Channel, AddressError>
+    pub(crate) fn channel_over<C, S>(&self, connector: C, address: &str) -> Result<Channel, AddressError>
     where
         C: Service<Uri, Response = TokioIo<S>, Error: Into<BoxError>, Future: Send> + Clone + Send + Sync + 'static,
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,

@@ -39,7 +39,7 @@ const TLS_RECORDS: RangeInclusive<u16> = 0x14..=0x17;
 
 /// Why two nodes do not talk to each other.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum HandshakeError {
+pub(crate) enum HandshakeError {
     /// The other side sends something else than a handshake.
     #[error("the other side does not speak the cluster protocol of Roster: {0}")]
     Illegible(#[from] MessageError),

@@ -30,11 +30,14 @@ use compact_str::CompactString;
 pub use authentication::{Authenticated, authenticate};
 pub use calls::PeerDialer;
 pub use forward::{ForwardError, ForwardedReply};
-pub use handshake::{HandshakeError, RemoteNode};
+pub(crate) use handshake::HandshakeError;
+pub use handshake::RemoteNode;
 pub use peers::{AddressError, Peers};
-pub use refused::is_refused;
-pub use service::{serve, serve_on};
-pub use tls::{PeerTls, PeerTlsError};
+pub(crate) use refused::is_refused;
+pub use service::serve;
+#[cfg(test)]
+pub(crate) use service::serve_on;
+pub use tls::PeerTls;
 
 use crate::{
     engine::{
@@ -46,7 +49,7 @@ use crate::{
 };
 
 /// The most bytes of a message between nodes.
-pub const MESSAGE_BYTES: usize = 64 * 1024 * 1024;
+pub(crate) const MESSAGE_BYTES: usize = 64 * 1024 * 1024;
 /// How long a forwarded write may take, unless the caller sets another time.
 pub const FORWARD_DEADLINE: Duration = Duration::from_millis(1_500);
 

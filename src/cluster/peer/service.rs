@@ -59,7 +59,7 @@ pub async fn serve(
 }
 
 /// Like [`serve`], on any kind of connections.
-pub async fn serve_on<S>(
+pub(crate) async fn serve_on<S>(
     peers: Arc<Peers>,
     accepted: impl Stream<Item = io::Result<(S, Option<SocketAddr>)>>,
     others: Routes,

@@ -21,7 +21,7 @@ pub(super) type PeerStream<S> = Either<S, Box<TlsStream<S>>>;
 
 /// Why two nodes cannot use TLS with each other.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum PeerTlsError {
+pub(crate) enum PeerTlsError {
     /// Only one of the two nodes uses TLS.
     #[error(
         "one of the two nodes uses TLS and the other does not; all nodes need peer_certificate, peer_key and peer_ca, or none"
@@ -94,7 +94,7 @@ impl PeerTls {
     }
 
     /// Uses a renewed certificate and CA for new connections. The others stay open.
-    pub fn renew(&self, credentials: &TlsCredentials) -> Result<(), NodeCertificateError> {
+    pub(crate) fn renew(&self, credentials: &TlsCredentials) -> Result<(), NodeCertificateError> {
         *self.0.write() = Sides::new(credentials)?;
         Ok(())
     }

@@ -106,7 +106,7 @@ impl SharedAppliedState {
     }
 
     /// Returns when the registry shows the changes of the log entry with this index.
-    pub async fn wait_applied(&self, index: u64) {
+    pub(crate) async fn wait_applied(&self, index: u64) {
         // Usually it does already. Then no subscription is needed.
         if *self.shown.borrow() >= index {
             return;

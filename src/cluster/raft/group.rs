@@ -41,7 +41,7 @@ use crate::{
 };
 
 /// The most proposals of this node's callers under way at the same time. Beyond that callers get [`GroupError::Busy`].
-pub const PROPOSALS: usize = 4_096;
+pub(crate) const PROPOSALS: usize = 4_096;
 /// The same for proposals that this node handles as the leader, whichever node they come from.
 const LEADER_PROPOSALS: usize = 16_384;
 
@@ -251,7 +251,7 @@ impl Group {
     }
 
     /// Whether the group removed this node.
-    pub fn is_removed(&self) -> bool {
+    pub(crate) fn is_removed(&self) -> bool {
         matches!(self.part(), Participation::Removed)
     }
 

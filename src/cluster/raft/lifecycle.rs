@@ -78,7 +78,7 @@ impl Group {
     }
 
     /// Returns when the registry shows the stored state, or when there is none.
-    pub async fn loaded(&self) {
+    pub(crate) async fn loaded(&self) {
         let mut part = self.watch_part();
         let is_loaded = |part: &Participation| !matches!(part, Participation::Starting);
         // Only `is_err` is kept: the value itself would lock the part.

@@ -26,7 +26,7 @@ use crate::{
 };
 
 /// The longest that a caller waits for a change of the members or for a backup.
-pub const OPERATION_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const OPERATION_TIMEOUT: Duration = Duration::from_secs(60);
 /// How much longer than the leader another node waits for the leader's answer.
 pub(super) const ANSWER_MARGIN: Duration = Duration::from_secs(1);
 /// How long a majority may take to commit a new membership.
@@ -75,7 +75,7 @@ impl Group {
 
     /// Makes another member the leader if this node leads. To be called before the node stops, so that the group need not wait
     /// for an election.
-    pub async fn hand_over(&self) {
+    pub(crate) async fn hand_over(&self) {
         if self.members_up().is_empty() {
             return;
         }

@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// Sets the gauges that describe the state of the group.
-pub fn publish_metrics(status: &Status) {
+pub(crate) fn publish_metrics(status: &Status) {
     for part in ["waiting", "member", "broken", "removed"] {
         gauge!(names::RAFT_PART, "part" => part).set(f64::from(u8::from(status.part == part)));
     }

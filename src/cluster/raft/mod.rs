@@ -40,9 +40,10 @@ pub mod types;
 
 pub use consensus::{Consensus, MemberChange};
 pub use error::GroupError;
-pub use group::{Bootstrap, Group, PROPOSALS, RaftSettings};
+pub(crate) use group::PROPOSALS;
+pub use group::{Bootstrap, Group, RaftSettings};
 pub use identity::MemberIdentityError;
-pub use membership::OPERATION_TIMEOUT;
-pub use metrics::publish_metrics;
-pub use offline::{OfflineError, recover, restore};
+pub(crate) use membership::OPERATION_TIMEOUT;
+pub(crate) use metrics::publish_metrics;
+pub(crate) use offline::{recover, restore};
 pub use status::{KnownMember, MemberStatus, Status};

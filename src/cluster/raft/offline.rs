@@ -26,7 +26,7 @@ use crate::{
 
 /// Why the command changed nothing.
 #[derive(Debug, Error)]
-pub enum OfflineError {
+pub(crate) enum OfflineError {
     /// The data directory cannot be used. A running node locks its directory.
     #[error(transparent)]
     DataDir(#[from] DataDirError),
@@ -65,7 +65,7 @@ impl ChangeListener for NoListener {
 ///
 /// Works in a directory beside the final one and renames it at the end. If it is interrupted, no node starts on the data
 /// directory until `restore` is run again.
-pub async fn restore(backup: &Path, data: &Path, address: &str) -> Result<usize, OfflineError> {
+pub(crate) async fn restore(backup: &Path, data: &Path, address: &str) -> Result<usize, OfflineError> {
     let directory = DataDir::open(data)?;
     let dir = directory.raft();
     if dir.exists() {
@@ -108,7 +108,7 @@ async fn fill(dir: &Path, backup: &Path, address: &str) -> Result<usize, Offline
 /// Makes a stopped node the only member of a new group, with all data that the node has. A dry run only describes the result.
 ///
 /// If it is interrupted, no node starts on the data directory until `recover` is run again.
-pub async fn recover(data: &Path, address: &str, dry_run: bool) -> Result<String, OfflineError> {
+pub(crate) async fn recover(data: &Path, address: &str, dry_run: bool) -> Result<String, OfflineError> {
     let directory = DataDir::open(data)?;
     let dir = directory.raft();
     let file = IdentityFile::new(&dir);

@@ -74,7 +74,7 @@ const FOLLOWED_MILLIS: Millis = 3_000;
 
 impl MemberStatus {
     /// Whether the group has a leader. [`leader`](Self::leader) alone does not tell: that one may be dead.
-    pub fn is_led(&self) -> bool {
+    pub(crate) fn is_led(&self) -> bool {
         let ago = if self.role == "leader" { self.quorum_ago } else { self.leader_ago };
         self.leader.is_some() && ago.is_some_and(|ago| ago <= FOLLOWED_MILLIS)
     }

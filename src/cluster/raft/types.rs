@@ -66,12 +66,12 @@ pub type LeaderId = openraft::type_config::alias::LeaderIdOf<TypeConfig>;
 /// An entry of the log.
 pub type Entry = openraft::type_config::alias::EntryOf<TypeConfig>;
 /// The members, and which of them vote.
-pub type RaftMembership = openraft::Membership<u64, RaftMember>;
+pub(crate) type RaftMembership = openraft::Membership<u64, RaftMember>;
 /// The members, with the id of the log entry that set them.
 pub type StoredMembership = openraft::type_config::alias::StoredMembershipOf<TypeConfig>;
 /// A snapshot: its metadata and its file.
 pub type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, crate::cluster::raft::store::SnapshotData>;
 /// The state that openraft reports.
-pub type RaftMetrics = openraft::RaftMetrics<TypeConfig>;
+pub(crate) type RaftMetrics = openraft::RaftMetrics<TypeConfig>;
 /// The last log entry that a snapshot contains, and the members at that point.
 pub type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<TypeConfig>;

@@ -4,6 +4,9 @@ mod operation;
 mod rules;
 mod target;
 
-pub use operation::{Need, OperationId, Scope};
+pub(crate) use operation::Need;
+pub use operation::OperationId;
+#[cfg(test)]
+pub(crate) use operation::Scope;
 pub use rules::{AccessRules, Session, Visibility};
 pub use target::{AccessTarget, Protected, ResourcePath};

@@ -4,7 +4,7 @@
 
 /// The services or configs that a request is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Scope {
+pub(crate) enum Scope {
     /// One service.
     Service,
     /// All services of a group.
@@ -21,7 +21,7 @@ pub enum Scope {
 
 /// Who may perform an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Need {
+pub(crate) enum Need {
     /// Everybody, without a login.
     Nothing,
     /// Every user.
@@ -38,7 +38,7 @@ pub enum Need {
 
 impl Need {
     /// The need in a few words, for documentation.
-    pub const fn text(self) -> &'static str {
+    pub(crate) const fn text(self) -> &'static str {
         match self {
             Self::Nothing => "nothing",
             Self::Login => "login",
@@ -89,32 +89,33 @@ macro_rules! operations {
 
         impl OperationId {
             /// All operations.
-            pub const ALL: &[Self] = &[$(Self::$id),*];
+            #[cfg(test)]
+            pub(crate) const ALL: &[Self] = &[$(Self::$id),*];
 
             /// Unique name, a verb and a noun.
-            pub const fn name(self) -> &'static str {
+            pub(crate) const fn name(self) -> &'static str {
                 match self { $(Self::$id => $name,)* }
             }
 
             /// What it does, in a sentence.
-            pub const fn summary(self) -> &'static str {
+            pub(crate) const fn summary(self) -> &'static str {
                 match self { $(Self::$id => concat!($($summary),+).trim_ascii_start(),)* }
             }
 
             /// Who may perform it.
-            pub const fn need(self) -> Need {
+            pub(crate) const fn need(self) -> Need {
                 use Need::{Admin, Login, Nothing, OwnAccount, Read, Write};
                 use Scope::{Config, Configs, Everything, Group, Namespace, Service};
                 match self { $(Self::$id => $need,)* }
             }
 
             /// Whether the audit trail has it: changes by people and tools, but not what clients do all the time.
-            pub const fn is_audited(self) -> bool {
+            pub(crate) const fn is_audited(self) -> bool {
                 match self { $(Self::$id => is_given!($($audited)?),)* }
             }
 
             /// The operation whose answer shows what this one changes, with the same parameters.
-            pub const fn shown_by(self) -> Option<Self> {
+            pub(crate) const fn shown_by(self) -> Option<Self> {
                 match self { $(Self::$id => given_id!($($($shown_by)?)?),)* }
             }
         }

@@ -97,7 +97,7 @@ impl AccessRules {
     }
 
     /// Whether a session goes on. It ends with its user, its password, its key, or a logout.
-    pub fn is_valid(&self, session: &Session) -> bool {
+    pub(crate) fn is_valid(&self, session: &Session) -> bool {
         let Some(user) = self.users.get(&session.user) else { return false };
         let has_password = match session.password {
             Some(password) => password == Session::fingerprint(&user.password),
@@ -140,7 +140,7 @@ impl AccessRules {
     }
 
     /// Whether a user has the same permissions in both.
-    pub fn has_same(&self, other: &Self, user: &str) -> bool {
+    pub(crate) fn has_same(&self, other: &Self, user: &str) -> bool {
         let roles = (self.roles.get(user), other.roles.get(user));
         let is_same = |role| self.permissions.get(role) == other.permissions.get(role);
         roles.0 == roles.1 && roles.0.into_iter().flatten().all(is_same)
@@ -159,7 +159,7 @@ impl AccessRules {
     }
 
     /// Whether the user may do everything.
-    pub fn is_admin(&self, user: &str) -> bool {
+    pub(crate) fn is_admin(&self, user: &str) -> bool {
         self.roles.get(user).is_some_and(|roles| roles.contains(ADMIN_ROLE))
     }
 
@@ -169,7 +169,7 @@ impl AccessRules {
     }
 
     /// Whether a user may do something.
-    pub fn allows(&self, user: &str, operation: OperationId, target: &AccessTarget) -> bool {
+    pub(crate) fn allows(&self, user: &str, operation: OperationId, target: &AccessTarget) -> bool {
         let permits = |action| match target {
             AccessTarget::Services(place) => self.permits(user, action, ResourceKind::Services, place),
             AccessTarget::Configs(place) => self.permits(user, action, ResourceKind::Configs, place),

@@ -31,7 +31,7 @@ pub struct ResourcePath {
 
 impl ResourcePath {
     /// All namespaces.
-    pub fn everything() -> Self {
+    pub(crate) fn everything() -> Self {
         Self { namespace: "*".into(), group: "*".into(), name: "*".into() }
     }
 

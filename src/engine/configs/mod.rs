@@ -69,11 +69,6 @@ impl Configs {
         self.current.len()
     }
 
-    /// Whether there is none.
-    pub fn is_empty(&self) -> bool {
-        self.current.is_empty()
-    }
-
     /// About the memory of all configs.
     pub fn bytes(&self) -> usize {
         self.bytes
@@ -103,7 +98,7 @@ impl Configs {
     }
 
     /// Refuses a text that is too long, or for which there is no room.
-    pub fn check_limits(&self, operation: &ConfigOperation, limits: &ConfigLimits) -> Result<(), ConfigError> {
+    pub(crate) fn check_limits(&self, operation: &ConfigOperation, limits: &ConfigLimits) -> Result<(), ConfigError> {
         let ConfigOperation::Publish { config, .. } = operation else { return Ok(()) };
         let (new, old) = (config.content.len(), self.current.get(&config.key).map_or(0, Bytes::len));
         if new > limits.one {

@@ -32,7 +32,7 @@ pub(super) struct DetachingClient {
 
 impl Distro {
     /// A life of another node says that it serves at this time.
-    pub fn serves(&mut self, life: Incarnation, at: SteadyTime) {
+    pub(crate) fn serves(&mut self, life: Incarnation, at: SteadyTime) {
         let served = self.served.entry(life).or_insert(at);
         let before = std::mem::replace(served, at.max(*served));
         if before + limits::ABANDONED_MILLIS < at {
@@ -41,12 +41,12 @@ impl Distro {
     }
 
     /// A node did not serve for a while after this time. What it detaches had a connection until then.
-    pub fn paused(&mut self, node: NodeId, since: SteadyTime) {
+    pub(crate) fn paused(&mut self, node: NodeId, since: SteadyTime) {
         self.served.insert(Incarnation::detached(node), since);
     }
 
     /// Gives up the publications of a client whose connection ended. They stay until `lease_end`, as if this node had died.
-    pub fn detach(&mut self, client: ClientId, lease_end: Tick) {
+    pub(crate) fn detach(&mut self, client: ClientId, lease_end: Tick) {
         self.detaching.push_back(DetachingClient { client, after: None, lease_end });
     }
 
@@ -74,7 +74,7 @@ impl Distro {
     }
 
     /// If `ended` was removed while a publication of the same program hid it, that one is its successor.
-    pub fn name_successor(&mut self, (service, ended): (ServiceNo, &Publisher), registry: &Registry) {
+    pub(crate) fn name_successor(&mut self, (service, ended): (ServiceNo, &Publisher), registry: &Registry) {
         let tombstone = self.record_of(service, ended, registry).and_then(|number| self.tombstones.get_mut(number));
         let Some(Tombstone { successor: successor @ None, .. }) = tombstone else { return };
         let others = registry.overlapping(service, &ended.client.id, ended.instances());
@@ -95,7 +95,7 @@ impl Distro {
 
     /// A client of this node does not publish `ended` any more. Ends the leases of what it published before it moved, so that
     /// this is not shown again. Returns what the caller must remove from the registry.
-    pub fn end_replaced(
+    pub(crate) fn end_replaced(
         &mut self,
         now: Tick,
         (service, ended): (ServiceNo, &Publisher),

@@ -70,7 +70,7 @@ impl Distro {
     ///
     /// The journal has this node's own publications and those without an owner. For [`limits::JOURNAL_OF_ALL_MILLIS`] it also
     /// has new replicas: they may just have changed their owner, so that no other journal has them.
-    pub fn journal_batch(
+    pub(crate) fn journal_batch(
         &mut self,
         (now, at): (Tick, Millis),
         all: bool,

@@ -32,7 +32,9 @@ use std::{
 };
 
 pub use journal::JournalBatch;
-pub use ownership::{LONGEST_LEASE_MILLIS, LeaseAction, lease};
+#[cfg(test)]
+pub(crate) use ownership::LONGEST_LEASE_MILLIS;
+pub(crate) use ownership::{LeaseAction, lease};
 
 use crate::{
     engine::{
@@ -79,7 +81,7 @@ pub struct DistroCounts {
 
 /// How a received state compares with the local one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum StateComparison {
+pub(crate) enum StateComparison {
     /// It is about a client of this node, and only this node knows the state of that.
     Ours,
     /// It is known.
@@ -109,7 +111,7 @@ impl Task for Tombstone {}
 
 /// The versions and owners of all publications.
 #[derive(Debug)]
-pub struct Distro {
+pub(crate) struct Distro {
     this: Incarnation,
     records: RecordTable,
     /// Publications without a living owner, due at the end of their lease.
@@ -133,7 +135,7 @@ pub struct Distro {
 
 impl Distro {
     /// Knows of no publication yet.
-    pub fn new(this: Incarnation) -> Self {
+    pub(crate) fn new(this: Incarnation) -> Self {
         Self {
             this,
             records: RecordTable::default(),
@@ -150,7 +152,7 @@ impl Distro {
     }
 
     /// Numbers for operators.
-    pub fn counts(&self, members: &Members) -> DistroCounts {
+    pub(crate) fn counts(&self, members: &Members) -> DistroCounts {
         DistroCounts {
             records: self.records.len(),
             orphans: self.orphans.len(),
@@ -161,17 +163,17 @@ impl Distro {
     }
 
     /// How many publications other nodes own.
-    pub fn copies(&self) -> usize {
+    pub(crate) fn copies(&self) -> usize {
         self.records.living() - self.owned_by(self.this)
     }
 
     /// How many publications a life of a node owns.
-    pub fn owned_by(&self, life: Incarnation) -> usize {
+    pub(crate) fn owned_by(&self, life: Incarnation) -> usize {
         self.records.holdings(life).map_or(0, |holdings| holdings.count)
     }
 
     /// A client of this node changed what it publishes. This node owns that from now on. `next` makes a newer version.
-    pub fn changed(
+    pub(crate) fn changed(
         &mut self,
         now: Tick,
         location: Location,
@@ -192,7 +194,7 @@ impl Distro {
     }
 
     /// A client of this node does not publish for a service any more. `next` makes a newer version.
-    pub fn withdrawn(
+    pub(crate) fn withdrawn(
         &mut self,
         now: Tick,
         location: Location,
@@ -206,7 +208,12 @@ impl Distro {
     }
 
     /// Compares a state with what is known. `from_owner`: whether its owner itself sent it.
-    pub fn compare_state(&self, state: &PublicationState, from_owner: bool, registry: &Registry) -> StateComparison {
+    pub(crate) fn compare_state(
+        &self,
+        state: &PublicationState,
+        from_owner: bool,
+        registry: &Registry,
+    ) -> StateComparison {
         let client = &state.id.client;
         let number = self.records.find(&state.id);
         let record = number.map(|number| self.records.get(number));
@@ -258,17 +265,23 @@ impl Distro {
     }
 
     /// The version of a publication, or of its removal.
-    pub fn version(&self, id: &PublicationId) -> Option<Version> {
+    pub(crate) fn version(&self, id: &PublicationId) -> Option<Version> {
         self.records.find(id).map(|number| self.records.get(number).version())
     }
 
     /// Whether this node owns a publication.
-    pub fn owns(&self, location: Location) -> bool {
+    pub(crate) fn owns(&self, location: Location) -> bool {
         self.records.at(location).is_some_and(|number| self.records.get(number).owner() == self.this)
     }
 
     /// Records a newer state. `location`: where the publication is in the registry now; none if it is gone.
-    pub fn learned(&mut self, now: Tick, state: &PublicationState, location: Option<Location>, members: &mut Members) {
+    pub(crate) fn learned(
+        &mut self,
+        now: Tick,
+        state: &PublicationState,
+        location: Option<Location>,
+        members: &mut Members,
+    ) {
         self.counts.taken += 1;
         let PublicationState { id, version, owner, .. } = state;
         if location.is_some() {
@@ -287,13 +300,18 @@ impl Distro {
     }
 
     /// The state of a publication, as other nodes are told it.
-    pub fn state(&mut self, now: Tick, id: &PublicationId, registry: &Registry) -> Option<Arc<PublicationState>> {
+    pub(crate) fn state(
+        &mut self,
+        now: Tick,
+        id: &PublicationId,
+        registry: &Registry,
+    ) -> Option<Arc<PublicationState>> {
         let number = self.records.find(id)?;
         Some(self.build_state(now, number, registry))
     }
 
     /// Why a publication ended, as far as this node knows and remembers it.
-    pub fn ended(&self, id: &PublicationId) -> Option<&Cause> {
+    pub(crate) fn ended(&self, id: &PublicationId) -> Option<&Cause> {
         self.tombstones.get(self.records.find(id)?)?.cause.as_ref()
     }
 
@@ -333,14 +351,14 @@ impl Distro {
     }
 
     /// When [`Distro::expire`] has something to do.
-    pub fn next_due(&self) -> Option<Tick> {
+    pub(crate) fn next_due(&self) -> Option<Tick> {
         let unsettled = (self.unsettled.is_some() || !self.detaching.is_empty()).then_some(Tick::default());
         let tasks = [self.orphans.next_due(), self.tombstones.next_due(), self.reviews.next_due()];
         tasks.into_iter().chain([unsettled]).flatten().min()
     }
 
     /// Panics when a part contradicts itself or the registry.
-    pub fn assert_invariants(&self, registry: &Registry) {
+    pub(crate) fn assert_invariants(&self, registry: &Registry) {
         self.records.assert_invariants();
         for (number, record) in self.records.all() {
             let buried = self.tombstones.get(number).is_some();

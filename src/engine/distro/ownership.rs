@@ -24,13 +24,13 @@ const LEASE_BY_AGENT: [(&str, Millis); 4] = [
 ];
 
 /// The lease of Python clients, which register again every 30 s, and of unknown ones.
-pub const LONGEST_LEASE_MILLIS: Millis = 35_000;
+pub(crate) const LONGEST_LEASE_MILLIS: Millis = 35_000;
 
 /// The remaining time of a tombstone when no journal has the publication any more.
 pub(super) const OLD_GRAVE: Millis = limits::TOMBSTONE_MILLIS - 2 * LONGEST_LEASE_MILLIS;
 
 /// How long the publications of a client stay after their owner is gone.
-pub fn lease(client: &Attributes) -> Millis {
+pub(crate) fn lease(client: &Attributes) -> Millis {
     let of = |(agent, lease): (&str, Millis)| client.agent.starts_with(agent).then_some(lease);
     LEASE_BY_AGENT.into_iter().find_map(of).unwrap_or(LONGEST_LEASE_MILLIS)
 }
@@ -51,7 +51,7 @@ impl Task for Lease {}
 
 /// What the caller of [`Distro::expire`] must do.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum LeaseAction {
+pub(crate) enum LeaseAction {
     /// Remove a copy from the registry. Its lease is over.
     Gone(PublicationId),
     /// Expect the heartbeats of a publication, which this node owns now.
@@ -61,7 +61,7 @@ pub enum LeaseAction {
 impl Distro {
     /// Follows what happened to members. Looks at some publications of other nodes now, and at the rest with the next calls of
     /// [`Distro::expire`].
-    pub fn follow(&mut self, now: Tick, registry: &Registry, members: &mut Members) {
+    pub(crate) fn follow(&mut self, now: Tick, registry: &Registry, members: &mut Members) {
         for transition in std::mem::take(&mut members.transitions) {
             match transition {
                 Transition::Returned(life) => {
@@ -140,7 +140,7 @@ impl Distro {
 
     /// Extends the lease of a known state to the one that its owner's node restored from its journal. Only that node knows until
     /// when the client was connected. The others may have begun the lease earlier, when they had lost the node for a while.
-    pub fn renew_lease(&mut self, now: Tick, state: &PublicationState) {
+    pub(crate) fn renew_lease(&mut self, now: Tick, state: &PublicationState) {
         let Some(number) = self.records.find(&state.id) else { return };
         let end = now + remaining_lease(state);
         if self.orphans.due(number).is_some_and(|due| due < end) {
@@ -166,7 +166,7 @@ impl Distro {
 
     /// This node was asked to change a publication, or heard its client, and owns it from now on. Returns whether another node
     /// owned it before.
-    pub fn claim(
+    pub(crate) fn claim(
         &mut self,
         now: Tick,
         location: Location,
@@ -183,7 +183,7 @@ impl Distro {
 
     /// Does what is due; bounded, call it again at [`Distro::next_due`]. `may_go` says whether a publication may be removed
     /// now. If not, it is asked again later.
-    pub fn expire(
+    pub(crate) fn expire(
         &mut self,
         now: Tick,
         (registry, members): (&Registry, &mut Members),
@@ -260,20 +260,20 @@ impl Distro {
     }
 
     /// When a node of a cluster runs again at the latest. Also without streams it must notice that it was paused.
-    pub fn next_look(&self, members: &Members) -> Option<Tick> {
+    pub(crate) fn next_look(&self, members: &Members) -> Option<Tick> {
         let has_others = members.phase == Phase::Serving && !members.all.is_empty();
         members.next_heartbeat().or(has_others.then_some(self.looked + limits::OVERSLEPT_MILLIS / 2))
     }
 
     /// By how much this node is late for what it does at set times: then it did not run. A node that looks all the time, but
     /// does not keep up, did run.
-    pub fn late_by(&self, now: Tick, members: &Members) -> Millis {
+    pub(crate) fn late_by(&self, now: Tick, members: &Members) -> Millis {
         let due = self.next_look(members).into_iter().chain(self.orphans.next_due()).min();
         due.map_or(0, |due| now.since(due.max(self.looked)))
     }
 
     /// This node did not run for `by` milliseconds. Leases get that time back.
-    pub fn overslept(&mut self, now: Tick, by: Millis) {
+    pub(crate) fn overslept(&mut self, now: Tick, by: Millis) {
         self.looked = now;
         self.orphans.postpone(by);
         self.ended.values_mut().for_each(|since| *since = *since + by);

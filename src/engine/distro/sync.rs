@@ -15,7 +15,7 @@ use crate::{
 impl Distro {
     /// Appends what is to be sent at `now`, each message with its receiver: to each member one with states at most. Digests
     /// wait unless they `may` leave. `time` gives a time later than all versions so far.
-    pub fn poll(
+    pub(crate) fn poll(
         &mut self,
         now: Tick,
         (registry, members): (&Registry, &mut Members),
@@ -99,20 +99,20 @@ impl Distro {
     }
 
     /// A member holds an older state than this node.
-    pub fn correct(&mut self, now: Tick, member: &mut Member, id: &PublicationId) {
+    pub(crate) fn correct(&mut self, now: Tick, member: &mut Member, id: &PublicationId) {
         self.counts.stale += 1;
         self.send_state(now, member, id);
     }
 
     /// Sends a member the state of a publication, whoever owns it.
-    pub fn send_state(&self, now: Tick, member: &mut Member, id: &PublicationId) {
+    pub(crate) fn send_state(&self, now: Tick, member: &mut Member, id: &PublicationId) {
         if let Some(number) = self.records.find(id) {
             member.progress.mark(now, number);
         }
     }
 
     /// A member asks for these publications. Each comes with the version that it has.
-    pub fn wanted(
+    pub(crate) fn wanted(
         &mut self,
         now: Tick,
         members: &mut Members,

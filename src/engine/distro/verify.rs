@@ -13,7 +13,7 @@ use crate::{
 
 impl Distro {
     /// Compares a member's digest of all that it owns with the copies here.
-    pub fn compare(&mut self, now: Tick, member: &mut Member, owner: Incarnation, digest: &Digest) -> Message {
+    pub(crate) fn compare(&mut self, now: Tick, member: &mut Member, owner: Incarnation, digest: &Digest) -> Message {
         let pairs = self.records.buckets(owner).iter().zip(&*digest.buckets).enumerate();
         let differ: Vec<u8> = pairs.filter(|(_, (held, told))| held != told).map(|(bucket, _)| bucket as u8).collect();
         if differ.is_empty() {
@@ -42,7 +42,7 @@ impl Distro {
 
     /// Compares the contents of an owner's buckets, as they were at its time `at`, with the copies here. Returns what to ask
     /// the owner for, each with the version here. What it has in an older version is sent to it.
-    pub fn differences(
+    pub(crate) fn differences(
         &mut self,
         now: Tick,
         member: &mut Member,

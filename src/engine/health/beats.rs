@@ -54,7 +54,7 @@ impl Task for BeatState {}
 
 /// The heartbeats of a node.
 #[derive(Debug, Default)]
-pub struct Beats {
+pub(crate) struct Beats {
     /// Due no later than the silence of the instance counts. A beat does not move the due time.
     beating: DelayedTasks<BeatKey, BeatState>,
     /// When this node last began to run again after a pause. All instances count as heard then.
@@ -66,41 +66,41 @@ pub struct Beats {
 
 impl Beats {
     /// Numbers for operators.
-    pub fn counts(&self) -> HealthCounts {
+    pub(crate) fn counts(&self) -> HealthCounts {
         HealthCounts { beating: self.beating.len(), ..self.counts }
     }
 
     /// When [`Beats::poll`] has something to do.
-    pub fn next_due(&self) -> Option<Tick> {
+    pub(crate) fn next_due(&self) -> Option<Tick> {
         self.beating.next_due().filter(|due| *due < Tick(Millis::MAX))
     }
 
     /// Expects beats of the instance that `client` publishes for `service`. Call it again when the instance is registered
     /// again or becomes healthy, because its silence may count earlier then.
-    pub fn watch(&mut self, now: Tick, service: ServiceNo, client: ClientNo, registry: &Registry) {
+    pub(crate) fn watch(&mut self, now: Tick, service: ServiceNo, client: ClientNo, registry: &Registry) {
         let key = (service, client);
         let due = deadline(&published(registry, key).instances()[0], now);
         self.beating.add(key, BeatState { last: now, inherited: false }, due);
     }
 
     /// Expects beats of an instance that this node took over from another, which may not have told the newest.
-    pub fn inherit(&mut self, now: Tick, service: ServiceNo, client: ClientNo, registry: &Registry) {
+    pub(crate) fn inherit(&mut self, now: Tick, service: ServiceNo, client: ClientNo, registry: &Registry) {
         self.watch(now, service, client, registry);
         self.beating.add((service, client), BeatState { last: now, inherited: true }, Tick(Millis::MAX));
     }
 
     /// Whether an instance came from another node and was not registered since.
-    pub fn is_inherited(&self, service: ServiceNo, client: ClientNo) -> bool {
+    pub(crate) fn is_inherited(&self, service: ServiceNo, client: ClientNo) -> bool {
         self.beating.get((service, client)).is_some_and(|beating| beating.inherited)
     }
 
     /// Expects no more beats of an instance.
-    pub fn forget(&mut self, service: ServiceNo, client: ClientNo) {
+    pub(crate) fn forget(&mut self, service: ServiceNo, client: ClientNo) {
         self.beating.remove((service, client));
     }
 
     /// Notes a beat. Returns whether the instance is one that must beat.
-    pub fn beat(&mut self, now: Tick, service: ServiceNo, client: ClientNo) -> bool {
+    pub(crate) fn beat(&mut self, now: Tick, service: ServiceNo, client: ClientNo) -> bool {
         let beating = self.beating.get_mut((service, client));
         beating.map(|beating| beating.last = now).is_some()
     }
@@ -108,7 +108,7 @@ impl Beats {
     /// The instances that are silent at `now`, and for how long, after a look at `limits::SILENT_PER_POLL` at most. The caller carries out the
     /// outcomes before it calls again. `may_go` says whether an instance of a service may be removed now. If not, it is asked
     /// again later.
-    pub fn poll(
+    pub(crate) fn poll(
         &mut self,
         now: Tick,
         registry: &Registry,
@@ -151,7 +151,7 @@ impl Beats {
     }
 
     /// Panics when an instance is watched that is not published, or would be found silent too late.
-    pub fn assert_invariants(&self, registry: &Registry) {
+    pub(crate) fn assert_invariants(&self, registry: &Registry) {
         for (key, due) in self.beating.all() {
             let last = self.beating.get(key).map_or(self.awake, |beating| beating.last.max(self.awake));
             let counts = deadline(&published(registry, key).instances()[0], last);

@@ -10,6 +10,8 @@ mod beats;
 mod probes;
 mod status_sync;
 
-pub use beats::{Beats, HealthCounts, Silence};
-pub use probes::{HealthChange, ProbeCounts, ProbeId, ProbeScheduler, ScheduledProbe};
-pub use status_sync::StatusSync;
+pub(crate) use beats::Beats;
+pub use beats::{HealthCounts, Silence};
+pub(crate) use probes::{HealthChange, ProbeScheduler};
+pub use probes::{ProbeCounts, ProbeId, ScheduledProbe};
+pub(crate) use status_sync::StatusSync;

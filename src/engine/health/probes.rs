@@ -51,7 +51,7 @@ pub struct ScheduledProbe {
 
 /// The health of an instance changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HealthChange {
+pub(crate) struct HealthChange {
     /// The service and the client that the instance belongs to.
     pub location: (ServiceNo, ClientNo),
     /// The place of the instance in what the client publishes.
@@ -118,7 +118,7 @@ impl ProbedInstance {
 
 /// Schedules the probes of a node.
 #[derive(Debug)]
-pub struct ProbeScheduler {
+pub(crate) struct ProbeScheduler {
     /// Due when the next moment of an instance is to be looked at.
     instances: DelayedTasks<ProbeKey, ProbedInstance>,
     /// Publications with instances that are probed, and how many instances they have.
@@ -164,22 +164,22 @@ impl Default for ProbeScheduler {
 
 impl ProbeScheduler {
     /// Numbers for operators.
-    pub fn counts(&self) -> ProbeCounts {
+    pub(crate) fn counts(&self) -> ProbeCounts {
         ProbeCounts { instances: self.instances.len(), ..self.counts }
     }
 
     /// Operators changed the switches of the cluster.
-    pub fn switch(&mut self, switches: &Switches) {
+    pub(crate) fn switch(&mut self, switches: &Switches) {
         (self.is_enabled, self.times) = (switches.checks(), switches.check_times());
     }
 
     /// When [`ProbeScheduler::poll`] has something to do.
-    pub fn next_due(&self) -> Option<Tick> {
+    pub(crate) fn next_due(&self) -> Option<Tick> {
         self.instances.next_due()
     }
 
     /// What a client publishes for a service changed. `time` is hybrid time.
-    pub fn follow(&mut self, now: Tick, time: Millis, location: (ServiceNo, ClientNo), registry: &Registry) {
+    pub(crate) fn follow(&mut self, now: Tick, time: Millis, location: (ServiceNo, ClientNo), registry: &Registry) {
         let Some(publisher) = registry.publisher(location.0, location.1) else { return };
         let is_persistent = publisher.client.id.is_persistent();
         let can_be_probed = |instance: &Instance| instance.can_be_probed(is_persistent);
@@ -223,7 +223,7 @@ impl ProbeScheduler {
     }
 
     /// A client publishes nothing for a service any more.
-    pub fn forget(&mut self, location: (ServiceNo, ClientNo)) {
+    pub(crate) fn forget(&mut self, location: (ServiceNo, ClientNo)) {
         let count = self.publications.remove(&location).unwrap_or_default();
         for index in 0..count {
             self.instances.remove((location.0, location.1, index));
@@ -231,7 +231,7 @@ impl ProbeScheduler {
     }
 
     /// Notes whether other nodes are responsible from now on. Must be called after each change of the members.
-    pub fn follow_members(&mut self, now: Tick, cluster: &Arc<Cluster>) {
+    pub(crate) fn follow_members(&mut self, now: Tick, cluster: &Arc<Cluster>) {
         if self.cluster.as_ref().is_some_and(|known| Arc::ptr_eq(known, cluster)) {
             return;
         }
@@ -251,7 +251,7 @@ impl ProbeScheduler {
     }
 
     /// The probes that are due, after a look at `limits::PROBES_PER_POLL` instances at most. `time` is hybrid time.
-    pub fn poll(
+    pub(crate) fn poll(
         &mut self,
         now: Tick,
         time: Millis,
@@ -321,7 +321,7 @@ impl ProbeScheduler {
     }
 
     /// Takes the result of a probe. Returns the new health of the instance, if that changes. `node` is the address of this node.
-    pub fn record_result(
+    pub(crate) fn record_result(
         &mut self,
         now: Tick,
         id: ProbeId,
@@ -362,7 +362,7 @@ impl ProbeScheduler {
     }
 
     /// Panics when an instance is not probed although it should be, or the other way round.
-    pub fn assert_invariants(&self, registry: &Registry) {
+    pub(crate) fn assert_invariants(&self, registry: &Registry) {
         let mut count = 0;
         for ((service, client), instances) in &self.publications {
             let publisher = registry.publisher(*service, *client).expect("what is checked is published");

@@ -20,7 +20,7 @@ const WAITING: usize = 64 * limits::HEALTH_STATUSES;
 
 /// The health statuses that wait to be sent.
 #[derive(Debug, Default)]
-pub struct StatusSync {
+pub(crate) struct StatusSync {
     /// Found out by this node since the last poll.
     news: Vec<InstanceHealth>,
     /// When the next messages may be sent.
@@ -41,19 +41,19 @@ struct DivergedMember {
 
 impl StatusSync {
     /// Queues a new health status for all members.
-    pub fn broadcast(&mut self, status: InstanceHealth) {
+    pub(crate) fn broadcast(&mut self, status: InstanceHealth) {
         if self.news.len() < WAITING {
             self.news.push(status);
         }
     }
 
     /// A member is connected. It may be new, so it gets all health statuses before it serves.
-    pub fn member_connected(&mut self, now: Tick, member: NodeId) {
+    pub(crate) fn member_connected(&mut self, now: Tick, member: NodeId) {
         self.members.insert(member, DivergedMember { since: now, sent: Some(now), next: Some(None) });
     }
 
     /// Compares the digest of a member with that of this node.
-    pub fn compare(&mut self, now: Tick, member: NodeId, differs: bool) {
+    pub(crate) fn compare(&mut self, now: Tick, member: NodeId, differs: bool) {
         if !differs {
             self.members.remove(&member);
             return;
@@ -67,13 +67,19 @@ impl StatusSync {
     }
 
     /// When [`StatusSync::poll`] has something to do.
-    pub fn next_due(&self) -> Option<Tick> {
+    pub(crate) fn next_due(&self) -> Option<Tick> {
         let is_due = !self.news.is_empty() || self.members.values().any(|member| member.next.is_some());
         is_due.then_some(self.next)
     }
 
     /// The messages to send now, each to one of `members`.
-    pub fn poll(&mut self, now: Tick, registry: &Registry, members: &[NodeId], out: &mut Vec<(NodeId, Message)>) {
+    pub(crate) fn poll(
+        &mut self,
+        now: Tick,
+        registry: &Registry,
+        members: &[NodeId],
+        out: &mut Vec<(NodeId, Message)>,
+    ) {
         if self.next_due().is_none_or(|due| due > now) {
             return;
         }

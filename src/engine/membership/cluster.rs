@@ -40,7 +40,7 @@ pub struct Peer {
 
 impl Peer {
     /// A member that was never heard of.
-    pub fn unheard(told: CompactString) -> Self {
+    pub(crate) fn unheard(told: CompactString) -> Self {
         Self { address: told.clone(), told, ..Self::default() }
     }
 
@@ -64,13 +64,13 @@ impl Cluster {
     }
 
     /// Whether a life of a node goes on: the node is neither down nor leaving, and did not restart.
-    pub fn is_alive(&self, life: Incarnation) -> bool {
+    pub(crate) fn is_alive(&self, life: Incarnation) -> bool {
         let is_up = |peer: &Peer| peer.incarnation == Some(life) && peer.state != MemberState::Down;
         life == self.this || self.peers.iter().any(|peer| is_up(peer) && peer.phase != Phase::Leaving)
     }
 
     /// Whether all clients have the same owners in both clusters.
-    pub fn owns_alike(&self, other: &Self) -> bool {
+    pub(crate) fn owns_alike(&self, other: &Self) -> bool {
         let of = |peer: &Peer| (peer.incarnation, peer.state == MemberState::Down, peer.phase);
         self.phase == other.phase && self.peers.iter().map(of).eq(other.peers.iter().map(of))
     }

@@ -30,11 +30,11 @@ impl MemberSettings {
 
 /// Silence after which a member is down although no majority misses it, in milliseconds. Nacos keeps the clients of a dead
 /// node for so long.
-pub const ALONE_MILLIS: Millis = 180_000;
+pub(crate) const ALONE_MILLIS: Millis = 180_000;
 
 /// A change in the liveness of a member's incarnation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Transition {
+pub(crate) enum Transition {
     /// It is heard, for the first time or again.
     Returned(Incarnation),
     /// Most members miss it, or it was removed from the cluster. Its clients may be on their way to other nodes.
@@ -79,12 +79,12 @@ impl Member {
     }
 
     /// Whether it is neither reached nor heard.
-    pub fn is_away(&self) -> bool {
+    pub(crate) fn is_away(&self) -> bool {
         matches!(self.progress.link, StreamState::Refused | StreamState::Failed) && !self.is_heard()
     }
 
     /// Whether it may miss what a node says: it does not hear the node, or does not reach it while it loads.
-    pub fn may_miss(&self, node: NodeId) -> bool {
+    pub(crate) fn may_miss(&self, node: NodeId) -> bool {
         self.misses.contains(&node) || self.progress.lacks_node(node)
     }
 
@@ -123,7 +123,7 @@ impl Member {
 
 /// The other members.
 #[derive(Debug)]
-pub struct Members {
+pub(crate) struct Members {
     settings: MemberSettings,
     cluster: Arc<Cluster>,
     /// Whether this node loads, serves or leaves. Readers see it after [`Members::publish`], as all else.
@@ -141,7 +141,7 @@ pub struct Members {
 
 impl Members {
     /// A node alone serves at once. One of several, or one that `joins` a cluster, first learns what the others know.
-    pub fn new(
+    pub(crate) fn new(
         settings: MemberSettings,
         this: Incarnation,
         address: CompactString,
@@ -164,7 +164,7 @@ impl Members {
     }
 
     /// Makes those at these addresses the other members. The address of this node may be among them. `time` is hybrid time.
-    pub fn set(&mut self, addresses: Vec<CompactString>, time: Millis) {
+    pub(crate) fn set(&mut self, addresses: Vec<CompactString>, time: Millis) {
         let mut addresses: BTreeSet<CompactString> = addresses.into_iter().collect();
         addresses.remove(&self.cluster.address);
         let removed: Vec<Member> = self.all.extract_if(.., |member| !addresses.remove(&member.peer.told)).collect();
@@ -179,35 +179,35 @@ impl Members {
     }
 
     /// Whether there never was another member, who could come back with old copies.
-    pub fn is_alone(&self) -> bool {
+    pub(crate) fn is_alone(&self) -> bool {
         self.all.is_empty() && self.last_number == 0
     }
 
     /// The members as readers see them.
-    pub fn cluster(&self) -> &Arc<Cluster> {
+    pub(crate) fn cluster(&self) -> &Arc<Cluster> {
         &self.cluster
     }
 
     /// Whether a client that lost `owner` may have registered at a member, and this node could not hear of it yet. Members that
     /// have been suspect for longer than the `lease` of the client do not count.
-    pub fn may_have_successor(&self, now: Tick, owner: Incarnation, lease: Millis) -> bool {
+    pub(crate) fn may_have_successor(&self, now: Tick, owner: Incarnation, lease: Millis) -> bool {
         let mut others = self.all.iter().filter(|member| member.peer.incarnation != Some(owner));
         others.any(|member| member.may_have_news(now, self.settings.suspect.saturating_add(lease)))
     }
 
     /// Whether this node is in touch with all members, so that it follows their clocks.
-    pub fn hears_all(&self) -> bool {
+    pub(crate) fn hears_all(&self) -> bool {
         self.all.iter().all(|member| member.is_heard() && member.returned <= member.has_all)
     }
 
     /// The lives of members that this node does not hear. Others may still hear them.
-    pub fn missed(&self) -> impl Iterator<Item = Incarnation> {
+    pub(crate) fn missed(&self) -> impl Iterator<Item = Incarnation> {
         self.all.iter().filter(|member| member.missed_since.is_some()).filter_map(|member| member.peer.incarnation)
     }
 
     /// The lives of members that tell a starting node of their clients themselves. If this node was away, a missing stream
     /// says nothing of a member, and the copies here may be outdated.
-    pub fn reachable(&self) -> Vec<Incarnation> {
+    pub(crate) fn reachable(&self) -> Vec<Incarnation> {
         let was_away = |member: &Member| member.is_deaf || member.returned > member.has_all;
         let up =
             self.all.iter().filter(|member| member.is_heard() && (member.progress.is_linked() || was_away(member)));
@@ -215,7 +215,7 @@ impl Members {
     }
 
     /// Shows readers the members as they are now. Returns what they saw before, if that was different.
-    pub fn publish(&mut self) -> Option<Arc<Cluster>> {
+    pub(crate) fn publish(&mut self) -> Option<Arc<Cluster>> {
         let peers = || self.all.iter().map(|member| &member.peer);
         if self.phase == self.cluster.phase && peers().eq(&self.cluster.peers) {
             return None;
@@ -227,7 +227,7 @@ impl Members {
     }
 
     /// The member that is this node.
-    pub fn get_mut(&mut self, node: NodeId) -> Option<&mut Member> {
+    pub(crate) fn get_mut(&mut self, node: NodeId) -> Option<&mut Member> {
         self.all.iter_mut().find(|member| member.peer.id() == Some(node))
     }
 
@@ -241,7 +241,7 @@ impl Members {
     }
 
     /// Notes that a member says who it is and where. Of a new life nothing is known yet. None as for those who are no members.
-    pub fn meet(&mut self, address: &str, from: Incarnation) -> Option<&mut Member> {
+    pub(crate) fn meet(&mut self, address: &str, from: Incarnation) -> Option<&mut Member> {
         let index = self.find(address, from)?;
         let is_taken = self.all.iter().any(|other| other.peer.address == address);
         let member = &mut self.all[index];
@@ -258,7 +258,7 @@ impl Members {
     }
 
     /// Notes a sign of life, which may be a heartbeat. `time` is hybrid time.
-    pub fn hear(&mut self, now: Now, time: Millis, from: NodeId, heartbeat: Option<&Heartbeat>) {
+    pub(crate) fn hear(&mut self, now: Now, time: Millis, from: NodeId, heartbeat: Option<&Heartbeat>) {
         if let Some(Heartbeat { steady, phase, .. }) = heartbeat {
             if self.phase != Phase::Loading {
                 self.clock.start_serving();
@@ -321,7 +321,7 @@ impl Members {
     }
 
     /// The addresses of the members that this node lacks while it loads: it neither reaches nor hears them.
-    pub fn lacks(&self) -> Vec<CompactString> {
+    pub(crate) fn lacks(&self) -> Vec<CompactString> {
         let lacks = |member: &&Member| self.phase == Phase::Loading && member.has_all.is_none() && member.is_away();
         self.all.iter().filter(lacks).map(|member| member.peer.told.clone()).collect()
     }
@@ -329,7 +329,7 @@ impl Members {
     /// Whether this node may serve without having heard from a member itself. All who serve must have told what they know of
     /// it, unless they are too old to say. When nobody serves, only a member that is not there can be done without: another
     /// may be alive, and this node may be the one that is cut off.
-    pub fn can_do_without(&self, member: &Member) -> bool {
+    pub(crate) fn can_do_without(&self, member: &Member) -> bool {
         let helps = |other: &&Member| other.peer.phase == Phase::Serving && other.progress.is_linked();
         let told = |known: &MemberGossip| known.told && known.address == member.peer.told;
         let mut helpers = self.all.iter().filter(helps).peekable();
@@ -341,7 +341,7 @@ impl Members {
     }
 
     /// Marks silent members as suspect or down.
-    pub fn poll(&mut self, now: Tick) {
+    pub(crate) fn poll(&mut self, now: Tick) {
         // All of them before any is judged: a silent member has no vote.
         for member in &mut self.all {
             if let Some(at) = member.heard.filter(|at| now.since(*at) >= self.settings.suspect) {
@@ -371,18 +371,18 @@ impl Members {
     }
 
     /// When there is something to do for a member.
-    pub fn next_due(&self) -> Option<Tick> {
+    pub(crate) fn next_due(&self) -> Option<Tick> {
         self.all.iter().filter_map(|member| member.next_due(&self.settings)).min()
     }
 
     /// When the next heartbeat is due.
-    pub fn next_heartbeat(&self) -> Option<Tick> {
+    pub(crate) fn next_heartbeat(&self) -> Option<Tick> {
         let linked = self.all.iter().filter(|member| member.progress.is_linked());
         linked.map(|member| member.progress.next_heartbeat).min()
     }
 
     /// This node did not run for `by` milliseconds. What it missed meanwhile says nothing of others.
-    pub fn overslept(&mut self, now: Tick, by: Millis) {
+    pub(crate) fn overslept(&mut self, now: Tick, by: Millis) {
         for member in &mut self.all {
             (member.heard, member.missed_since) = (member.heard.map(|_| now), None);
             member.returned = member.heard;
@@ -393,7 +393,7 @@ impl Members {
 
     /// The heartbeats and acknowledgements that are due, each with its receiver. `time` is hybrid time, and `status_digest` the digest
     /// of what health checks found out.
-    pub fn signs_of_life(&mut self, now: Now, time: Millis, status_digest: u64) -> Vec<(NodeId, Message)> {
+    pub(crate) fn signs_of_life(&mut self, now: Now, time: Millis, status_digest: u64) -> Vec<(NodeId, Message)> {
         let mut due = Vec::new();
         for index in 0..self.all.len() {
             let member = &mut self.all[index];
@@ -434,27 +434,27 @@ impl Members {
     }
 
     /// Something changed that all members should hear soon.
-    pub fn hurry_heartbeats(&mut self, now: Tick) {
+    pub(crate) fn hurry_heartbeats(&mut self, now: Tick) {
         self.all.iter_mut().for_each(|member| member.progress.next_heartbeat = member.progress.next_heartbeat.min(now));
     }
 
     /// The state of a record changed, which all members must learn.
-    pub fn mark(&mut self, now: Tick, record: RecordNo) {
+    pub(crate) fn mark(&mut self, now: Tick, record: RecordNo) {
         self.all.iter_mut().for_each(|member| member.progress.mark(now, record));
     }
 
     /// Nobody must learn of a record any more.
-    pub fn forget(&mut self, record: RecordNo) {
+    pub(crate) fn forget(&mut self, record: RecordNo) {
         self.all.iter_mut().for_each(|member| member.progress.forget(record));
     }
 
     /// Whether all members that can be reached know all clients of this node, and that it leaves.
-    pub fn let_go(&self) -> bool {
+    pub(crate) fn let_go(&self) -> bool {
         self.all.iter().filter(|member| member.progress.is_linked()).all(|member| member.progress.lets_go())
     }
 
     /// Panics when two members can be taken for one, or one for this node.
-    pub fn assert_invariants(&self) {
+    pub(crate) fn assert_invariants(&self) {
         for (index, Member { peer, progress, .. }) in self.all.iter().enumerate() {
             let is_other =
                 |other: &Member| other.peer.told != peer.told && (other.peer.id() != peer.id() || peer.id().is_none());

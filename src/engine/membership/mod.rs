@@ -13,6 +13,8 @@ mod progress;
 mod responsible_node;
 
 pub use cluster::{Cluster, Peer};
-pub use failure_detector::{ALONE_MILLIS, Member, MemberSettings, Members, Transition};
+#[cfg(test)]
+pub(crate) use failure_detector::ALONE_MILLIS;
+pub use failure_detector::{Member, MemberSettings};
+pub(crate) use failure_detector::{Members, Transition};
 pub use progress::{Progress, RecordNo};
-pub use responsible_node::responsible;

@@ -14,7 +14,7 @@ pub struct RecordNo(pub u32);
 
 /// The state of the stream to a member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum StreamState {
+pub(crate) enum StreamState {
     /// No try to open it has ended yet.
     #[default]
     Untried,
@@ -88,7 +88,7 @@ impl Progress {
     }
 
     /// Whether a stream to the member is open.
-    pub fn is_linked(&self) -> bool {
+    pub(crate) fn is_linked(&self) -> bool {
         self.link == StreamState::Open
     }
 
@@ -128,18 +128,18 @@ impl Progress {
     }
 
     /// Whether the member may lack the newest state of a record.
-    pub fn is_marked(&self, record: RecordNo) -> bool {
+    pub(crate) fn is_marked(&self, record: RecordNo) -> bool {
         self.marks.get(record).is_some() || !self.scans.is_empty()
     }
 
     /// How many publications the member lacks the newest state of.
-    pub fn behind(&self) -> usize {
+    pub(crate) fn behind(&self) -> usize {
         self.marks.len() + self.flights.values().map(|flight| flight.records.len()).sum::<usize>()
     }
 
     /// Begins a look at all records that `owner` owns and changed `since` then. None is for all records that no reachable
     /// member owns.
-    pub fn scan(&mut self, owner: Option<NodeId>, since: HybridTime) {
+    pub(crate) fn scan(&mut self, owner: Option<NodeId>, since: HybridTime) {
         if self.life.is_some() {
             let since = self.scans.get(&owner).map_or(since, |scan| scan.since.min(since));
             self.scans.insert(owner, Scan { since, next: RecordNo::default() });
@@ -147,12 +147,12 @@ impl Progress {
     }
 
     /// Takes the next scan, unless its marks would not fit into one message.
-    pub fn next_scan(&mut self) -> Option<(Option<NodeId>, Scan)> {
+    pub(crate) fn next_scan(&mut self) -> Option<(Option<NodeId>, Scan)> {
         if self.marks.len() < limits::SYNC_STATES { self.scans.pop_first() } else { None }
     }
 
     /// A scan found a record that the member lacks.
-    pub fn mark_at_once(&mut self, now: Tick, record: RecordNo) {
+    pub(crate) fn mark_at_once(&mut self, now: Tick, record: RecordNo) {
         self.marks.add(record, (), now);
     }
 
@@ -175,12 +175,12 @@ impl Progress {
     }
 
     /// Whether the member does not reach a node while it loads.
-    pub fn lacks_node(&self, node: NodeId) -> bool {
+    pub(crate) fn lacks_node(&self, node: NodeId) -> bool {
         self.lacks.iter().any(|lack| lack.life.is_some_and(|life| life.node == node))
     }
 
     /// All that the member lacks is on its way, which the next heartbeat may say.
-    pub fn all_sent(&mut self, now: Tick) {
+    pub(crate) fn all_sent(&mut self, now: Tick) {
         for lack in self.lacks.iter_mut().filter(|lack| !lack.told) {
             lack.told = true;
             self.next_heartbeat = self.next_heartbeat.min(now);
@@ -216,7 +216,7 @@ impl Progress {
     }
 
     /// If a message was not acknowledged in time, marks all again, pauses, and returns true.
-    pub fn time_out(&mut self, now: Tick) -> bool {
+    pub(crate) fn time_out(&mut self, now: Tick) -> bool {
         if self.flights.values().all(|flight| flight.due > now) {
             return false;
         }
@@ -233,7 +233,7 @@ impl Progress {
     }
 
     /// Whether everything that the member lacks was sent.
-    pub fn is_caught_up(&self) -> bool {
+    pub(crate) fn is_caught_up(&self) -> bool {
         self.marks.is_empty() && self.scans.is_empty()
     }
 

@@ -9,7 +9,7 @@ use xxhash_rust::xxh3::Xxh3;
 use crate::model::{ClientId, NodeId};
 
 /// The node among `nodes` that is responsible for a client; none when there is none.
-pub fn responsible(client: &ClientId, nodes: impl IntoIterator<Item = NodeId>) -> Option<NodeId> {
+pub(crate) fn responsible(client: &ClientId, nodes: impl IntoIterator<Item = NodeId>) -> Option<NodeId> {
     nodes.into_iter().max_by_key(|node| (weight(client, *node), *node))
 }
 

@@ -242,7 +242,7 @@ impl Node {
     }
 
     /// The members for operators.
-    pub fn member_details(&self, now: Tick) -> Vec<MemberDetail> {
+    pub(crate) fn member_details(&self, now: Tick) -> Vec<MemberDetail> {
         let detail = |Member { peer, progress, heard, has_all, .. }: &Member| MemberDetail {
             peer: peer.clone(),
             linked: progress.is_linked(),

@@ -51,7 +51,7 @@ impl Node {
     }
 
     /// The overrides that have ended here but are still in the Raft group, with their times.
-    pub fn ended_overrides(&self) -> &BTreeMap<CommittedKey, SteadyTime> {
+    pub(crate) fn ended_overrides(&self) -> &BTreeMap<CommittedKey, SteadyTime> {
         self.registry.ended_overrides()
     }
 

@@ -43,7 +43,7 @@ pub enum WriteOperation {
 
 impl WriteOperation {
     /// Whether it says what the client publishes from now on.
-    pub fn is_registration(&self) -> bool {
+    pub(crate) fn is_registration(&self) -> bool {
         matches!(self, Self::Register(_) | Self::RegisterBeating(_))
     }
 }

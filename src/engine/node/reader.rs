@@ -64,7 +64,7 @@ impl Reader {
     }
 
     /// As long as somebody has the result, the node says which services change ([`Output`](crate::engine::node::Output)).
-    pub fn watch_services(&self) -> Arc<()> {
+    pub(crate) fn watch_services(&self) -> Arc<()> {
         self.watched.clone()
     }
 
@@ -83,7 +83,7 @@ impl Reader {
     }
 
     /// Users, roles and permissions, unless they may be old.
-    pub fn committed_access(&self) -> Result<Arc<AccessRules>, NodeError> {
+    pub(crate) fn committed_access(&self) -> Result<Arc<AccessRules>, NodeError> {
         self.complete().map(|_| self.access())
     }
 
@@ -98,7 +98,7 @@ impl Reader {
     }
 
     /// All configs, unless they may be old.
-    pub fn committed_configs(&self) -> Result<Configs, NodeError> {
+    pub(crate) fn committed_configs(&self) -> Result<Configs, NodeError> {
         self.complete().map(|_| self.configs())
     }
 
@@ -140,7 +140,7 @@ impl Reader {
     }
 
     /// All switches, unless they may be old.
-    pub fn committed_switches(&self) -> Result<Arc<Switches>, NodeError> {
+    pub(crate) fn committed_switches(&self) -> Result<Arc<Switches>, NodeError> {
         self.complete().map(|_| self.switches())
     }
 
@@ -155,7 +155,7 @@ impl Reader {
     }
 
     /// A service that lists show, by its group and name in any case.
-    pub fn service_in_any_case(
+    pub(crate) fn service_in_any_case(
         &self,
         namespace: &str,
         group: &str,
@@ -193,7 +193,7 @@ impl Reader {
     }
 
     /// The same for a consumer, which gets what the selector of the service has for it.
-    pub fn query_for(
+    pub(crate) fn query_for(
         &self,
         consumer: &ClientId,
         now: Now,
@@ -219,7 +219,7 @@ impl Reader {
     }
 
     /// Removes encoded lists that nobody read lately.
-    pub fn forget_unread(&self, now: Tick) {
+    pub(crate) fn forget_unread(&self, now: Tick) {
         self.views.forget_unread(now);
     }
 

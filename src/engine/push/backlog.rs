@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// A push that can wait.
-pub trait QueuedPush {
+pub(crate) trait QueuedPush {
     /// Its number.
     fn number(&self) -> PushNo;
     /// The push that it replaces.
@@ -109,7 +109,7 @@ impl QueuedPush for StreamPush {
 
 /// Waiting pushes, the oldest first: only the newest of each subscription.
 #[derive(Debug)]
-pub struct Backlog<P> {
+pub(crate) struct Backlog<P> {
     pushes: BTreeMap<PushNo, P>,
     bytes: usize,
 }
@@ -127,7 +127,7 @@ impl<P> Default for Backlog<P> {
 impl<P: QueuedPush> Backlog<P> {
     /// Adds a push, and removes the one that it supersedes. All together may have `budget` bytes, but a single one is always
     /// accepted.
-    pub fn add(&mut self, push: P, budget: usize) -> Result<(), BacklogFull> {
+    pub(crate) fn add(&mut self, push: P, budget: usize) -> Result<(), BacklogFull> {
         if let Some(stale) = push.supersedes().and_then(|number| self.pushes.remove(&number)) {
             self.bytes -= stale.bytes();
         }
@@ -140,24 +140,19 @@ impl<P: QueuedPush> Backlog<P> {
     }
 
     /// Removes the oldest push.
-    pub fn take(&mut self) -> Option<P> {
+    pub(crate) fn take(&mut self) -> Option<P> {
         let (_, push) = self.pushes.pop_first()?;
         self.bytes -= push.bytes();
         Some(push)
     }
 
     /// How many wait.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.pushes.len()
     }
 
-    /// Whether none waits.
-    pub fn is_empty(&self) -> bool {
-        self.pushes.is_empty()
-    }
-
     /// Removes all.
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         *self = Self::default();
     }
 }

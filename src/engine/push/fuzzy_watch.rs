@@ -25,7 +25,7 @@ use crate::{
 
 /// All fuzzy watchers, and their pending notifications.
 #[derive(Debug)]
-pub struct FuzzyWatches {
+pub(crate) struct FuzzyWatches {
     settings: PushSettings,
     /// Who watches each pattern.
     patterns: BTreeMap<Arc<NamePattern>, BTreeSet<ClientNo>>,
@@ -55,7 +55,7 @@ const COMPARED: usize = 16;
 
 /// What watchers are told of.
 #[derive(Clone, Copy, Debug)]
-pub struct WatchedSource<'a> {
+pub(crate) struct WatchedSource<'a> {
     /// All services.
     pub registry: &'a Registry,
     /// What users may read.
@@ -76,7 +76,7 @@ impl WatchedSource<'_> {
 
 impl FuzzyWatches {
     /// Without watchers.
-    pub fn new(settings: PushSettings) -> Self {
+    pub(crate) fn new(settings: PushSettings) -> Self {
         Self {
             owners: BTreeMap::new(),
             owned: BTreeMap::new(),
@@ -91,13 +91,13 @@ impl FuzzyWatches {
     }
 
     /// How many pairs of a client and a pattern there are.
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.watchers.values().map(|watcher| watcher.patterns.len()).sum()
     }
 
     /// A client watches a pattern from now on. It then hears of the services that [`FuzzyWatches::differ`] names. An `initial`
     /// request waits for the end of that.
-    pub fn watch(
+    pub(crate) fn watch(
         &mut self,
         client: ClientNo,
         pattern: &Arc<NamePattern>,
@@ -126,7 +126,7 @@ impl FuzzyWatches {
     }
 
     /// The client differs from this node in these services. `last` if there are no more.
-    pub fn differ(
+    pub(crate) fn differ(
         &mut self,
         now: Tick,
         client: ClientNo,
@@ -142,7 +142,7 @@ impl FuzzyWatches {
     }
 
     /// Cancels a fuzzy watch.
-    pub fn cancel(&mut self, client: ClientNo, pattern: &NamePattern) {
+    pub(crate) fn cancel(&mut self, client: ClientNo, pattern: &NamePattern) {
         let Some(watcher) = self.watchers.get_mut(&client) else { return };
         if watcher.patterns.remove(pattern).is_none() {
             return;
@@ -155,7 +155,7 @@ impl FuzzyWatches {
     }
 
     /// A client is gone.
-    pub fn forget(&mut self, client: ClientNo) {
+    pub(crate) fn forget(&mut self, client: ClientNo) {
         let Some(watcher) = self.watchers.remove(&client) else { return };
         self.due.remove(client);
         watcher.patterns.keys().for_each(|pattern| self.forget_pattern(client, pattern));
@@ -178,14 +178,14 @@ impl FuzzyWatches {
     }
 
     /// A service appeared or disappeared.
-    pub fn changed(&mut self, service: &Arc<ServiceKey>) {
+    pub(crate) fn changed(&mut self, service: &Arc<ServiceKey>) {
         if !self.patterns.is_empty() {
             self.log.add(service);
         }
     }
 
     /// Handles an ack.
-    pub fn acked(&mut self, now: Tick, client: ClientNo, number: PushNo, success: bool) {
+    pub(crate) fn acked(&mut self, now: Tick, client: ClientNo, number: PushNo, success: bool) {
         if let Some(watcher) = self.watchers.get_mut(&client) {
             watcher.end_in_flight(now, number, success, &self.settings);
             if let Some(due) = watcher.due(now, &self.log, &self.settings) {
@@ -195,12 +195,12 @@ impl FuzzyWatches {
     }
 
     /// When [`FuzzyWatches::poll`] has something to do.
-    pub fn next_due(&self) -> Option<Tick> {
+    pub(crate) fn next_due(&self) -> Option<Tick> {
         if self.woken < self.log.last() { Some(Tick(0)) } else { self.due.next_due() }
     }
 
     /// Makes the messages that are due, some at a time.
-    pub fn poll<O: From<FuzzyPush>>(
+    pub(crate) fn poll<O: From<FuzzyPush>>(
         &mut self,
         now: Tick,
         watched: WatchedSource<'_>,
@@ -263,7 +263,7 @@ impl FuzzyWatches {
     }
 
     /// Panics when the watches contradict themselves.
-    pub fn assert_invariants(&self) {
+    pub(crate) fn assert_invariants(&self) {
         let pairs = self.patterns.iter().flat_map(|(pattern, clients)| clients.iter().map(move |one| (one, pattern)));
         let known = pairs.inspect(|(client, pattern)| {
             assert!(self.watchers[*client].patterns.contains_key(*pattern), "a watcher knows its patterns");

@@ -7,7 +7,7 @@ use crate::engine::{
 
 impl PushEngine {
     /// Panics when the engine contradicts itself or the registry.
-    pub fn assert_invariants(&self, registry: &Registry) {
+    pub(crate) fn assert_invariants(&self, registry: &Registry) {
         let size = registry.size();
         assert_eq!(self.deliveries.len(), size.subscribers + size.listeners, "one delivery for each subscription");
         for ((topic, client), delivery) in &self.deliveries {

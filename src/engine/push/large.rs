@@ -30,7 +30,7 @@ pub struct LargeList {
 
 /// Subscribers with one SDK.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct AffectedSubscribers {
+pub(crate) struct AffectedSubscribers {
     /// How many there are.
     pub clients: usize,
     /// The largest message that they accept, in bytes.
@@ -40,7 +40,7 @@ pub struct AffectedSubscribers {
 impl LargeList {
     /// How many subscribers get this list, and by SDK those for whom it is too long or soon will be. Looks at all subscribers,
     /// so do not call it under the node's lock.
-    pub fn outgrown(&self) -> (usize, BTreeMap<CompactString, AffectedSubscribers>) {
+    pub(crate) fn outgrown(&self) -> (usize, BTreeMap<CompactString, AffectedSubscribers>) {
         let (mut subscribers, mut outgrown) = (0, BTreeMap::new());
         for subscription in self.view.subscribers.values().filter(|one| one.subscriber.filter == self.filter) {
             subscribers += 1;

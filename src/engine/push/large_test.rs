@@ -2,7 +2,8 @@
 
 use crate::{
     engine::push::{
-        AffectedSubscribers, LargeList, Push,
+        LargeList, Push,
+        large::AffectedSubscribers,
         push_test::{Scene, instance, only},
     },
     model::{Instance, limits},

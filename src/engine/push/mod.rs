@@ -29,9 +29,10 @@ mod unacknowledged;
 
 use std::collections::BTreeMap;
 
-pub use backlog::{Backlog, BacklogFull, QueuedPush, StreamPush};
-pub use fuzzy_watch::{FuzzyWatches, WatchedSource};
-pub use large::{AffectedSubscribers, LargeList};
+pub(crate) use backlog::Backlog;
+pub use backlog::{BacklogFull, StreamPush};
+pub(crate) use fuzzy_watch::{FuzzyWatches, WatchedSource};
+pub use large::LargeList;
 pub use message::{ConfigPush, FuzzyPush, FuzzyUpdate, Push, PushNo};
 
 use crate::{
@@ -121,7 +122,7 @@ struct FanOut {
 
 /// Marks, and pushes without an ack.
 #[derive(Debug)]
-pub struct PushEngine {
+pub(crate) struct PushEngine {
     settings: PushSettings,
     marks: DelayedTasks<PushTask, Burst>,
     fan_out: Option<FanOut>,
@@ -141,7 +142,7 @@ pub struct PushEngine {
 
 impl PushEngine {
     /// Without subscribers.
-    pub fn new(settings: PushSettings) -> Self {
+    pub(crate) fn new(settings: PushSettings) -> Self {
         let switches = Switches::default();
         Self {
             settings,
@@ -161,29 +162,29 @@ impl PushEngine {
     }
 
     /// Allows or stops pushes, and sets how long clients may use a list without asking again.
-    pub fn switch(&mut self, enabled: bool, cache: Millis) {
+    pub(crate) fn switch(&mut self, enabled: bool, cache: Millis) {
         self.enabled = enabled;
         self.cache = cache;
     }
 
     /// The counts so far.
-    pub fn counts(&self) -> PushCounts {
+    pub(crate) fn counts(&self) -> PushCounts {
         PushCounts { large_lists: self.large.count(), ..self.counts }
     }
 
     /// How many services and subscribers wait for a push.
-    pub fn pending(&self) -> usize {
+    pub(crate) fn pending(&self) -> usize {
         self.marks.len()
     }
 
     /// When [`PushEngine::poll`] has something to do.
-    pub fn next_due(&self) -> Option<Tick> {
+    pub(crate) fn next_due(&self) -> Option<Tick> {
         let marks = self.fan_out.map(|_| Tick(0)).or_else(|| self.marks.next_due()).filter(|_| self.enabled);
         [marks, self.flights.next_due(), self.refreshes.next_due()].into_iter().flatten().min()
     }
 
     /// Follows a change of the registry.
-    pub fn note(&mut self, now: Tick, change: Change, registry: &Registry) {
+    pub(crate) fn note(&mut self, now: Tick, change: Change, registry: &Registry) {
         match change {
             Change::ServiceChanged(service) => self.changed(now, Topic::Service(service), registry),
             Change::ConfigChanged(config) => self.changed(now, Topic::Config(config), registry),
@@ -231,14 +232,14 @@ impl PushEngine {
     }
 
     /// A subscriber got a list with this stamp as a response. Pushes get later ones.
-    pub fn answered(&mut self, service: ServiceNo, client: ClientNo, stamp: Millis) {
+    pub(crate) fn answered(&mut self, service: ServiceNo, client: ClientNo, stamp: Millis) {
         if let Some(delivery) = self.deliveries.get_mut(&(Topic::Service(service), client)) {
             delivery.stamp = delivery.stamp.max(stamp);
         }
     }
 
     /// The stamp of the last list that a subscriber got.
-    pub fn last_stamp(&self, service: ServiceNo, client: ClientNo) -> Option<Millis> {
+    pub(crate) fn last_stamp(&self, service: ServiceNo, client: ClientNo) -> Option<Millis> {
         self.deliveries.get(&(Topic::Service(service), client)).map(|delivery| delivery.stamp)
     }
 
@@ -269,7 +270,7 @@ impl PushEngine {
     }
 
     /// Which changes were pushed and acknowledged since the last call.
-    pub fn take_events(&mut self) -> Vec<(ServiceNo, EventKind)> {
+    pub(crate) fn take_events(&mut self) -> Vec<(ServiceNo, EventKind)> {
         self.late.take()
     }
 
@@ -281,19 +282,25 @@ impl PushEngine {
     }
 
     /// A number for a push that is made elsewhere.
-    pub fn take_number(&mut self) -> PushNo {
+    pub(crate) fn take_number(&mut self) -> PushNo {
         self.last_number += 1;
         PushNo(self.last_number)
     }
 
     /// The subscriber that a UDP push without an ack was sent to.
-    pub fn udp_subscriber(&self, number: PushNo) -> Option<ClientNo> {
+    pub(crate) fn udp_subscriber(&self, number: PushNo) -> Option<ClientNo> {
         self.flights.udp_subscriber(number)
     }
 
     /// Handles an ack. Without a number (from the Node SDK) it is for the oldest push to the client. Returns the time from the
     /// change to the ack, or None if nothing waited for it.
-    pub fn acked(&mut self, now: Tick, client: ClientNo, number: Option<PushNo>, success: bool) -> Option<Millis> {
+    pub(crate) fn acked(
+        &mut self,
+        now: Tick,
+        client: ClientNo,
+        number: Option<PushNo>,
+        success: bool,
+    ) -> Option<Millis> {
         let topic = self.flights.topic(client, number)?;
         let landed = self.end_in_flight(topic, client)?;
         let delivery = self.deliveries.get_mut(&(topic, client))?;
@@ -317,7 +324,7 @@ impl PushEngine {
     }
 
     /// Makes the pushes that are due, some at a time.
-    pub fn poll<O>(&mut self, now: Now, registry: &Registry, clock: &SharedClock, out: &mut Vec<O>)
+    pub(crate) fn poll<O>(&mut self, now: Now, registry: &Registry, clock: &SharedClock, out: &mut Vec<O>)
     where
         O: From<Push> + From<ConfigPush> + From<LargeList>,
     {

@@ -32,12 +32,12 @@ impl Refreshes {
 
 impl PushEngine {
     /// A client subscribed while this node did not hear all members. It gets the list again when the usual lead has passed.
-    pub fn plan_refresh(&mut self, now: Tick, service: ServiceNo, client: ClientNo) {
+    pub(crate) fn plan_refresh(&mut self, now: Tick, service: ServiceNo, client: ClientNo) {
         self.refreshes.planned.add((Topic::Service(service), client), (), now + CLOCK_LEAD_MILLIS);
     }
 
     /// The hybrid clock followed that of another node by `lead`. If that is more than usual, all lists are pushed again.
-    pub fn clock_jumped(&mut self, lead: Millis) {
+    pub(crate) fn clock_jumped(&mut self, lead: Millis) {
         if lead > CLOCK_LEAD_MILLIS {
             self.refreshes.cursor = self.deliveries.keys().next().copied();
         }

@@ -14,7 +14,7 @@ impl PushEngine {
     /// Looks at the next subscribers of a service after `after`, `most` of them. Returns those with a connection whose last list is
     /// not newer than revision `before`. If a push is on its way to one, its time says since when. The last value is where to go
     /// on. None at the end.
-    pub fn unacked(
+    pub(crate) fn unacked(
         &self,
         service: ServiceNo,
         before: HybridTime,

@@ -91,7 +91,12 @@ impl ServiceView {
 impl Registry {
     /// What other clients than `client` publish for a service with the address of one of these instances. Not all of them, if
     /// very many share an address.
-    pub fn overlapping(&self, service: ServiceNo, client: &ClientId, instances: &[Instance]) -> Vec<Arc<Publisher>> {
+    pub(crate) fn overlapping(
+        &self,
+        service: ServiceNo,
+        client: &ClientId,
+        instances: &[Instance],
+    ) -> Vec<Arc<Publisher>> {
         let view = self.service(service).lock();
         let addresses: BTreeSet<AddressShards<'_>> = instances.iter().map(Instance::address).collect();
         let found = addresses

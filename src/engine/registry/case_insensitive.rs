@@ -16,7 +16,7 @@ use crate::engine::registry::{Service, Views, views::STRETCH};
 
 /// What a search in any case found.
 #[derive(Clone, Debug)]
-pub enum CaseInsensitiveMatch {
+pub(crate) enum CaseInsensitiveMatch {
     /// The first service in byte order, and the next one whose name differs only in case.
     Service(Arc<Service>, Option<Arc<Service>>),
     /// The group has other services, but not this one.
@@ -27,7 +27,7 @@ pub enum CaseInsensitiveMatch {
 
 impl Views {
     /// Finds a service that lists show, by its group and name in any case.
-    pub fn find_in_any_case(&self, namespace: &str, group: &str, name: &str) -> CaseInsensitiveMatch {
+    pub(crate) fn find_in_any_case(&self, namespace: &str, group: &str, name: &str) -> CaseInsensitiveMatch {
         let index = self.index.read();
         let groups = || index.directory.groups(namespace).into_iter().flat_map(|groups| spellings(groups, group));
         let named = groups().flat_map(|(_, group)| spellings(&group.names, name));

@@ -18,7 +18,7 @@ impl ClientNo {
     /// Not after any other.
     pub const FIRST: Self = Self(0);
     /// Not before any other.
-    pub const LAST: Self = Self(u32::MAX);
+    pub(crate) const LAST: Self = Self(u32::MAX);
 }
 
 /// A client, shared by the node and all readers.
@@ -87,7 +87,7 @@ impl Registry {
 
     /// Removes a client, if it is there, with all that it publishes and subscribes to. Nobody finds it any more. If it has very
     /// much, all of that is removed by [`Registry::expire`], because hundreds of such clients may disconnect at once.
-    pub fn disconnect(&mut self, id: &ClientId) {
+    pub(crate) fn disconnect(&mut self, id: &ClientId) {
         let mut index = self.views.change();
         index.subscribers.remove(id);
         let client = index.clients.remove(id);
@@ -110,7 +110,7 @@ impl Registry {
     }
 
     /// Removes a client if it neither publishes nor subscribes.
-    pub fn disconnect_idle(&mut self, client: ClientNo) {
+    pub(crate) fn disconnect_idle(&mut self, client: ClientNo) {
         let client = self.clients[client.0 as usize].clone();
         let activity = client.lock();
         let is_idle = activity.publishes.is_empty() && activity.subscribes.is_empty();

@@ -19,7 +19,7 @@ use crate::{
 
 impl Registry {
     /// Makes a change that Raft committed.
-    pub fn apply_committed(&mut self, change: CommittedChange) {
+    pub(crate) fn apply_committed(&mut self, change: CommittedChange) {
         if let CommittedChange::Gone(key) = &change
             && self.ended_overrides.remove(key).is_some()
         {

@@ -26,7 +26,7 @@ impl ConfigNo {
 
 /// A config that clients listen to. It need not exist.
 #[derive(Debug)]
-pub struct ListenedConfig {
+pub(crate) struct ListenedConfig {
     /// Its name.
     pub key: Arc<ConfigKey>,
     /// Each listener, with the namespace as the client wrote it, because pushes repeat it.
@@ -37,7 +37,7 @@ pub struct ListenedConfig {
 
 impl ListenedConfig {
     /// The namespace as a listener wrote it.
-    pub fn namespace_for(&self, client: ClientNo) -> Option<&CompactString> {
+    pub(crate) fn namespace_for(&self, client: ClientNo) -> Option<&CompactString> {
         self.listeners.get(&client)
     }
 }
@@ -79,7 +79,7 @@ impl Registry {
     }
 
     /// A client does not listen to a config any more.
-    pub fn unlisten(&mut self, client: &ClientId, key: &ConfigKey) {
+    pub(crate) fn unlisten(&mut self, client: &ClientId, key: &ConfigKey) {
         let Some((client, config)) = self.client_no(client).zip(self.listened_to.get(key).copied()) else { return };
         let listened = self.client(client).lock().listens.remove(&config);
         if listened.is_some() {
@@ -103,7 +103,7 @@ impl Registry {
     }
 
     /// A config was changed or removed.
-    pub fn config_changed(&mut self, key: &ConfigKey) {
+    pub(crate) fn config_changed(&mut self, key: &ConfigKey) {
         if let Some(config) = self.listened_to.get(key).copied() {
             self.configs[config.slot()].version += 1;
             self.changes.push(Change::ConfigChanged(config));
@@ -111,7 +111,7 @@ impl Registry {
     }
 
     /// A config that clients listen to.
-    pub fn listened(&self, config: ConfigNo) -> &ListenedConfig {
+    pub(crate) fn listened(&self, config: ConfigNo) -> &ListenedConfig {
         &self.configs[config.slot()]
     }
 

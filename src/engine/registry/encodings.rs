@@ -46,7 +46,7 @@ impl EncodedHosts {
     }
 
     /// As a reader gets it.
-    pub fn stamped(self, stamp: Millis, cache: Millis) -> EncodedList {
+    pub(crate) fn stamped(self, stamp: Millis, cache: Millis) -> EncodedList {
         let Self { hosts, count, protected, .. } = self;
         EncodedList { hosts, count, stamp, protected, cache }
     }

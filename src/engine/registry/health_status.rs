@@ -135,7 +135,7 @@ impl Registry {
     }
 
     /// Notes what probes found out about an instance. Returns false if the instance is not there, or something newer is known.
-    pub fn set_health_status(&mut self, (number, client, address): StatusKey, status: &HealthStatus) -> bool {
+    pub(crate) fn set_health_status(&mut self, (number, client, address): StatusKey, status: &HealthStatus) -> bool {
         let revision = self.next_revision();
         let service = &self.services[number.slot()];
         let mut view = service.lock();

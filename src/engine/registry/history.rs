@@ -42,7 +42,7 @@ impl FromStr for StateHash {
 
 impl StateHash {
     /// The hash as somebody knows it who needs the same mask to go on from there. A second time this undoes the first.
-    pub fn masked(self, mask: u64) -> Self {
+    pub(crate) fn masked(self, mask: u64) -> Self {
         Self(self.0 ^ mask)
     }
 

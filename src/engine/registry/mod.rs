@@ -53,14 +53,15 @@ use std::{
     sync::Arc,
 };
 
-pub use case_insensitive::CaseInsensitiveMatch;
+pub(crate) use case_insensitive::CaseInsensitiveMatch;
 pub use change::Change;
 pub use client::{Client, ClientNo};
-pub use config_listeners::{ConfigNo, ListenedConfig};
+pub use config_listeners::ConfigNo;
+pub(crate) use config_listeners::ListenedConfig;
 pub use encodings::{EncodedHosts, ListTooLongError};
 pub use health_status::StatusKey;
 pub use history::{RevisionError, StateHash};
-pub use record::{DrainMark, address};
+pub use record::address;
 pub use selector::RequiredLabels;
 pub use service::{Publisher, Service, ServiceNo, ServiceView, Subscriber, Subscription};
 pub use trace::TraceEntry;
@@ -201,28 +202,28 @@ impl Registry {
     }
 
     /// Later changes happen at `now`, and their services get revisions after `time`.
-    pub fn advance(&mut self, now: Tick, time: HybridTime) {
+    pub(crate) fn advance(&mut self, now: Tick, time: HybridTime) {
         self.now = now;
         self.revision = self.revision.max(time);
     }
 
     /// The changes since the last call, in their order.
-    pub fn take_changes(&mut self) -> Vec<Change> {
+    pub(crate) fn take_changes(&mut self) -> Vec<Change> {
         std::mem::take(&mut self.changes)
     }
 
     /// What clients published for services until the last changes, and do not publish any more.
-    pub fn take_ended(&mut self) -> Vec<(ServiceNo, Arc<Publisher>)> {
+    pub(crate) fn take_ended(&mut self) -> Vec<(ServiceNo, Arc<Publisher>)> {
         std::mem::take(&mut self.ended)
     }
 
     /// The clients of [`Registry::orphan`] that have nothing but publications since the last changes.
-    pub fn take_orphaned(&mut self) -> Vec<ClientNo> {
+    pub(crate) fn take_orphaned(&mut self) -> Vec<ClientNo> {
         std::mem::take(&mut self.orphaned)
     }
 
     /// The services that lists showed until the last changes, and do not show any more.
-    pub fn take_unlisted(&mut self) -> Vec<Arc<ServiceKey>> {
+    pub(crate) fn take_unlisted(&mut self) -> Vec<Arc<ServiceKey>> {
         std::mem::take(&mut self.unlisted)
     }
 
@@ -254,7 +255,7 @@ impl Registry {
     }
 
     /// The number of a client, if it exists.
-    pub fn client_no(&self, client: &ClientId) -> Option<ClientNo> {
+    pub(crate) fn client_no(&self, client: &ClientId) -> Option<ClientNo> {
         self.views.client_no(client)
     }
 
@@ -264,7 +265,7 @@ impl Registry {
     }
 
     /// The same for a request of the client, which must exist.
-    pub fn require(
+    pub(crate) fn require(
         &self,
         service: &ServiceKey,
         client: &ClientId,
@@ -274,7 +275,7 @@ impl Registry {
     }
 
     /// Whether anybody publishes a service.
-    pub fn is_published(&self, service: &ServiceKey) -> bool {
+    pub(crate) fn is_published(&self, service: &ServiceKey) -> bool {
         self.find(service).is_some_and(|service| !self.service(service).lock().publications.is_empty())
     }
 
@@ -295,7 +296,7 @@ impl Registry {
     }
 
     /// The next service after `after` that a client publishes for.
-    pub fn next_published(&self, client: ClientNo, after: Option<ServiceNo>) -> Option<ServiceNo> {
+    pub(crate) fn next_published(&self, client: ClientNo, after: Option<ServiceNo>) -> Option<ServiceNo> {
         let start = after.map_or(Bound::Unbounded, Bound::Excluded);
         self.client(client).lock().publishes.range((start, Bound::Unbounded)).next().copied()
     }
@@ -312,7 +313,7 @@ impl Registry {
     }
 
     /// How many subscribers a topic has.
-    pub fn count_subscribers(&self, topic: Topic) -> usize {
+    pub(crate) fn count_subscribers(&self, topic: Topic) -> usize {
         match topic {
             Topic::Service(service) => self.service(service).lock().subscribers.len(),
             Topic::Config(config) => self.count_listeners(config),
@@ -342,13 +343,13 @@ impl Registry {
     }
 
     /// About how many bytes the whole list of a service has.
-    pub fn list_bytes(&self, service: ServiceNo) -> usize {
+    pub(crate) fn list_bytes(&self, service: ServiceNo) -> usize {
         let longest = self.views.encodings.lock().longest(service);
         longest.max(self.instances(service) * view::HOST_BYTES)
     }
 
     /// When [`Registry::expire`] has something to do.
-    pub fn next_due(&self) -> Option<Tick> {
+    pub(crate) fn next_due(&self) -> Option<Tick> {
         let leaving = (!self.leaving.is_empty()).then_some(Tick(0));
         [leaving, self.empty.next_due()].into_iter().flatten().min()
     }

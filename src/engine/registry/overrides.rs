@@ -16,7 +16,7 @@ use crate::{
 
 impl Registry {
     /// What a client publishes for a service, if something is set on one of these instances.
-    pub fn overridden(&self, service: &ServiceKey, client: &ClientId) -> Option<Arc<Publisher>> {
+    pub(crate) fn overridden(&self, service: &ServiceKey, client: &ClientId) -> Option<Arc<Publisher>> {
         if self.recorded.is_empty() {
             return None;
         }
@@ -27,7 +27,7 @@ impl Registry {
     }
 
     /// Ends the overrides of the instances in `before` that their client has deregistered. `at` is when it did so at another node.
-    pub fn end_overrides(&mut self, service: &ServiceKey, before: &Publisher, at: Option<SteadyTime>) {
+    pub(crate) fn end_overrides(&mut self, service: &ServiceKey, before: &Publisher, at: Option<SteadyTime>) {
         let Some(view) = self.find(service).map(|number| self.service(number).view()) else { return };
         let Some(record) = &view.record else { return };
         for address in before.instances().iter().map(address) {
@@ -44,12 +44,17 @@ impl Registry {
     }
 
     /// The overrides that have ended here but are still in the Raft group, with their times.
-    pub fn ended_overrides(&self) -> &BTreeMap<CommittedKey, SteadyTime> {
+    pub(crate) fn ended_overrides(&self) -> &BTreeMap<CommittedKey, SteadyTime> {
         &self.ended_overrides
     }
 
     /// Completes changes of overrides that this node proposes `now`.
-    pub fn stamp_amendments(&self, now: SteadyTime, service: &ServiceKey, amendments: &mut [(Address, Amendment)]) {
+    pub(crate) fn stamp_amendments(
+        &self,
+        now: SteadyTime,
+        service: &ServiceKey,
+        amendments: &mut [(Address, Amendment)],
+    ) {
         for (address, amendment) in amendments {
             amendment.ended =
                 self.ended_overrides.get(&CommittedKey::Override(service.clone(), address.clone())).copied();

@@ -19,7 +19,7 @@ const SEARCHED_AT_ONCE: usize = 1_024;
 
 impl Registry {
     /// Checks whether a proposal can be made, as things stand here. Returns `false` if it would change nothing on any node.
-    pub fn validate(&self, proposal: &Proposal) -> Result<bool, RegistryError> {
+    pub(crate) fn validate(&self, proposal: &Proposal) -> Result<bool, RegistryError> {
         match proposal {
             Proposal::Metadata(operation) => self.validate_operation(operation),
             Proposal::Instance(PersistentOperation::Register { service, .. }) => {
@@ -86,7 +86,7 @@ impl Registry {
 
     /// The settings that nobody needs any more, of some services after `after`. Also returns the last of these services, to go
     /// on from. None at the end.
-    pub fn find_expired(&self, now: Tick, after: Option<ServiceNo>) -> (Vec<CommittedKey>, Option<ServiceNo>) {
+    pub(crate) fn find_expired(&self, now: Tick, after: Option<ServiceNo>) -> (Vec<CommittedKey>, Option<ServiceNo>) {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         let mut keys = Vec::new();
         let mut last = None;

@@ -45,7 +45,7 @@ impl Registry {
     /// Has a client publish this for a service, as its owner or all nodes say. This is never refused, even if the service has
     /// instances of the other kind here, because nodes must come to agree. Adds the service and the client if they are not
     /// there. Returns the numbers of both.
-    pub fn replicate(
+    pub(crate) fn replicate(
         &mut self,
         client: &ClientId,
         service: &ServiceKey,
@@ -162,7 +162,7 @@ impl Registry {
     /// Sets the health of all instances that a client publishes for a service, if there are any.
     ///
     /// Keeps the order of publications: a heartbeat brings no newer content, so it hides no other instance.
-    pub fn set_healthy(&mut self, number: ServiceNo, client: ClientNo, healthy: bool) {
+    pub(crate) fn set_healthy(&mut self, number: ServiceNo, client: ClientNo, healthy: bool) {
         let revision = self.next_revision();
         let mut service = self.services[number.slot()].lock();
         let Some(before) = service.publications.get(&client).cloned() else { return };

@@ -31,7 +31,7 @@ pub(super) struct ServiceRecord {
 
 /// An instance that is about to stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct DrainMark {
+pub(crate) struct DrainMark {
     /// What was registered later is another start, and is shown.
     pub at: HybridTime,
     /// Lists of later revisions do not have the instance.
@@ -208,7 +208,7 @@ impl ServiceView {
     }
 
     /// Whether and when an instance was drained.
-    pub fn drained(&self, address: &Address) -> Option<DrainMark> {
+    pub(crate) fn drained(&self, address: &Address) -> Option<DrainMark> {
         self.record.as_ref()?.overrides.get(address)?.drained
     }
 

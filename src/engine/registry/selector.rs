@@ -47,7 +47,7 @@ impl ServiceView {
 
 impl Views {
     /// The selection of a consumer, with what the selector of the service asks for.
-    pub fn select_for(&self, consumer: &ClientId, service: &ServiceView, selection: Selection) -> Selection {
+    pub(crate) fn select_for(&self, consumer: &ClientId, service: &ServiceView, selection: Selection) -> Selection {
         let labels = service.common_labels();
         if labels.is_empty() {
             return selection;
@@ -83,7 +83,7 @@ impl Views {
 
 impl Registry {
     /// Like [`Views::select_for`].
-    pub fn select_for(&self, service: ServiceNo, consumer: &ClientId, selection: Selection) -> Selection {
+    pub(crate) fn select_for(&self, service: ServiceNo, consumer: &ClientId, selection: Selection) -> Selection {
         if !self.selecting.contains(&service) {
             return selection;
         }
@@ -100,7 +100,7 @@ impl Registry {
     }
 
     /// The services with a selector that a client subscribes to. It gets other instances there if its own labels change.
-    pub fn selecting(&self, client: ClientNo) -> Vec<ServiceNo> {
+    pub(crate) fn selecting(&self, client: ClientNo) -> Vec<ServiceNo> {
         let Some(client) = self.clients.get(client.0 as usize).filter(|_| !self.selecting.is_empty()) else {
             return Vec::new();
         };

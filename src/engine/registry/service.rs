@@ -133,7 +133,7 @@ impl Service {
     }
 
     /// A program reads the list without a subscription, and may use it until then. To be called before the list is read.
-    pub fn note_read(&self, until: Tick) {
+    pub(crate) fn note_read(&self, until: Tick) {
         self.read_until.fetch_max(until.0, Ordering::Relaxed);
     }
 

@@ -110,12 +110,12 @@ impl Trace {
 
 impl Registry {
     /// From now on [`Registry::take_trace`] returns what happens.
-    pub fn enable_trace(&mut self) {
+    pub(crate) fn enable_trace(&mut self) {
         self.trace.is_on = true;
     }
 
     /// Later changes happen for this reason.
-    pub fn set_cause(&mut self, cause: Cause) {
+    pub(crate) fn set_cause(&mut self, cause: Cause) {
         self.trace.cause = cause;
     }
 
@@ -138,7 +138,7 @@ impl Registry {
     }
 
     /// Notes that the list of a service was pushed or acknowledged.
-    pub fn trace_push(&mut self, service: ServiceNo, event: EventKind) {
+    pub(crate) fn trace_push(&mut self, service: ServiceNo, event: EventKind) {
         let at = self.next_revision();
         let service = &self.services[service.slot()].key;
         self.trace.add(at, service, 0, || TraceKind::Push(Box::new(event)));

@@ -76,7 +76,7 @@ impl ServiceView {
     }
 
     /// What health checks found out about visible instances, by their address.
-    pub fn visible_statuses(&self) -> BTreeMap<InstanceAddress<'_>, &HealthStatus> {
+    pub(crate) fn visible_statuses(&self) -> BTreeMap<InstanceAddress<'_>, &HealthStatus> {
         if self.statuses.is_empty() {
             return BTreeMap::new();
         }
@@ -109,7 +109,7 @@ impl ServiceView {
     }
 
     /// What health checks found out about the visible instance at an address.
-    pub fn status_at(&self, address: &Address) -> Option<&HealthStatus> {
+    pub(crate) fn status_at(&self, address: &Address) -> Option<&HealthStatus> {
         let (publisher, instance) = self.newest_at(address)?;
         self.status(publisher.client.number, instance)
     }
@@ -120,7 +120,7 @@ impl ServiceView {
     }
 
     /// Who publishes the visible instance at an address.
-    pub fn publisher_at<'a>(&'a self, address: &'a Address) -> Option<&'a Publisher> {
+    pub(crate) fn publisher_at<'a>(&'a self, address: &'a Address) -> Option<&'a Publisher> {
         self.newest_at(address).map(|(publisher, _)| publisher)
     }
 
@@ -176,14 +176,14 @@ impl ServiceView {
     }
 
     /// The subscriptions, by the address of the client.
-    pub fn subscriptions(&self) -> Vec<&Subscription> {
+    pub(crate) fn subscriptions(&self) -> Vec<&Subscription> {
         let mut all: Vec<&Subscription> = self.subscribers.values().map(|subscription| &**subscription).collect();
         all.sort_by(|a, b| (a.client.id.host_port(), &a.client.id).cmp(&(b.client.id.host_port(), &b.client.id)));
         all
     }
 
     /// The instances that clients shall call: those that lists show as healthy, and that have a weight.
-    pub fn callable(&self) -> Vec<Cow<'_, Instance>> {
+    pub(crate) fn callable(&self) -> Vec<Cow<'_, Instance>> {
         let (selected, protected) = self.select(&Selection::default());
         let selected = selected.into_iter().map(|(_, instance)| instance);
         selected.filter(|instance| (instance.healthy || protected) && instance.weight > 0.0).collect()

@@ -127,7 +127,7 @@ impl Views {
     }
 
     /// A service, if it exists, and a stamp for its list. `clock` returns a hybrid time that is not below its argument.
-    pub fn stamped(
+    pub(crate) fn stamped(
         &self,
         key: &ServiceKey,
         clock: impl FnOnce(Millis) -> Millis,
@@ -145,7 +145,7 @@ impl Views {
 
     /// The services after `after`, as long as they are `within`, by namespace, group and name. Finds all that exist during the
     /// whole search.
-    pub fn services_behind(
+    pub(crate) fn services_behind(
         &self,
         after: ServiceKey,
         within: impl Fn(&ServiceKey) -> bool,
@@ -180,7 +180,7 @@ impl Views {
     }
 
     /// Services that somebody subscribes to, but nobody publishes. Looks at [`STRETCH`] services that lists do not show.
-    pub fn awaited(&self) -> Vec<Arc<Service>> {
+    pub(crate) fn awaited(&self) -> Vec<Arc<Service>> {
         let index = self.index.read();
         let some: Vec<_> =
             index.unlisted.iter().take(STRETCH).filter_map(|number| index.service(*number)).cloned().collect();
@@ -189,7 +189,7 @@ impl Views {
     }
 
     /// Services with this name in any group and namespace. Looks at [`STRETCH`] groups at most.
-    pub fn namesakes(&self, name: &str) -> impl Iterator<Item = Arc<Service>> {
+    pub(crate) fn namesakes(&self, name: &str) -> impl Iterator<Item = Arc<Service>> {
         let index = self.index.read();
         let found = index.directory.named(name, STRETCH).filter_map(|number| index.service(number).cloned());
         found.collect::<Vec<_>>().into_iter()
@@ -289,7 +289,7 @@ impl Views {
     }
 
     /// Removes encoded lists that nobody read lately.
-    pub fn forget_unread(&self, now: Tick) {
+    pub(crate) fn forget_unread(&self, now: Tick) {
         while self.encodings.lock().expire(now) {}
     }
 

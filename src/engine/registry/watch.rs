@@ -180,7 +180,7 @@ impl Watcher {
     }
 
     /// A watcher that hears only of what changes from now on.
-    pub fn from_now(scope: WatchScope, views: &Views) -> Self {
+    pub(crate) fn from_now(scope: WatchScope, views: &Views) -> Self {
         let place = match scope.one() {
             Some(key) => {
                 let listed = views.find(&key).map(|service| service.view()).filter(|view| view.listed);

@@ -4,16 +4,16 @@
 //! And it tracks timeouts of heartbeats and polls: each only updates the task, which is rescheduled when it comes due.
 
 mod slots;
-pub mod steps;
+pub(crate) mod steps;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub use slots::Slots;
+pub(crate) use slots::Slots;
 
 use crate::model::{Millis, Tick};
 
 /// Work that two additions of one key merge into.
-pub trait Task: Sized {
+pub(crate) trait Task: Sized {
     /// Takes in what `later`, added for the same key, asks for. Usually that replaces what was asked before.
     fn merge(&mut self, later: Self) {
         *self = later;
@@ -27,7 +27,7 @@ impl Task for Tick {}
 
 /// At most one task for each key, with the time when it is due.
 #[derive(Debug)]
-pub struct DelayedTasks<K, T> {
+pub(crate) struct DelayedTasks<K, T> {
     tasks: BTreeMap<K, (Tick, T)>,
     due: BTreeSet<(Tick, K)>,
     /// Added to all due times in the two above.
@@ -42,7 +42,7 @@ impl<K, T> Default for DelayedTasks<K, T> {
 
 impl<K: Ord + Copy, T: Task> DelayedTasks<K, T> {
     /// Adds `task` for `key`, due at `at`. If the key has a task, the two merge and the earlier due time stays.
-    pub fn add(&mut self, key: K, task: T, at: Tick) {
+    pub(crate) fn add(&mut self, key: K, task: T, at: Tick) {
         steps::count(1);
         let at = Tick(at.0.saturating_sub(self.postponed));
         match self.tasks.get_mut(&key) {
@@ -62,7 +62,7 @@ impl<K: Ord + Copy, T: Task> DelayedTasks<K, T> {
     }
 
     /// Takes the task that has been due longest, if one is due at `now`.
-    pub fn pop_due(&mut self, now: Tick) -> Option<(K, T)> {
+    pub(crate) fn pop_due(&mut self, now: Tick) -> Option<(K, T)> {
         steps::count(1);
         let (at, key) = *self.due.first()?;
         if at + self.postponed > now {
@@ -74,7 +74,7 @@ impl<K: Ord + Copy, T: Task> DelayedTasks<K, T> {
     }
 
     /// Drops the task of `key`.
-    pub fn remove(&mut self, key: K) -> Option<T> {
+    pub(crate) fn remove(&mut self, key: K) -> Option<T> {
         steps::count(1);
         let (at, task) = self.tasks.remove(&key)?;
         self.due.remove(&(at, key));
@@ -82,53 +82,53 @@ impl<K: Ord + Copy, T: Task> DelayedTasks<K, T> {
     }
 
     /// The task of `key`.
-    pub fn get(&self, key: K) -> Option<&T> {
+    pub(crate) fn get(&self, key: K) -> Option<&T> {
         self.tasks.get(&key).map(|(_, task)| task)
     }
 
     /// The task of `key`, to be changed. Its due time stays.
-    pub fn get_mut(&mut self, key: K) -> Option<&mut T> {
+    pub(crate) fn get_mut(&mut self, key: K) -> Option<&mut T> {
         steps::count(1);
         self.tasks.get_mut(&key).map(|(_, task)| task)
     }
 
     /// All keys, each with the time when its task is due.
-    pub fn all(&self) -> impl Iterator<Item = (K, Tick)> + '_ {
+    pub(crate) fn all(&self) -> impl Iterator<Item = (K, Tick)> + '_ {
         self.tasks.iter().inspect(|_| steps::count(1)).map(|(key, (at, _))| (*key, *at + self.postponed))
     }
 
     /// When the task of `key` is due.
-    pub fn due(&self, key: K) -> Option<Tick> {
+    pub(crate) fn due(&self, key: K) -> Option<Tick> {
         self.tasks.get(&key).map(|(at, _)| *at + self.postponed)
     }
 
     /// When the next task is due.
-    pub fn next_due(&self) -> Option<Tick> {
+    pub(crate) fn next_due(&self) -> Option<Tick> {
         self.due.first().map(|(at, _)| *at + self.postponed)
     }
 
     /// Makes all tasks due later. Takes one step, however many there are.
-    pub fn postpone(&mut self, by: Millis) {
+    pub(crate) fn postpone(&mut self, by: Millis) {
         self.postponed += by;
     }
 
     /// The time without all postponements. By this clock a due time never changes.
-    pub fn elapsed(&self, now: Tick) -> Millis {
+    pub(crate) fn elapsed(&self, now: Tick) -> Millis {
         now.0.saturating_sub(self.postponed)
     }
 
     /// How many keys have a task.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.tasks.len()
     }
 
     /// Whether no key has a task.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.tasks.is_empty()
     }
 
     /// Panics when tasks and due times disagree.
-    pub fn assert_invariants(&self) {
+    pub(crate) fn assert_invariants(&self) {
         assert_eq!(self.tasks.len(), self.due.len(), "every task has one due time");
         for (key, (at, _)) in &self.tasks {
             assert!(self.due.contains(&(*at, *key)), "a task's due time is in the order");

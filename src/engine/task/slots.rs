@@ -11,7 +11,7 @@ const BLOCK: usize = 4_096;
 
 /// Values, each with a number that is reused once the value is removed. Each use counts as a step.
 #[derive(Debug)]
-pub struct Slots<T> {
+pub(crate) struct Slots<T> {
     blocks: Vec<Slab<T>>,
     /// Blocks with room for more values.
     roomy: Vec<usize>,
@@ -26,12 +26,12 @@ impl<T> Default for Slots<T> {
 
 impl<T> Slots<T> {
     /// How many values there are.
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.len
     }
 
     /// Adds the value that `make` returns for its number. Returns that number.
-    pub fn insert_with(&mut self, make: impl FnOnce(usize) -> T) -> usize {
+    pub(crate) fn insert_with(&mut self, make: impl FnOnce(usize) -> T) -> usize {
         steps::count(1);
         let number = *self.roomy.last().unwrap_or(&self.blocks.len());
         if number == self.blocks.len() {
@@ -50,7 +50,7 @@ impl<T> Slots<T> {
     }
 
     /// Removes a value that exists.
-    pub fn remove(&mut self, slot: usize) -> T {
+    pub(crate) fn remove(&mut self, slot: usize) -> T {
         steps::count(1);
         let block = &mut self.blocks[slot / BLOCK];
         if block.len() == BLOCK {
@@ -66,13 +66,13 @@ impl<T> Slots<T> {
     }
 
     /// The value with a number, if there is one.
-    pub fn get(&self, slot: usize) -> Option<&T> {
+    pub(crate) fn get(&self, slot: usize) -> Option<&T> {
         steps::count(1);
         self.blocks.get(slot / BLOCK)?.get(slot % BLOCK)
     }
 
     /// All values with their numbers. Each value counts as a step.
-    pub fn iter(&self) -> impl Iterator<Item = (usize, &T)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (usize, &T)> {
         let all = self.blocks.iter().enumerate();
         let all = all.flat_map(|(number, block)| block.iter().map(move |(slot, value)| (number * BLOCK + slot, value)));
         all.inspect(|_| steps::count(1))

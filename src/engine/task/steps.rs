@@ -10,7 +10,7 @@ thread_local! {
 
 /// Counts `steps` more.
 #[inline]
-pub fn count(steps: usize) {
+pub(crate) fn count(steps: usize) {
     #[cfg(test)]
     STEPS.set(STEPS.get() + steps as u64);
     #[cfg(not(test))]

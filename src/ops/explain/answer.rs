@@ -16,7 +16,7 @@ const DESCRIBED: usize = 20;
 
 /// The instances that an explanation is about.
 #[derive(Clone, Debug, Default)]
-pub struct ExplainScope {
+pub(crate) struct ExplainScope {
     /// The service. None for all.
     pub service: Option<ServiceKey>,
     /// An IP or a host name. None for all instances of the service.
@@ -29,7 +29,7 @@ pub struct ExplainScope {
 
 /// An instance as it is registered now.
 #[derive(Clone, Debug, PartialEq)]
-pub struct InstanceState {
+pub(crate) struct InstanceState {
     /// When it was registered, in milliseconds since 1970. None for a persistent instance, whose registration has no time.
     pub since: Option<Millis>,
     /// Whether lists show it as healthy.
@@ -41,7 +41,11 @@ pub struct InstanceState {
 }
 
 /// Answers in a sentence for each instance, first for those that are missing. `now` has the instances that are registered.
-pub fn answer(asked: &ExplainScope, timeline: &Timeline, now: &BTreeMap<InstanceKey, InstanceState>) -> Vec<String> {
+pub(crate) fn answer(
+    asked: &ExplainScope,
+    timeline: &Timeline,
+    now: &BTreeMap<InstanceKey, InstanceState>,
+) -> Vec<String> {
     let language = timeline.language;
     let mut missing: Vec<_> = timeline.ends().iter().filter(|(place, _)| !now.contains_key(place)).collect();
     missing.sort_by_key(|(_, end)| std::cmp::Reverse(end.at));

@@ -18,7 +18,7 @@ use compact_str::CompactString;
 
 pub use acks::AckState;
 use acks::AckWaits;
-pub use answer::{ExplainScope, InstanceState, answer};
+pub(crate) use answer::{ExplainScope, InstanceState, answer};
 pub use end::{InstanceEnd, InstanceEndReason, InstanceKey};
 
 use crate::model::{
@@ -106,7 +106,7 @@ impl Timeline {
     }
 
     /// Removes what happened to nodes before anything happened to an instance or a service.
-    pub fn begin_with_services(&mut self) {
+    pub(crate) fn begin_with_services(&mut self) {
         let first = self.moments.iter().find(|moment| moment.service.is_some()).map(|moment| moment.at);
         self.moments.retain(|moment| first.is_some_and(|first| moment.at >= first));
     }

@@ -12,7 +12,7 @@ const OFTEN: u32 = 5;
 
 /// An instance that disappears and returns again and again.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FlappingInstance {
+pub(crate) struct FlappingInstance {
     /// Its service.
     pub service: Arc<ServiceKey>,
     /// Its address in the service.
@@ -30,7 +30,7 @@ fn is_absence(kind: &EventKind) -> bool {
 
 impl FlightRecorder {
     /// Finds `most` instances that disappeared often since a hybrid time.
-    pub async fn flapping(self: &Arc<Self>, since: Millis, most: usize) -> io::Result<Vec<FlappingInstance>> {
+    pub(crate) async fn flapping(self: &Arc<Self>, since: Millis, most: usize) -> io::Result<Vec<FlappingInstance>> {
         self.search(move |files| files.flapping(since, most)).await
     }
 }

@@ -10,7 +10,7 @@ mod segments;
 
 use std::{io, sync::Arc, time::Duration};
 
-pub use flapping::FlappingInstance;
+pub(crate) use flapping::FlappingInstance;
 use parking_lot::Mutex;
 
 use crate::{

@@ -64,7 +64,7 @@ pub struct SearchPage {
 
 /// Numbers of all services together.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ServiceTotals {
+pub(crate) struct ServiceTotals {
     /// Services.
     pub services: usize,
     /// Services that have instances, and clients call none of them.
@@ -172,12 +172,12 @@ impl SearchIndex {
     }
 
     /// Services whose lists Java clients cannot keep on disk, because their names are too long.
-    pub fn long_names(&self) -> impl Iterator<Item = &Arc<ServiceKey>> {
+    pub(crate) fn long_names(&self) -> impl Iterator<Item = &Arc<ServiceKey>> {
         self.index.long.iter()
     }
 
     /// Numbers of all services in a namespace, or in all of them.
-    pub fn totals(&self, namespace: Option<&str>) -> ServiceTotals {
+    pub(crate) fn totals(&self, namespace: Option<&str>) -> ServiceTotals {
         self.index.totals(namespace)
     }
 }

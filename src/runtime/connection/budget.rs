@@ -32,7 +32,7 @@ const PIECE: usize = 64 * 1024;
 
 /// There is not enough memory left for a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-pub enum BudgetError {
+pub(crate) enum BudgetError {
     /// The connection has reached its limit.
     #[error(
         "this connection has reached its limit of {0} bytes of requests and responses in progress; try again later"
@@ -56,7 +56,7 @@ pub(super) struct Budget {
 
 /// The reserved memory of one message. Dropping it releases the memory.
 #[derive(Debug, Default)]
-pub struct Reservation(Option<ReservedBytes>);
+pub(crate) struct Reservation(Option<ReservedBytes>);
 
 #[derive(Debug)]
 struct ReservedBytes {
@@ -115,23 +115,23 @@ impl Budget {
 
 /// Counts the messages and streams that are being read from a connection. Each has a clone.
 #[derive(Clone, Debug, Default)]
-pub struct ReadGuard(Arc<()>);
+pub(crate) struct ReadGuard(Arc<()>);
 
 impl ReadGuard {
     /// Whether the connection has more than a client needs.
-    pub fn is_excessive(&self) -> bool {
+    pub(crate) fn is_excessive(&self) -> bool {
         Arc::strong_count(&self.0) > UNFINISHED
     }
 
     /// The bytes to reserve before any have arrived.
-    pub fn deposit(&self) -> usize {
+    pub(crate) fn deposit(&self) -> usize {
         if self.is_excessive() { SHORT + 1 } else { 0 }
     }
 }
 
 impl Reservation {
     /// Keeps the reservation until the transport has taken the whole response.
-    pub fn hold<B>(self, response: Response<B>) -> Response<Body>
+    pub(crate) fn hold<B>(self, response: Response<B>) -> Response<Body>
     where
         B: HttpBody<Data = Bytes> + Send + 'static,
         B::Error: Into<axum::BoxError>,

@@ -29,15 +29,16 @@ use compact_str::CompactString;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
-pub use budget::{BudgetError, ReadGuard, Reservation};
+pub(crate) use budget::{BudgetError, ReadGuard, Reservation};
 pub use idle_ejector::Liveness;
-pub use listen::listen;
+pub(crate) use listen::listen;
 pub use login::ConnectionLogin;
+pub use outbound::Outbound;
+pub(crate) use outbound::OutboundStream;
 pub(crate) use outbound::payload;
-pub use outbound::{Outbound, OutboundStream};
 pub use table::{ConnectionSettings, Connections, Limits, SetupError, TransportGuard};
 pub use watches::{KeyWatch, KeyWatches};
-pub use xds_acks::{DiscoveryReader, DiscoveryReaders};
+pub(crate) use xds_acks::{DiscoveryReader, DiscoveryReaders};
 
 use crate::model::{Attributes, ClientId, CloseReason, Tick};
 
@@ -88,7 +89,7 @@ impl Connection {
     }
 
     /// Records that the client sent something.
-    pub fn touch(&self, now: Tick) {
+    pub(crate) fn touch(&self, now: Tick) {
         self.last_active.store(now.0, Ordering::Relaxed);
     }
 
@@ -98,32 +99,32 @@ impl Connection {
     }
 
     /// Records that the client uses the transport for plain HTTP.
-    pub fn set_plain_http(&self) {
+    pub(crate) fn set_plain_http(&self) {
         self.plain_http.store(true, Ordering::Relaxed);
     }
 
     /// Whether the client uses the transport for plain HTTP.
-    pub fn is_plain_http(&self) -> bool {
+    pub(crate) fn is_plain_http(&self) -> bool {
         self.plain_http.load(Ordering::Relaxed)
     }
 
     /// Records that the client uses xDS.
-    pub fn set_discovery(&self) {
+    pub(crate) fn set_discovery(&self) {
         self.discovery.store(true, Ordering::Relaxed);
     }
 
     /// Whether the client uses xDS.
-    pub fn is_discovery(&self) -> bool {
+    pub(crate) fn is_discovery(&self) -> bool {
         self.discovery.load(Ordering::Relaxed)
     }
 
     /// Whether the client has set up the connection.
-    pub fn is_registered(&self) -> bool {
+    pub(crate) fn is_registered(&self) -> bool {
         matches!(*self.phase.lock(), ConnectionPhase::Registered { .. })
     }
 
     /// Size limit for messages to this client, in bytes.
-    pub fn message_limit(&self) -> usize {
+    pub(crate) fn message_limit(&self) -> usize {
         match &*self.phase.lock() {
             ConnectionPhase::Registered { client, .. } => client.message_limit(),
             ConnectionPhase::New | ConnectionPhase::Closed(_) => Attributes::default().message_limit(),
@@ -139,7 +140,7 @@ impl Connection {
     }
 
     /// Counts a message or a stream as unfinished, until the result is dropped.
-    pub fn begin_reading(&self) -> ReadGuard {
+    pub(crate) fn begin_reading(&self) -> ReadGuard {
         self.reading.clone()
     }
 
@@ -152,7 +153,7 @@ impl Connection {
     ///
     /// The client sends the set-up on its stream and may send a request before the set-up has arrived. Nacos answers such a
     /// request with error 301. After that, the Rust SDK waits a third of a second, and the C# SDK stays unhealthy forever.
-    pub async fn wait_registered(&self, now: Tick, hold: Duration) -> bool {
+    pub(crate) async fn wait_registered(&self, now: Tick, hold: Duration) -> bool {
         let expected = || {
             let young = now.since(self.accepted) < hold.as_millis() as u64;
             self.stream_seen.load(Ordering::Relaxed) || young

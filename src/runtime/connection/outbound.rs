@@ -126,7 +126,7 @@ pub(crate) fn payload(kind: &str, client_ip: String, body: Body) -> Payload {
 
 /// The stream of messages that the transport reads.
 #[derive(Debug)]
-pub struct OutboundStream(pub Arc<Outbound>);
+pub(crate) struct OutboundStream(pub Arc<Outbound>);
 
 impl Stream for OutboundStream {
     type Item = Result<Payload, Status>;

@@ -150,12 +150,12 @@ impl Connections {
     }
 
     /// Who waits until a service changes. They are told only while [`Reader::watch_services`](crate::engine::node::Reader) is used.
-    pub fn service_watches(&self) -> &Arc<KeyWatches<Arc<ServiceKey>>> {
+    pub(crate) fn service_watches(&self) -> &Arc<KeyWatches<Arc<ServiceKey>>> {
         &self.service_watches
     }
 
     /// What the clients of xDS streams have acknowledged.
-    pub fn discovery_readers(&self) -> &Arc<DiscoveryReaders> {
+    pub(crate) fn discovery_readers(&self) -> &Arc<DiscoveryReaders> {
         &self.discovery_readers
     }
 
@@ -197,7 +197,7 @@ impl Connections {
     }
 
     /// Lets the reservation of a request or a response grow to `bytes`. After an error it is empty.
-    pub fn reserve(
+    pub(crate) fn reserve(
         &self,
         reservation: &mut Reservation,
         connection: &Connection,
@@ -233,7 +233,7 @@ impl Connections {
     }
 
     /// The sending half of a new stream.
-    pub fn outbound(&self, connection: &Connection) -> Arc<Outbound> {
+    pub(crate) fn outbound(&self, connection: &Connection) -> Arc<Outbound> {
         connection.stream_opened();
         Outbound::new(connection.local.ip(), self.settings.push_budget)
     }
@@ -326,7 +326,7 @@ impl Connections {
     }
 
     /// Asks clients to connect to another node until only `count` connections are left.
-    pub fn reset_surplus(&self, count: usize, target: Option<(&str, &str)>) {
+    pub(crate) fn reset_surplus(&self, count: usize, target: Option<(&str, &str)>) {
         for (id, _) in self.list().iter().skip(count) {
             self.reset(id, target);
         }

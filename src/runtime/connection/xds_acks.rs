@@ -11,7 +11,7 @@ use crate::model::{HybridTime, ServiceKey};
 
 /// All xDS streams, by the services that they follow.
 #[derive(Debug, Default)]
-pub struct DiscoveryReaders(Mutex<XdsReaderIndex>);
+pub(crate) struct DiscoveryReaders(Mutex<XdsReaderIndex>);
 
 #[derive(Debug, Default)]
 struct XdsReaderIndex {
@@ -22,7 +22,7 @@ struct XdsReaderIndex {
 
 /// One stream. It is forgotten when this is dropped.
 #[derive(Debug)]
-pub struct DiscoveryReader {
+pub(crate) struct DiscoveryReader {
     all: Arc<DiscoveryReaders>,
     number: u64,
     client: Arc<str>,
@@ -33,7 +33,7 @@ pub struct DiscoveryReader {
 
 impl DiscoveryReaders {
     /// A stream that follows nothing yet. `client` says whose it is.
-    pub fn begin(self: &Arc<Self>, client: &str) -> DiscoveryReader {
+    pub(crate) fn begin(self: &Arc<Self>, client: &str) -> DiscoveryReader {
         let mut index = self.0.lock();
         index.last_number += 1;
         let (number, client) = (index.last_number, client.into());
@@ -41,7 +41,7 @@ impl DiscoveryReaders {
     }
 
     /// The clients whose last endpoints of a service are not newer than this revision.
-    pub fn unacked(&self, service: &Arc<ServiceKey>, before: HybridTime) -> Vec<Arc<str>> {
+    pub(crate) fn unacked(&self, service: &Arc<ServiceKey>, before: HybridTime) -> Vec<Arc<str>> {
         let index = self.0.lock();
         let of_service = index.has.range((service.clone(), 0)..=(service.clone(), u64::MAX));
         of_service.filter(|(_, (_, has))| *has <= before).map(|(_, (client, _))| client.clone()).collect()
@@ -50,7 +50,7 @@ impl DiscoveryReaders {
 
 impl DiscoveryReader {
     /// The client asked for the endpoints of a service.
-    pub fn follow(&mut self, service: &Arc<ServiceKey>) {
+    pub(crate) fn follow(&mut self, service: &Arc<ServiceKey>) {
         if self.follows.insert(service.clone()) {
             let nothing = (self.client.clone(), HybridTime::default());
             self.all.0.lock().has.insert((service.clone(), self.number), nothing);
@@ -58,7 +58,7 @@ impl DiscoveryReader {
     }
 
     /// The client does not need them any more.
-    pub fn ignore(&mut self, service: &Arc<ServiceKey>) {
+    pub(crate) fn ignore(&mut self, service: &Arc<ServiceKey>) {
         if self.follows.remove(service) {
             self.sent.remove(service);
             self.all.0.lock().has.remove(&(service.clone(), self.number));
@@ -66,14 +66,14 @@ impl DiscoveryReader {
     }
 
     /// A response has the endpoints of this revision.
-    pub fn sent(&mut self, service: &Arc<ServiceKey>, response: u64, revision: HybridTime) {
+    pub(crate) fn sent(&mut self, service: &Arc<ServiceKey>, response: u64, revision: HybridTime) {
         if self.follows.contains(service) {
             self.sent.insert(service.clone(), (response, revision));
         }
     }
 
     /// The endpoints of this revision are those that were sent before.
-    pub fn unchanged(&mut self, service: &Arc<ServiceKey>, revision: HybridTime) {
+    pub(crate) fn unchanged(&mut self, service: &Arc<ServiceKey>, revision: HybridTime) {
         match self.sent.get_mut(service) {
             Some((_, sent)) => *sent = revision,
             None => self.has(service, revision),
@@ -81,7 +81,7 @@ impl DiscoveryReader {
     }
 
     /// The client accepted all responses up to this one.
-    pub fn acked(&mut self, response: u64) {
+    pub(crate) fn acked(&mut self, response: u64) {
         let acked: Vec<_> = self.sent.extract_if(.., |_, (number, _)| *number <= response).collect();
         for (service, (_, revision)) in acked {
             self.has(&service, revision);

@@ -19,7 +19,7 @@ const NONE: usize = CLASSES.len() - 1;
 /// Methods that are counted on their own.
 const METHODS: [&str; 7] = ["GET", "POST", "PUT", "DELETE", "PATCH", "HEAD", "OPTIONS"];
 /// The label for unknown paths and methods.
-pub const UNKNOWN: &str = "UNKNOWN";
+pub(crate) const UNKNOWN: &str = "UNKNOWN";
 
 /// Path, method and status of a request. The status is 0 if there was no response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

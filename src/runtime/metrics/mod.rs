@@ -17,8 +17,9 @@ use metrics_exporter_prometheus::{BuildError, Matcher, PrometheusBuilder, Promet
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-pub use http::{HttpCounter, RequestGuard, UNKNOWN};
-pub use machine::MachineUsage;
+pub(crate) use http::UNKNOWN;
+pub use http::{HttpCounter, RequestGuard};
+pub(crate) use machine::MachineUsage;
 
 use crate::{
     engine::{membership::Cluster, node::Stats, registry::Change},
@@ -125,25 +126,25 @@ impl Metrics {
     }
 
     /// Records the time from a change to the ack of a subscriber.
-    pub fn push_delay(&self, millis: u64) {
+    pub(crate) fn push_delay(&self, millis: u64) {
         self.push_delay.record(millis as f64 / 1_000.0);
         self.pushes.lock().record(Instant::now(), Duration::from_millis(millis));
     }
 
     /// The current load of the machine.
-    pub fn usage(&self) -> MachineUsage {
+    pub(crate) fn usage(&self) -> MachineUsage {
         self.machine.usage()
     }
 
     /// All metrics, in the text format of Prometheus.
-    pub fn render(&self, stats: &Stats, cluster: &Cluster, connections: usize) -> String {
+    pub(crate) fn render(&self, stats: &Stats, cluster: &Cluster, connections: usize) -> String {
         publish(stats, connections);
         cluster::publish(stats, cluster);
         self.prometheus.render()
     }
 
     /// When the certificates of this node expire, since 1970, by who checks them: `clients` or `nodes`.
-    pub fn certificate_expiries(&self) -> Vec<(&'static str, Duration)> {
+    pub(crate) fn certificate_expiries(&self) -> Vec<(&'static str, Duration)> {
         let page = self.prometheus.render();
         let expiry = |users: &'static str| {
             let start = format!("{}{{users=\"{users}\"}} ", names::CERTIFICATE_EXPIRY);
@@ -154,12 +155,12 @@ impl Metrics {
     }
 
     /// Metrics with the names of a Nacos server. `leads` says whether this node is the Raft leader.
-    pub fn render_as_nacos(&self, stats: &Stats, connections: usize, leads: bool) -> String {
+    pub(crate) fn render_as_nacos(&self, stats: &Stats, connections: usize, leads: bool) -> String {
         nacos::render(self, stats, connections, leads)
     }
 
     /// Call this every few seconds. Otherwise the recorded histograms use more and more memory.
-    pub fn upkeep(&self) {
+    pub(crate) fn upkeep(&self) {
         self.prometheus.run_upkeep();
     }
 }

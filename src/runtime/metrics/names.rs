@@ -12,41 +12,41 @@ pub enum MetricKind {
 }
 
 /// Client connections that are set up.
-pub const CONNECTIONS: &str = "roster_connections";
+pub(crate) const CONNECTIONS: &str = "roster_connections";
 /// Closed connections, by `reason`.
 pub const DISCONNECTIONS: &str = "roster_disconnections_total";
 /// Clients in the registry.
-pub const CLIENTS: &str = "roster_clients";
+pub(crate) const CLIENTS: &str = "roster_clients";
 /// Services in lists.
 pub const SERVICES: &str = "roster_services";
 /// Instances.
-pub const INSTANCES: &str = "roster_instances";
+pub(crate) const INSTANCES: &str = "roster_instances";
 /// Subscriptions, which are pairs of client and service.
-pub const SUBSCRIBERS: &str = "roster_subscribers";
+pub(crate) const SUBSCRIBERS: &str = "roster_subscribers";
 /// Open xDS streams.
-pub const XDS_STREAMS: &str = "roster_xds_streams";
+pub(crate) const XDS_STREAMS: &str = "roster_xds_streams";
 /// Open watches over HTTP and gRPC, without xDS.
-pub const WATCHES: &str = "roster_watches";
+pub(crate) const WATCHES: &str = "roster_watches";
 /// Configs.
-pub const CONFIGS: &str = "roster_configs";
+pub(crate) const CONFIGS: &str = "roster_configs";
 /// Memory of all configs without their former versions, in bytes.
-pub const CONFIG_BYTES: &str = "roster_config_bytes";
+pub(crate) const CONFIG_BYTES: &str = "roster_config_bytes";
 /// Pairs of a client and a config that it listens to.
-pub const LISTENERS: &str = "roster_config_listeners";
+pub(crate) const LISTENERS: &str = "roster_config_listeners";
 /// Size of the cache for encoded instance lists, in bytes.
-pub const ENCODED_BYTES: &str = "roster_encoded_bytes";
+pub(crate) const ENCODED_BYTES: &str = "roster_encoded_bytes";
 /// Services whose instance list is larger than half of the message limit of one of their subscribers.
-pub const LARGE_LISTS: &str = "roster_large_lists";
+pub(crate) const LARGE_LISTS: &str = "roster_large_lists";
 /// Requests and responses that were refused because of a memory limit, by `budget`.
-pub const REFUSED_MESSAGES: &str = "roster_refused_messages_total";
+pub(crate) const REFUSED_MESSAGES: &str = "roster_refused_messages_total";
 /// When the TLS certificate for clients or nodes expires, in seconds since 1970.
-pub const CERTIFICATE_EXPIRY: &str = "roster_certificate_expiry_seconds";
+pub(crate) const CERTIFICATE_EXPIRY: &str = "roster_certificate_expiry_seconds";
 /// Services and subscribers that wait for a push.
-pub const PUSH_PENDING: &str = "roster_push_pending";
+pub(crate) const PUSH_PENDING: &str = "roster_push_pending";
 /// Pushes, by `result`.
 pub const PUSHES: &str = "roster_pushes_total";
 /// Time from a change to the ack of a subscriber.
-pub const PUSH_DELAY: &str = "roster_push_delay_seconds";
+pub(crate) const PUSH_DELAY: &str = "roster_push_delay_seconds";
 /// Datagrams with pushes and acks, by `result`.
 pub const UDP_PUSHES: &str = "roster_udp_pushes_total";
 /// DNS queries, by `result`.
@@ -61,16 +61,16 @@ pub const HTTP_REQUESTS: &str = "roster_http_requests_total";
 pub const CHANGES: &str = "roster_changes_total";
 
 /// Instances that need heartbeats.
-pub const BEATING: &str = "roster_beating_instances";
+pub(crate) const BEATING: &str = "roster_beating_instances";
 /// Instances whose heartbeats are missing, by the consequence (`to`).
 pub const EXPIRED: &str = "roster_expired_instances_total";
 
 /// Instances that some node of the cluster checks.
-pub const PROBED: &str = "roster_probed_instances";
+pub(crate) const PROBED: &str = "roster_probed_instances";
 /// Health checks of this node, by `result`.
 pub const PROBES: &str = "roster_probes_total";
 /// How late health checks begin.
-pub const PROBE_DELAY: &str = "roster_probe_delay_seconds";
+pub(crate) const PROBE_DELAY: &str = "roster_probe_delay_seconds";
 /// Changes of the health of instances by checks of this node, by the new health (`to`).
 pub const PROBE_CHANGES: &str = "roster_probe_changes_total";
 
@@ -86,61 +86,61 @@ pub const PEER_DROPPED: &str = "roster_peer_messages_dropped_total";
 pub const FORWARDS: &str = "roster_forwards_total";
 
 /// When this node started.
-pub const START_TIME: &str = "roster_start_time_seconds";
+pub(crate) const START_TIME: &str = "roster_start_time_seconds";
 /// 1 for the current phase of this node (`phase`), 0 for the others.
 pub const PHASE: &str = "roster_phase";
 /// The other nodes, by `state`.
 pub const MEMBERS: &str = "roster_members";
 /// Other nodes with a wrong clock.
-pub const MEMBERS_SKEWED: &str = "roster_members_clock_skewed";
+pub(crate) const MEMBERS_SKEWED: &str = "roster_members_clock_skewed";
 /// Publications, including removed ones that are still remembered.
-pub const DISTRO_RECORDS: &str = "roster_distro_records";
+pub(crate) const DISTRO_RECORDS: &str = "roster_distro_records";
 /// Publications whose owner is down.
-pub const DISTRO_ORPHANS: &str = "roster_distro_orphans";
+pub(crate) const DISTRO_ORPHANS: &str = "roster_distro_orphans";
 /// Removed publications that are still remembered.
-pub const DISTRO_TOMBSTONES: &str = "roster_distro_tombstones";
+pub(crate) const DISTRO_TOMBSTONES: &str = "roster_distro_tombstones";
 /// Changes of publications that were not sent to other nodes yet, summed over these nodes.
-pub const DISTRO_PENDING: &str = "roster_distro_pending";
+pub(crate) const DISTRO_PENDING: &str = "roster_distro_pending";
 /// States of publications that were sent and received, by `result`.
 pub const DISTRO_STATES: &str = "roster_distro_states_total";
 /// Messages with publications that were not acknowledged in time.
-pub const DISTRO_TIMEOUTS: &str = "roster_distro_timeouts_total";
+pub(crate) const DISTRO_TIMEOUTS: &str = "roster_distro_timeouts_total";
 /// Digests of other nodes that differed from the state of this node.
-pub const DISTRO_DIFFERENCES: &str = "roster_distro_differences_total";
+pub(crate) const DISTRO_DIFFERENCES: &str = "roster_distro_differences_total";
 /// Publications that were requested or removed because digests differed.
-pub const DISTRO_REPAIRED: &str = "roster_distro_repaired_total";
+pub(crate) const DISTRO_REPAIRED: &str = "roster_distro_repaired_total";
 /// Comparisons after differing digests that found no difference.
-pub const DISTRO_REPAIRED_NOTHING: &str = "roster_distro_repaired_nothing_total";
+pub(crate) const DISTRO_REPAIRED_NOTHING: &str = "roster_distro_repaired_nothing_total";
 /// Publications that were removed because their lease expired.
-pub const DISTRO_LEASES_OVER: &str = "roster_distro_leases_over_total";
+pub(crate) const DISTRO_LEASES_OVER: &str = "roster_distro_leases_over_total";
 /// Publications of clients known by their address that this node took over.
-pub const DISTRO_CLAIMED: &str = "roster_distro_claimed_total";
+pub(crate) const DISTRO_CLAIMED: &str = "roster_distro_claimed_total";
 /// Expiries that `self_preservation` delayed. Each attempt counts.
-pub const HELD_BACK: &str = "roster_removals_held_back_total";
+pub(crate) const HELD_BACK: &str = "roster_removals_held_back_total";
 
 /// 1 for the current part of this node in the Raft group (`part`), 0 for the others.
 pub const RAFT_PART: &str = "roster_raft_part";
 /// Whether this node is the Raft leader.
-pub const RAFT_LEADER: &str = "roster_raft_leader";
+pub(crate) const RAFT_LEADER: &str = "roster_raft_leader";
 /// Whether this node knows the Raft leader.
-pub const RAFT_HAS_LEADER: &str = "roster_raft_has_leader";
+pub(crate) const RAFT_HAS_LEADER: &str = "roster_raft_has_leader";
 /// The newest Raft term that this node knows.
-pub const RAFT_TERM: &str = "roster_raft_term";
+pub(crate) const RAFT_TERM: &str = "roster_raft_term";
 /// Raft log indexes: the last entry, and up to where the log is committed, applied, in a snapshot or purged (`up_to`).
 pub const RAFT_INDEX: &str = "roster_raft_index";
 /// Members of the Raft group, by whether they vote (`votes`).
 pub const RAFT_MEMBERS: &str = "roster_raft_members";
 /// Keys in the applied Raft state.
-pub const RAFT_PAIRS: &str = "roster_raft_pairs";
+pub(crate) const RAFT_PAIRS: &str = "roster_raft_pairs";
 /// Upper half of the hash of the applied Raft state. Nodes that applied the same log entries have the same hash.
-pub const RAFT_HASH: &str = "roster_raft_state_hash";
+pub(crate) const RAFT_HASH: &str = "roster_raft_state_hash";
 /// Changes that were proposed through this node, by `result`.
 pub const PROPOSALS: &str = "roster_proposals_total";
 /// Duration of such changes.
-pub const PROPOSAL_DELAY: &str = "roster_proposal_seconds";
+pub(crate) const PROPOSAL_DELAY: &str = "roster_proposal_seconds";
 
 /// The longest time that the node's lock was held since the start, in seconds.
-pub const LOCK_HOLD: &str = "roster_lock_hold_seconds_max";
+pub(crate) const LOCK_HOLD: &str = "roster_lock_hold_seconds_max";
 
 /// All metrics with their types and descriptions.
 pub const ALL: [(&str, MetricKind, &str); 62] = [

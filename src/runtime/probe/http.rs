@@ -37,7 +37,7 @@ pub(super) fn request(probe: &Probe, path: &str, headers: &str) -> Result<Reques
 }
 
 /// Reads a header `name:value`. None if it has another form.
-pub fn parse_header(text: &str) -> Option<(HeaderName, HeaderValue)> {
+pub(crate) fn parse_header(text: &str) -> Option<(HeaderName, HeaderValue)> {
     let (name, value) = text.split_once(':')?;
     Some((HeaderName::from_bytes(name.trim().as_bytes()).ok()?, HeaderValue::from_str(value.trim()).ok()?))
 }

@@ -11,7 +11,7 @@ mod mysql;
 mod probe_test;
 mod targets;
 
-pub use http::parse_header;
+pub(crate) use http::parse_header;
 pub use targets::{ProbeTargets, ProbeTargetsError};
 
 use std::{sync::Arc, time::Duration};

@@ -42,12 +42,12 @@ impl TlsCredentials {
     }
 
     /// When the certificate expires, since 1970.
-    pub fn expires(&self) -> Duration {
+    pub(crate) fn expires(&self) -> Duration {
         self.expires
     }
 
     /// Whether clients accept the certificate for this host name or IP address.
-    pub fn covers(&self, host: &str) -> bool {
+    pub(crate) fn covers(&self, host: &str) -> bool {
         self.certified.end_entity_cert().is_ok_and(|certificate| covers(certificate, host))
     }
 
@@ -71,7 +71,7 @@ impl TlsCredentials {
 
     /// The settings for connections between nodes, for the calling and the called node. Both need a certificate of one of the CAs.
     /// The calling node also checks the name [`NODE_NAME`]. TLS has no such check for the called node, so it must use [`is_node`].
-    pub fn between_nodes(&self) -> Result<(ClientConfig, ServerConfig), NodeCertificateError> {
+    pub(crate) fn between_nodes(&self) -> Result<(ClientConfig, ServerConfig), NodeCertificateError> {
         let roots = self.client_ca.as_ref().ok_or(NodeCertificateError::OtherCa)?;
         self.check_node(roots)?;
         let mut caller = client(RootCertStore::clone(roots), Some(self))?;
@@ -123,7 +123,7 @@ pub enum NodeCertificateError {
 }
 
 /// Whether this is the certificate of a node.
-pub fn is_node(certificate: &CertificateDer<'_>) -> bool {
+pub(crate) fn is_node(certificate: &CertificateDer<'_>) -> bool {
     covers(certificate, NODE_NAME)
 }
 

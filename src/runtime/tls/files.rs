@@ -112,7 +112,7 @@ pub fn roots(path: &Path) -> Result<RootCertStore, TlsError> {
 }
 
 /// The CAs that this machine trusts. `None` if it trusts none.
-pub fn system_roots() -> Option<RootCertStore> {
+pub(crate) fn system_roots() -> Option<RootCertStore> {
     let mut roots = RootCertStore::empty();
     let (added, _) = roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
     (added > 0).then_some(roots)

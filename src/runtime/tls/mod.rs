@@ -9,13 +9,15 @@ use std::sync::Arc;
 
 use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 
-pub use credentials::{NODE_NAME, NodeCertificateError, TlsCredentials, client, is_node};
-pub use files::{Renewal, TlsError, TlsFiles, roots, system_roots};
+pub(crate) use credentials::is_node;
+pub use credentials::{NODE_NAME, NodeCertificateError, TlsCredentials, client};
+pub(crate) use files::system_roots;
+pub use files::{Renewal, TlsError, TlsFiles, roots};
 pub use tokio_rustls::rustls::RootCertStore;
 
 /// The cryptography for all TLS connections. rustls also has a provider for the whole process, but two parts of a process could
 /// disagree about that one.
 #[expect(deprecated, reason = "ring has no post-quantum algorithms, but aws-lc is slow to build")]
-pub fn provider() -> Arc<CryptoProvider> {
+pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }

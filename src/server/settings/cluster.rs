@@ -33,7 +33,7 @@ pub struct ClusterSettings {
 
 impl ClusterSettings {
     /// Whether other nodes must prove that they belong to the cluster.
-    pub fn is_protected(&self) -> bool {
+    pub(crate) fn is_protected(&self) -> bool {
         self.secret.is_some() || self.tls.is_some()
     }
 
@@ -56,7 +56,7 @@ pub struct SecretSetting(String);
 
 impl SecretSetting {
     /// The secret in plain text. Do not log it.
-    pub fn reveal(&self) -> &str {
+    pub(crate) fn reveal(&self) -> &str {
         &self.0
     }
 }

@@ -6,7 +6,7 @@ use crate::auth::Authorizer;
 
 /// The user and the password with which commands log in, from `ROSTER_LOGIN`. Without it, this is the first admin, if the
 /// environment has its password. So commands in the container of a node need no login of their own.
-pub fn login_of_commands() -> Option<(String, String)> {
+pub(crate) fn login_of_commands() -> Option<(String, String)> {
     if let Ok(login) = env::var("ROSTER_LOGIN") {
         let (user, password) = login.split_once(':').unwrap_or((&login, ""));
         return Some((user.to_owned(), password.to_owned()));

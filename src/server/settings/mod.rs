@@ -16,13 +16,13 @@ mod tls;
 
 use std::{net::IpAddr, path::PathBuf, time::Duration};
 
-pub use cluster::{
-    ClusterSettings, ListSetting, MemberRoute, OptionalSetting, RouteError, RoutedMember, SecretError, SecretSetting,
-};
-pub use login::login_of_commands;
+pub use cluster::{ClusterSettings, MemberRoute, RouteError, RoutedMember, SecretError, SecretSetting};
+pub(crate) use cluster::{ListSetting, OptionalSetting};
+pub(crate) use login::login_of_commands;
 pub use raw::{LogFormat, RawSettings};
-pub use sources::SettingsError;
-pub use tls::{TlsMode, TlsModeError, TlsSettings};
+pub(crate) use sources::SettingsError;
+pub(crate) use tls::TlsMode;
+pub use tls::TlsSettings;
 
 use crate::{
     api::{dns::DnsSettings, http},

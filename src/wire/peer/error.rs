@@ -48,7 +48,7 @@ pub(super) fn at_most(most: usize, what: &'static str, count: usize) -> Result<(
 }
 
 /// The id of a client that publishes ephemeral instances: others are not replicated from node to node.
-pub fn decode_client(id: &str) -> Result<ClientId, MessageError> {
+pub(crate) fn decode_client(id: &str) -> Result<ClientId, MessageError> {
     if id.is_empty() || id.len() > limits::MESSAGE_BYTES {
         return Err(MessageError::Length("a client's id", id.len()));
     }

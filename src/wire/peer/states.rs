@@ -31,7 +31,7 @@ pub type JournalEntry = (u32, Option<PublicationState>);
 
 /// Why kept states cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum StatesError {
+pub(crate) enum StatesError {
     /// Something is missing.
     #[error("it ends too early")]
     Short,
@@ -47,14 +47,14 @@ pub enum StatesError {
 }
 
 /// Begins a list of entries: the version and the time.
-pub fn begin_states(at: JournalTime, out: &mut Vec<u8>) {
+pub(crate) fn begin_states(at: JournalTime, out: &mut Vec<u8>) {
     out.push(STATES_VERSION);
     out.extend(at.hybrid.to_be_bytes());
     out.extend(at.leases.to_be_bytes());
 }
 
 /// Appends one entry: a state, or nothing where there was one.
-pub fn append_state(number: u32, state: Option<&PublicationState>, out: &mut Vec<u8>) {
+pub(crate) fn append_state(number: u32, state: Option<&PublicationState>, out: &mut Vec<u8>) {
     out.extend(number.to_be_bytes());
     match state {
         Some(state) => encode_state(state).encode_length_delimited(out).expect("a vector takes whatever comes"),
@@ -63,7 +63,7 @@ pub fn append_state(number: u32, state: Option<&PublicationState>, out: &mut Vec
 }
 
 /// The time, and all entries in their order.
-pub fn decode_states(mut bytes: &[u8]) -> Result<(JournalTime, Vec<JournalEntry>), StatesError> {
+pub(crate) fn decode_states(mut bytes: &[u8]) -> Result<(JournalTime, Vec<JournalEntry>), StatesError> {
     let short = |_| StatesError::Short;
     let version = bytes.try_get_u8().map_err(short)?;
     if version != STATES_VERSION {

@@ -39,7 +39,7 @@ use crate::{
 
 /// All gRPC services. The extensions of each request must contain the `Arc<Connection>` that the request came on.
 #[derive(Clone)]
-pub struct Grpc {
+pub(crate) struct Grpc {
     connections: Arc<Connections>,
     authorizer: Arc<Authorizer>,
     unary: RequestServer<request::UnaryService>,
@@ -50,7 +50,7 @@ pub struct Grpc {
 
 impl Grpc {
     /// Creates the services.
-    pub fn new(
+    pub(crate) fn new(
         connections: Arc<Connections>,
         metrics: Arc<Metrics>,
         group: Arc<dyn Consensus>,
@@ -77,13 +77,13 @@ impl Grpc {
     }
 
     /// Whether this is a gRPC request.
-    pub fn is_grpc<B>(request: &Request<B>) -> bool {
+    pub(crate) fn is_grpc<B>(request: &Request<B>) -> bool {
         let content_type = request.headers().get(hyper::header::CONTENT_TYPE);
         content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"))
     }
 
     /// Answers one gRPC call.
-    pub async fn call(&self, mut request: Request<hyper::body::Incoming>) -> Response<Body> {
+    pub(crate) async fn call(&self, mut request: Request<hyper::body::Incoming>) -> Response<Body> {
         if let Some(path) = crate::api::xds::served_path(request.uri().path()) {
             *request.uri_mut() = Uri::from_static(path);
             return infallible(self.discovery.clone().call(request).await).map(Body::new);

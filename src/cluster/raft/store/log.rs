@@ -142,7 +142,7 @@ impl LogStore {
     }
 
     /// Whether this node has ever voted or appended an entry.
-    pub fn has_data(&self) -> bool {
+    pub(crate) fn has_data(&self) -> bool {
         let tail = self.inner.tail.lock();
         tail.meta.vote.is_some() || tail.meta.last().is_some()
     }

@@ -56,7 +56,7 @@ impl SnapshotData {
     }
 
     /// Reads up to `most` bytes from an offset on. Empty at the end. May block on the disk.
-    pub fn read_at(&self, offset: u64, most: usize) -> io::Result<Bytes> {
+    pub(crate) fn read_at(&self, offset: u64, most: usize) -> io::Result<Bytes> {
         let left = usize::try_from(self.size.saturating_sub(offset)).unwrap_or(usize::MAX);
         let mut bytes = vec![0; left.min(most)];
         self.file.read_exact_at(&mut bytes, offset)?;
