@@ -93,7 +93,7 @@ pub(crate) type SharedClock = Arc<Mutex<HybridClock>>;
 pub(crate) enum ClockMerge {
     /// The clock is not behind it any more.
     Followed,
-    /// The clock follows as far as its ceiling allows. It needs a ceiling of at least this.
+    /// The clock follows as far as its ceiling allows, and is near it. It needs a ceiling above this time.
     NeedsCeiling(Millis),
     /// It is too far ahead, and ignored.
     Skewed,
@@ -136,15 +136,15 @@ impl HybridClock {
     pub(crate) fn merge(&mut self, now: Now, told: Millis, most: Millis) -> ClockMerge {
         let here = self.now(now);
         // Not `here`, which stands at the ceiling after a pause. A message that waited meanwhile must not set the base back.
-        if told <= here.max(self.run_on(now)) {
-            return ClockMerge::Followed;
+        if told > here.max(self.run_on(now)) {
+            if told > now.wall.saturating_add(most) {
+                return ClockMerge::Skewed;
+            }
+            self.base = (told, now.tick);
         }
-        if told > now.wall.saturating_add(most) {
-            return ClockMerge::Skewed;
-        }
-        self.last = here.max(told.min(self.reach()));
-        self.base = (self.last, now.tick);
-        if told > self.reach() { ClockMerge::NeedsCeiling(told) } else { ClockMerge::Followed }
+        // A clock that was set forward would reach its ceiling before that is renewed, and stand still.
+        let time = self.run_on(now);
+        if time + Self::ROOM > self.reach() { ClockMerge::NeedsCeiling(time) } else { ClockMerge::Followed }
     }
 
     /// A stamp that is not below `floor`, unless that is above the ceiling. Only a service that changes and is read thousands
@@ -204,6 +204,14 @@ mod tests {
         assert_eq!(clock.merge(at(1_010, 6_010), 99_000, 60_000), ClockMerge::Skewed);
         assert_eq!(clock.merge(at(1_010, 6_010), 50_000, 60_000), ClockMerge::NeedsCeiling(50_000));
         assert_eq!(clock.now(at(1_010, 6_010)), 38_000);
+    }
+
+    #[test]
+    fn asks_for_a_ceiling_before_it_would_stand_still() {
+        let mut clock = HybridClock::above(0, Tick(0));
+        clock.raise_ceiling(15_000);
+        assert_eq!(clock.merge(at(0, 5_000), 10_500, 60_000), ClockMerge::Followed);
+        assert_eq!(clock.merge(at(900, 5_900), 11_300, 60_000), ClockMerge::NeedsCeiling(11_400));
     }
 
     #[test]

@@ -237,13 +237,14 @@ impl ProbeScheduler {
         }
         let before = self.cluster.replace(cluster.clone());
         if before.as_ref().is_none_or(|before| !before.owns_alike(cluster)) {
-            self.unsettled = now;
+            // A death does not shorten the wait after the change before it.
+            let waited = self.silence + now.since(std::mem::replace(&mut self.unsettled, now));
             let died = |peer: &Peer| {
                 let before =
                     before.as_ref().and_then(|before| before.peers.iter().find(|known| known.told == peer.told));
                 peer.state == MemberState::Down && before.is_some_and(|before| before.state != MemberState::Down)
             };
-            self.silence = if cluster.peers.iter().any(died) { DEAD } else { 0 };
+            self.silence = if cluster.peers.iter().any(died) { DEAD.min(waited) } else { 0 };
         }
         if before.is_some_and(|before| is_cut_off(&before)) && !is_cut_off(cluster) {
             (self.resumed, self.unsettled, self.silence) = (now, now, 0);

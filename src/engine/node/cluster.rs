@@ -112,11 +112,11 @@ impl Node {
     /// Follows the hybrid clock of a member, if it is ahead.
     fn follow_clock(&mut self, now: Now, time: Millis) {
         let mut clock = self.clock.lock();
-        let before = clock.now(now);
+        let before = clock.now(now).max(clock.run_on(now));
         if let ClockMerge::NeedsCeiling(ceiling) = clock.merge(now, time, limits::FOLLOWED_MILLIS) {
             self.outputs.push(Output::Ceiling(ceiling));
         }
-        self.push.clock_jumped(clock.now(now) - before);
+        self.push.clock_jumped(clock.run_on(now).saturating_sub(before));
     }
 
     /// Queues a message for the next poll. Without a stream it is dropped, because all important messages are repeated.

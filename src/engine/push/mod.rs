@@ -23,6 +23,7 @@ mod push_test;
 mod refresh;
 mod retry;
 mod round;
+mod settings;
 #[cfg(test)]
 mod udp_test;
 mod unacknowledged;
@@ -34,6 +35,7 @@ pub use backlog::{BacklogFull, StreamPush};
 pub(crate) use fuzzy_watch::{FuzzyWatches, WatchedSource};
 pub use large::LargeList;
 pub use message::{ConfigPush, FuzzyPush, FuzzyUpdate, Push, PushNo};
+pub use settings::PushSettings;
 
 use crate::{
     engine::{
@@ -42,6 +44,7 @@ use crate::{
             in_flight::InFlightPushes,
             large::LargeLists,
             pace::{Burst, PushPace},
+            refresh::Refreshes,
             retry::{Delivery, InFlight, Retry},
             round::{Round, bytes_of},
         },
@@ -50,35 +53,6 @@ use crate::{
     },
     model::{EventKind, HybridTime, Millis, Now, SharedClock, Switches, Tick, limits},
 };
-
-/// Times and sizes of pushes.
-#[derive(Clone, Copy, Debug)]
-pub struct PushSettings {
-    /// How long changes of a service merge after one was pushed (`nacos.naming.push.pushTaskDelay`).
-    pub window: Millis,
-    /// The longest window.
-    pub window_max: Millis,
-    /// If pushes of one service to all subscribers have more bytes than this per window, its window grows.
-    pub storm_bytes: u64,
-    /// Timeout for an ack (`nacos.naming.push.pushTaskTimeout`).
-    pub ack_timeout: Millis,
-    /// Pause before the first retry (`nacos.naming.push.pushTaskRetryDelay`). It doubles with each.
-    pub retry: Millis,
-    /// The longest pause.
-    pub retry_max: Millis,
-}
-
-impl PushSettings {
-    /// The recommended settings.
-    pub const DEFAULT: Self = Self {
-        window: 100,
-        window_max: 1_000,
-        storm_bytes: 256 * 1024,
-        ack_timeout: 5_000,
-        retry: 1_000,
-        retry_max: 30_000,
-    };
-}
 
 /// Counts pushes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -131,7 +105,7 @@ pub(crate) struct PushEngine {
     late: UnackedServices,
     paces: BTreeMap<Topic, PushPace>,
     large: LargeLists,
-    refreshes: refresh::Refreshes,
+    refreshes: Refreshes,
     last_number: u64,
     counts: PushCounts,
     /// Whether operators allow pushes. Marks wait meanwhile.
@@ -153,7 +127,7 @@ impl PushEngine {
             late: UnackedServices::default(),
             paces: BTreeMap::new(),
             large: LargeLists::default(),
-            refreshes: Default::default(),
+            refreshes: Refreshes::default(),
             last_number: 0,
             counts: PushCounts::default(),
             enabled: switches.pushes(),
