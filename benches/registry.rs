@@ -1,6 +1,6 @@
 //! Measures the operations of a node without sockets: registrations, reads, encoded lists and pushes.
 //!
-//! `cargo bench --bench registry`
+//! `cargo bench --features microbench --bench registry`
 
 mod cluster;
 

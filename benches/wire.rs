@@ -1,6 +1,6 @@
 //! Measures how long it takes to decode requests and to encode responses and pushes.
 //!
-//! `cargo bench --bench wire`
+//! `cargo bench --features microbench --bench wire`
 
 mod cluster;
 #[path = "../tests/decoder/samples.rs"]

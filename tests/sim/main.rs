@@ -38,7 +38,8 @@ use crate::{deliberate_bug::DeliberateBug, plan::Plan, properties::Moves};
 const SHARED_IP: &str = "10.9.9.9";
 /// The number of failing seeds that are shortened and printed.
 const EXPLAINED: usize = 3;
-/// The number of seeds that `cargo test` runs.
+/// The number of seeds that `cargo test` runs, and that the gate runs.
+const FEW_SEEDS: u64 = 20;
 const SEEDS: u64 = 120;
 
 /// The address of a client. It publishes this one unless it uses the shared one.
@@ -83,7 +84,7 @@ fn sweep(from: u64, count: u64) {
 
 #[test]
 fn seeds() {
-    sweep(1, SEEDS);
+    sweep(1, FEW_SEEDS);
 }
 
 /// Seeds that once broke a promise. `docs/correctness.md` has the bugs.
@@ -95,9 +96,9 @@ fn regressions() {
 }
 
 #[test]
-#[ignore = "run it with make sim SEEDS=1000 FROM=1"]
+#[ignore = "run by .ci/run, and by make sim SEEDS=1000 FROM=1"]
 fn many() {
-    sweep(number("FROM", 1), number("SEEDS", 1_000));
+    sweep(number("FROM", 1), number("SEEDS", SEEDS));
 }
 
 #[test]
