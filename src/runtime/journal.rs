@@ -225,22 +225,14 @@ impl Runtime {
     /// Stores the publications when the node has loaded, and then writes the changes every few seconds. Call it after the
     /// publications of the last run were restored, because it overwrites them. Never completes.
     pub(crate) async fn write_journal(self: Arc<Self>, data: Arc<DataDir>) {
-        let mut stored = None;
         // A loading node has nothing to store. `self` holds the sender, so this cannot fail.
         let _ = self.cluster_changes().wait_for(|cluster| cluster.phase != Phase::Loading).await;
         loop {
-            // Read these before the publications, so that a change in between is stored next time.
-            let (stats, cluster) = (self.stats(), self.cluster());
-            let changes = (stats.changes.iter().sum::<u64>() + stats.distro.claimed, cluster);
             let (began, mut pause) = (Instant::now(), PERIOD);
-            if stored.as_ref() != Some(&changes) {
-                match self.store_publications_now(&data).await {
-                    Ok(()) => stored = Some(changes),
-                    Err(error) => {
-                        tracing::warn!(%error, "cannot store publications; they would be lost if all nodes restarted");
-                        (stored, pause) = (None, PERIOD.max(began.elapsed() * RETRY));
-                    }
-                }
+            // Also without changes: the time of the last record tells the next run for how long the node was down.
+            if let Err(error) = self.store_publications_now(&data).await {
+                tracing::warn!(%error, "cannot store publications; they would be lost if all nodes restarted");
+                pause = PERIOD.max(began.elapsed() * RETRY);
             }
             tokio::time::sleep(pause).await;
         }
@@ -416,22 +408,19 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_node_stores_what_it_owns_when_something_changed() {
+    async fn a_node_stores_its_changes_and_the_time_even_without_them() {
         let kept = Kept::start();
         let keeping = tokio::spawn(kept.runtime.clone().write_journal(kept.data.clone()));
-        let file = &kept.data.entries;
-        let length = async || {
+        let later = async || {
             tokio::time::sleep(PERIOD * 2).await;
             assert!(!keeping.is_finished());
-            bytes(file).len()
+            kept.data.load_publications().expect("loads")
         };
-        let empty = length().await;
-        assert_eq!(length().await, empty, "nothing changed");
+        assert_eq!(later().await.1, []);
         kept.register(1);
-        let one = length().await;
-        assert!(one > empty);
-        assert_eq!(length().await, one, "nothing changed");
-        assert_eq!(file.load().expect("loads").1.len(), 1);
+        let (first, second) = (later().await, later().await);
+        assert_eq!((first.1.len(), &first.1), (1, &second.1));
+        assert!(second.0.leases > first.0.leases);
     }
 
     #[tokio::test]

@@ -90,7 +90,7 @@ fn seeds() {
 /// Seeds that once broke a promise. `docs/correctness.md` has the bugs.
 #[test]
 fn regressions() {
-    for seed in [32603, 34509, 37280, 39063, 50070, 61632, 64055, 64541, 66328, 66959, 67845] {
+    for seed in [32603, 34509, 37280, 39063, 50070, 61632, 64055, 64541, 66328, 66959, 67845, 101998, 102142] {
         assert_eq!(run::run(&Plan::new(seed)).failure, None, "seed {seed}");
     }
 }

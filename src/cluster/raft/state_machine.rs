@@ -1,4 +1,4 @@
-//! The state machine: applies committed log entries and makes snapshots.
+//! Connects `engine/state_machine` to openraft: applies committed log entries, and makes snapshots.
 //!
 //! Promises:
 //! - A caller is answered only after this node shows the change.

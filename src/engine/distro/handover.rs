@@ -118,7 +118,7 @@ impl Distro {
         registry: &Registry,
         members: &Members,
     ) -> Vec<RecordNo> {
-        if self.orphans.is_empty() && members.missed().next().is_none() {
+        if self.orphans.is_empty() && members.out_of_touch().next().is_none() {
             return Vec::new();
         }
         let addresses: BTreeSet<_> = own.instances().iter().map(Instance::address).collect();
@@ -130,7 +130,8 @@ impl Distro {
             let owner = self.records.get(number).owner();
             let is_orphan = self.orphans.get(number).is_some() && !members.cluster().is_alive(owner);
             // Without a majority the death of the owner is not confirmed. If it returns, it corrects this.
-            let is_lost = is_orphan || (!other.client.id.is_address() && members.missed().any(|life| life == owner));
+            let is_lost =
+                is_orphan || (!other.client.id.is_address() && members.out_of_touch().any(|life| life == owner));
             let is_covered = other.instances().iter().all(|instance| addresses.contains(&instance.address()));
             let were_both_connected = self.served.get(&owner).is_some_and(|served| *served > connected);
             let is_same_client = other.client.attributes == own.client.attributes && !were_both_connected;

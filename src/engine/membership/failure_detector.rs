@@ -78,6 +78,11 @@ impl Member {
         self.heard.is_some() && self.missed_since.is_none()
     }
 
+    /// Whether it is heard, and its data was verified since the last silence or pause.
+    fn is_in_touch(&self) -> bool {
+        self.is_heard() && self.returned <= self.has_all
+    }
+
     /// Whether it is neither reached nor heard.
     pub(crate) fn is_away(&self) -> bool {
         matches!(self.progress.link, StreamState::Refused | StreamState::Failed) && !self.is_heard()
@@ -197,7 +202,12 @@ impl Members {
 
     /// Whether this node is in touch with all members, so that it follows their clocks.
     pub(crate) fn hears_all(&self) -> bool {
-        self.all.iter().all(|member| member.is_heard() && member.returned <= member.has_all)
+        self.all.iter().all(Member::is_in_touch)
+    }
+
+    /// The incarnations of members that may have died, as far as this node knows.
+    pub(crate) fn out_of_touch(&self) -> impl Iterator<Item = Incarnation> {
+        self.all.iter().filter(|member| !member.is_in_touch()).filter_map(|member| member.peer.incarnation)
     }
 
     /// The lives of members that this node does not hear. Others may still hear them.

@@ -11,8 +11,8 @@ use crate::{
         node::{MemberDetail, Node, NodeError, Output, Reply, Write, WriteOperation},
     },
     model::{
-        Cause, ClockMerge, HybridTime, Incarnation, Millis, NodeId, Now, PublicationId, PublicationState, SteadyTime,
-        Tick, Version, limits,
+        Cause, ClockMerge, HybridClock, HybridTime, Incarnation, Millis, NodeId, Now, PublicationId, PublicationState,
+        SteadyTime, Tick, Version, limits,
     },
     wire::peer::{Message, Phase},
 };
@@ -111,12 +111,19 @@ impl Node {
 
     /// Follows the hybrid clock of a member, if it is ahead.
     fn follow_clock(&mut self, now: Now, time: Millis) {
-        let mut clock = self.clock.lock();
-        let before = clock.now(now).max(clock.run_on(now));
-        if let ClockMerge::NeedsCeiling(ceiling) = clock.merge(now, time, limits::FOLLOWED_MILLIS) {
+        let merge = self.adjust_clock(now, |clock| clock.merge(now, time, limits::FOLLOWED_MILLIS));
+        if let ClockMerge::NeedsCeiling(ceiling) = merge {
             self.outputs.push(Output::Ceiling(ceiling));
         }
-        self.push.clock_jumped(clock.run_on(now).saturating_sub(before));
+    }
+
+    /// Does what may let the hybrid clock jump. Most of a large jump comes only when the new ceiling is stored.
+    pub(super) fn adjust_clock<T>(&mut self, now: Now, adjust: impl FnOnce(&mut HybridClock) -> T) -> T {
+        let mut clock = self.clock.lock();
+        let before = clock.now(now);
+        let result = adjust(&mut clock);
+        self.push.clock_jumped(clock.now(now) - before);
+        result
     }
 
     /// Queues a message for the next poll. Without a stream it is dropped, because all important messages are repeated.
@@ -129,6 +136,7 @@ impl Node {
     /// Takes a state from a member.
     fn receive_state(&mut self, now: Now, from: Incarnation, state: &PublicationState) {
         match self.distro.compare_state(state, state.owner == from, &self.registry) {
+            StateComparison::Newer if self.is_long_gone(now, from, state) => {}
             StateComparison::Newer => {
                 self.learn(now, state);
                 self.send_state(now.tick, &state.id, |member| member.may_miss(state.owner.node));
@@ -142,6 +150,17 @@ impl Node {
             }
             StateComparison::Ours | StateComparison::Known => {}
         }
+    }
+
+    /// Whether a third node passes on a publication whose removal this node has forgotten: it is far older than the last
+    /// verification with its owner, and that did not find it. The third node may have been paused for so long.
+    fn is_long_gone(&mut self, now: Now, from: Incarnation, state: &PublicationState) -> bool {
+        if state.owner == from || self.distro.version(&state.id).is_some() {
+            return false;
+        }
+        let age = self.clock.lock().now(now).saturating_sub(state.version.heard.millis());
+        let owner = self.members.all.iter().find(|member| member.peer.incarnation == Some(state.owner));
+        owner.and_then(|owner| owner.has_all).is_some_and(|at| age > now.tick.since(at) + limits::TOMBSTONE_MILLIS)
     }
 
     /// Sends the state of a publication to some members, whoever owns it.

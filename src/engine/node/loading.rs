@@ -50,7 +50,7 @@ impl Node {
                 journal.states.extend(states);
                 loading.patience = now.tick + limits::TOGETHER_MILLIS;
             }
-            None => self.revive(now, &states),
+            None => states.into_iter().for_each(|state| self.revive(now, state, None)),
         }
     }
 
@@ -62,19 +62,26 @@ impl Node {
         is_loaded.then(|| self.distro.journal_batch((now.tick, at), all, self.members.cluster(), &self.registry))
     }
 
-    fn revive(&mut self, now: Now, states: &[PublicationState]) {
-        for state in states {
-            // This node knows best until when its own clients were connected. The others may have lost it much earlier.
-            let is_own = state.owner.node == self.cluster().this.node;
-            let has_expired_elsewhere = matches!(self.distro.ended(&state.id), Some(Cause::LeaseOver(_)));
-            match self.distro.compare_state(state, is_own && has_expired_elsewhere, &self.registry) {
-                StateComparison::Newer => self.learn(now, state),
-                StateComparison::Known if is_own => self.distro.renew_lease(now.tick, state),
-                _ => {}
+    /// Restores a state from the journal. If other nodes served while this one was `away`, its client could move there. If it did
+    /// not within its lease, it is gone.
+    fn revive(&mut self, now: Now, mut state: PublicationState, away: Option<Millis>) {
+        // This node knows best until when its own clients were connected. The others may have lost it much earlier.
+        let was_connected = state.owner.node == self.cluster().this.node && state.lease.is_none();
+        if let Some(away) = away {
+            let lease = lease(&state.attributes);
+            match (lease + limits::JOURNAL_SLACK_MILLIS).saturating_sub(away) {
+                0 => return,
+                left => state.lease = Some(left.min(lease)),
             }
-            // Also what a member has told this node. That member may not have told another one that starts now.
-            self.send_state(now.tick, &state.id, |_| true);
         }
+        let has_expired_elsewhere = matches!(self.distro.ended(&state.id), Some(Cause::LeaseOver(_)));
+        match self.distro.compare_state(&state, was_connected && has_expired_elsewhere, &self.registry) {
+            StateComparison::Newer => self.learn(now, &state),
+            StateComparison::Known if was_connected => self.distro.renew_lease(now.tick, &state),
+            _ => {}
+        }
+        // Also what a member has told this node. That member may not have told another one that starts now.
+        self.send_state(now.tick, &state.id, |_| true);
     }
 
     /// Whether the whole journal was replayed.
@@ -110,22 +117,14 @@ impl Node {
         journal.decided || self.members.all.iter().all(is_met)
     }
 
-    /// Replays a batch of the journal. If other nodes serve, its clients could move there. Those that did not within their lease
-    /// are gone.
+    /// Replays a batch of the journal.
     fn replay_journal(&mut self, now: Now) {
         let Some(journal) = self.loading.as_mut().and_then(|loading| loading.journal.as_mut()) else { return };
         journal.decided = true;
         let left = journal.states.len().saturating_sub(limits::JOURNAL_BATCH);
         let (at, mut some) = (journal.at, journal.states.split_off(left));
-        if self.members.all.iter().any(|member| member.peer.phase == Phase::Serving) {
-            let away = self.clock.lock().now(now).saturating_sub(at);
-            some.retain_mut(|state| {
-                let lease = lease(&state.attributes);
-                let left = (lease + limits::JOURNAL_SLACK_MILLIS).saturating_sub(away).min(lease);
-                state.lease = Some(left);
-                left > 0
-            });
-        }
+        let others_serve = self.members.all.iter().any(|member| member.peer.phase == Phase::Serving);
+        let away = others_serve.then(|| self.clock.lock().now(now).saturating_sub(at));
         // A node without a disk may have begun the steady clock anew. What is stored must not outrank the clients that came since.
         let steady = self.steady_time(now.tick + limits::STEADY_SKEW_MILLIS);
         for publication in
@@ -133,7 +132,7 @@ impl Node {
         {
             publication.rank = SteadyTime::default();
         }
-        self.revive(now, &some);
+        some.into_iter().for_each(|state| self.revive(now, state, away));
         if left == 0 {
             self.members.all.iter_mut().for_each(|member| member.progress.next_digest = now.tick);
             self.loading.iter_mut().for_each(|loading| loading.journal = None);

@@ -36,9 +36,9 @@ impl PushEngine {
         self.refreshes.planned.add((Topic::Service(service), client), (), now + CLOCK_LEAD_MILLIS);
     }
 
-    /// The hybrid clock followed that of another node by `lead`. If that is more than usual, all lists are pushed again.
-    pub(crate) fn clock_jumped(&mut self, lead: Millis) {
-        if lead > CLOCK_LEAD_MILLIS {
+    /// The hybrid clock jumped forward. If that is more than two restarts explain, all lists are pushed again.
+    pub(crate) fn clock_jumped(&mut self, by: Millis) {
+        if by > CLOCK_LEAD_MILLIS * 2 / 3 {
             self.refreshes.cursor = self.deliveries.keys().next().copied();
         }
     }
