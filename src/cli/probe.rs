@@ -23,19 +23,19 @@ pub(super) struct CheckArgs {
     #[command(flatten)]
     kind: CheckTypeArgs,
     /// Port to check [default: the port of the instance]
-    #[arg(long, requires = "Kind")]
+    #[arg(long, requires = "CheckTypeArgs")]
     port: Option<u16>,
     /// Time between two checks of an instance [default: 5s]
-    #[arg(long, requires = "Kind")]
+    #[arg(long, requires = "CheckTypeArgs")]
     interval: Option<String>,
     /// A check that takes longer has failed [default: 1s]
-    #[arg(long, requires = "Kind")]
+    #[arg(long, requires = "CheckTypeArgs")]
     timeout: Option<String>,
     /// An instance is unhealthy after this many failed checks in a row [default: 3, or 1 if nobody listens on the port]
-    #[arg(long, requires = "Kind")]
+    #[arg(long, requires = "CheckTypeArgs")]
     failures: Option<u32>,
     /// An instance is healthy again after this many successful checks in a row [default: 3]
-    #[arg(long, requires = "Kind")]
+    #[arg(long, requires = "CheckTypeArgs")]
     recoveries: Option<u32>,
     /// HTTP status of a healthy instance [default: 200]
     #[arg(long, requires = "http")]

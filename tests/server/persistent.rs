@@ -118,8 +118,8 @@ async fn operators_see_the_owner_and_the_kind_of_an_instance() {
     let numbers = get("/nacos/v3/admin/ns/ops/metrics?onlyStatus=false").await;
     let numbers = ["persistentIpPortClientCount", "ephemeralIpPortClientCount"].map(|name| &numbers["data"][name]);
     assert_eq!(numbers, [1, 0]);
-    let (_, text) = node.http("GET", "/roster/v1/services").await;
-    assert!(text.contains(r#""name":"store","instances":1"#), "{text}");
+    let services = get("/roster/v1/services").await;
+    assert_eq!((services[0]["name"].as_str(), services[0]["instances"].as_u64()), (Some("store"), Some(1)));
     node.stop().await;
 }
 

@@ -63,8 +63,8 @@ fn fails(what: i64, why: c_int, file: c_int) -> bool {
 
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn clock_gettime(clock: c_int, time: *mut Timespec) -> c_int {
-    type Real = unsafe extern "C" fn(c_int, *mut Timespec) -> c_int;
-    let result = unsafe { real!(c"clock_gettime", Real)(clock, time) };
+    type ClockGettimeFn = unsafe extern "C" fn(c_int, *mut Timespec) -> c_int;
+    let result = unsafe { real!(c"clock_gettime", ClockGettimeFn)(clock, time) };
     if clock == WALL
         && let Some(page) = page().filter(|page| page.what.load(Relaxed) == CLOCK)
     {
@@ -76,30 +76,30 @@ pub unsafe extern "C" fn clock_gettime(clock: c_int, time: *mut Timespec) -> c_i
 
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn write(file: c_int, bytes: *const c_void, length: usize) -> isize {
-    type Real = unsafe extern "C" fn(c_int, *const c_void, usize) -> isize;
-    if fails(FULL, ENOSPC, file) { -1 } else { unsafe { real!(c"write", Real)(file, bytes, length) } }
+    type WriteFn = unsafe extern "C" fn(c_int, *const c_void, usize) -> isize;
+    if fails(FULL, ENOSPC, file) { -1 } else { unsafe { real!(c"write", WriteFn)(file, bytes, length) } }
 }
 
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn pwrite64(file: c_int, bytes: *const c_void, length: usize, at: c_long) -> isize {
-    type Real = unsafe extern "C" fn(c_int, *const c_void, usize, c_long) -> isize;
-    if fails(FULL, ENOSPC, file) { -1 } else { unsafe { real!(c"pwrite64", Real)(file, bytes, length, at) } }
+    type Pwrite64Fn = unsafe extern "C" fn(c_int, *const c_void, usize, c_long) -> isize;
+    if fails(FULL, ENOSPC, file) { -1 } else { unsafe { real!(c"pwrite64", Pwrite64Fn)(file, bytes, length, at) } }
 }
 
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ftruncate64(file: c_int, length: c_long) -> c_int {
-    type Real = unsafe extern "C" fn(c_int, c_long) -> c_int;
-    if fails(FULL, ENOSPC, file) { -1 } else { unsafe { real!(c"ftruncate64", Real)(file, length) } }
+    type Ftruncate64Fn = unsafe extern "C" fn(c_int, c_long) -> c_int;
+    if fails(FULL, ENOSPC, file) { -1 } else { unsafe { real!(c"ftruncate64", Ftruncate64Fn)(file, length) } }
 }
 
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fsync(file: c_int) -> c_int {
-    type Real = unsafe extern "C" fn(c_int) -> c_int;
-    if fails(SYNC, EIO, file) { -1 } else { unsafe { real!(c"fsync", Real)(file) } }
+    type FsyncFn = unsafe extern "C" fn(c_int) -> c_int;
+    if fails(SYNC, EIO, file) { -1 } else { unsafe { real!(c"fsync", FsyncFn)(file) } }
 }
 
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fdatasync(file: c_int) -> c_int {
-    type Real = unsafe extern "C" fn(c_int) -> c_int;
-    if fails(SYNC, EIO, file) { -1 } else { unsafe { real!(c"fdatasync", Real)(file) } }
+    type FdatasyncFn = unsafe extern "C" fn(c_int) -> c_int;
+    if fails(SYNC, EIO, file) { -1 } else { unsafe { real!(c"fdatasync", FdatasyncFn)(file) } }
 }

@@ -4,8 +4,8 @@
 //! its own, because some libraries keep random state for each thread. So the same seed always gives the same run, to the
 //! millisecond.
 //!
-//! Run other seeds: `ROSTER_SIM_SEEDS=100..200 cargo test --lib raft::sim_test::many -- --ignored --nocapture`.
-//! Print all events of one seed: `ROSTER_SIM_SEED=17 cargo test --lib raft::sim_test::one -- --exact --nocapture`.
+//! Run other seeds: `ROSTER_SIM_SEEDS=100..200 cargo test --lib cluster::raft::sim_test::many -- --ignored --nocapture`.
+//! Print all events of one seed: `ROSTER_SIM_SEED=17 cargo test --lib cluster::raft::sim_test::one -- --exact --nocapture`.
 
 mod callers;
 #[path = "../../../../tests/sim/chance.rs"]

@@ -12,7 +12,7 @@ const LINES: usize = 60;
 /// Processes at the same time.
 const AT_ONCE: usize = 2;
 /// What people run, and what a process of a seed runs.
-const TESTS: [&str; 2] = ["raft::sim_test::one", "raft::sim_test::in_this_process"];
+const TESTS: [&str; 2] = ["cluster::raft::sim_test::one", "cluster::raft::sim_test::in_this_process"];
 /// The source of a library that takes the system's random numbers from the seed.
 const RANDOM: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/cluster/raft/sim_test/random.rs");
 
@@ -41,7 +41,8 @@ pub(super) fn tell(seed: u64) {
 fn run(seed: u64, random: &Path) -> Ran {
     let output = process(seed, random).output().expect("starts");
     let says = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).concat();
-    Ran { seed, held: output.status.success(), says }
+    // A test name that matches nothing would succeed, too.
+    Ran { seed, held: output.status.success() && says.contains(" 1 passed;"), says }
 }
 
 fn run_all(seeds: impl Iterator<Item = u64> + Send) -> Vec<Ran> {
