@@ -379,7 +379,7 @@ mod tests {
         fs::remove_dir(in_the_way).expect("removes it");
         file.store(read).expect("stores");
         loads(at.get());
-        assert_eq!(anew.get(), 4);
+        assert_eq!(anew.get(), 5, "both tries after the failed write began a new file");
     }
 
     struct Kept {

@@ -184,7 +184,7 @@ fn things() -> Vec<CommittedValue> {
 
 /// Whoever changes these bytes makes another format of the store: `cluster/raft/store/record.rs`.
 #[test]
-fn what_nodes_agree_on_has_the_bytes_of_format_2() {
+fn raft_data_has_the_bytes_of_format_3() {
     let id = ProposalId { origin: 1 << 64 | 2, number: 9, oldest: 7 };
     let mut all = Vec::new();
     for proposal in proposals() {
@@ -197,7 +197,7 @@ fn what_nodes_agree_on_has_the_bytes_of_format_2() {
         assert_eq!((decode(&key), decode(&value)), (Ok(thing.key()), Ok(thing)));
         all.extend([key, value].concat());
     }
-    assert_eq!((all.len(), crc32fast::hash(&all)), (3_725, 3_432_421_355));
+    assert_eq!((all.len(), crc32fast::hash(&all)), (3_713, 2_893_059_443));
 }
 
 #[test]
