@@ -335,7 +335,9 @@ fn commands_use_tls_and_the_log_says_why_a_client_is_refused() {
     let certs = data.path().join("certs");
     let file = |name: &str| certs.join(name).to_string_lossy().into_owned();
     let create = |name: &str| {
-        let mut command = roster();
+        // Other tests open data directories, which changes the umask of this process.
+        let mut command = Command::new("sh");
+        command.args(["-c", r#"umask 022 && exec "$0" "$@""#]).arg(roster().get_program());
         command.args(["cert", name, "--dir"]).arg(&certs);
         command
     };
