@@ -18,7 +18,7 @@ pub struct User {
     pub name: CompactString,
     /// The hash of the password. Its beginning names the algorithm: `$argon2id$`, or `$2a$` for users from Nacos.
     pub password: CompactString,
-    /// The tokens that ended with a logout: the [`limits::LOGOUTS`] that expire last.
+    /// The tokens that ended with a logout: the `limits::LOGOUTS` that expire last.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub logouts: BTreeSet<TokenId>,
 }
@@ -220,7 +220,7 @@ impl std::fmt::Debug for TokenKeys {
 pub enum AccessOperation {
     /// Adds a user.
     CreateUser(User),
-    /// Adds a user with the role [`ADMIN_ROLE`], if nobody has that role.
+    /// Adds a user with the role `ADMIN_ROLE`, if nobody has that role.
     CreateFirstAdmin(User),
     /// Sets the password of a user.
     SetPassword(User),

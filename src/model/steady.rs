@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::{HybridTime, Millis, Tick};
 
-/// A time of the [`SteadyClock`], in 1/1024 milliseconds since an arbitrary start.
+/// A time of the `SteadyClock`, in 1/1024 milliseconds since an arbitrary start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SteadyTime(pub u64);
 

@@ -108,13 +108,13 @@ impl SwitchRow {
 /// One switch with its new value.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Switch {
-    /// [`SwitchRow::name`].
+    /// `SwitchRow::name`.
     pub name: CompactString,
-    /// Of the type that its [`SwitchKind`] says.
+    /// Of the type that its `SwitchKind` says.
     pub value: Value,
 }
 
-/// The values of all switches, by [`SwitchRow::name`].
+/// The values of all switches, by `SwitchRow::name`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Switches(BTreeMap<&'static str, Value>);
 

@@ -92,7 +92,7 @@ pub struct ServiceUpdate {
     pub replace: bool,
     /// Whether its instances are ephemeral, and what operators set on it. None if that did not change.
     pub settings: Option<(bool, ServiceMetadata)>,
-    /// New and changed instances, [`limits::WATCHED_INSTANCES`] at most.
+    /// New and changed instances, `limits::WATCHED_INSTANCES` at most.
     pub instances: Vec<WatchedInstance>,
     /// Instances that are gone.
     pub removed: Vec<Address>,

@@ -55,7 +55,7 @@ impl RequestError {
         Self { shape: ResponseShape::Typed, result: 500, code, message: Some(message.into()) }
     }
 
-    /// A parameter that breaks the rules of [`crate::model::check_param`].
+    /// A parameter that breaks the rules of `check_param`.
     pub fn param(fault: impl std::fmt::Display) -> Self {
         Self::typed(400, format!("Param check invalid:{fault}"))
     }

@@ -27,7 +27,7 @@ pub enum Visibility {
     Everything,
 }
 
-/// A login that was valid when it was checked. [`AccessRules::is_valid`] says whether it still is.
+/// A login that was valid when it was checked. `AccessRules::is_valid` says whether it still is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Session {
     /// Name of the user.

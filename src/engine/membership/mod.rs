@@ -3,7 +3,7 @@
 //! [`Member`] has the liveness and the replication progress of one other member. [`Cluster`] is the view for readers.
 //!
 //! A member is suspect when it is silent, or does not hear this node. It is down when a majority misses it, or when this node
-//! alone missed it for [`ALONE_MILLIS`]. A pause of this node does not count as silence. This module sends nothing.
+//! alone missed it for `ALONE_MILLIS`. A pause of this node does not count as silence. This module sends nothing.
 
 mod cluster;
 mod failure_detector;

@@ -98,7 +98,7 @@ pub enum Input {
     Restore {
         /// The time of the last write to the disk.
         at: JournalTime,
-        /// As [`crate::engine::distro::JournalBatch`] had them.
+        /// As `JournalBatch` had them.
         states: Vec<PublicationState>,
     },
     /// Asks for the changes to the journal since the last call.

@@ -48,7 +48,7 @@ impl Registry {
     }
 
     /// Removes some of what is due: services that had no instances for a while, and what is left of clients that are gone. Call
-    /// it again at [`Registry::next_due`].
+    /// it again at `Registry::next_due`.
     pub fn expire(&mut self) {
         for _ in 0..limits::EXPIRED_PER_POLL {
             let Some((number, ())) = self.empty.pop_due(self.now) else { break };

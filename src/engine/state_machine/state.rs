@@ -13,7 +13,7 @@ use crate::{
     wire::raft::{DecodeError, decode, encode},
 };
 
-/// An encoded [`PairKey`] and its value. No value: the pair is removed.
+/// An encoded `PairKey` and its value. No value: the pair is removed.
 pub type Pair = (Bytes, Option<Bytes>);
 
 /// What a pair is about.

@@ -1,6 +1,6 @@
 //! The delayed task engine (Nacos `NacosDelayTaskExecuteEngine`). It never reads a clock.
 //!
-//! [`DelayedTasks`] serves two purposes. It debounces: successive changes merge into one task, which keeps its first due time.
+//! `DelayedTasks` serves two purposes. It debounces: successive changes merge into one task, which keeps its first due time.
 //! And it tracks timeouts of heartbeats and polls: each only updates the task, which is rescheduled when it comes due.
 
 mod slots;

@@ -1,5 +1,7 @@
 //! Reads the settings from flags, environment and file, checks them, and converts them to [`ServerSettings`].
 
+#![allow(rustdoc::bare_urls, reason = "the comments of settings are their help texts")]
+
 use std::{
     net::IpAddr,
     ops::RangeInclusive,
