@@ -60,7 +60,9 @@ impl Core for RecordingRuntime {
     }
 
     fn steady_time(&self) -> SteadyTime {
-        self.runtime.steady_time(self.runtime.clock().tick())
+        // These nodes exchange no heartbeats, so each has a steady clock of its own, and a later start puts it far ahead. With a
+        // year more, no forwarded write has expired for its receiver.
+        self.runtime.steady_time(self.runtime.clock().tick()) + 365 * 86_400_000
     }
 }
 
