@@ -94,32 +94,26 @@ pub struct Heartbeat {
     pub phase: i32,
     #[prost(message, repeated, tag = "3")]
     pub missed: ::prost::alloc::vec::Vec<Node>,
-    #[prost(enumeration = "Regard", tag = "4")]
+    #[prost(enumeration = "MemberState", tag = "4")]
     pub regard: i32,
-    /// Main addresses of members that the sender, which is about to start, neither reaches nor hears.
+    /// Main addresses of members that the sender has not heard from, and does not reach.
     #[prost(string, repeated, tag = "5")]
     pub lacks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Absent when the sender is too old to know of `lacks`.
-    #[prost(message, optional, tag = "6")]
-    pub knowledge: ::core::option::Option<Knowledge>,
+    /// What the sender knows of the members that the receiver lacks.
+    #[prost(message, repeated, tag = "6")]
+    pub known: ::prost::alloc::vec::Vec<MemberGossip>,
     /// Time of day of the sender, in milliseconds since the Unix epoch. `time` follows other clocks, and this does not.
     #[prost(uint64, tag = "7")]
     pub wall: u64,
-    /// The sum of the hashes of all health statuses that the sender knows. Absent when the sender is too old to know of health statuses.
-    #[prost(fixed64, optional, tag = "8")]
-    pub status_digest: ::core::option::Option<u64>,
+    /// The sum of the hashes of all health statuses that the sender knows.
+    #[prost(fixed64, tag = "8")]
+    pub status_digest: u64,
     /// Steady time of the sender, in 1/1024 milliseconds. It orders writes at different nodes.
     #[prost(fixed64, tag = "9")]
     pub steady: u64,
 }
-/// What the sender does for a receiver that lacks members.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct Knowledge {
-    #[prost(message, repeated, tag = "1")]
-    pub members: ::prost::alloc::vec::Vec<Known>,
-}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Known {
+pub struct MemberGossip {
     /// As the receiver said it.
     #[prost(string, tag = "1")]
     pub address: ::prost::alloc::string::String,
@@ -460,32 +454,32 @@ impl Phase {
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
-pub enum Regard {
+pub enum MemberState {
     Unspecified = 0,
     Up = 1,
     Suspect = 2,
     Down = 3,
 }
-impl Regard {
+impl MemberState {
     /// String value of the enum field names used in the ProtoBuf definition.
     ///
     /// The values are not transformed in any way and thus are considered stable
     /// (if the ProtoBuf definition does not change) and safe for programmatic use.
     pub fn as_str_name(&self) -> &'static str {
         match self {
-            Self::Unspecified => "REGARD_UNSPECIFIED",
-            Self::Up => "REGARD_UP",
-            Self::Suspect => "REGARD_SUSPECT",
-            Self::Down => "REGARD_DOWN",
+            Self::Unspecified => "MEMBER_STATE_UNSPECIFIED",
+            Self::Up => "MEMBER_STATE_UP",
+            Self::Suspect => "MEMBER_STATE_SUSPECT",
+            Self::Down => "MEMBER_STATE_DOWN",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
     pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
         match value {
-            "REGARD_UNSPECIFIED" => Some(Self::Unspecified),
-            "REGARD_UP" => Some(Self::Up),
-            "REGARD_SUSPECT" => Some(Self::Suspect),
-            "REGARD_DOWN" => Some(Self::Down),
+            "MEMBER_STATE_UNSPECIFIED" => Some(Self::Unspecified),
+            "MEMBER_STATE_UP" => Some(Self::Up),
+            "MEMBER_STATE_SUSPECT" => Some(Self::Suspect),
+            "MEMBER_STATE_DOWN" => Some(Self::Down),
             _ => None,
         }
     }

@@ -75,7 +75,7 @@ pub fn samples() -> Vec<Vec<u8>> {
     let version = Version { time: SteadyTime(HybridTime::at(EPOCH).0), heard: HybridTime::at(EPOCH), node: NodeId(3) };
     let known = MemberGossip { address: "n3:1".into(), life: Some(incarnation(3)), told: true };
     let heartbeat = |phase, regard| {
-        let (missed, lacks, known) = (vec![NodeId(3)], vec!["n3:1".into()], Some(vec![known.clone()]));
+        let (missed, lacks, known) = (vec![NodeId(3)], vec!["n3:1".into()], vec![known.clone()]);
         Message::Heartbeat(Heartbeat {
             time: EPOCH,
             steady: SteadyTime(0),
@@ -85,7 +85,7 @@ pub fn samples() -> Vec<Vec<u8>> {
             regard,
             lacks,
             known,
-            status_digest: Some(7),
+            status_digest: 7,
         })
     };
     let states = vec![

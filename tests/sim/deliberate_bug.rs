@@ -86,7 +86,7 @@ impl DeliberateBug {
                 Some(Message::Heartbeat(Heartbeat { missed: Vec::new(), ..heartbeat }))
             }
             (TellsOfNobody, Message::Heartbeat(heartbeat)) => {
-                Some(Message::Heartbeat(Heartbeat { lacks: Vec::new(), known: None, ..heartbeat }))
+                Some(Message::Heartbeat(Heartbeat { lacks: Vec::new(), known: Vec::new(), ..heartbeat }))
             }
             (OwnSteadyTime, Message::Heartbeat(heartbeat)) => {
                 Some(Message::Heartbeat(Heartbeat { steady: SteadyTime(0), ..heartbeat }))

@@ -50,6 +50,11 @@ pub enum AtHost {
     Duty {
         life: u32,
     },
+    /// The disk has a higher ceiling of the clock.
+    CeilingStored {
+        life: u32,
+        asked: u64,
+    },
     /// The process gets the signal to stop.
     Terminate {
         life: u32,

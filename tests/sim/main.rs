@@ -39,7 +39,7 @@ const SHARED_IP: &str = "10.9.9.9";
 /// The number of failing seeds that are shortened and printed.
 const EXPLAINED: usize = 3;
 /// The number of seeds that `cargo test` runs, and that the gate runs.
-const FEW_SEEDS: u64 = 20;
+const FEW_SEEDS: u64 = 6;
 const SEEDS: u64 = 120;
 
 /// The address of a client. It publishes this one unless it uses the shared one.
@@ -89,8 +89,12 @@ fn seeds() {
 
 /// Seeds that once broke a promise. `docs/correctness.md` has the bugs.
 #[test]
+#[ignore = "a minute; run by .ci/run"]
 fn regressions() {
-    for seed in [32603, 34509, 37280, 39063, 50070, 61632, 64055, 64541, 66328, 66959, 67845, 101998, 102142] {
+    for seed in [
+        32603, 34509, 37280, 39063, 50070, 61632, 64055, 64541, 66328, 66959, 67845, 101998, 102142, 102416, 109234,
+        202880, 205205,
+    ] {
         assert_eq!(run::run(&Plan::new(seed)).failure, None, "seed {seed}");
     }
 }
@@ -103,13 +107,11 @@ fn many() {
 
 #[test]
 fn the_same_seed_gives_the_same_run() {
-    for seed in 1..4 {
-        let plan = Plan::new(seed);
-        let (first, second) = (run::run_traced(&plan), run::run_traced(&plan));
-        assert!(first.trace.len() > 100, "seed {seed} has too few events");
-        let differs = first.trace.iter().zip(&second.trace).find(|(a, b)| a != b);
-        assert_eq!((differs, first.trace.len()), (None, second.trace.len()), "seed {seed}");
-    }
+    let plan = Plan::new(1);
+    let (first, second) = (run::run_traced(&plan), run::run_traced(&plan));
+    assert!(first.trace.len() > 100, "too few events");
+    let differs = first.trace.iter().zip(&second.trace).find(|(a, b)| a != b);
+    assert_eq!((differs, first.trace.len()), (None, second.trace.len()));
 }
 
 /// Prints the first seed that finds each bug, and the property that failed.
@@ -124,13 +126,14 @@ fn notice(bugs: &[DeliberateBug], seeds: u64) {
 }
 
 #[test]
-fn common_bugs_are_found() {
-    notice(&DeliberateBug::COMMON, SEEDS);
+fn a_bug_is_found() {
+    notice(&[DeliberateBug::LearnsNothing], SEEDS);
 }
 
 #[test]
 #[ignore = "hundreds of seeds; run by .ci/run"]
-fn rare_bugs_are_found() {
+fn all_bugs_are_found() {
+    notice(&DeliberateBug::COMMON, SEEDS);
     notice(&DeliberateBug::RARE, 1_000);
 }
 

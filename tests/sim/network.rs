@@ -16,6 +16,8 @@ use crate::{
 
 /// The stream breaks if more messages than this are in transit.
 pub const IN_FLIGHT: u32 = 64;
+/// A wild network holds some messages back for up to this time.
+pub const OVERTAKEN: Micros = 3 * SECOND;
 
 #[derive(Debug)]
 pub enum Stream {
@@ -156,6 +158,11 @@ impl Network {
 }
 
 impl Link {
+    /// Most messages arrive within this time.
+    pub fn usual_delay(&self) -> Micros {
+        self.base * 3 / 2 + self.slowed
+    }
+
     pub fn delay(&mut self) -> Micros {
         let spread = self.base / 2 + 100;
         // Seldom much longer, as after a lost packet.
@@ -165,7 +172,7 @@ impl Link {
 
     fn arrival(&mut self, now: Micros, wild: bool) -> Micros {
         if wild && self.chance.percent(5) {
-            return now + self.delay() + self.chance.below(3 * SECOND);
+            return now + self.delay() + self.chance.below(OVERTAKEN);
         }
         self.last_arrival = self.last_arrival.max(now + self.delay());
         self.last_arrival

@@ -3,13 +3,12 @@
 use crate::{
     client::Kind,
     event::{MILLI, Micros, SECOND},
+    number,
     plan::{Act, Fault, Plan, SETTLES, Theme},
     run,
     script::{FAULTS_FROM, act, fault, one_way},
 };
 
-/// Each scenario runs with this many seeds. They choose the delays of messages, and the first node of each client.
-const TIMINGS: u64 = 8;
 const CUT: Micros = 8 * SECOND;
 
 /// Milliseconds after the first fault.
@@ -34,7 +33,8 @@ fn check(hosts: usize, clients: &[Kind], write: impl Fn(&mut Plan)) {
         write(&mut plan);
         run::run(&plan).failure.map(|failure| format!("timing {seed}: {failure}\n"))
     };
-    let failures: String = (1..=TIMINGS).filter_map(failure).collect();
+    // The seeds choose the delays of messages, and the first node of each client.
+    let failures: String = (1..=number("SIM_TIMINGS", 8)).filter_map(failure).collect();
     assert!(failures.is_empty(), "{failures}");
 }
 

@@ -42,6 +42,9 @@ impl World {
                 self.hosts[host].keep_entries(self.now);
                 self.later_at_host(DUTY_PERIOD, host, AtHost::Duty { life });
             }
+            AtHost::CeilingStored { life, asked } if runs && life == current => {
+                self.hosts[host].raise_ceiling(self.now, asked);
+            }
             AtHost::Terminate { life } if runs && life == current => {
                 self.feed(host, Input::Leave);
                 self.later_at_host(SECOND, host, AtHost::Drain { life, slice: 0 });
@@ -54,6 +57,7 @@ impl World {
             AtHost::Probed { .. }
             | AtHost::Alarm { .. }
             | AtHost::Duty { .. }
+            | AtHost::CeilingStored { .. }
             | AtHost::Terminate { .. }
             | AtHost::Drain { .. }
             | AtHost::Members { .. } => {}

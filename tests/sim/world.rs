@@ -20,6 +20,8 @@ use crate::{
 
 /// The time between two checks of the properties.
 const CHECK_PERIOD: Micros = SECOND;
+/// How long a disk takes to store something.
+const DISK_SYNC: Micros = SECOND / 100;
 
 pub struct World {
     pub plan: Plan,
@@ -259,8 +261,9 @@ impl World {
                 self.push(host, &push.client, push.number, list);
             }
             Output::Peer { to, message } => self.send(host, to, message),
-            Output::Ceiling(ceiling) => {
-                self.hosts[host].raise_ceiling(self.now, ceiling);
+            Output::Ceiling(asked) => {
+                let life = self.hosts[host].life;
+                self.later_at_host(DISK_SYNC, host, AtHost::CeilingStored { life, asked });
             }
             Output::FuzzyPush(push) => self.tell_names(host, &push),
             Output::Resumed(_) => self.detect_all(host),

@@ -127,8 +127,7 @@ fn weight(message: &Message) -> usize {
             }
             Message::Want { wanted } => wanted.len() * 2 * SMALL,
             Message::Heartbeat(heartbeat) => {
-                let known = heartbeat.known.as_ref().map_or(0, Vec::len);
-                (heartbeat.missed.len() + heartbeat.lacks.len() + known) * SMALL
+                (heartbeat.missed.len() + heartbeat.lacks.len() + heartbeat.known.len()) * SMALL
             }
             Message::HealthStatuses(statuses) => statuses.len() * 4 * SMALL,
             Message::SyncTaken { .. } | Message::LeaveTaken => 0,

@@ -1,5 +1,7 @@
 //! Leases and takeover of publications when members join, leave or die.
 
+use std::sync::Arc;
+
 use crate::{
     engine::{
         distro::{
@@ -60,8 +62,8 @@ pub(crate) enum LeaseAction {
 
 impl Distro {
     /// Follows what happened to members. Looks at some publications of other nodes now, and at the rest with the next calls of
-    /// [`Distro::expire`].
-    pub(crate) fn follow(&mut self, now: Tick, registry: &Registry, members: &mut Members) {
+    /// [`Distro::expire`]. Returns the cluster as it was, if it changed.
+    pub(crate) fn follow(&mut self, now: Tick, registry: &Registry, members: &mut Members) -> Option<Arc<Cluster>> {
         for transition in std::mem::take(&mut members.transitions) {
             match transition {
                 Transition::Returned(life) => {
@@ -77,12 +79,13 @@ impl Distro {
                 }
             }
         }
-        let Some(before) = members.publish() else { return };
+        let before = members.publish()?;
         if !before.owns_alike(members.cluster()) {
             self.unsettled = Some(RecordNo::default());
             self.settle_some(now, members.cluster(), registry);
         }
         members.hurry_heartbeats(now);
+        Some(before)
     }
 
     fn settle_some(&mut self, now: Tick, cluster: &Cluster, registry: &Registry) {

@@ -46,8 +46,8 @@ type BeatKey = (ServiceNo, ClientNo);
 struct BeatState {
     /// When it beat last.
     last: Tick,
-    /// Whether it came from another node and was not registered since. What is known of it may be old.
-    inherited: bool,
+    /// The epoch in which it was last registered here. None if it came from another node.
+    registered: Option<u32>,
 }
 
 impl Task for BeatState {}
@@ -61,6 +61,8 @@ pub(crate) struct Beats {
     awake: Tick,
     /// When it last looked for silent instances.
     looked: Tick,
+    /// Counts the changes of the members.
+    epoch: u32,
     counts: HealthCounts,
 }
 
@@ -75,23 +77,28 @@ impl Beats {
         self.beating.next_due().filter(|due| *due < Tick(Millis::MAX))
     }
 
-    /// Expects beats of the instance that `client` publishes for `service`. Call it again when the instance is registered
-    /// again or becomes healthy, because its silence may count earlier then.
+    /// Expects beats of the instance that `client` publishes for `service`. Call it again when the instance becomes healthy,
+    /// because its silence may count earlier then.
     pub(crate) fn watch(&mut self, now: Tick, service: ServiceNo, client: ClientNo, registry: &Registry) {
         let key = (service, client);
         let due = deadline(&published(registry, key).instances()[0], now);
-        self.beating.add(key, BeatState { last: now, inherited: false }, due);
+        let registered = self.beating.get(key).and_then(|beating| beating.registered);
+        self.beating.add(key, BeatState { last: now, registered }, due);
     }
 
-    /// Expects beats of an instance that this node took over from another, which may not have told the newest.
-    pub(crate) fn inherit(&mut self, now: Tick, service: ServiceNo, client: ClientNo, registry: &Registry) {
-        self.watch(now, service, client, registry);
-        self.beating.add((service, client), BeatState { last: now, inherited: true }, Tick(Millis::MAX));
+    /// The client has just registered an instance that is watched.
+    pub(crate) fn confirm(&mut self, service: ServiceNo, client: ClientNo) {
+        self.beating.get_mut((service, client)).into_iter().for_each(|beating| beating.registered = Some(self.epoch));
     }
 
-    /// Whether an instance came from another node and was not registered since.
-    pub(crate) fn is_inherited(&self, service: ServiceNo, client: ClientNo) -> bool {
-        self.beating.get((service, client)).is_some_and(|beating| beating.inherited)
+    /// The members changed. One of them may have taken a write that it could not forward, and died with it.
+    pub(crate) fn doubt_all(&mut self) {
+        self.epoch = self.epoch.wrapping_add(1);
+    }
+
+    /// Whether another node may have known a newer registration of an instance.
+    pub(crate) fn may_be_stale(&self, service: ServiceNo, client: ClientNo) -> bool {
+        self.beating.get((service, client)).is_some_and(|beating| beating.registered != Some(self.epoch))
     }
 
     /// Expects no more beats of an instance.

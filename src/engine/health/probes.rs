@@ -8,7 +8,7 @@
 //! make the probe, or did not run meanwhile. A node that does not hear most of the others does not probe at all: its own network
 //! may be broken, and the others probe in its place.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::collections::BTreeMap;
 
 use compact_str::{CompactString, format_compact};
 use xxhash_rust::xxh3::Xxh3;
@@ -126,9 +126,7 @@ pub(crate) struct ProbeScheduler {
     is_enabled: bool,
     /// How many equal results in a row change the health, if nothing else is set.
     times: u32,
-    /// The members at the last change.
-    cluster: Option<Arc<Cluster>>,
-    /// When they last changed, or this node last began to run again after a pause.
+    /// When the members last changed, or this node last began to run again after a pause.
     unsettled: Tick,
     /// For how long the node that was responsible until then had made no probes.
     silence: Millis,
@@ -150,7 +148,6 @@ impl Default for ProbeScheduler {
             publications: BTreeMap::new(),
             is_enabled: switches.checks(),
             times: switches.check_times(),
-            cluster: None,
             unsettled: Tick::default(),
             silence: 0,
             awake: Tick::default(),
@@ -231,22 +228,17 @@ impl ProbeScheduler {
     }
 
     /// Notes whether other nodes are responsible from now on. Must be called after each change of the members.
-    pub(crate) fn follow_members(&mut self, now: Tick, cluster: &Arc<Cluster>) {
-        if self.cluster.as_ref().is_some_and(|known| Arc::ptr_eq(known, cluster)) {
-            return;
-        }
-        let before = self.cluster.replace(cluster.clone());
-        if before.as_ref().is_none_or(|before| !before.owns_alike(cluster)) {
+    pub(crate) fn follow_members(&mut self, now: Tick, before: &Cluster, cluster: &Cluster) {
+        if !before.owns_alike(cluster) {
             // A death does not shorten the wait after the change before it.
             let waited = self.silence + now.since(std::mem::replace(&mut self.unsettled, now));
             let died = |peer: &Peer| {
-                let before =
-                    before.as_ref().and_then(|before| before.peers.iter().find(|known| known.told == peer.told));
+                let before = before.peers.iter().find(|known| known.told == peer.told);
                 peer.state == MemberState::Down && before.is_some_and(|before| before.state != MemberState::Down)
             };
             self.silence = if cluster.peers.iter().any(died) { DEAD.min(waited) } else { 0 };
         }
-        if before.is_some_and(|before| is_cut_off(&before)) && !is_cut_off(cluster) {
+        if is_cut_off(before) && !is_cut_off(cluster) {
             (self.resumed, self.unsettled, self.silence) = (now, now, 0);
         }
     }
@@ -257,7 +249,7 @@ impl ProbeScheduler {
         now: Tick,
         time: Millis,
         registry: &Registry,
-        cluster: &Arc<Cluster>,
+        cluster: &Cluster,
     ) -> Vec<ScheduledProbe> {
         let is_late = |due: Tick| now.since(due.max(self.looked)) > limits::OVERSLEPT_MILLIS;
         if self.instances.next_due().is_some_and(is_late) {

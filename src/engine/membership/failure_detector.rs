@@ -68,8 +68,8 @@ pub struct Member {
     returned: Option<Tick>,
     /// The numbers of messages from it that are to be acknowledged once there is a stream to it.
     owed_acks: Vec<u64>,
-    /// What it knows of the members that this node lacks while it loads. None if it is too old to say.
-    known: Option<Vec<MemberGossip>>,
+    /// What it knows of the members that this node lacks.
+    known: Vec<MemberGossip>,
 }
 
 impl Member {
@@ -88,7 +88,7 @@ impl Member {
         matches!(self.progress.link, StreamState::Refused | StreamState::Failed) && !self.is_heard()
     }
 
-    /// Whether it may miss what a node says: it does not hear the node, or does not reach it while it loads.
+    /// Whether it may miss what a node says: it does not hear the node, or lacks it.
     pub(crate) fn may_miss(&self, node: NodeId) -> bool {
         self.misses.contains(&node) || self.progress.lacks_node(node)
     }
@@ -301,10 +301,10 @@ impl Members {
         if phase == Phase::Leaving && before != phase {
             self.transitions.extend(member.peer.incarnation.map(Transition::Leaving));
         }
-        self.hear_of(now.tick, heartbeat.and_then(|heartbeat| heartbeat.known.as_deref()).unwrap_or_default());
+        self.hear_of(now.tick, heartbeat.map_or(&[], |heartbeat| &heartbeat.known));
     }
 
-    /// Notes the members that another one knows to serve, and that this node lacks while it loads. They count as heard now and
+    /// Notes the members that another one knows to serve, and that this node lacks. They count as heard now and
     /// silent since. So their clients have an owner, and others pass on their changes.
     fn hear_of(&mut self, now: Tick, known: &[MemberGossip]) {
         let lacks = self.lacks();
@@ -330,15 +330,17 @@ impl Members {
         if self.phase == Phase::Serving { addresses.iter().map(known).collect() } else { Vec::new() }
     }
 
-    /// The addresses of the members that this node lacks while it loads: it neither reaches nor hears them.
+    /// The addresses of the members that this node lacks: it neither reaches nor hears them, and has not loaded their data or
+    /// never knew them. It could not confirm the death of a member that it does not know, nor agree on responsible nodes.
     pub(crate) fn lacks(&self) -> Vec<CompactString> {
-        let lacks = |member: &&Member| self.phase == Phase::Loading && member.has_all.is_none() && member.is_away();
+        let is_unloaded = |member: &Member| self.phase == Phase::Loading && member.has_all.is_none();
+        let lacks = |member: &&Member| member.is_away() && (is_unloaded(member) || member.heard.is_none());
         self.all.iter().filter(lacks).map(|member| member.peer.told.clone()).collect()
     }
 
     /// Whether this node may serve without having heard from a member itself. All who serve must have told what they know of
-    /// it, unless they are too old to say. When nobody serves, only a member that is not there can be done without: another
-    /// may be alive, and this node may be the one that is cut off.
+    /// it. When nobody serves, only a member that is not there can be done without: another may be alive,
+    /// and this node may be the one that is cut off.
     pub(crate) fn can_do_without(&self, member: &Member) -> bool {
         let helps = |other: &&Member| other.peer.phase == Phase::Serving && other.progress.is_linked();
         let told = |known: &MemberGossip| known.told && known.address == member.peer.told;
@@ -346,7 +348,7 @@ impl Members {
         member.is_away()
             && match helpers.peek() {
                 None => member.progress.link == StreamState::Refused && member.heard.is_none(),
-                Some(_) => helpers.filter_map(|other| other.known.as_ref()).all(|known| known.iter().any(told)),
+                Some(_) => helpers.all(|other| other.known.iter().any(told)),
             }
     }
 
@@ -438,8 +440,8 @@ impl Members {
             missed: self.missed().map(|life| life.node).collect(),
             regard,
             lacks: self.lacks(),
-            known: Some(to.progress.lacks.iter().map(known).collect()),
-            status_digest: Some(status_digest),
+            known: to.progress.lacks.iter().map(known).collect(),
+            status_digest,
         }
     }
 

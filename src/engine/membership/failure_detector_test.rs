@@ -72,8 +72,8 @@ impl Watch {
             missed,
             regard,
             lacks: Vec::new(),
-            known: None,
-            status_digest: None,
+            known: Vec::new(),
+            status_digest: 0,
         };
         self.meet(&address(index), life(index as u128, 1));
         self.hear(index, Some(&heartbeat));
@@ -382,8 +382,8 @@ impl Lived {
                     missed,
                     regard: *regard,
                     lacks: Vec::new(),
-                    known: None,
-                    status_digest: None,
+                    known: Vec::new(),
+                    status_digest: 0,
                 };
                 self.watch.meet(&address(*index), known.unwrap_or(life(*index as u128, 1)));
                 self.watch.hear(*index, Some(&heartbeat));
@@ -405,8 +405,6 @@ impl Lived {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
-
     /// Nothing is missed by whoever polls only when something is due, and lives go their way.
     #[test]
     fn polling_when_due_is_polling_always(steps in steps()) {

@@ -174,7 +174,7 @@ impl Progress {
         }
     }
 
-    /// Whether the member does not reach a node while it loads.
+    /// Whether the member lacks a node.
     pub(crate) fn lacks_node(&self, node: NodeId) -> bool {
         self.lacks.iter().any(|lack| lack.life.is_some_and(|life| life.node == node))
     }

@@ -43,16 +43,14 @@ impl Node {
         };
         let (healthy, interval) = (known.healthy, self.beat_interval(known));
         let beating = self.beats.beat(now.tick, service_no, client_no);
-        let inherited = self.beats.is_inherited(service_no, client_no);
         if !healthy {
             self.change(now, Cause::Heard, |registry| registry.set_healthy(service_no, client_no, true));
             if beating {
                 self.beats.watch(now.tick, service_no, client_no, &self.registry);
             }
         }
-        if inherited {
-            // The node that owned the instance may have known something newer, so the client must register it again.
-            self.beats.inherit(now.tick, service_no, client_no, &self.registry);
+        if self.beats.may_be_stale(service_no, client_no) {
+            // Only the client knows what it registered last.
             return self.beat_of_unknown(now, client, service, instance);
         }
         Ok(Reply::Beat(Beat::Alive { interval }))

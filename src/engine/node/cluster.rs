@@ -38,8 +38,11 @@ impl Node {
 
     /// Passes membership transitions on to Distro, and publishes them to readers.
     pub(super) fn follow_members(&mut self, now: Now) {
-        self.distro.follow(now.tick, &self.registry, &mut self.members);
-        self.probes.follow_members(now.tick, self.members.cluster());
+        let Some(before) = self.distro.follow(now.tick, &self.registry, &mut self.members) else { return };
+        self.probes.follow_members(now.tick, &before, self.members.cluster());
+        if !before.owns_alike(self.members.cluster()) {
+            self.beats.doubt_all();
+        }
     }
 
     /// A stream to a member is open.
@@ -79,7 +82,7 @@ impl Node {
         match message {
             Message::Heartbeat(heartbeat) => {
                 self.follow_clock(now, heartbeat.time);
-                let differs = heartbeat.status_digest.is_some_and(|digest| digest != self.registry.status_digest());
+                let differs = heartbeat.status_digest != self.registry.status_digest();
                 self.status_sync.compare(now.tick, from.node, differs);
                 match heartbeat.phase {
                     Phase::Loading => {}
@@ -148,8 +151,17 @@ impl Node {
             StateComparison::Known if state.owner.node == from.node && state.lease.is_some() => {
                 self.distro.renew_lease(now.tick, state);
             }
+            StateComparison::Known if self.is_replaced_elsewhere(state) => self.learn(now, state),
             StateComparison::Ours | StateComparison::Known => {}
         }
+    }
+
+    /// Whether a client has moved on from an owner that this node does not hear. Its death may not be confirmed here, so there is no
+    /// lease yet. If the owner returns, it corrects this.
+    fn is_replaced_elsewhere(&self, state: &PublicationState) -> bool {
+        state.ended == Some(Cause::Replaced)
+            && self.distro.ended(&state.id).is_none()
+            && self.members.missed().any(|life| life == state.owner)
     }
 
     /// Whether a third node passes on a publication whose removal this node has forgotten: it is far older than the last

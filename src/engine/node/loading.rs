@@ -6,7 +6,7 @@ use crate::{
         membership::Member,
         node::{Node, Output},
     },
-    model::{Cause, Millis, Now, PublicationState, SteadyTime, Tick, limits},
+    model::{Millis, Now, PublicationState, SteadyTime, Tick, limits},
     wire::peer::{JournalTime, Phase},
 };
 
@@ -74,8 +74,7 @@ impl Node {
                 left => state.lease = Some(left.min(lease)),
             }
         }
-        let has_expired_elsewhere = matches!(self.distro.ended(&state.id), Some(Cause::LeaseOver(_)));
-        match self.distro.compare_state(&state, was_connected && has_expired_elsewhere, &self.registry) {
+        match self.distro.compare_state(&state, was_connected && self.distro.has_expired(&state.id), &self.registry) {
             StateComparison::Newer => self.learn(now, &state),
             StateComparison::Known if was_connected => self.distro.renew_lease(now.tick, &state),
             _ => {}

@@ -83,8 +83,7 @@ fn a_node_has_the_clients_of_one_that_it_alone_does_not_reach() {
 fn news_of_one_that_is_lacked_are_passed_on_before_it_is_met_by_hearsay() {
     let (mut nodes, all) = served();
     // Of what node 2 knows nothing is heard.
-    nodes.lost =
-        |message| matches!(message, Message::Heartbeat(heartbeat) if heartbeat.known.iter().flatten().count() > 0);
+    nodes.lost = |message| matches!(message, Message::Heartbeat(heartbeat) if !heartbeat.known.is_empty());
     start_without(&mut nodes, &[1]);
     nodes.pass(1_000);
     nodes.publish(1, "later", "s", 90);
@@ -166,16 +165,6 @@ fn who_asks_is_told_again_after_its_stream_ended() {
     nodes.lost = |_| false;
     until_served(&mut nodes);
     assert_eq!(nodes.count(0, "s"), all);
-}
-
-#[test]
-fn a_member_too_old_to_tell_is_not_waited_for() {
-    let (mut nodes, all) = served();
-    nodes.old = Some(2);
-    start_without(&mut nodes, &[1]);
-    let took = until_served(&mut nodes);
-    assert!((limits::TOGETHER_MILLIS..limits::TOGETHER_MILLIS + 500).contains(&took), "{took}");
-    assert!(nodes.count(0, "s") < all);
 }
 
 #[test]

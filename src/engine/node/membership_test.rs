@@ -90,8 +90,8 @@ fn a_member_that_was_removed_is_not_heard() {
         missed: Vec::new(),
         regard: MemberState::Up,
         lacks: Vec::new(),
-        known: None,
-        status_digest: None,
+        known: Vec::new(),
+        status_digest: 0,
     };
     for message in [Message::Sync { number: 9, states: vec![state] }, Message::Heartbeat(heartbeat)] {
         nodes.handle(0, Input::Peer { address: address(1), from, message });
@@ -298,8 +298,8 @@ fn a_lease_that_begins_when_a_node_wakes_is_no_longer_for_its_sleep() {
                 missed: Vec::new(),
                 regard,
                 lacks: Vec::new(),
-                known: None,
-                status_digest: None,
+                known: Vec::new(),
+                status_digest: 0,
             };
             nodes.handle(0, Input::Peer { address: address(1), from, message: Message::Heartbeat(heartbeat) });
         } else {

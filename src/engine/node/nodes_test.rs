@@ -7,7 +7,7 @@ use crate::{
     engine::membership::Cluster,
     model::{Attributes, Instance, NodeId, ProbeResult, PublicationState, Published, ServiceKey},
     ops::explain::{NodeEvents, Timeline},
-    wire::peer::{Heartbeat, JournalTime, Message},
+    wire::peer::{JournalTime, Message},
 };
 
 pub(super) const SETTINGS: NodeSettings = NodeSettings::DEFAULT;
@@ -37,8 +37,6 @@ pub(super) struct Nodes {
     pub(super) lost: fn(&Message) -> bool,
     /// Who does not reach whom, either way.
     cuts: BTreeSet<(usize, usize)>,
-    /// A node of a release that knows of nobody who is lacked.
-    pub(super) old: Option<usize>,
     /// The health checks that nodes gave out: when, which node, and the port.
     pub(super) probes: Vec<(Tick, usize, u16)>,
     /// What checks of these ports find. All others work.
@@ -77,7 +75,6 @@ impl Nodes {
             files: vec![Entries::new(); count],
             lost: |_| false,
             cuts: BTreeSet::new(),
-            old: None,
             probes: Vec::new(),
             broken: BTreeMap::new(),
             unchecked: false,
@@ -232,8 +229,6 @@ impl Nodes {
             let to = self.index_of(to);
             self.said += 1;
             if self.nodes[to].is_some() && !(self.lost)(&message) && !self.cuts.contains(&(index, to)) {
-                let is_old = [Some(index), Some(to)].contains(&self.old);
-                let message = if is_old { aged(message) } else { message };
                 self.handle(to, Input::Peer { address: address(index), from, message });
             }
         }
@@ -322,15 +317,5 @@ impl Nodes {
     pub(super) fn counts(&mut self, service: &str) -> Vec<usize> {
         let running: Vec<usize> = (0..self.nodes.len()).filter(|index| self.nodes[*index].is_some()).collect();
         running.into_iter().map(|index| self.count(index, service)).collect()
-    }
-}
-
-/// A message as the release before says it, or reads it.
-fn aged(message: Message) -> Message {
-    match message {
-        Message::Heartbeat(heartbeat) => {
-            Message::Heartbeat(Heartbeat { lacks: Vec::new(), known: None, status_digest: None, ..heartbeat })
-        }
-        other => other,
     }
 }

@@ -106,6 +106,7 @@ impl Node {
         // Not left to the changes of the registry: the same content again is no change, but it may begin or stop to beat.
         if beating {
             self.beats.watch(now.tick, service, client, &self.registry);
+            self.beats.confirm(service, client);
         } else {
             self.beats.forget(service, client);
         }

@@ -89,7 +89,7 @@ impl Node {
     /// Expects the heartbeats of a publication that this node took over.
     pub(super) fn watch(&mut self, now: Tick, (service, client): (ServiceNo, ClientNo)) {
         if self.registry.beats(service, client) {
-            self.beats.inherit(now, service, client, &self.registry);
+            self.beats.watch(now, service, client, &self.registry);
         }
     }
 

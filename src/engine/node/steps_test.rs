@@ -134,8 +134,8 @@ impl Counted {
                         missed,
                         regard,
                         lacks,
-                        known: None,
-                        status_digest: Some(0),
+                        known: Vec::new(),
+                        status_digest: 0,
                     }),
                 );
             }
@@ -308,6 +308,7 @@ impl Counted {
 }
 
 #[test]
+#[ignore = "a minute; run by .ci/run"]
 fn no_hold_of_the_lock_grows_with_the_registry() {
     let mut node = Counted::new(NodeSettings { self_preservation: Some(50), ..SETTINGS }, EPOCH);
     node.link();

@@ -13,8 +13,10 @@ use crate::{
     model::{Millis, Tick, limits},
 };
 
-/// How far an unheard clock is usually ahead at most. Each restart of a node adds up to 10 s.
-const CLOCK_LEAD_MILLIS: Millis = 30_000;
+/// How far a restart of a node moves the hybrid clock ahead at most.
+const RESTART_LEAD_MILLIS: Millis = 10_000;
+/// How far an unheard clock is usually ahead at most.
+const CLOCK_LEAD_MILLIS: Millis = 3 * RESTART_LEAD_MILLIS;
 
 /// The subscriptions that get their list again.
 #[derive(Debug, Default)]
@@ -38,7 +40,7 @@ impl PushEngine {
 
     /// The hybrid clock jumped forward. If that is more than two restarts explain, all lists are pushed again.
     pub(crate) fn clock_jumped(&mut self, by: Millis) {
-        if by > CLOCK_LEAD_MILLIS * 2 / 3 {
+        if by > 2 * RESTART_LEAD_MILLIS {
             self.refreshes.cursor = self.deliveries.keys().next().copied();
         }
     }

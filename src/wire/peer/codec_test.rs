@@ -113,10 +113,10 @@ fn heartbeat() -> impl Strategy<Value = Heartbeat> {
         life,
         told,
     });
-    let known = prop::option::of(prop::collection::vec(known, 0..3));
+    let known = prop::collection::vec(known, 0..3);
     let lacks = prop::collection::vec(text().prop_map(Into::into), 0..3);
-    (any::<[u64; 3]>(), phases, prop::collection::vec(node(), 0..4), regards, lacks, known, any::<Option<u64>>())
-        .prop_map(|([time, steady, wall], phase, missed, regard, lacks, known, status_digest)| Heartbeat {
+    (any::<[u64; 3]>(), phases, prop::collection::vec(node(), 0..4), regards, lacks, known, any::<u64>()).prop_map(
+        |([time, steady, wall], phase, missed, regard, lacks, known, status_digest)| Heartbeat {
             time,
             steady: SteadyTime(steady),
             wall,
@@ -126,7 +126,8 @@ fn heartbeat() -> impl Strategy<Value = Heartbeat> {
             lacks,
             known,
             status_digest,
-        })
+        },
+    )
 }
 
 fn status() -> impl Strategy<Value = InstanceHealth> {
@@ -178,8 +179,6 @@ fn weights(states: &[PublicationState]) -> Vec<u64> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
-
     #[test]
     fn messages_come_out_as_they_went_in(message in message()) {
         let bytes = encode(&message).encode_to_vec();
@@ -311,8 +310,8 @@ fn version_2_reads_for_ever() {
         missed: vec![NodeId(1 << 64 | 2)],
         regard: MemberState::Suspect,
         lacks: Vec::new(),
-        known: None,
-        status_digest: None,
+        known: Vec::new(),
+        status_digest: 0,
     };
     assert_eq!(decode(frame), Ok(Message::Heartbeat(heartbeat)));
 }

@@ -102,9 +102,9 @@ fn encode_heartbeat(heartbeat: &Heartbeat) -> proto::Heartbeat {
         Phase::Leaving => proto::Phase::Leaving,
     };
     let regard = match heartbeat.regard {
-        MemberState::Up => proto::Regard::Up,
-        MemberState::Suspect => proto::Regard::Suspect,
-        MemberState::Down => proto::Regard::Down,
+        MemberState::Up => proto::MemberState::Up,
+        MemberState::Suspect => proto::MemberState::Suspect,
+        MemberState::Down => proto::MemberState::Down,
     };
     proto::Heartbeat {
         time: heartbeat.time,
@@ -114,18 +114,13 @@ fn encode_heartbeat(heartbeat: &Heartbeat) -> proto::Heartbeat {
         missed: heartbeat.missed.iter().map(|node| encode_node(*node)).collect(),
         regard: regard.into(),
         lacks: heartbeat.lacks.iter().map(ToString::to_string).collect(),
-        knowledge: heartbeat.known.as_deref().map(encode_known),
+        known: heartbeat.known.iter().map(encode_gossip).collect(),
         status_digest: heartbeat.status_digest,
     }
 }
 
-fn encode_known(known: &[MemberGossip]) -> proto::Knowledge {
-    let one = |MemberGossip { address, life, told }: &MemberGossip| proto::Known {
-        address: address.to_string(),
-        life: life.map(encode_life),
-        told: *told,
-    };
-    proto::Knowledge { members: known.iter().map(one).collect() }
+fn encode_gossip(MemberGossip { address, life, told }: &MemberGossip) -> proto::MemberGossip {
+    proto::MemberGossip { address: address.to_string(), life: life.map(encode_life), told: *told }
 }
 
 fn decode_heartbeat(heartbeat: &proto::Heartbeat) -> Result<Heartbeat, MessageError> {
@@ -136,16 +131,15 @@ fn decode_heartbeat(heartbeat: &proto::Heartbeat) -> Result<Heartbeat, MessageEr
         proto::Phase::Unspecified => return Err(MessageError::Missing("a phase")),
     };
     let regard = match heartbeat.regard() {
-        proto::Regard::Up => MemberState::Up,
-        proto::Regard::Suspect => MemberState::Suspect,
-        proto::Regard::Down => MemberState::Down,
-        proto::Regard::Unspecified => return Err(MessageError::Missing("a regard")),
+        proto::MemberState::Up => MemberState::Up,
+        proto::MemberState::Suspect => MemberState::Suspect,
+        proto::MemberState::Down => MemberState::Down,
+        proto::MemberState::Unspecified => return Err(MessageError::Missing("a regard")),
     };
-    let known = heartbeat.knowledge.as_ref().map_or(0, |knowledge| knowledge.members.len());
-    at_most(limits::MEMBERS, "members", heartbeat.missed.len().max(heartbeat.lacks.len()).max(known))?;
+    at_most(limits::MEMBERS, "members", heartbeat.missed.len().max(heartbeat.lacks.len()).max(heartbeat.known.len()))?;
     let missed = heartbeat.missed.iter().map(|node| decode_node(*node)).collect();
     let lacks = heartbeat.lacks.iter().map(|address| text("an address", address)).collect::<Result<_, _>>()?;
-    let known = heartbeat.knowledge.as_ref().map(decode_known).transpose()?;
+    let known = heartbeat.known.iter().map(decode_gossip).collect::<Result<_, _>>()?;
     let proto::Heartbeat { time, wall, status_digest, .. } = *heartbeat;
     Ok(Heartbeat {
         time,
@@ -160,12 +154,9 @@ fn decode_heartbeat(heartbeat: &proto::Heartbeat) -> Result<Heartbeat, MessageEr
     })
 }
 
-fn decode_known(known: &proto::Knowledge) -> Result<Vec<MemberGossip>, MessageError> {
-    let one = |one: &proto::Known| {
-        let life = one.life.map(|life| decode_life(Some(life))).transpose()?;
-        Ok(MemberGossip { address: text("an address", &one.address)?, life, told: one.told })
-    };
-    known.members.iter().map(one).collect()
+fn decode_gossip(gossip: &proto::MemberGossip) -> Result<MemberGossip, MessageError> {
+    let life = gossip.life.map(|life| decode_life(Some(life))).transpose()?;
+    Ok(MemberGossip { address: text("an address", &gossip.address)?, life, told: gossip.told })
 }
 
 fn encode_digest(digest: &Digest) -> proto::Digest {

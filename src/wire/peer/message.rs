@@ -67,12 +67,12 @@ pub struct Heartbeat {
     pub missed: Vec<NodeId>,
     /// What the sender holds of the receiver.
     pub regard: MemberState,
-    /// Main addresses of members that the sender, while it loads, neither reaches nor hears.
+    /// Main addresses of members that the sender has not heard from, and does not reach.
     pub lacks: Vec<CompactString>,
-    /// What the sender knows of those that the receiver lacks; none when it is too old to tell.
-    pub known: Option<Vec<MemberGossip>>,
-    /// The sum of the hashes of all health statuses that the sender knows. None if the sender is too old to have some.
-    pub status_digest: Option<u64>,
+    /// What the sender knows of those that the receiver lacks.
+    pub known: Vec<MemberGossip>,
+    /// The sum of the hashes of all health statuses that the sender knows.
+    pub status_digest: u64,
 }
 
 /// Gossip about a member that the receiver cannot reach.

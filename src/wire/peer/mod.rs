@@ -26,4 +26,4 @@ pub use states::{JournalEntry, JournalTime};
 pub(crate) use states::{StatesError, append_state, begin_states, decode_states};
 
 /// Version of what is said on the cluster port.
-pub(crate) const PROTOCOL_VERSION: u32 = 4;
+pub(crate) const PROTOCOL_VERSION: u32 = 5;

@@ -337,7 +337,7 @@ impl World {
             Offer::Older(from, held) | Offer::Equal(from, held) => {
                 let what = format!("client {client}, host {host}, service {}", list.service);
                 let what = format!("{what}: a list stamped {} does not replace {held}", list.stamp);
-                crate::properties::dropped(self, (from, host), held, what);
+                crate::properties::dropped(self, (from, host), (held, list.stamp), what);
             }
         }
     }

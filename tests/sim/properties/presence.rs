@@ -7,7 +7,7 @@ use roster::{engine::node::Input, model::ClientId};
 
 use crate::{
     client::{Client, Content, Held, Link, entries},
-    event::{List, Micros, SECOND},
+    event::{List, MILLI, Micros, SECOND},
     host::Entry,
     properties::{Views, settles},
     publication,
@@ -66,7 +66,8 @@ fn stands(world: &World, client: usize, service: u8, host: usize, shown: &Shown)
     let wanted = publisher.publishes.get(&service).and_then(|publishing| publishing.wanted.as_ref());
     let unchanged = publisher.alive && wanted.is_some_and(|wanted| wanted.revision == shown.revision);
     let lease = publisher.kind.lease();
-    let cut_off = world.oracle.trouble(shown.owner, host, world.now).is_some_and(|trouble| trouble >= lease);
+    // Nodes count whole milliseconds.
+    let cut_off = world.oracle.trouble(shown.owner, host, world.now).is_some_and(|trouble| trouble + MILLI >= lease);
     // The removal takes effect when the first host knows it.
     let removed = world.oracle.removed_at(shown.owner, world.now).is_some_and(|at| world.now >= at + lease);
     if !unchanged || cut_off || removed || world.hosts[host].life != shown.life {
@@ -174,7 +175,10 @@ pub fn kept_by_subscriber(world: &mut World, (subscriber, host): (usize, usize),
         entries.iter().any(|(ip, port, _)| (ip, port) == (&address.0, &address.1))
     };
     let lost = world.clients.iter().filter(|client| steady(world, client)).find_map(|client| {
-        let content = client.publishes.get(&list.service)?.wanted.as_ref()?;
+        let publishing = client.publishes.get(&list.service)?;
+        // Addresses that no node has acknowledged yet may be in an old list, from an earlier registration.
+        let is_registered = |content: &&Content| publishing.stood.is_some_and(|stood| stood.0 >= content.held_since);
+        let content = publishing.wanted.as_ref().filter(is_registered)?;
         let lost = |address: &(String, u16)| there(&before.entries, address) && !there(&now_there, address);
         content.addresses(client.number).find(lost).map(|address| (client.number, address))
     });

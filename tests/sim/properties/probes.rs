@@ -4,6 +4,7 @@
 use crate::{
     databases::{self, DATABASES, INTERVAL},
     event::{Micros, SECOND},
+    network::OVERTAKEN,
     oracle::RECOVERY,
     properties::{Views, follow_one_clock, settles},
     world::World,
@@ -89,7 +90,9 @@ fn is_forgotten(world: &World, last: Option<(Micros, usize)>) -> Option<&'static
     if let Some(down) = world.databases.down_since[by] {
         // Nothing else happened since this host died.
         let is_alone = calm_since <= down + SECOND && world.databases.returned_at < down;
-        return (is_alone && world.now > down + TAKE_OVER && at <= down).then_some("is not taken over");
+        // Its last sign of life may arrive after its death.
+        let heard = down + if world.plan.wild { OVERTAKEN } else { 0 };
+        return (is_alone && world.now > heard + TAKE_OVER && at <= down).then_some("is not taken over");
     }
     (world.now > calm_since.max(at) + PAUSE).then_some("is not checked any more")
 }

@@ -4,12 +4,13 @@
 use roster::model::Millis;
 
 use crate::{
+    event::MILLI,
     properties::{can_follow, settles},
     world::World,
 };
 
 /// The SDK of a subscriber ignores a list of host `to`, because the one from host `from` has a later timestamp.
-pub fn dropped(world: &mut World, (from, to): (usize, usize), held: Millis, what: String) {
+pub fn dropped(world: &mut World, (from, to): (usize, usize), (held, stamp): (Millis, Millis), what: String) {
     let (now, oracle) = (world.now, &world.oracle);
     // This may happen if the nodes did not hear each other, or if a clock was just changed.
     let knew = oracle.was_well(from, to, now) > settles(world) && now - oracle.clocks_set_at > settles(world);
@@ -17,7 +18,11 @@ pub fn dropped(world: &mut World, (from, to): (usize, usize), held: Millis, what
     let is_unheard =
         |other: usize| oracle.trouble(other, to, now).is_some_and(|trouble| oracle.began[other] + trouble > now);
     let missed_restart = (0..world.hosts.len()).filter(|other| *other != to).any(is_unheard);
+    // A node follows the clock of another one with the delay of a message. This client has moved faster than that.
+    let is_overtaking =
+        from != to && stamp < held && (held - stamp) * MILLI < world.network.link(from, to).usual_delay();
     if knew
+        && !is_overtaking
         && can_follow(world, held)
         && !missed_restart
         && oracle.trouble(from, to, now).is_none_or(|trouble| trouble < settles(world))
