@@ -11,10 +11,9 @@
 use std::{
     fs,
     io::{Read, Write},
-    net::{SocketAddr, TcpListener, TcpStream, UdpSocket},
+    net::{SocketAddr, TcpStream, UdpSocket},
     path::{Path, PathBuf},
-    process::{Child, Command, Stdio},
-    sync::atomic::{AtomicU16, Ordering},
+    process::{Command, Stdio},
     thread,
     time::{Duration, Instant},
 };
@@ -22,6 +21,7 @@ use std::{
 use anyhow::{Context, Result, bail, ensure};
 use clap::Parser;
 use domain::base::{Message, MessageBuilder, Name, Rtype, iana::Rcode};
+use roster::chaos::{ChildProcess, ProcessStats, free_ports};
 use tempfile::TempDir;
 
 const NAME: &str = "orders.service.nacos";
@@ -30,8 +30,6 @@ const INSTANCES: u16 = 20;
 const IN_FLIGHT: usize = 32;
 /// How long to wait for an answer or a start.
 const DEADLINE: Duration = Duration::from_secs(10);
-/// `USER_HZ`: on Linux it is always 100 for programs.
-const TICKS_PER_SECOND: f64 = 100.0;
 const ROSTER: &str = "Roster";
 const COREDNS: &str = "CoreDNS";
 /// Roster shall give this many times as many answers as CoreDNS.
@@ -65,17 +63,9 @@ struct Options {
 /// A DNS server in its own process. It is killed when dropped.
 struct Server {
     name: &'static str,
-    child: Child,
+    child: ChildProcess,
     address: SocketAddr,
     _files: TempDir,
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        // It may have ended already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
 }
 
 impl Server {
@@ -84,7 +74,7 @@ impl Server {
         let started = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
         let child = match started {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-            other => other.with_context(|| format!("starting {name}"))?,
+            other => ChildProcess(other.with_context(|| format!("starting {name}"))?),
         };
         Ok(Some(Self { name, child, address: SocketAddr::from(([127, 0, 0, 1], port)), _files: files }))
     }
@@ -94,7 +84,7 @@ impl Server {
         let end = Instant::now() + DEADLINE;
         while let Err(error) = ask(self.address, Rtype::SRV, 1).and_then(|_| ask(self.address, Rtype::A, 1)) {
             ensure!(Instant::now() < end, "{} is not ready: {error:#}", self.name);
-            if let Some(status) = self.child.try_wait()? {
+            if let Some(status) = self.child.0.try_wait()? {
                 bail!("{} ended: {status}", self.name);
             }
             thread::sleep(Duration::from_millis(50));
@@ -102,26 +92,16 @@ impl Server {
         Ok(())
     }
 
-    /// CPU seconds since the start.
-    fn cpu(&self) -> Result<f64> {
-        let path = format!("/proc/{}/stat", self.child.id());
-        let stat = fs::read_to_string(&path).with_context(|| format!("reading {path}"))?;
-        // The name of the command may contain spaces, so fields count from its end.
-        let fields = stat.rsplit_once(')').context("no command")?.1.split_ascii_whitespace();
-        let ticks = fields.skip(11).take(2).map(str::parse::<f64>).sum::<Result<f64, _>>()?;
-        Ok(ticks / TICKS_PER_SECOND)
-    }
-
     /// Answers per CPU second.
     fn measure(&self, rtype: Rtype, sockets: usize, seconds: u64) -> Result<f64> {
-        let before = self.cpu()?;
+        let before = ProcessStats::take(self.child.0.id())?;
         let end = Instant::now() + Duration::from_secs(seconds);
         let load = || load(self.address, rtype, end);
         let answers: Result<u64> = thread::scope(|scope| {
             let threads: Vec<_> = (0..sockets).map(|_| scope.spawn(load)).collect();
             threads.into_iter().map(|thread| thread.join().expect("no panic")).sum()
         });
-        Ok(answers? as f64 / (self.cpu()? - before))
+        Ok(answers? as f64 / ProcessStats::take(self.child.0.id())?.cpu_since(&before).as_secs_f64())
     }
 }
 
@@ -174,20 +154,6 @@ fn load(to: SocketAddr, rtype: Rtype, end: Instant) -> Result<u64> {
     Ok(answers)
 }
 
-/// A port that is free for UDP and TCP, and also the ports above it that a node uses. Each call returns another one.
-fn free_port() -> Result<u16> {
-    static NEXT: AtomicU16 = AtomicU16::new(20_000);
-    for _ in 0..1_000 {
-        let port = NEXT.fetch_add(7, Ordering::Relaxed);
-        let is_free =
-            |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok() && UdpSocket::bind(("127.0.0.1", port)).is_ok();
-        if [0, 1, 1_000, 1_001].into_iter().all(|above| is_free(port + above)) {
-            return Ok(port);
-        }
-    }
-    bail!("no free port")
-}
-
 /// The records as lines of a zone file. `{n}` is in the addresses.
 fn records() -> Vec<String> {
     let each = (1..=INSTANCES).flat_map(|n| {
@@ -202,12 +168,12 @@ fn records() -> Vec<String> {
 }
 
 fn roster(program: &Path) -> Result<Server> {
-    let (files, port) = (tempfile::tempdir()?, free_port()?);
-    let mut command = Command::new(program);
-    command.args(["server", "--port", &port.to_string(), "--dns", &(port + 1).to_string()]);
+    let (files, port) = (tempfile::tempdir()?, free_ports(1)?[0]);
+    let (mut command, dns) = (Command::new(program), free_ports(1)?[0]);
+    command.args(["server", "--port", &port.to_string(), "--dns", &dns.to_string()]);
     command.args(["--probe-targets", "loopback"]);
     command.args(["--dns-queries-per-ip", "0", "--data"]).arg(files.path().join("data"));
-    let server = Server::start(ROSTER, command, port + 1, files)?.context("there is no roster binary")?;
+    let server = Server::start(ROSTER, command, dns, files)?.context("there is no roster binary")?;
     let end = Instant::now() + DEADLINE;
     for n in 1..=INSTANCES {
         while let Err(error) = register(port, n) {
@@ -231,7 +197,7 @@ fn register(port: u16, n: u16) -> Result<()> {
 }
 
 fn coredns(program: &Path) -> Result<Option<Server>> {
-    let (files, port) = (tempfile::tempdir()?, free_port()?);
+    let (files, port) = (tempfile::tempdir()?, free_ports(1)?[0]);
     let (zone, config) = (files.path().join("zone"), files.path().join("Corefile"));
     let apex = "nacos. 1 IN SOA nacos. hostmaster.nacos. 1 3600 3600 3600 1\nnacos. 1 IN NS ns.nacos.\n";
     fs::write(&zone, format!("{apex}{}\n", records().join("\n")))?;
@@ -242,7 +208,7 @@ fn coredns(program: &Path) -> Result<Option<Server>> {
 }
 
 fn unbound(program: &Path) -> Result<Option<Server>> {
-    let (files, port) = (tempfile::tempdir()?, free_port()?);
+    let (files, port) = (tempfile::tempdir()?, free_ports(1)?[0]);
     let config = files.path().join("unbound.conf");
     let data: String = records().iter().map(|record| format!("  local-data: \"{record}\"\n")).collect();
     let threads = thread::available_parallelism()?;

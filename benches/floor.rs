@@ -78,16 +78,10 @@ fn main() -> Result<()> {
     }
     let mut rows = Vec::new();
     {
-        let (bare, roster) = (Server::bare()?, Server::roster(&options.roster)?);
-        let seconds = format!("{}s", options.seconds);
+        let (bare, roster) = (Server::bare()?, Server::roster(&options.roster, None)?);
         for (name, workload, target) in CPU_ROWS.into_iter().filter(|(name, ..)| options.measures(name)) {
-            let workload = [workload, &["--duration", &seconds][..]].concat();
-            let mut row = Row::new(name, "server CPU µs per operation", Some(target));
-            for round in 1..=options.rounds {
-                eprintln!("{name}: round {round} of {}", options.rounds);
-                row.add([&bare, &roster], &options, &workload, "/server_cpu_us_per_op")?;
-            }
-            rows.push(row);
+            let row = Row::new(name, "server CPU µs per operation", Some(target));
+            rows.push(cpu_time(row, [&bare, &roster], &options, workload)?);
         }
     }
     if options.measures(LOGIN) {
@@ -109,17 +103,21 @@ impl Options {
     }
 }
 
-/// Compares two nodes of Roster. Only the second one checks tokens and permissions.
-fn permissions(options: &Options) -> Result<Row> {
-    let mut row = Row::new(LOGIN, "server CPU µs, left: auth = off", Some(LOGIN_TARGET));
-    let [off, on] = ["off", "on"].map(|auth| Server::with_auth(&options.roster, auth));
-    let (off, on) = (off?, on?);
+/// Fills a row with the CPU time per operation of both servers.
+fn cpu_time(mut row: Row, servers: [&Server; 2], options: &Options, workload: &[&str]) -> Result<Row> {
     let seconds = format!("{}s", options.seconds);
     for round in 1..=options.rounds {
-        eprintln!("{LOGIN}: round {round} of {}", options.rounds);
-        row.add([&off, &on], options, &["register", "--duration", &seconds], "/server_cpu_us_per_op")?;
+        eprintln!("{}: round {round} of {}", row.name, options.rounds);
+        row.add(servers, options, &[workload, &["--duration", &seconds][..]].concat(), "/server_cpu_us_per_op")?;
     }
     Ok(row)
+}
+
+/// Compares two nodes of Roster. Only the second one checks tokens and permissions.
+fn permissions(options: &Options) -> Result<Row> {
+    let row = Row::new(LOGIN, "server CPU µs, left: auth = off", Some(LOGIN_TARGET));
+    let [off, on] = ["off", "on"].map(|auth| Server::roster(&options.roster, Some(auth)));
+    cpu_time(row, [&off?, &on?], options, &["register"])
 }
 
 fn idle(options: &Options) -> Result<Row> {
@@ -130,7 +128,7 @@ fn idle(options: &Options) -> Result<Row> {
     for round in 1..=options.hold_rounds {
         eprintln!("idle connections: round {round} of {}", options.hold_rounds);
         // A server reuses the memory of closed connections, so each round needs new servers.
-        let (bare, roster) = (Server::bare()?, Server::roster(&options.roster)?);
+        let (bare, roster) = (Server::bare()?, Server::roster(&options.roster, None)?);
         idle.add([&bare, &roster], options, &workload, "/rss_bytes_per_connection_held")?;
     }
     Ok(idle)
@@ -138,7 +136,7 @@ fn idle(options: &Options) -> Result<Row> {
 
 /// Measures one change with 100 subscribers, from the response to the 99th callback.
 fn pushes(options: &Options) -> Result<[Row; 2]> {
-    let (bare, roster) = (Server::bare()?, Server::roster(&options.roster)?);
+    let (bare, roster) = (Server::bare()?, Server::roster(&options.roster, None)?);
     let mut cost = Row::new(PUSH, "server CPU µs per push", None);
     let mut delay = Row::new(PUSH, "p99 µs from reply to callback", None);
     for round in 1..=options.rounds {

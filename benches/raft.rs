@@ -15,7 +15,6 @@ mod raft {
 }
 
 use std::{
-    future::Future,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -23,9 +22,8 @@ use std::{
 use anyhow::{Context, Result};
 use clap::Parser;
 use comfy_table::{CellAlignment, Table, presets};
-use hdrhistogram::Histogram;
 use roster::{
-    bench::{DiskSpeed, PersistLoad},
+    bench::{DiskSpeed, Latencies, PersistLoad, latencies, record},
     cluster::raft::{Consensus, Group, RaftSettings},
     model::{Instance, PersistentOperation, Proposal, ServiceKey},
 };
@@ -60,7 +58,7 @@ struct Row {
 /// The results of one run.
 struct Written {
     per_second: f64,
-    each: Histogram<u64>,
+    each: Latencies,
     errors: u64,
 }
 
@@ -98,7 +96,7 @@ async fn measure(options: &Options) -> Result<Vec<Row>> {
     for (run, writers) in options.load.writers.iter().enumerate() {
         let path = dir.path().to_owned();
         let disk_speed = tokio::task::spawn_blocking(move || DiskSpeed::measure(&path)).await??;
-        let alone = write(options, &[bare.leader()], *writers, run).await?;
+        let alone = write(options, std::slice::from_ref(&bare.leader), *writers, run).await?;
         let group = write(options, &asked, *writers, run).await?;
         let snapshot = asked[0].status().member.and_then(|member| member.snapshot).unwrap_or_default();
         rows.push(Row { writers: *writers, group, bare: alone, snapshot, disk_speed });
@@ -116,12 +114,12 @@ async fn write(options: &Options, asked: &[impl Proposer], writers: usize, run: 
         let asked = asked[first % asked.len()].clone();
         let (services, instances) = (options.load.services, options.load.instances);
         running.spawn(async move {
-            let (mut each, mut errors, mut number, mut version) = (histogram(), 0, first, 0);
+            let (mut each, mut errors, mut number, mut version) = (latencies(), 0, first, 0);
             while Instant::now() < deadline {
                 let proposal = proposal(run, number % services, number, version);
                 let began = Instant::now();
                 if asked.propose_one(proposal).await {
-                    each.saturating_record(began.elapsed().as_micros() as u64);
+                    record(&mut each, began.elapsed());
                 } else {
                     errors += 1;
                 }
@@ -133,12 +131,8 @@ async fn write(options: &Options, asked: &[impl Proposer], writers: usize, run: 
             (each, errors)
         });
     }
-    let (mut each, mut errors) = (histogram(), 0);
-    while let Some(part) = running.join_next().await {
-        let part = part.context("a writer died")?;
-        each.add(part.0).context("histograms of one range")?;
-        errors += part.1;
-    }
+    let (each, errors): (Vec<Latencies>, Vec<u64>) = running.join_all().await.into_iter().unzip();
+    let (each, errors): (Latencies, u64) = (each.into_iter().sum(), errors.into_iter().sum());
     Ok(Written { per_second: each.len() as f64 / began.elapsed().as_secs_f64(), each, errors })
 }
 
@@ -154,10 +148,6 @@ fn proposal(run: usize, service: usize, number: usize, version: u64) -> Proposal
     let service = ServiceKey::new("public", "DEFAULT_GROUP", &format!("bench-{run}-{service:05}"));
     let service = service.expect("a legal name");
     Proposal::Instance(PersistentOperation::Register { service, instance: Box::new(instance) })
-}
-
-fn histogram() -> Histogram<u64> {
-    Histogram::new_with_bounds(1, 3_600_000_000, 3).expect("a valid range")
 }
 
 fn table(rows: &[Row]) -> Table {

@@ -13,7 +13,8 @@ use cluster::{INSTANCES, SERVICES, instance, service};
 use criterion::{BenchmarkId, Criterion, Throughput};
 use prost::Message;
 use roster::{
-    proto::{Metadata, Payload, google::protobuf::Any},
+    chaos::envelope::payload,
+    proto::Payload,
     wire::{self, EncodedList, RequestType, ServiceInfo},
 };
 
@@ -37,9 +38,7 @@ fn decode(criterion: &mut Criterion) {
     group.bench_function("ack, Java", |bencher| {
         bencher.iter(|| wire::ack(black_box(samples::ACK_JAVA.as_bytes())).expect("an ack"));
     });
-    let metadata = Metadata { r#type: "InstanceRequest".to_owned(), ..Metadata::default() };
-    let body = Any { type_url: String::new(), value: Bytes::from_static(samples::REGISTER_JAVA.as_bytes()) };
-    let envelope = Bytes::from(Payload { metadata: Some(metadata), body: Some(body) }.encode_to_vec());
+    let envelope = Bytes::from(payload("InstanceRequest", samples::REGISTER_JAVA).encode_to_vec());
     group.throughput(Throughput::Bytes(envelope.len() as u64));
     group.bench_function("envelope", |bencher| {
         bencher.iter(|| Payload::decode(black_box(envelope.clone())).expect("an envelope"));

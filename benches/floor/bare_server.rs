@@ -15,18 +15,21 @@ use std::{
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use parking_lot::RwLock;
-use roster::proto::{
-    Metadata, Payload,
-    bi_request_stream_server::{BiRequestStream, BiRequestStreamServer},
-    google::protobuf::Any,
-    request_server::{Request as RequestService, RequestServer},
+use roster::{
+    chaos::envelope::{open, payload},
+    proto::{
+        Payload,
+        bi_request_stream_server::{BiRequestStream, BiRequestStreamServer},
+        request_server::{Request as RequestService, RequestServer},
+    },
+    server::settings::GRPC_OFFSET,
 };
 use serde_json::{Value, json};
 use tokio::sync::broadcast;
 use tokio_stream::{Stream, StreamExt, wrappers::BroadcastStream};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{bare_http, servers::GRPC_OFFSET};
+use super::bare_http;
 
 const COMMON: &str = r#"{"resultCode":200,"errorCode":0,"success":true}"#;
 const SERVER_CHECK: &str = r#"{"resultCode":200,"errorCode":0,"success":true,"connectionId":"1760000000123_127.0.0.1_51234","supportAbilityNegotiation":true}"#;
@@ -121,19 +124,11 @@ impl State {
     }
 }
 
-fn payload(kind: &str, body: Bytes) -> Payload {
-    Payload {
-        metadata: Some(Metadata { r#type: kind.to_owned(), ..Metadata::default() }),
-        body: Some(Any { type_url: String::new(), value: body }),
-    }
-}
-
 #[tonic::async_trait]
 impl RequestService for Bare {
     async fn request(&self, request: Request<Payload>) -> Result<Response<Payload>, Status> {
-        let Payload { metadata, body } = request.into_inner();
-        let kind = metadata.map(|metadata| metadata.r#type).unwrap_or_default();
-        let answer = self.0.answer(&kind, body.unwrap_or_default().value);
+        let (kind, body) = open(request.into_inner());
+        let answer = self.0.answer(&kind, body);
         let (kind, body) = answer.map_err(|error| Status::invalid_argument(error.to_string()))?;
         Ok(Response::new(payload(kind, body)))
     }

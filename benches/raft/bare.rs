@@ -43,7 +43,7 @@ type BareRaft = Raft<TypeConfig, EmptyStateMachine>;
 type Members = Arc<Mutex<BTreeMap<u64, BareRaft>>>;
 
 pub struct Bare {
-    leader: Leader,
+    pub leader: Leader,
     stop: Vec<mpsc::Sender<()>>,
     threads: Vec<thread::JoinHandle<()>>,
 }
@@ -84,10 +84,6 @@ impl Bare {
         raft.initialize(ids.map(|id| (id, RaftMember::default())).collect::<BTreeMap<_, _>>()).await?;
         raft.wait(None).current_leader(1, "it was the first").await?;
         Ok(Self { leader: Leader { raft, numbers: Arc::default() }, stop, threads })
-    }
-
-    pub fn leader(&self) -> Leader {
-        self.leader.clone()
     }
 
     pub async fn stop(self) {

@@ -9,16 +9,13 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use compact_str::CompactString;
+use futures_util::FutureExt;
 use roster::{
     cluster::{
-        peer,
-        peer::Peers,
+        peer::{self, Peers},
         raft::{Bootstrap, Group, RaftSettings},
     },
-    engine::{
-        node,
-        node::{Membership, Output},
-    },
+    engine::node::{self, Membership, Output},
     runtime::{DataDir, Runtime},
 };
 use tokio::{net::TcpListener, task::JoinSet, time::sleep};
@@ -100,11 +97,7 @@ impl Members {
             };
             async move { runtime.dispatch(said, stop.cancelled_owned()).await }
         });
-        let (dialling, stop) = (peers.dial(), self.stop.clone());
-        self.tasks.spawn(async move {
-            // Nothing is left to do, with or without an error.
-            let _ = stop.run_until_cancelled_owned(dialling).await;
-        });
+        self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(peers.dial()).map(drop));
         self.threads.push(group.spawn(self.stop.clone())?);
         self.groups.push(group);
         Ok(())

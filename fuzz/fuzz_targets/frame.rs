@@ -2,14 +2,8 @@
 //! frame.
 #![no_main]
 
-use std::cell::RefCell;
-
-use shared::peer::RenewedNode;
-
-thread_local! {
-    static NODE: RefCell<RenewedNode> = RefCell::default();
-}
+use shared::peer;
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
-    NODE.with_borrow_mut(|node| node.receive(bytes));
+    peer::receive(bytes);
 });

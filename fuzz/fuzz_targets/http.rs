@@ -2,14 +2,8 @@
 //! of the rest is the query, and the other lines are the body.
 #![no_main]
 
-use std::cell::RefCell;
-
-use shared::http::RenewedServer;
-
-thread_local! {
-    static SERVER: RefCell<RenewedServer> = RefCell::default();
-}
+use shared::http;
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
-    SERVER.with_borrow_mut(|server| server.ask(bytes));
+    http::ask(bytes);
 });

@@ -227,15 +227,9 @@ pub(crate) fn differences(before: Value, after: Value) -> (Value, Value) {
     }
     match (before, after) {
         (Value::Object(mut before), Value::Object(mut after)) => {
-            let same: Vec<String> = before
-                .iter()
-                .filter(|(key, value)| after.get(*key) == Some(value))
-                .map(|(key, _)| key.clone())
-                .collect();
-            for key in same {
-                before.remove(&key);
-                after.remove(&key);
-            }
+            let all = before.clone();
+            before.retain(|key, value| after.get(key) != Some(value));
+            after.retain(|key, value| all.get(key) != Some(value));
             (before.into(), after.into())
         }
         whole => whole,

@@ -15,7 +15,7 @@ use crate::{
     runtime::{Party, Share},
 };
 
-/// A value that its sender may read or execute. Only a [`Principal`] can create this, and nobody can change the value inside.
+/// A value that its sender may read or execute. Only a [`Principal`] can create this, and nobody can change its target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Authorized<T> {
     value: T,
@@ -25,6 +25,15 @@ impl<T> Authorized<T> {
     /// Takes the value, to execute it.
     pub fn into_inner(self) -> T {
         self.value
+    }
+}
+
+impl<T: Protected> Authorized<T> {
+    /// Turns the proof for a service or a config into the proof for a change of it. Panics if the change has another target.
+    pub(crate) fn map<U: Protected>(self, change: impl FnOnce(T) -> U) -> Authorized<U> {
+        let (target, value) = (self.value.target(), change(self.value));
+        assert!(value.target() == target, "a proof is only valid for its target");
+        Authorized { value }
     }
 }
 

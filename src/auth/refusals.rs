@@ -72,9 +72,8 @@ impl Refusals {
         let mut is_logged = true;
         let refusal = all.entry(key).or_insert_with(|| {
             is_logged = is_flooding;
-            let (why, from) = (why.clone(), from);
             Refusal {
-                why,
+                why: why.clone(),
                 operation,
                 target,
                 from,

@@ -5,12 +5,11 @@
 
 use std::{sync::Arc, time::Duration};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use tokio::{task::JoinSet, time};
 
 use super::{
-    closed_loop,
-    closed_loop::LoopWorker,
+    closed_loop::{self, LoopWorker},
     http::{
         HttpCaller, HttpLoad, each,
         message::{HttpInstance, HttpRequest, check_beat},
@@ -20,12 +19,9 @@ use super::{
     report::{Latencies, RunResult, latencies, per, record},
     session::BenchSession,
 };
-use crate::chaos::client::{
-    message::ClientInstance,
-    tally::{CallCounters, CallError},
-};
+use crate::chaos::client::{CallCounters, CallError, ClientInstance};
 
-#[derive(Clone, Debug, clap::Args)]
+#[derive(clap::Args)]
 pub struct BeatWorkload {
     #[command(flatten)]
     load: HttpLoad,
@@ -58,10 +54,6 @@ impl BeatWorkload {
         ensure!(!self.interval.is_zero(), "--interval must be above 0");
         Ok(())
     }
-
-    fn ask(&self) -> fn(&HttpInstance) -> HttpRequest {
-        if self.full { HttpInstance::full_beat } else { HttpInstance::light_beat }
-    }
 }
 
 pub async fn run(session: &BenchSession, args: &BeatWorkload) -> Result<RunResult> {
@@ -72,39 +64,31 @@ pub async fn run(session: &BenchSession, args: &BeatWorkload) -> Result<RunResul
     };
     let all: Arc<Vec<HttpInstance>> = Arc::new((0..args.instances).map(published).collect());
     write_all(session, "registering", args.load.callers(session), &all, HttpInstance::register).await?;
-    let run = if args.hold { hold(session, args, &all).await? } else { closed(session, args, &all).await? };
+    let ask = if args.full { HttpInstance::full_beat } else { HttpInstance::light_beat };
+    let step = args.load.connections;
+    let worker = |(next, caller)| BeatWorker { caller, all: Arc::clone(&all), next, step, ask };
+    let workers = args.load.callers(session).into_iter().enumerate().map(worker).collect();
+    let run = if args.hold {
+        hold(session, args, workers).await?
+    } else {
+        closed_loop::measure(session, &args.load.length, workers).await?
+    };
     write_all(session, "taking back", args.load.callers(session), &all, HttpInstance::deregister).await?;
-    Ok(session.finish(run))
+    Ok(run)
 }
 
-async fn closed(session: &BenchSession, args: &BeatWorkload, all: &Arc<Vec<HttpInstance>>) -> Result<RunResult> {
-    let callers = args.load.callers(session).into_iter().enumerate();
-    let beating =
-        callers.map(|(first, caller)| BeatSender { caller, all: Arc::clone(all), next: first, ask: args.ask() });
-    let workers = beating.map(|beating| BeatWorker { beating, step: args.load.connections }).collect();
-    closed_loop::measure(session, &args.load.length, workers).await
-}
-
-async fn hold(session: &BenchSession, args: &BeatWorkload, all: &Arc<Vec<HttpInstance>>) -> Result<RunResult> {
+async fn hold(session: &BenchSession, args: &BeatWorkload, workers: Vec<BeatWorker>) -> Result<RunResult> {
     session.phase("settling", 0);
     time::sleep(args.settle).await;
     session.phase("beating", 0);
     let meter = session.meter()?;
     let begin = time::Instant::now();
     let pace = BeatSchedule { begin, end: begin + args.load.length.duration, interval: args.interval };
-    let mut running = JoinSet::new();
-    for (first, caller) in args.load.callers(session).into_iter().enumerate() {
-        let beating = BeatSender { caller, all: Arc::clone(all), next: first, ask: args.ask() };
-        let tally = Arc::clone(&session.tally);
-        running.spawn(pace.keep(beating, args.load.connections, tally));
-    }
-    let mut beats = latencies();
-    while let Some(part) = running.join_next().await {
-        beats.add(part.context("a beating task panicked")?).context("latencies of one range cannot fail to add up")?;
-    }
+    let running: JoinSet<_> = workers.into_iter().map(|worker| pace.keep(worker, Arc::clone(&session.tally))).collect();
+    let beats: Latencies = running.join_all().await.into_iter().sum();
     let usage = meter.read();
     look_for_lost(session, args).await?;
-    let mut run = RunResult::new(&session.target.name, beats.len(), &usage, &session.tally).with_latencies(&beats);
+    let mut run = session.result(beats.len(), &usage).with_latencies(&beats);
     run.count("instances", args.instances as u64);
     run.figure("beats_per_second", per(beats.len() as f64, usage.elapsed.as_secs_f64()));
     if let Some(cpu) = usage.cpu {
@@ -116,7 +100,7 @@ async fn hold(session: &BenchSession, args: &BeatWorkload, all: &Arc<Vec<HttpIns
 /// Counts an instance as lost if it beat all the time and is not healthy.
 async fn look_for_lost(session: &BenchSession, args: &BeatWorkload) -> Result<()> {
     let (instances, services, tally) = (args.instances, args.services, Arc::clone(&session.tally));
-    let names: Arc<Vec<String>> = Arc::new((0..services).map(|number| session.service(number)).collect());
+    let names = session.services(services);
     let look = move |number: usize, mut caller: HttpCaller| {
         let (names, tally) = (Arc::clone(&names), Arc::clone(&tally));
         async move {
@@ -130,30 +114,19 @@ async fn look_for_lost(session: &BenchSession, args: &BeatWorkload) -> Result<()
 }
 
 /// A caller, and the instances that it sends beats for.
-struct BeatSender {
+struct BeatWorker {
     caller: HttpCaller,
     all: Arc<Vec<HttpInstance>>,
     next: usize,
-    ask: fn(&HttpInstance) -> HttpRequest,
-}
-
-impl BeatSender {
-    async fn beat(&mut self) -> Result<(), CallError> {
-        let ask = (self.ask)(&self.all[self.next % self.all.len()]);
-        check_beat(&self.caller.call(ask).await?)
-    }
-}
-
-struct BeatWorker {
-    beating: BeatSender,
     step: usize,
+    ask: fn(&HttpInstance) -> HttpRequest,
 }
 
 impl LoopWorker for BeatWorker {
     async fn step(&mut self) -> Result<(), CallError> {
-        let done = self.beating.beat().await;
-        self.beating.next += self.step;
-        done
+        let ask = (self.ask)(&self.all[self.next % self.all.len()]);
+        self.next += self.step;
+        check_beat(&self.caller.call(ask).await?)
     }
 }
 
@@ -172,19 +145,18 @@ impl BeatSchedule {
     }
 
     /// Sends beats until the end. Latencies are measured from when a beat was due, so a slow server cannot hide its delays.
-    async fn keep(self, mut beating: BeatSender, step: usize, tally: Arc<CallCounters>) -> Latencies {
+    async fn keep(self, mut worker: BeatWorker, tally: Arc<CallCounters>) -> Latencies {
         let mut own = latencies();
         loop {
-            let due = self.due(beating.next, beating.all.len());
+            let due = self.due(worker.next, worker.all.len());
             if due >= self.end {
                 return own;
             }
             time::sleep_until(due).await;
-            match beating.beat().await {
+            match worker.step().await {
                 Ok(()) => record(&mut own, due.elapsed()),
                 Err(error) => tally.failure(&error),
             }
-            beating.next += step;
         }
     }
 }

@@ -4,7 +4,6 @@
 //! compare servers by their operations and CPU time and not by the highest percentile alone.
 
 use std::{
-    future::Future,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
@@ -12,20 +11,21 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
+use indicatif::ProgressBar;
 use tokio::{task::JoinSet, time};
 
 use super::{
     report::{Latencies, RunResult, latencies, per, record},
     session::BenchSession,
 };
-use crate::chaos::client::tally::{CallCounters, CallError};
+use crate::chaos::client::{CallCounters, CallError};
 
 /// Pause after a failed call. Without it, the loop would flood a broken server.
 const PAUSE_AFTER_FAULT: Duration = Duration::from_millis(10);
 const PROGRESS_EVERY: u64 = 256;
 
-#[derive(Clone, Debug, clap::Args)]
+#[derive(clap::Args)]
 pub struct GrpcLoad {
     /// Number of connections. Each is a Nacos client of its own
     #[arg(long, default_value_t = 4)]
@@ -38,7 +38,7 @@ pub struct GrpcLoad {
 }
 
 /// When a measurement ends.
-#[derive(Clone, Debug, clap::Args)]
+#[derive(Clone, clap::Args)]
 pub struct RunLength {
     /// How long to measure
     #[arg(long, default_value = "10s", value_parser = humantime::parse_duration)]
@@ -98,25 +98,21 @@ pub(crate) async fn measure<W: LoopWorker>(
     let mut running = JoinSet::new();
     for worker in workers {
         let (budget, tally, progress) = (Arc::clone(&budget), Arc::clone(&session.tally), session.progress.clone());
-        running.spawn(async move { repeat(worker, &budget, &tally, || progress.inc(PROGRESS_EVERY)).await });
+        running.spawn(async move { repeat(worker, &budget, &tally, &progress).await });
     }
-    let mut all = latencies();
-    while let Some(part) = running.join_next().await {
-        all.add(part.context("a worker died")?).context("latencies of one range cannot fail to add up")?;
-    }
+    let all: Latencies = running.join_all().await.into_iter().sum();
     let usage = meter.read();
     let counts = session.tally.counts().since(before);
-    let mut run =
-        RunResult::new(&session.target.name, all.len(), &usage, &session.tally).with_rate().with_latencies(&all);
+    let mut run = session.result(all.len(), &usage).with_rate().with_latencies(&all);
     run.figure("reply_bytes", per(counts.reply_bytes as f64, counts.replies as f64));
-    Ok(session.finish(run))
+    Ok(run)
 }
 
-async fn repeat<W: LoopWorker>(
-    mut worker: W,
+async fn repeat(
+    mut worker: impl LoopWorker,
     budget: &CallBudget,
     tally: &CallCounters,
-    progress: impl Fn(),
+    bar: &ProgressBar,
 ) -> Latencies {
     let mut own = latencies();
     while budget.take() {
@@ -129,7 +125,7 @@ async fn repeat<W: LoopWorker>(
             }
         }
         if own.len().is_multiple_of(PROGRESS_EVERY) {
-            progress();
+            bar.inc(PROGRESS_EVERY);
         }
     }
     own

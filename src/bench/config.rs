@@ -17,16 +17,12 @@ use super::{
     report::{Latencies, RunResult, latencies, record},
     session::BenchSession,
 };
-use crate::chaos::client::{
-    NacosClient,
-    message::ClientInstance,
-    stream::{ReceivedPush, ignore_pushes},
-};
+use crate::chaos::client::{ClientInstance, NacosClient, ReceivedPush};
 
 /// About the bytes of one instance in a list.
 const HOST_BYTES: usize = 320;
 
-#[derive(Clone, Debug, clap::Args)]
+#[derive(clap::Args)]
 pub struct ConfigWorkload {
     /// Number of connections that subscribe to the service and listen to the config
     #[arg(long, default_value_t = 1_000)]
@@ -62,7 +58,7 @@ impl ConfigWorkload {
 /// Returns one run for the changes of the service, and one for those of the config.
 pub async fn run(session: &BenchSession, args: &ConfigWorkload) -> Result<Vec<RunResult>> {
     ensure!(args.listeners > 0 && args.configs >= args.listened && args.listened > 0, "there is nothing to listen to");
-    let publisher = session.connect(ignore_pushes()).await?;
+    let publisher = session.connect().await?;
     let inbox = Arc::new(Inbox::default());
     let clients = session.connect_all(args.listeners, |number| inbox.push_handler(number)).await?;
     let memory = session.meter()?;
@@ -98,13 +94,12 @@ pub async fn run(session: &BenchSession, args: &ConfigWorkload) -> Result<Vec<Ru
     }
     let usage = meter.read();
     for (name, times) in ["service", "config"].into_iter().zip(&times) {
-        let run = RunResult::new(&session.target.name, args.rounds, &usage, &session.tally);
+        let run = session.result(args.rounds, &usage);
         runs.push(run.with_latencies(times).headed(name.to_owned()));
     }
     if let (Some(before), Some(after)) = (memory.resident_before, memory.resident_after) {
         runs[1].count("configs_and_listeners_rss_bytes", after.saturating_sub(before));
     }
-    session.progress.finish_and_clear();
     Ok(runs)
 }
 
@@ -132,23 +127,12 @@ async fn listen(
 /// Waits until all clients are told of the last change, and records how long it took.
 async fn told(session: &BenchSession, args: &ConfigWorkload, inbox: &Inbox, of_config: bool, times: &mut Latencies) {
     let replied = Instant::now();
-    let until = time::Instant::from_std(replied + args.wait);
-    let mut heard = vec![false; args.listeners];
-    let mut missing = args.listeners;
-    while missing > 0 {
-        let pushes = inbox.take(missing, until).await;
-        if pushes.is_empty() {
-            break;
+    let is_awaited = |push: &ReceivedPush| (push.kind == "ConfigChangeNotifyRequest") == of_config;
+    let arrivals = inbox.arrivals(args.listeners, replied + args.wait, &is_awaited).await;
+    for (client, arrived) in arrivals.into_iter().enumerate() {
+        if arrived.is_none() {
+            session.tally.lost(&format!("client {client} was not told within {:?}", args.wait));
         }
-        for (client, ReceivedPush { arrived, kind, .. }) in pushes {
-            if (kind == "ConfigChangeNotifyRequest") == of_config && !std::mem::replace(&mut heard[client], true) {
-                record(times, arrived.saturating_duration_since(replied));
-                missing -= 1;
-            }
-        }
-    }
-    for client in heard.into_iter().enumerate().filter_map(|(client, heard)| (!heard).then_some(client)) {
-        session.tally.lost(&format!("client {client} was not told within {:?}", args.wait));
-        record(times, args.wait);
+        record(times, arrived.map_or(args.wait, |arrived| arrived - replied));
     }
 }

@@ -13,7 +13,7 @@ use super::{
     session::BenchSession,
 };
 
-#[derive(Clone, Debug, clap::Args)]
+#[derive(clap::Args)]
 pub struct ConvergenceWorkload {
     /// Number of subscribers on each of the other nodes
     #[arg(long, default_value_t = 1)]
@@ -37,5 +37,5 @@ pub async fn run(session: &BenchSession, args: &ConvergenceWorkload) -> Result<R
     ensure!(others > 0, "convergence needs several nodes: --servers a,b,c");
     let ConvergenceWorkload { subscribers, instances, rounds, pause, wait } = *args;
     let args = push::PushWorkload { subscribers: subscribers * others, instances, rounds, pause, wait };
-    push::measure(session, &args, SubscriberNodes::OtherNodes).await
+    push::run(session, &args, SubscriberNodes::OtherNodes).await
 }

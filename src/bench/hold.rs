@@ -2,19 +2,19 @@
 //!
 //! It reads the server's memory before the connections open, after that, after the registrations, and after `--settle`.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use anyhow::{Context, Result, ensure};
-use tokio::{task::JoinSet, time};
+use futures_util::{StreamExt, stream};
+use tokio::time;
 
 use super::{
     http::{HttpCaller, message},
     report::{Latencies, RunResult, latencies, per, record},
     session::BenchSession,
-    spread::InstanceDistribution,
 };
 use crate::chaos::{
-    client::{NacosClient, message::ClientInstance, stream::ignore_pushes, tally::CallError},
+    client::{CallError, ClientInstance, NacosClient, ignore_pushes},
     process_stats::{ProcessStats, ResourceMeter, ResourceUsage},
 };
 
@@ -23,7 +23,7 @@ const FIRST_PORT: u16 = 8080;
 /// The most instances that one client may have in one service. They differ only in their ports.
 const LARGEST_BATCH: usize = 50_000;
 
-#[derive(Clone, Debug, clap::Args)]
+#[derive(clap::Args)]
 pub struct HoldWorkload {
     /// Number of connections
     #[arg(long, default_value_t = 1000)]
@@ -54,8 +54,7 @@ pub async fn run(session: &BenchSession, args: &HoldWorkload) -> Result<RunResul
     let clients = session.connect_all(args.connections, |_| ignore_pushes()).await?;
     let connected = resident()?;
     let loading = session.meter()?;
-    let spread = InstanceDistribution::new(args.connections, args.instances_per_connection, args.services);
-    let (clients, registering) = publish(session, spread, args.services, clients).await?;
+    let (clients, registering) = publish(session, args.instances_per_connection, args.services, clients).await?;
     let load = loading.read();
     if args.instances_per_connection > 0 {
         spot_check(session, args, &clients).await?;
@@ -66,7 +65,7 @@ pub async fn run(session: &BenchSession, args: &HoldWorkload) -> Result<RunResul
     let read = if args.read { read_all(session, args, &clients).await.and_then(|()| resident())? } else { None };
     let idle = hold(session, args).await?;
     let usage = idle.read();
-    let mut run = RunResult::new(&session.target.name, 0, &usage, &session.tally).with_latencies(&registering);
+    let mut run = session.result(0, &usage).with_latencies(&registering);
     memory(
         &mut run,
         args,
@@ -81,7 +80,7 @@ pub async fn run(session: &BenchSession, args: &HoldWorkload) -> Result<RunResul
     run.maybe("longest_lock_hold_us", longest_lock_hold(session).await);
     // Keep the connections open until here, because they are what is measured.
     drop(clients);
-    Ok(session.finish(run))
+    Ok(run)
 }
 
 /// The longest time in microseconds that the server held its registry lock since it started. None if it has no such metric.
@@ -151,54 +150,51 @@ async fn hold(session: &BenchSession, args: &HoldWorkload) -> Result<ResourceMet
 /// Registers the share of each client. Several clients work at the same time, and each makes one call after the other.
 pub(crate) async fn publish(
     session: &BenchSession,
-    spread: InstanceDistribution,
+    per_connection: usize,
     services: usize,
     clients: Vec<NacosClient>,
 ) -> Result<(Vec<NacosClient>, Latencies)> {
-    let spread = Arc::new(spread);
-    let names: Arc<Vec<String>> = Arc::new((0..services).map(|number| session.service(number)).collect());
+    let names = session.services(services);
     session.phase("registering", clients.len() as u64);
-    let mut done = Vec::with_capacity(clients.len());
-    let mut all = latencies();
-    let mut running: JoinSet<Result<(NacosClient, Latencies), CallError>> = JoinSet::new();
-    let mut waiting = clients.into_iter().enumerate();
-    loop {
-        while running.len() < REGISTERING_CLIENTS
-            && let Some((number, client)) = waiting.next()
-        {
-            let (spread, names) = (Arc::clone(&spread), Arc::clone(&names));
-            running.spawn(async move {
-                let own = publish_share(&client, number, &spread, &names).await?;
-                Ok((client, own))
-            });
-        }
-        let Some(finished) = running.join_next().await else { break };
+    let (mut done, mut all) = (Vec::with_capacity(clients.len()), latencies());
+    let running = stream::iter(clients.into_iter().enumerate()).map(|(number, client)| {
+        tokio::spawn(publish_share(client, number, share(number, per_connection, services), Arc::clone(&names)))
+    });
+    let mut running = running.buffer_unordered(REGISTERING_CLIENTS);
+    while let Some(finished) = running.next().await {
         let (client, own) = finished.context("a registering task panicked")??;
-        all.add(own).context("latencies of one range cannot fail to add up")?;
+        all += own;
         done.push(client);
         session.progress.inc(1);
     }
     Ok((done, all))
 }
 
+/// The number of instances of a connection, by service. Instance k belongs to service k modulo `services`, and each connection
+/// gets the next `per_connection` instances.
+fn share(connection: usize, per_connection: usize, services: usize) -> BTreeMap<usize, usize> {
+    let mut share = BTreeMap::new();
+    for number in connection * per_connection..(connection + 1) * per_connection {
+        *share.entry(number % services).or_insert(0) += 1;
+    }
+    share
+}
+
 async fn publish_share(
-    client: &NacosClient,
+    client: NacosClient,
     number: usize,
-    spread: &InstanceDistribution,
-    names: &[String],
-) -> Result<Latencies, CallError> {
+    share: BTreeMap<usize, usize>,
+    names: Arc<Vec<String>>,
+) -> Result<(NacosClient, Latencies), CallError> {
     let mut own = latencies();
-    for (service, count) in spread.of(number) {
+    for (service, count) in share {
         let instances: Vec<ClientInstance> =
-            (FIRST_PORT..=u16::MAX).take(*count).map(|port| ClientInstance::new(number, port, 1)).collect();
+            (FIRST_PORT..=u16::MAX).take(count).map(|port| ClientInstance::new(number, port, 1)).collect();
         let asked = std::time::Instant::now();
-        match instances.as_slice() {
-            [one] => client.register(&names[*service], one).await?,
-            several => client.batch(&names[*service], several).await?,
-        }
+        client.publish(&names[service], &instances).await?;
         record(&mut own, asked.elapsed());
     }
-    Ok(own)
+    Ok((client, own))
 }
 
 /// Queries one service, to notice a server that confirms registrations and forgets them.
@@ -217,4 +213,30 @@ async fn read_all(session: &BenchSession, args: &HoldWorkload, clients: &[NacosC
         session.progress.inc(1);
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shares_are_equal_on_both_sides() {
+        let mut by_service = BTreeMap::new();
+        for connection in 0..20 {
+            let share = share(connection, 100, 200);
+            assert_eq!(share.values().sum::<usize>(), 100);
+            assert!(share.values().all(|count| *count == 1));
+            for (service, count) in share {
+                *by_service.entry(service).or_insert(0) += count;
+            }
+        }
+        assert_eq!(by_service.len(), 200);
+        assert!(by_service.values().all(|count| *count == 10));
+    }
+
+    #[test]
+    fn a_small_number_of_services_makes_batches() {
+        assert_eq!(share(0, 5, 2), BTreeMap::from([(0, 3), (1, 2)]));
+        assert_eq!(share(1, 5, 2), BTreeMap::from([(0, 2), (1, 3)]));
+    }
 }

@@ -3,25 +3,26 @@
 
 use std::{sync::Arc, time::Duration};
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use tokio::time;
 
 use super::{
-    closed_loop,
-    closed_loop::LoopWorker,
-    http::{HttpCaller, HttpLoad, message, message::HttpInstance, write_all},
+    closed_loop::{self, LoopWorker},
+    http::{
+        HttpCaller, HttpLoad,
+        message::{self, HttpInstance},
+        write_all,
+    },
+    query::check_count,
     report::RunResult,
     session::BenchSession,
 };
-use crate::chaos::client::{
-    message::{ClientInstance, ListedService},
-    tally::CallError,
-};
+use crate::chaos::client::{CallError, ClientInstance, ListedService};
 
 /// Pause before the node is asked again whether it has the new instances.
 const POLL: Duration = Duration::from_millis(20);
 
-#[derive(Clone, Debug, clap::Args)]
+#[derive(clap::Args)]
 pub struct HttpQueryWorkload {
     #[command(flatten)]
     load: HttpLoad,
@@ -43,7 +44,7 @@ pub async fn run(session: &BenchSession, args: &HttpQueryWorkload) -> Result<Run
     }
     let run = closed_loop::measure(session, &args.load.length, workers).await?;
     write_all(session, "taking back", args.load.callers(session), &all, HttpInstance::deregister).await?;
-    Ok(session.finish(run))
+    Ok(run)
 }
 
 struct HttpQueryWorker {
@@ -57,23 +58,17 @@ impl HttpQueryWorker {
     async fn visible(&mut self, session: &BenchSession) -> Result<()> {
         let deadline = time::Instant::now() + session.target.timeout;
         loop {
-            let found = read(&mut self.caller, &self.service, false).await?;
-            if found == self.hosts {
-                return Ok(());
+            match check_count(&self.service, read(&mut self.caller, &self.service, false).await?, self.hosts) {
+                Err(_) if time::Instant::now() < deadline => time::sleep(POLL).await,
+                checked => return Ok(checked?),
             }
-            ensure!(time::Instant::now() < deadline, "{} shows {found} of {} instances", self.service, self.hosts);
-            time::sleep(POLL).await;
         }
     }
 }
 
 impl LoopWorker for HttpQueryWorker {
     async fn step(&mut self) -> Result<(), CallError> {
-        let found = read(&mut self.caller, &self.service, false).await?;
-        if found == self.hosts {
-            return Ok(());
-        }
-        Err(CallError::Wrong(format!("{} shows {found} of {} instances", self.service, self.hosts)))
+        check_count(&self.service, read(&mut self.caller, &self.service, false).await?, self.hosts)
     }
 }
 

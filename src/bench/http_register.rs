@@ -7,8 +7,7 @@ use std::sync::Arc;
 use anyhow::{Result, ensure};
 
 use super::{
-    closed_loop,
-    closed_loop::{LoopWorker, RunLength},
+    closed_loop::{self, LoopWorker, RunLength},
     http::{
         HttpCaller, HttpLoad,
         instance_cycle::{InstanceCycle, publication},
@@ -18,9 +17,9 @@ use super::{
     report::RunResult,
     session::BenchSession,
 };
-use crate::chaos::client::tally::CallError;
+use crate::chaos::client::CallError;
 
-#[derive(Clone, Debug, clap::Args)]
+#[derive(clap::Args)]
 pub struct HttpRegisterWorkload {
     #[command(flatten)]
     load: HttpLoad,
@@ -47,7 +46,7 @@ pub async fn run(session: &BenchSession, args: &HttpRegisterWorkload) -> Result<
     let step = args.load.connections;
     ensure!(args.services > 0, "--services must be at least 1");
     ensure!(args.instances >= step, "--instances must be at least --connections");
-    let names: Arc<Vec<String>> = Arc::new((0..args.services).map(|number| session.service(number)).collect());
+    let names = session.services(args.services);
     let published = |number: usize| publication(&names, number, 0);
     let all: Arc<Vec<HttpInstance>> = Arc::new((0..args.instances).map(published).collect());
     if args.same {
@@ -61,7 +60,7 @@ pub async fn run(session: &BenchSession, args: &HttpRegisterWorkload) -> Result<
     let workers = args.load.callers(session).into_iter().enumerate().map(registering).collect();
     let run = closed_loop::measure(session, &args.load.length, workers).await?;
     write_all(session, "taking back", args.load.callers(session), &all, HttpInstance::deregister).await?;
-    Ok(session.finish(run))
+    Ok(run)
 }
 
 struct HttpRegisterWorker {

@@ -28,7 +28,6 @@ mod register;
 mod report;
 mod scale;
 mod session;
-mod spread;
 mod storm;
 mod xds;
 
@@ -38,12 +37,13 @@ use anyhow::{Result, ensure};
 
 pub use persist::{DiskSpeed, PersistLoad, WriteTarget};
 use report::{BenchReport, RunResult};
+pub use report::{Latencies, latencies, record};
 use session::{BenchSession, BenchTarget};
 
 use crate::api::http::ContextPath;
 
 /// Put load on a Nacos server and measure it
-#[derive(Clone, Debug, clap::Args)]
+#[derive(clap::Args)]
 pub struct BenchArgs {
     #[command(flatten)]
     common: CommonBenchArgs,
@@ -51,7 +51,7 @@ pub struct BenchArgs {
     workload: Workload,
 }
 
-#[derive(Clone, Debug, clap::Args)]
+#[derive(clap::Args)]
 struct CommonBenchArgs {
     /// host:port of the server (main port). The gRPC port is 1000 higher. Give it several times to compare servers with `storm`
     #[arg(long, global = true, default_value = "127.0.0.1:8848")]
@@ -73,7 +73,7 @@ struct CommonBenchArgs {
     json: bool,
 }
 
-#[derive(Clone, Debug, clap::Subcommand)]
+#[derive(clap::Subcommand)]
 enum Workload {
     /// Register changed instances over gRPC, as fast as the server answers
     Register(register::RegisterWorkload),
@@ -146,7 +146,7 @@ impl Workload {
             Self::HttpRegister(args) => http_register::run(session, args).await,
             Self::HttpQuery(args) => http_query::run(session, args).await,
             Self::Beat(args) => beat::run(session, args).await,
-            Self::Push(args) => push::run(session, args).await,
+            Self::Push(args) => push::run(session, args, push::SubscriberNodes::AllNodes).await,
             Self::Convergence(args) => convergence::run(session, args).await,
             Self::Churn(args) => churn::run(session, args).await,
             Self::Hold(args) => hold::run(session, args).await,
@@ -168,15 +168,6 @@ pub async fn run(mut args: BenchArgs) -> Result<ExitCode> {
         (args.common.servers, args.common.server_pid) = (own.addresses(), own.pids());
     }
     let targets = args.common.targets()?;
-    let compares = matches!(
-        args.workload,
-        Workload::Storm(_)
-            | Workload::Scale(_)
-            | Workload::Config(_)
-            | Workload::Xds(_)
-            | Workload::Probe(_)
-            | Workload::Recorder(_)
-    );
     ensure!(
         targets.len() == 1 || matches!(args.workload, Workload::Storm(_)),
         "only storm takes several --server. For the nodes of one cluster use --servers"
@@ -187,11 +178,14 @@ pub async fn run(mut args: BenchArgs) -> Result<ExitCode> {
         let mut session = BenchSession::new(target, args.common.json);
         session.log_in().await?;
         runs.extend(args.workload.run(&session).await?);
+        session.progress.finish_and_clear();
     }
-    let name = args.workload.name();
-    let mut report = if compares { BenchReport::new(name, runs) } else { BenchReport::apart(name, runs) };
-    if let Workload::Scale(_) = args.workload {
-        report.goals = scale::GOALS;
+    let mut report = BenchReport::new(args.workload.name(), runs);
+    match args.workload {
+        // Its runs have different loads, so they cannot be compared.
+        Workload::Persist(_) => report.ratios.clear(),
+        Workload::Scale(_) => report.goals = scale::GOALS,
+        _ => {}
     }
     report.print(args.common.json)?;
     Ok(report.exit_code())

@@ -7,7 +7,7 @@
 use std::{
     io::Read,
     net::Ipv4Addr,
-    process::{Child, Command, Stdio},
+    process::{Command, Stdio},
     time::Duration,
 };
 
@@ -20,12 +20,11 @@ use tokio::{
 
 use super::{
     http::{HttpCaller, message},
-    persist::TemporaryCluster,
+    persist::{TemporaryCluster, this_program},
     report::{RunResult, per},
-    scale::first_client,
-    session::{BenchSession, BenchTarget},
+    session::BenchSession,
 };
-use crate::chaos::{client::message::ClientInstance, free_ports};
+use crate::chaos::{ChildProcess, client::ClientInstance, free_ports};
 
 /// Instances in one request.
 const BATCH: usize = 1_000;
@@ -33,7 +32,7 @@ const BATCH: usize = 1_000;
 const START: Duration = Duration::from_secs(10);
 const RETRY: Duration = Duration::from_millis(20);
 
-#[derive(Clone, Debug, clap::Args)]
+#[derive(clap::Args)]
 pub struct ProbeWorkload {
     /// Number of instances that are checked
     #[arg(long, default_value_t = 50_000)]
@@ -57,36 +56,24 @@ pub async fn run(session: &BenchSession, args: &ProbeWorkload) -> Result<Vec<Run
     }
     ensure!(args.instances > 0 && !args.duration.is_zero(), "--instances and --duration must be above 0");
     let port = free_ports(1)?[0];
-    let _listener = ListenerProcess::start(port).await?;
+    let _listener = start_listener(port).await?;
     let (checks, node) = check(session, args, port).await?;
     ensure!(checks > 0, "the node made no checks");
     Ok(vec![connect(session, args, port, checks).await?, node])
 }
 
-/// The process that accepts all connections. It ends with this value.
-struct ListenerProcess(Child);
-
-impl ListenerProcess {
-    async fn start(port: u16) -> Result<Self> {
-        let mut command = Command::new(std::env::current_exe().context("cannot find the file of this program")?);
-        command.args(["bench", "probe", "--accept-on", &port.to_string()]);
-        let started = Self(command.stdin(Stdio::piped()).stdout(Stdio::null()).spawn()?);
-        let listens = async {
-            while TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await.is_err() {
-                time::sleep(RETRY).await;
-            }
-        };
-        time::timeout(START, listens).await.context("the listener did not start in time")?;
-        Ok(started)
-    }
-}
-
-impl Drop for ListenerProcess {
-    fn drop(&mut self) {
-        // This fails if the process has ended already.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
+/// Starts the process that accepts all connections.
+async fn start_listener(port: u16) -> Result<ChildProcess> {
+    let mut command = Command::new(this_program()?);
+    command.args(["bench", "probe", "--accept-on", &port.to_string()]);
+    let started = ChildProcess(command.stdin(Stdio::piped()).stdout(Stdio::null()).spawn()?);
+    let listens = async {
+        while TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await.is_err() {
+            time::sleep(RETRY).await;
+        }
+    };
+    time::timeout(START, listens).await.context("the listener did not start in time")?;
+    Ok(started)
 }
 
 async fn accept(port: u16) -> Result<()> {
@@ -108,11 +95,7 @@ async fn accept(port: u16) -> Result<()> {
 
 /// Has a node check the instances. Also returns how many checks it made.
 async fn check(session: &BenchSession, args: &ProbeWorkload, port: u16) -> Result<(u64, RunResult)> {
-    let binary = std::env::current_exe().context("cannot find the file of this program")?;
-    let node = TemporaryCluster::start(&binary, 1, &std::env::temp_dir(), &[])?;
-    let mut own = session.again(1);
-    own.target = BenchTarget::parse(&node.addresses(), node.pids(), session.target.timeout)?;
-    let client = first_client(&own).await?;
+    let (own, client) = session.with_node(1, TemporaryCluster::single(&[])?).await?;
     let all: Vec<ClientInstance> =
         (0..args.instances).map(|number| ClientInstance::checked(address(number), port)).collect();
     own.phase("registering", args.instances as u64);
@@ -127,10 +110,10 @@ async fn check(session: &BenchSession, args: &ProbeWorkload, port: u16) -> Resul
     time::sleep(args.duration).await;
     let (usage, after) = (meter.read(), ProbeTotals::read(&mut caller).await?);
     let checks = after.passed - before.passed;
-    let mut run = RunResult::new(&own.target.name, checks, &usage, &own.tally).headed("Roster".to_owned());
+    let mut run = own.result(checks, &usage).headed("Roster".to_owned());
     run.figure("cpu_us_per_probe", per(usage.cpu.unwrap_or_default().as_secs_f64() * 1e6, checks as f64));
     run.count("other_results", after.other - before.other);
-    Ok((checks, own.finish(run)))
+    Ok((checks, run))
 }
 
 /// Connects as often as the node did.
@@ -143,7 +126,7 @@ async fn connect(session: &BenchSession, args: &ProbeWorkload, port: u16, checks
     let usage = meter.read();
     let mut run = RunResult::new("bare loop", checks, &usage, &session.tally).headed("bare loop".to_owned());
     run.figure("cpu_us_per_probe", per(usage.own_cpu.unwrap_or_default().as_secs_f64() * 1e6, checks as f64));
-    Ok(session.finish(run))
+    Ok(run)
 }
 
 /// Each instance has its own address on this machine.

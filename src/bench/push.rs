@@ -20,17 +20,13 @@ use super::{
     report::{Latencies, RunResult, latencies, per, record},
     session::BenchSession,
 };
-use crate::chaos::client::{
-    NacosClient,
-    message::{ClientInstance, ListedInstance},
-    stream::{PushCallback, ReceivedPush, ignore_pushes},
-};
+use crate::chaos::client::{ClientInstance, ListedInstance, NacosClient, PushCallback, ReceivedPush};
 
 /// How long no push may arrive before the first change, because the server also pushes after a new subscription.
 const QUIET_BEFORE_START: Duration = Duration::from_secs(1);
 const WAIT_FOR_QUIET: Duration = Duration::from_secs(30);
 
-#[derive(Clone, Debug, clap::Args)]
+#[derive(clap::Args)]
 pub struct PushWorkload {
     /// Number of connections that subscribe to the service
     #[arg(long, default_value_t = 100)]
@@ -68,15 +64,7 @@ impl SubscriberNodes {
     }
 }
 
-pub async fn run(session: &BenchSession, args: &PushWorkload) -> Result<RunResult> {
-    measure(session, args, SubscriberNodes::AllNodes).await
-}
-
-pub(crate) async fn measure(
-    session: &BenchSession,
-    args: &PushWorkload,
-    placing: SubscriberNodes,
-) -> Result<RunResult> {
+pub(crate) async fn run(session: &BenchSession, args: &PushWorkload, placing: SubscriberNodes) -> Result<RunResult> {
     ensure!(args.subscribers > 0 && args.instances > 0, "--subscribers and --instances must be at least 1");
     let participants = Participants::connect(session, args, placing).await?;
     session.phase("rounds", args.rounds);
@@ -91,13 +79,12 @@ pub(crate) async fn measure(
     let usage = meter.read();
     let counts = session.tally.counts().since(before);
     let expected = args.rounds * args.subscribers as u64;
-    let mut run =
-        RunResult::new(&session.target.name, counts.pushes, &usage, &session.tally).with_latencies(&times.from_reply);
+    let mut run = session.result(counts.pushes, &usage).with_latencies(&times.from_reply);
     run.count("pushes_expected", expected);
     run.figure("push_bytes", per(counts.push_bytes as f64, counts.pushes as f64));
     run.percentiles("from_request", &times.from_request);
     run.percentiles("last_subscriber", &times.last);
-    Ok(session.finish(run))
+    Ok(run)
 }
 
 struct PushLatencies {
@@ -141,8 +128,31 @@ impl Inbox {
         self.arrived.lock().clear();
     }
 
+    /// Waits until each client has a push that `is_awaited`, or `until`. Returns when each of them arrived.
+    pub(crate) async fn arrivals(
+        &self,
+        clients: usize,
+        until: Instant,
+        is_awaited: &dyn Fn(&ReceivedPush) -> bool,
+    ) -> Vec<Option<Instant>> {
+        let (mut arrivals, mut missing) = (vec![None; clients], clients);
+        while missing > 0 {
+            let pushes = self.take(missing, until.into()).await;
+            if pushes.is_empty() {
+                break;
+            }
+            for (client, push) in pushes {
+                if arrivals[client].is_none() && is_awaited(&push) {
+                    arrivals[client] = Some(push.arrived);
+                    missing -= 1;
+                }
+            }
+        }
+        arrivals
+    }
+
     /// Takes all pushes, once there are `wanted` or at `until`.
-    pub(crate) async fn take(&self, wanted: usize, until: time::Instant) -> Vec<(usize, ReceivedPush)> {
+    async fn take(&self, wanted: usize, until: time::Instant) -> Vec<(usize, ReceivedPush)> {
         self.wanted.store(wanted, SeqCst);
         while self.arrived.lock().len() < wanted {
             if time::timeout_at(until, self.enough.notified()).await.is_err() {
@@ -158,7 +168,7 @@ impl Participants {
         let target = &session.target;
         let service = session.service(0);
         let inbox = Arc::new(Inbox::default());
-        let publisher = session.connect(ignore_pushes()).await?;
+        let publisher = session.connect().await?;
         publisher.register(&service, &changed(0)).await?;
         let node = |subscriber| target.node(placing.node(subscriber, target.size()));
         let subscribers =
@@ -166,7 +176,7 @@ impl Participants {
         let mut others = Vec::with_capacity(args.subscribers + 1);
         if args.instances > 1 {
             // The instance that changes has its own connection, so that the change is not part of a batch.
-            let filler = session.connect(ignore_pushes()).await?;
+            let filler = session.connect().await?;
             let rest: Vec<ClientInstance> =
                 (1..args.instances).map(|number| ClientInstance::new(number, 8080, 0)).collect();
             filler.batch(&service, &rest).await?;
@@ -196,27 +206,17 @@ impl Participants {
             return session.tally.failure(&error);
         }
         let replied = Instant::now();
-        let until = time::Instant::from_std(replied + args.wait);
-        let mut heard: Vec<Option<Duration>> = vec![None; args.subscribers];
-        let mut missing = args.subscribers;
-        while missing > 0 {
-            let pushes = self.inbox.take(missing, until).await;
-            if pushes.is_empty() {
-                break;
+        let is_awaited = |push: &ReceivedPush| shows(session, push, &instance.host(), args.instances);
+        let arrivals = self.inbox.arrivals(args.subscribers, replied + args.wait, &is_awaited).await;
+        for (subscriber, arrived) in arrivals.iter().enumerate() {
+            if arrived.is_none() {
+                session
+                    .tally
+                    .lost(&format!("round {round}: subscriber {subscriber} got no push within {:?}", args.wait));
             }
-            for (subscriber, push) in pushes {
-                if heard[subscriber].is_none() && shows(session, &push, &instance.host(), args.instances) {
-                    heard[subscriber] = Some(push.arrived.saturating_duration_since(replied));
-                    record(&mut times.from_request, push.arrived - requested);
-                    missing -= 1;
-                }
-            }
+            record(&mut times.from_request, arrived.map_or(args.wait, |arrived| arrived - requested));
         }
-        for subscriber in heard.iter().enumerate().filter_map(|(index, time)| time.is_none().then_some(index)) {
-            session.tally.lost(&format!("round {round}: subscriber {subscriber} got no push within {:?}", args.wait));
-            record(&mut times.from_request, args.wait);
-        }
-        let each = heard.into_iter().map(|time| time.unwrap_or(args.wait));
+        let each = arrivals.into_iter().map(|arrived| arrived.map_or(args.wait, |arrived| arrived - replied));
         record(&mut times.last, each.clone().max().unwrap_or_default());
         each.for_each(|time| record(&mut times.from_reply, time));
     }

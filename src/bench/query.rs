@@ -1,19 +1,18 @@
 //! `roster bench query`: queries one service over gRPC, without subscribing to it. Every response is parsed, and its instances
 //! are counted.
 
-use std::sync::Arc;
+use std::{iter::repeat_n, sync::Arc};
 
 use anyhow::Result;
 
 use super::{
-    closed_loop,
-    closed_loop::{GrpcLoad, LoopWorker},
+    closed_loop::{self, GrpcLoad, LoopWorker},
     report::RunResult,
     session::BenchSession,
 };
-use crate::chaos::client::{NacosClient, message::ClientInstance, stream::ignore_pushes, tally::CallError};
+use crate::chaos::client::{CallError, ClientInstance, NacosClient, ignore_pushes};
 
-#[derive(Clone, Debug, clap::Args)]
+#[derive(clap::Args)]
 pub struct QueryWorkload {
     #[command(flatten)]
     pub load: GrpcLoad,
@@ -25,7 +24,7 @@ pub struct QueryWorkload {
 pub async fn run(session: &BenchSession, args: &QueryWorkload) -> Result<RunResult> {
     args.load.check()?;
     let service = session.service(0);
-    let publisher = session.connect(ignore_pushes()).await?;
+    let publisher = session.connect().await?;
     let instances: Vec<ClientInstance> =
         (0..args.instances).map(|number| ClientInstance::new(number, 8080, 1)).collect();
     publisher.batch(&service, &instances).await?;
@@ -34,18 +33,9 @@ pub async fn run(session: &BenchSession, args: &QueryWorkload) -> Result<RunResu
     for client in clients.iter().take(session.target.size()).chain([&publisher]) {
         session.visible(client, &service, args.instances).await?;
     }
-    let mut workers = Vec::with_capacity(args.load.connections * args.load.in_flight);
-    for client in clients {
-        let client = Arc::new(client);
-        for _ in 0..args.load.in_flight {
-            workers.push(GrpcQueryWorker {
-                client: Arc::clone(&client),
-                service: service.clone(),
-                hosts: args.instances,
-            });
-        }
-    }
-    closed_loop::measure(session, &args.load.length, workers).await
+    let clients = clients.into_iter().flat_map(|client| repeat_n(Arc::new(client), args.load.in_flight));
+    let workers = clients.map(|client| GrpcQueryWorker { client, service: service.clone(), hosts: args.instances });
+    closed_loop::measure(session, &args.load.length, workers.collect()).await
 }
 
 struct GrpcQueryWorker {
@@ -56,10 +46,14 @@ struct GrpcQueryWorker {
 
 impl LoopWorker for GrpcQueryWorker {
     async fn step(&mut self) -> Result<(), CallError> {
-        let found = self.client.query(&self.service).await?.hosts.len();
-        if found == self.hosts {
-            return Ok(());
-        }
-        Err(CallError::Wrong(format!("{} shows {found} of {} instances", self.service, self.hosts)))
+        check_count(&self.service, self.client.query(&self.service).await?.hosts.len(), self.hosts)
     }
+}
+
+/// Checks the number of instances that a query found.
+pub(crate) fn check_count(service: &str, found: usize, expected: usize) -> Result<(), CallError> {
+    if found == expected {
+        return Ok(());
+    }
+    Err(CallError::Wrong(format!("{service} shows {found} of {expected} instances")))
 }

@@ -3,18 +3,11 @@
 //! Two temporary nodes differ only in that setting. They get the same load in turn, because the speed of a machine changes within
 //! minutes. The report has the round with the median ratio.
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 
-use super::{
-    http_register,
-    persist::TemporaryCluster,
-    register,
-    report::RunResult,
-    scale::first_client,
-    session::{BenchSession, BenchTarget},
-};
+use super::{http_register, persist::TemporaryCluster, register, report::RunResult, session::BenchSession};
 
-#[derive(Clone, Debug, clap::Args)]
+#[derive(clap::Args)]
 #[group(id = "recorder")]
 pub struct RecorderWorkload {
     #[command(flatten)]
@@ -31,11 +24,12 @@ pub struct RecorderWorkload {
 pub async fn run(session: &BenchSession, args: &RecorderWorkload) -> Result<Vec<RunResult>> {
     ensure!(args.rounds > 0, "--rounds must be at least 1");
     let over_http = http_register::HttpRegisterWorkload::of(args.register.load.length.clone());
-    let measure = async |side: &ComparedNode| match args.http {
-        true => http_register::run(&side.session, &over_http).await,
-        false => register::run(&side.session, &args.register).await,
+    let measure = async |side: &BenchSession| match args.http {
+        true => http_register::run(side, &over_http).await,
+        false => register::run(side, &args.register).await,
     };
-    let (off, on) = (ComparedNode::start(session, false).await?, ComparedNode::start(session, true).await?);
+    let (off, _) = session.with_node(0, TemporaryCluster::single(&["--recorder-bytes".into(), "0".into()])?).await?;
+    let (on, _) = session.with_node(1, TemporaryCluster::single(&[])?).await?;
     let mut rounds = Vec::new();
     for round in 0..args.rounds {
         // Who is first changes, so that a machine that becomes slower prefers nobody.
@@ -51,24 +45,4 @@ pub async fn run(session: &BenchSession, args: &RecorderWorkload) -> Result<Vec<
     rounds.sort_by(|a, b| ratio(a).total_cmp(&ratio(b)));
     let (off, on) = rounds.swap_remove(args.rounds / 2);
     Ok(vec![off.headed("recorder off".to_owned()), on.headed("recorder on".to_owned())])
-}
-
-/// One of the two nodes.
-struct ComparedNode {
-    session: BenchSession,
-    _node: TemporaryCluster,
-}
-
-impl ComparedNode {
-    async fn start(session: &BenchSession, is_on: bool) -> Result<Self> {
-        let binary = std::env::current_exe().context("cannot find the file of this program")?;
-        let off = ["--recorder-bytes".to_owned(), "0".to_owned()];
-        let more = if is_on { &[][..] } else { &off[..] };
-        let node = TemporaryCluster::start(&binary, 1, &std::env::temp_dir(), more)?;
-        let mut own = session.again(usize::from(is_on));
-        own.target = BenchTarget::parse(&node.addresses(), node.pids(), session.target.timeout)?;
-        // Returns when the node answers.
-        first_client(&own).await?;
-        Ok(Self { session: own, _node: node })
-    }
 }

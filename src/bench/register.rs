@@ -6,14 +6,13 @@ use std::sync::Arc;
 use anyhow::{Result, ensure};
 
 use super::{
-    closed_loop,
-    closed_loop::{GrpcLoad, LoopWorker},
+    closed_loop::{self, GrpcLoad, LoopWorker},
     report::RunResult,
     session::BenchSession,
 };
-use crate::chaos::client::{NacosClient, message::ClientInstance, stream::ignore_pushes, tally::CallError};
+use crate::chaos::client::{CallError, ClientInstance, NacosClient, ignore_pushes};
 
-#[derive(Clone, Debug, clap::Args)]
+#[derive(clap::Args)]
 pub struct RegisterWorkload {
     #[command(flatten)]
     pub load: GrpcLoad,

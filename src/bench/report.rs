@@ -9,7 +9,7 @@ use serde::{Serialize, Serializer};
 use serde_json::{Map, Value};
 
 use crate::{
-    chaos::{client::tally::CallCounters, process_stats::ResourceUsage},
+    chaos::{client::CallCounters, process_stats::ResourceUsage},
     runtime::terminal::print,
 };
 
@@ -18,29 +18,31 @@ pub type Latencies = Histogram<u64>;
 
 const HOUR_IN_MICROS: u64 = 3_600_000_000;
 
-pub(crate) fn latencies() -> Latencies {
+/// An empty histogram.
+pub fn latencies() -> Latencies {
     Histogram::new_with_bounds(1, HOUR_IN_MICROS, 3).expect("one microsecond to one hour is a valid range")
 }
 
-pub(crate) fn record(latencies: &mut Latencies, took: Duration) {
+/// Adds a latency.
+pub fn record(latencies: &mut Latencies, took: Duration) {
     latencies.saturating_record(u64::try_from(took.as_micros()).unwrap_or(HOUR_IN_MICROS).max(1));
 }
 
 /// The results of a workload, for one server or for several.
-#[derive(Debug, Serialize)]
+#[derive(Serialize)]
 pub(crate) struct BenchReport {
     pub workload: &'static str,
     pub runs: Vec<RunResult>,
     /// The values of each later run divided by those of the first run.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    ratios: Vec<Map<String, Value>>,
+    pub ratios: Vec<Map<String, Value>>,
     /// The highest good value of some figures.
     #[serde(skip)]
     pub goals: &'static [(&'static str, f64)],
 }
 
 /// The results of one run. The names of additional figures contain their unit.
-#[derive(Debug, Serialize)]
+#[derive(Serialize)]
 pub struct RunResult {
     pub server: String,
     pub seconds: f64,
@@ -63,7 +65,7 @@ pub struct RunResult {
 }
 
 /// Values with names, in the order in which they are printed.
-#[derive(Debug, Default)]
+#[derive(Default)]
 struct Figures(Vec<(String, Value)>);
 
 impl Serialize for Figures {
@@ -72,7 +74,7 @@ impl Serialize for Figures {
     }
 }
 
-#[derive(Clone, Debug, Serialize)]
+#[derive(Serialize)]
 pub struct Percentiles {
     pub p50: u64,
     pub p90: u64,
@@ -212,11 +214,6 @@ impl BenchReport {
         Self { workload, runs, ratios: ratios.unwrap_or_default(), goals: &[] }
     }
 
-    /// Creates a report whose runs are not compared with each other.
-    pub(crate) fn apart(workload: &'static str, runs: Vec<RunResult>) -> Self {
-        Self { workload, runs, ratios: Vec::new(), goals: &[] }
-    }
-
     pub(crate) fn print(&self, json: bool) -> anyhow::Result<()> {
         if json {
             print(format_args!("{}", serde_json::to_string(self)?))?;
@@ -244,10 +241,8 @@ impl BenchReport {
         header.extend((!self.goals.is_empty()).then(|| "required".to_owned()));
         table.set_header(header);
         let columns: Vec<Vec<(String, f64)>> = self.runs.iter().map(RunResult::values).collect();
-        let Some(first) = columns.first() else { return table };
-        let later = columns.iter().skip(1).flatten().map(|(name, _)| name);
-        let mut names: Vec<&String> = first.iter().map(|(name, _)| name).collect();
-        for name in later {
+        let mut names = Vec::new();
+        for (name, _) in columns.iter().flatten() {
             if !names.contains(&name) {
                 names.push(name);
             }

@@ -7,19 +7,18 @@
 use std::{path::PathBuf, time::Duration};
 
 use anyhow::{Context, Result, ensure};
-use tokio::time::{self, Instant};
+use tokio::time;
 
 use super::{
     closed_loop::{GrpcLoad, RunLength},
     hold,
-    persist::TemporaryCluster,
+    persist::{TemporaryCluster, this_program},
     query,
     report::{RunResult, per},
-    session::{BenchSession, BenchTarget},
-    spread::InstanceDistribution,
+    session::BenchSession,
 };
 use crate::chaos::{
-    client::{NacosClient, message::ClientInstance, stream::ignore_pushes, tally::CallError},
+    client::{CallError, ClientInstance, NacosClient, ignore_pushes},
     process_stats::{ProcessStats, written_bytes},
 };
 
@@ -33,13 +32,10 @@ pub(crate) const GOALS: &[(&str, f64)] = &[
     ("change_slowest_query_us", 20_000.0),
     ("loss_slowest_query_us", 20_000.0),
 ];
-/// Longest wait for a node to start.
-const START: Duration = Duration::from_secs(60);
-const RETRY: Duration = Duration::from_millis(50);
 /// Pause between two changes.
 const PAUSE: Duration = Duration::from_secs(1);
 
-#[derive(Clone, Debug, clap::Args)]
+#[derive(clap::Args)]
 pub struct ScaleWorkload {
     /// Number of connections that publish
     #[arg(long, default_value_t = 200)]
@@ -75,24 +71,20 @@ pub async fn run(session: &BenchSession, args: &ScaleWorkload) -> Result<Vec<Run
     ensure!(args.connections > 0 && args.services > 0, "--connections and --services must be at least 1");
     ensure!(args.instances_per_connection > 0, "--instances-per-connection must be at least 1");
     ensure!(!args.duration.is_zero(), "--duration must be above 0");
-    let this = std::env::current_exe().context("cannot find the file of this program")?;
-    let binary = args.binary.clone().unwrap_or(this);
+    let binary = args.binary.clone().unwrap_or(this_program()?);
     let mut runs = Vec::new();
     for binary in args.against.iter().chain([&binary]) {
         let node = TemporaryCluster::start(binary, 1, &args.dir.clone().unwrap_or_else(std::env::temp_dir), &[])?;
-        let mut own = session.again(runs.len());
-        own.target = BenchTarget::parse(&node.addresses(), node.pids(), session.target.timeout)?;
-        runs.push(one(&own, args).await?.headed(binary.display().to_string()));
+        let (own, publisher) = session.with_node(runs.len(), node).await?;
+        runs.push(one(&own, args, publisher).await?.headed(binary.display().to_string()));
     }
     Ok(runs)
 }
 
-async fn one(session: &BenchSession, args: &ScaleWorkload) -> Result<RunResult> {
-    let publisher = first_client(session).await?;
+async fn one(session: &BenchSession, args: &ScaleWorkload, publisher: NacosClient) -> Result<RunResult> {
     let idle = resident(session, args.settle).await?;
     let clients = session.connect_all(args.connections, |_| ignore_pushes()).await?;
-    let spread = InstanceDistribution::new(args.connections, args.instances_per_connection, args.services);
-    let (clients, registering) = hold::publish(session, spread, args.services, clients).await?;
+    let (clients, registering) = hold::publish(session, args.instances_per_connection, args.services, clients).await?;
     let full = resident(session, args.settle).await?;
 
     session.phase("changing", 0);
@@ -117,7 +109,7 @@ async fn one(session: &BenchSession, args: &ScaleWorkload) -> Result<RunResult> 
 
     let instances = args.connections * args.instances_per_connection;
     let seconds = usage.elapsed.as_secs_f64();
-    let mut run = RunResult::new(&session.target.name, 0, &usage, &session.tally);
+    let mut run = session.result(0, &usage);
     run.count("instances", instances as u64);
     run.count("idle_rss_bytes", idle);
     run.count("load_slowest_registration_us", registering.max());
@@ -126,20 +118,7 @@ async fn one(session: &BenchSession, args: &ScaleWorkload) -> Result<RunResult> 
     run.figure("change_disk_bytes_per_second", per(written as f64, seconds));
     run.maybe("change_slowest_query_us", beside);
     run.maybe("loss_slowest_query_us", lost?);
-    Ok(session.finish(run))
-}
-
-/// Connects to a node that may still be starting.
-pub(crate) async fn first_client(session: &BenchSession) -> Result<NacosClient> {
-    session.phase("starting", 0);
-    let until = Instant::now() + START;
-    loop {
-        match session.connect(ignore_pushes()).await {
-            Ok(client) => return Ok(client),
-            Err(error) if Instant::now() >= until => return Err(error.context("the node did not start in time")),
-            Err(_) => time::sleep(RETRY).await,
-        }
-    }
+    Ok(run)
 }
 
 /// The memory of the node, after a pause.

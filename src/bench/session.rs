@@ -8,34 +8,33 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail, ensure};
+use futures_util::{StreamExt, stream};
 use indicatif::{ProgressBar, ProgressStyle};
-use tokio::{task::JoinSet, time};
+use tokio::time;
 
 use super::{
     http::{HttpCaller, message},
+    persist::TemporaryCluster,
     report::RunResult,
 };
 use crate::{
     api::http::ContextPath,
     chaos::{
-        client::{
-            NacosClient, ServerEndpoint,
-            stream::PushCallback,
-            tally::{CallCounters, CallError},
-        },
-        process_stats::ResourceMeter,
+        client::{CallCounters, NacosClient, PushCallback, ServerEndpoint, ignore_pushes},
+        process_stats::{ResourceMeter, ResourceUsage},
     },
-    server::settings::login_of_commands,
+    server::settings::{GRPC_OFFSET, login_of_commands},
 };
 
 const DEFAULT_PORT: u16 = 8848;
-/// The gRPC port is this much higher than the main port, as in the SDKs.
-const GRPC_OFFSET: u16 = 1000;
+/// Longest wait for a temporary node to start.
+const START: Duration = Duration::from_secs(60);
+const RETRY: Duration = Duration::from_millis(50);
 /// How many connections are opened at the same time. With more, the limit would be the kernel's queue for new connections.
 const CONNECTING_AT_ONCE: usize = 32;
 
 /// The servers to measure: one server, or the nodes of one cluster.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct BenchTarget {
     pub name: String,
     nodes: Vec<BenchNode>,
@@ -47,7 +46,7 @@ pub struct BenchTarget {
 }
 
 /// The addresses of a server.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct BenchNode {
     pub name: String,
     pub address: ServerEndpoint,
@@ -97,6 +96,8 @@ pub struct BenchSession {
     pub tally: Arc<CallCounters>,
     pub progress: ProgressBar,
     id: String,
+    /// The node that was started for this run, if any. It stops with the session.
+    _node: Option<TemporaryCluster>,
 }
 
 impl BenchSession {
@@ -105,13 +106,30 @@ impl BenchSession {
             if quiet || !std::io::stderr().is_terminal() { ProgressBar::hidden() } else { ProgressBar::new(0) };
         let millis = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |age| age.as_millis());
         // Milliseconds have eleven digits until the year 2527, so all messages have the same size.
-        Self { target, tally: Arc::default(), progress, id: format!("{millis:011x}") }
+        Self { target, tally: Arc::default(), progress, id: format!("{millis:011x}"), _node: None }
     }
 
     /// Creates the next run against the same servers, with new counters and service names.
     pub fn again(&self, run: usize) -> Self {
         let (target, progress) = (self.target.clone(), self.progress.clone());
-        Self { target, tally: Arc::default(), progress, id: format!("{}-{run}", self.id) }
+        Self { target, tally: Arc::default(), progress, id: format!("{}-{run}", self.id), _node: None }
+    }
+
+    /// Creates the next run against a node that was just started, and returns it with a client of that node.
+    pub(crate) async fn with_node(&self, run: usize, node: TemporaryCluster) -> Result<(Self, NacosClient)> {
+        let target = BenchTarget::parse(&node.addresses(), node.pids(), self.target.timeout)?;
+        let session = Self { target, _node: Some(node), ..self.again(run) };
+        session.phase("starting", 0);
+        let until = time::Instant::now() + START;
+        loop {
+            match session.connect().await {
+                Ok(client) => return Ok((session, client)),
+                Err(error) if time::Instant::now() >= until => {
+                    return Err(error.context("the node did not start in time"));
+                }
+                Err(_) => time::sleep(RETRY).await,
+            }
+        }
     }
 
     /// Logs in like the commands of `roster`. Without a login, requests have no token.
@@ -125,6 +143,11 @@ impl BenchSession {
 
     pub fn service(&self, number: usize) -> String {
         format!("bench-{}-{number:05}", self.id)
+    }
+
+    /// The names of the first `count` services.
+    pub(crate) fn services(&self, count: usize) -> Arc<Vec<String>> {
+        Arc::new((0..count).map(|number| self.service(number)).collect())
     }
 
     pub(crate) fn meter(&self) -> Result<ResourceMeter> {
@@ -142,9 +165,9 @@ impl BenchSession {
         self.progress.set_length(length);
     }
 
-    /// Connects to the first node.
-    pub async fn connect(&self, on_push: PushCallback) -> Result<NacosClient> {
-        Ok(NacosClient::connect(&self.target.node(0).address, Arc::clone(&self.tally), on_push).await?)
+    /// Connects a client without subscriptions to the first node.
+    pub async fn connect(&self) -> Result<NacosClient> {
+        Ok(NacosClient::connect(&self.target.node(0).address, Arc::clone(&self.tally), ignore_pushes()).await?)
     }
 
     /// Opens connections, spread over all nodes. Fails if one of them fails, because fewer clients would be another workload.
@@ -164,27 +187,17 @@ impl BenchSession {
         on_push: impl Fn(usize) -> PushCallback,
     ) -> Result<Vec<NacosClient>> {
         self.phase("connecting", count as u64);
-        let mut clients: Vec<Option<NacosClient>> = (0..count).map(|_| None).collect();
-        let mut opening = JoinSet::new();
-        for index in 0..count {
-            if opening.len() >= CONNECTING_AT_ONCE {
-                self.keep(opening.join_next().await, &mut clients)?;
-            }
+        let opening = stream::iter(0..count).map(|index| {
             let (address, tally, on_push) = (node(index).address.clone(), Arc::clone(&self.tally), on_push(index));
-            opening.spawn(async move { (index, NacosClient::connect(&address, tally, on_push).await) });
+            tokio::spawn(async move { NacosClient::connect(&address, tally, on_push).await })
+        });
+        let (mut opening, mut clients) = (opening.buffered(CONNECTING_AT_ONCE), Vec::with_capacity(count));
+        while let Some(opened) = opening.next().await {
+            let client = opened.context("a connecting task panicked")?;
+            clients.push(client.with_context(|| format!("connection {}", clients.len()))?);
+            self.progress.inc(1);
         }
-        while !opening.is_empty() {
-            self.keep(opening.join_next().await, &mut clients)?;
-        }
-        Ok(clients.into_iter().flatten().collect())
-    }
-
-    fn keep(&self, opened: ConnectResult, clients: &mut [Option<NacosClient>]) -> Result<()> {
-        let Some(opened) = opened else { return Ok(()) };
-        let (index, client) = opened.context("a connecting task panicked")?;
-        clients[index] = Some(client.with_context(|| format!("connection {index}"))?);
-        self.progress.inc(1);
-        Ok(())
+        Ok(clients)
     }
 
     /// Waits until a query returns that many instances. The Java server answers a registration before queries show it.
@@ -200,13 +213,11 @@ impl BenchSession {
         }
     }
 
-    pub fn finish(&self, run: RunResult) -> RunResult {
-        self.progress.finish_and_clear();
-        run
+    /// The results of `ops` operations. `usage` must cover the same time.
+    pub(crate) fn result(&self, ops: u64, usage: &ResourceUsage) -> RunResult {
+        RunResult::new(&self.target.name, ops, usage, &self.tally)
     }
 }
-
-type ConnectResult = Option<Result<(usize, Result<NacosClient, CallError>), tokio::task::JoinError>>;
 
 #[cfg(test)]
 mod tests {

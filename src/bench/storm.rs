@@ -10,7 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use parking_lot::Mutex;
 use tokio::{sync::Barrier, task::JoinSet, time};
 
@@ -19,15 +19,12 @@ use super::{
     session::BenchSession,
 };
 use crate::chaos::client::{
-    NacosClient,
-    message::{ClientInstance, ListedInstance, ListedService},
-    stream::PushCallback,
-    tally::{CallCounters, CallError},
+    CallCounters, CallError, ClientInstance, ListedInstance, ListedService, NacosClient, PushCallback,
 };
 
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
-#[derive(Clone, Debug, clap::Args)]
+#[derive(clap::Args)]
 pub struct StormWorkload {
     /// Number of clients that start at once. Each has one instance
     #[arg(long, default_value_t = 1000)]
@@ -56,7 +53,7 @@ pub async fn run(session: &BenchSession, args: &StormWorkload) -> Result<RunResu
     session.phase("storm", 0);
     let before = session.tally.counts();
     let meter = session.meter()?;
-    let (started, clients, calls) = start(session, args, clients, &watching).await?;
+    let (started, clients, calls) = start(session, args, clients, &watching).await;
     let complete = settle_views(args, &watching, started).await;
     let views = complete.len() as u64;
     time::sleep(args.settle).await;
@@ -64,9 +61,7 @@ pub async fn run(session: &BenchSession, args: &StormWorkload) -> Result<RunResu
     let counts = session.tally.counts().since(before);
     judge(session, args, &watching);
     drop(clients);
-    let mut run =
-        RunResult::new(&session.target.name, (args.clients + args.subscribers) as u64, &usage, &session.tally)
-            .with_latencies(&calls);
+    let mut run = session.result((args.clients + args.subscribers) as u64, &usage).with_latencies(&calls);
     run.count("pushes", counts.pushes);
     run.count("pushed_bytes", counts.push_bytes);
     run.figure("push_bytes", per(counts.push_bytes as f64, counts.pushes as f64));
@@ -79,7 +74,7 @@ pub async fn run(session: &BenchSession, args: &StormWorkload) -> Result<RunResu
     if let Some(cpu) = usage.cpu {
         run.figure("server_cpu_us_per_push", per(cpu.as_secs_f64() * 1e6, counts.pushes as f64));
     }
-    Ok(session.finish(run))
+    Ok(run)
 }
 
 /// The subscriptions of one client, by service name.
@@ -142,7 +137,7 @@ async fn start(
     args: &StormWorkload,
     clients: Vec<NacosClient>,
     watching: &[Arc<ClientViews>],
-) -> Result<(Instant, Vec<NacosClient>, Latencies)> {
+) -> (Instant, Vec<NacosClient>, Latencies) {
     let gate = Arc::new(Barrier::new(args.clients + 1));
     let mut starting = JoinSet::new();
     for (number, (client, watching)) in clients.into_iter().zip(watching).enumerate() {
@@ -155,20 +150,13 @@ async fn start(
             let register = timed(&mut registering, &tally, client.register(&own, &own_instance));
             let subscribe = subscribe_all(&client, &watching, &tally, &mut subscribing);
             tokio::join!(register, subscribe);
-            (client, [registering, subscribing])
+            (client, registering + subscribing)
         });
     }
     gate.wait().await;
     let started = Instant::now();
-    let (mut clients, mut all) = (Vec::with_capacity(args.clients), latencies());
-    while let Some(finished) = starting.join_next().await {
-        let (client, calls) = finished.context("a client task panicked")?;
-        for part in calls {
-            all.add(part).context("latencies of one range cannot fail to add up")?;
-        }
-        clients.push(client);
-    }
-    Ok((started, clients, all))
+    let (clients, calls): (_, Vec<Latencies>) = starting.join_all().await.into_iter().unzip();
+    (started, clients, calls.into_iter().sum())
 }
 
 async fn subscribe_all(client: &NacosClient, watching: &ClientViews, tally: &CallCounters, calls: &mut Latencies) {
@@ -186,16 +174,9 @@ async fn timed<T>(
     call: impl Future<Output = Result<T, CallError>>,
 ) -> Option<T> {
     let asked = Instant::now();
-    match call.await {
-        Ok(reply) => {
-            record(calls, asked.elapsed());
-            Some(reply)
-        }
-        Err(error) => {
-            tally.failure(&error);
-            None
-        }
-    }
+    let reply = call.await.inspect_err(|error| tally.failure(error)).ok()?;
+    record(calls, asked.elapsed());
+    Some(reply)
 }
 
 /// Waits until each list is complete, at most `--wait`. Returns how long after the start each one was complete.

@@ -14,23 +14,19 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use prost::Message;
 use tokio::{sync::mpsc, task::JoinSet, time};
+use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Streaming, transport::Endpoint};
 
 use super::{
     persist::TemporaryCluster,
     push::{Inbox, quiet},
     report::{Latencies, RunResult, latencies, record},
-    scale::{first_client, resident},
-    session::{BenchSession, BenchTarget},
+    scale::resident,
+    session::BenchSession,
 };
 use crate::{
     chaos::{
-        client::{
-            NacosClient, ServerEndpoint,
-            message::ClientInstance,
-            stream::{PushCallback, ReceivedPush},
-            tally::CallCounters,
-        },
+        client::{CallCounters, ClientInstance, NacosClient, PushCallback, ReceivedPush, ServerEndpoint},
         process_stats::ResourceUsage,
     },
     proto::xds::{
@@ -46,7 +42,7 @@ const ENDPOINTS: &str = "type.googleapis.com/envoy.config.endpoint.v3.ClusterLoa
 const REQUESTS_WAITING: usize = 2;
 const FIRST_PORT: u16 = 10_000;
 
-#[derive(Clone, Debug, clap::Args)]
+#[derive(clap::Args)]
 pub struct XdsWorkload {
     /// Number of clients of each kind
     #[arg(long, default_value_t = 1_000)]
@@ -80,13 +76,11 @@ pub async fn run(session: &BenchSession, args: &XdsWorkload) -> Result<Vec<RunRe
         }
         session.progress.inc(1);
     }
-    session.progress.finish_and_clear();
     Ok(sides.into_iter().zip(meters).map(|(side, meter)| side.finish(args, &meter.read())).collect())
 }
 
 /// The clients of one kind, and their node.
 struct ComparedClients {
-    session: BenchSession,
     publisher: NacosClient,
     service: String,
     inbox: Arc<Inbox>,
@@ -95,17 +89,14 @@ struct ComparedClients {
     _streams: JoinSet<()>,
     memory: u64,
     times: Latencies,
-    // The last field, because the node must end after its clients.
-    _node: TemporaryCluster,
+    // The last field, because its node must end after its clients.
+    session: BenchSession,
 }
 
 impl ComparedClients {
     async fn start(session: &BenchSession, args: &XdsWorkload, with_xds: bool) -> Result<Self> {
-        let binary = std::env::current_exe().context("cannot find the file of this program")?;
-        let node = TemporaryCluster::start(&binary, 1, &std::env::temp_dir(), &[])?;
-        let mut own = session.again(usize::from(with_xds));
-        own.target = BenchTarget::parse(&node.addresses(), node.pids(), session.target.timeout)?;
-        let (publisher, service) = (first_client(&own).await?, own.service(0));
+        let (own, publisher) = session.with_node(usize::from(with_xds), TemporaryCluster::single(&[])?).await?;
+        let service = own.service(0);
         publisher.register(&service, &instance(0)).await?;
         let inbox = Arc::new(Inbox::default());
         let before = resident(&own, args.settle).await?;
@@ -120,17 +111,7 @@ impl ComparedClients {
         }
         quiet(&own).await?;
         let memory = resident(&own, args.settle).await?.saturating_sub(before);
-        Ok(Self {
-            session: own,
-            publisher,
-            service,
-            inbox,
-            subscribers,
-            _streams: streams,
-            memory,
-            times: latencies(),
-            _node: node,
-        })
+        Ok(Self { session: own, publisher, service, inbox, subscribers, _streams: streams, memory, times: latencies() })
     }
 
     /// Replaces the instance, and waits until all clients are told.
@@ -139,25 +120,13 @@ impl ComparedClients {
         let instance = instance(round);
         self.publisher.register(&self.service, &instance).await?;
         let replied = Instant::now();
-        let until = time::Instant::from_std(replied + args.wait);
-        let mut heard = vec![false; args.clients];
-        let mut missing = args.clients;
-        while missing > 0 {
-            let pushes = self.inbox.take(missing, until).await;
-            if pushes.is_empty() {
-                break;
+        let is_awaited = |push: &ReceivedPush| shows(&self.session.tally, push, &instance);
+        let arrivals = self.inbox.arrivals(args.clients, replied + args.wait, &is_awaited).await;
+        for (client, arrived) in arrivals.into_iter().enumerate() {
+            if arrived.is_none() {
+                self.session.tally.lost(&format!("round {round}: client {client} was not told within {:?}", args.wait));
             }
-            for (client, push) in pushes {
-                if !heard[client] && shows(&self.session.tally, &push, &instance) {
-                    heard[client] = true;
-                    missing -= 1;
-                    record(&mut self.times, push.arrived.saturating_duration_since(replied));
-                }
-            }
-        }
-        for client in heard.into_iter().enumerate().filter_map(|(client, heard)| (!heard).then_some(client)) {
-            self.session.tally.lost(&format!("round {round}: client {client} was not told within {:?}", args.wait));
-            record(&mut self.times, args.wait);
+            record(&mut self.times, arrived.map_or(args.wait, |arrived| arrived - replied));
         }
         Ok(())
     }
@@ -165,7 +134,7 @@ impl ComparedClients {
     fn finish(self, args: &XdsWorkload, usage: &ResourceUsage) -> RunResult {
         let name = if self.subscribers.is_empty() { "xDS" } else { "Nacos" };
         let pushes = u64::from(args.rounds) * args.clients as u64;
-        let run = RunResult::new(&self.session.target.name, pushes, usage, &self.session.tally);
+        let run = self.session.result(pushes, usage);
         let mut run = run.with_latencies(&self.times).headed(name.to_owned());
         run.count("rss_bytes_per_client", self.memory / args.clients as u64);
         run
@@ -235,11 +204,8 @@ impl XdsClientStream {
     async fn open(address: &ServerEndpoint, name: &str) -> Result<Self> {
         let channel = Endpoint::from_shared(address.uri.clone())?.connect().await?;
         let (requests, outgoing) = mpsc::channel(REQUESTS_WAITING);
-        let outgoing = futures_util::stream::unfold(outgoing, |mut outgoing| async {
-            outgoing.recv().await.map(|request| (request, outgoing))
-        });
         let mut grpc = AggregatedDiscoveryServiceClient::new(channel);
-        let responses = grpc.stream_aggregated_resources(outgoing).await?.into_inner();
+        let responses = grpc.stream_aggregated_resources(ReceiverStream::new(outgoing)).await?.into_inner();
         let mut stream = Self { name: name.to_owned(), requests, responses };
         for kind in [LISTENER, CLUSTER, ENDPOINTS] {
             stream.ask(DiscoveryResponse { type_url: kind.to_owned(), ..DiscoveryResponse::default() }).await?;

@@ -40,11 +40,7 @@ impl BeatingInstance {
         self.until_answered(&end, Method::POST, "/nacos/v1/ns/instance").await;
         shared.steady.lock().acknowledged.insert(self.place.clone(), self.version);
         let mut beats = interval(PERIOD);
-        loop {
-            tokio::select! {
-                () = end.cancelled() => return,
-                _ = beats.tick() => {}
-            }
+        while end.run_until_cancelled(beats.tick()).await.is_some() {
             let answer = self.until_answered(&end, Method::PUT, "/nacos/v1/ns/instance/beat").await;
             if answer.windows(UNKNOWN.len()).any(|part| part == UNKNOWN) {
                 self.until_answered(&end, Method::POST, "/nacos/v1/ns/instance").await;

@@ -17,14 +17,14 @@ use super::{
     push_checker::CheckedSubscriber,
     workload::ExpectedLists,
 };
-use crate::chaos::client::message::{ListedInstance, ListedService};
+use crate::chaos::client::{ListedInstance, ListedService};
 
 /// Longest wait until all nodes agree: the lease of lost connections, and half as much again.
 const BOUND: Duration = Duration::from_secs(60);
 const LOOK: Duration = Duration::from_millis(250);
 
 /// Whether a promise was kept.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Serialize)]
 pub(crate) struct PromiseResult {
     pub promise: Promise,
     pub kept: bool,

@@ -15,11 +15,11 @@ pub(crate) fn connecting_process(from: SocketAddr, to: SocketAddr, pids: &[u32])
 /// Returns the inode of the socket with these ports. The fields of a line are: number, local address, remote address, state,
 /// queues, timer, retransmits, user, timeout, inode.
 fn inode(table: &str, from: u16, to: u16) -> Option<u64> {
-    let port = |address: &str| u16::from_str_radix(address.rsplit_once(':')?.1, 16).ok();
-    table.lines().skip(1).find_map(|line| {
-        let fields: Vec<&str> = line.split_ascii_whitespace().collect();
-        let is_it = port(fields.get(1)?)? == from && port(fields.get(2)?)? == to;
-        fields.get(9).filter(|_| is_it)?.parse().ok()
+    let (from, to) = (format!(":{from:04X}"), format!(":{to:04X}"));
+    table.lines().find_map(|line| {
+        let mut fields = line.split_ascii_whitespace();
+        let is_it = fields.nth(1)?.ends_with(&from) && fields.next()?.ends_with(&to);
+        is_it.then(|| fields.nth(6)?.parse().ok())?
     })
 }
 

@@ -13,7 +13,8 @@
 
 mod beats;
 mod checker;
-#[cfg_attr(not(feature = "load"), allow(dead_code, reason = "the load generator uses the rest"))]
+mod child;
+#[cfg_attr(not(feature = "load"), allow(unused, reason = "the load generator uses the rest"))]
 pub(crate) mod client;
 mod connection_owner;
 mod explanation;
@@ -56,7 +57,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-pub use self::ports::free_ports;
+pub use self::{child::ChildProcess, client::envelope, ports::free_ports, process_stats::ProcessStats};
 use self::{
     fault::{FaultGroup, FaultKind},
     inject::Injector,
@@ -79,7 +80,7 @@ const RECOVERY: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_secs(3);
 
 /// Run a cluster on this machine, inject faults while clients use it, and check that nothing is lost
-#[derive(Clone, Debug, clap::Args)]
+#[derive(clap::Args)]
 pub struct ChaosArgs {
     /// Number of nodes
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(3..=7))]

@@ -13,11 +13,11 @@ use std::{
 
 use anyhow::{Context, Result, bail, ensure};
 use parking_lot::Mutex;
-use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, waitid};
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
-use super::{free_ports, http_client::HttpClient, platform::Platform, proxy::ProxyLinks, shim::Shim};
+use super::{ChildProcess, free_ports, http_client::HttpClient, platform::Platform, proxy::ProxyLinks, shim::Shim};
 use crate::server::settings::PEER_OFFSET;
 
 /// Longest wait for a node to be ready. Nodes may wait 30 s for the data of other nodes.
@@ -38,7 +38,7 @@ pub(crate) struct ChaosNode {
     data: PathBuf,
     arguments: Vec<String>,
     pub shim: Option<Shim>,
-    child: Mutex<Option<Child>>,
+    child: Mutex<Option<ChildProcess>>,
 }
 
 /// All nodes.
@@ -90,7 +90,7 @@ impl ChaosCluster {
         let node = &self.all[number];
         let child = node.spawn().with_context(|| format!("cannot start node {}", number + 1))?;
         self.links.is_now(number, child.id());
-        *node.child.lock() = Some(child);
+        *node.child.lock() = Some(ChildProcess(child));
         Ok(())
     }
 
@@ -150,32 +150,30 @@ impl ChaosNode {
     }
 
     pub(crate) fn pid(&self) -> Option<u32> {
-        self.child.lock().as_ref().map(Child::id)
+        self.child.lock().as_ref().map(|child| child.0.id())
     }
 
     pub(crate) fn signal(&self, signal: Signal) -> Result<()> {
-        let guard = self.child.lock();
-        let child = guard.as_ref().context("the node is not running")?;
-        Ok(kill_process(Pid::from_child(child), signal)?)
+        Ok(self.child.lock().as_ref().context("the node is not running")?.signal(signal)?)
     }
 
     /// Whether the kernel reports the process as stopped by a signal.
     pub(crate) fn is_paused(&self) -> bool {
-        let Some(pid) = self.child.lock().as_ref().map(Pid::from_child) else { return false };
+        let Some(pid) = self.child.lock().as_ref().map(|child| Pid::from_child(&child.0)) else { return false };
         let options = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
         matches!(waitid(WaitId::Pid(pid), options), Ok(Some(status)) if status.stopped())
     }
 
     /// The exit status if the process exited by itself.
     pub(crate) fn ended(&self) -> Option<ExitStatus> {
-        self.child.lock().as_mut()?.try_wait().ok().flatten()
+        self.child.lock().as_mut()?.0.try_wait().ok().flatten()
     }
 
     /// Kills the process and returns its exit status.
     pub(crate) fn kill(&self) -> Result<ExitStatus> {
         let mut child = self.child.lock().take().context("the node is not running")?;
-        child.kill()?;
-        Ok(child.wait()?)
+        child.0.kill()?;
+        Ok(child.0.wait()?)
     }
 
     /// Sends SIGTERM and waits for the process to exit. Kills it if it takes too long, and returns an error.
@@ -184,28 +182,16 @@ impl ChaosNode {
         let mut child = self.child.lock().take().context("the node is not running")?;
         let until = Instant::now() + STOPPING;
         while Instant::now() < until {
-            if let Some(status) = child.try_wait()? {
+            if let Some(status) = child.0.try_wait()? {
                 return Ok(status);
             }
             sleep(LOOK).await;
         }
-        child.kill()?;
-        child.wait()?;
         bail!("node {} did not stop in {STOPPING:?}", self.number + 1)
     }
 
     /// Removes the data of the node.
     pub(crate) fn empty(&self) -> Result<()> {
         Ok(std::fs::remove_dir_all(&self.data)?)
-    }
-}
-
-impl Drop for ChaosNode {
-    fn drop(&mut self) {
-        if let Some(mut child) = self.child.lock().take() {
-            // This fails if the process has exited already.
-            let _ = child.kill();
-            let _ = child.wait();
-        }
     }
 }

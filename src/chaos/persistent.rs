@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use super::{http_client::HttpClient, journal::RunJournal};
 use crate::{
     chaos::{
-        client::message::ListedService,
+        client::ListedService,
         linearizability::{Histories, RegisterOperation},
         random::SeededRng,
     },

@@ -10,16 +10,16 @@ const TICK: Duration = Duration::from_millis(10);
 const TICK_ERROR: Duration = Duration::from_millis(50);
 
 /// The values of a process at one moment.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct ProcessStats {
+pub struct ProcessStats {
     ticks: Duration,
     /// CPU time in nanoseconds, by thread.
     threads: BTreeMap<u32, u64>,
-    pub resident_bytes: u64,
+    pub(crate) resident_bytes: u64,
 }
 
 impl ProcessStats {
-    pub(crate) fn take(pid: u32) -> Result<Self> {
+    /// Reads the values of a process.
+    pub fn take(pid: u32) -> Result<Self> {
         let read = |name: &str| {
             let path = format!("/proc/{pid}/{name}");
             fs::read_to_string(&path).with_context(|| format!("reading {path}"))
@@ -44,7 +44,7 @@ impl ProcessStats {
 
     /// CPU time between `earlier` and this reading. The sum over the threads is exact, but misses threads that ended. The ticks
     /// miss nothing, but are coarse. So the ticks are used only if they are clearly higher.
-    pub(crate) fn cpu_since(&self, earlier: &Self) -> Duration {
+    pub fn cpu_since(&self, earlier: &Self) -> Duration {
         let fine = self
             .threads
             .iter()
@@ -97,7 +97,6 @@ fn resident_bytes(status: &str) -> Option<u64> {
 }
 
 /// Measures one phase of a workload.
-#[derive(Debug)]
 pub(crate) struct ResourceMeter {
     pids: Vec<u32>,
     start: Option<ProcessStats>,

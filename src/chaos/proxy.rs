@@ -17,7 +17,7 @@ use std::{
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream, tcp},
-    sync::watch,
+    sync::{Semaphore, watch},
     time::sleep,
 };
 use tokio_util::sync::CancellationToken;
@@ -52,6 +52,8 @@ struct ProxyLink {
 pub struct ProxyLinks {
     lines: Vec<Vec<ProxyLink>>,
     pids: Vec<AtomicU32>,
+    /// One search for the sender of a connection at a time. With many sockets it is slow, and nodes dial again meanwhile.
+    search: Semaphore,
     stop: CancellationToken,
 }
 
@@ -62,6 +64,7 @@ impl ProxyLinks {
         Arc::new(Self {
             lines: (0..nodes).map(|_| (0..nodes).map(|_| line()).collect()).collect(),
             pids: (0..nodes).map(|_| AtomicU32::new(0)).collect(),
+            search: Semaphore::new(1),
             stop: CancellationToken::new(),
         })
     }
@@ -99,11 +102,7 @@ impl ProxyLinks {
         let listener = TcpListener::bind((Self::host(node), port)).await?;
         let (links, stop) = (Arc::downgrade(self), self.stop.clone());
         tokio::spawn(async move {
-            loop {
-                let accepted = tokio::select! {
-                    () = stop.cancelled() => return,
-                    accepted = listener.accept() => accepted,
-                };
+            while let Some(accepted) = stop.run_until_cancelled(listener.accept()).await {
                 let (Ok((socket, from)), Some(links)) = (accepted, links.upgrade()) else { continue };
                 tokio::spawn(links.pass(node, socket, from, real));
             }
@@ -112,9 +111,11 @@ impl ProxyLinks {
     }
 
     async fn pass(self: Arc<Self>, to: usize, socket: TcpStream, from: SocketAddr, real: SocketAddr) {
+        let Ok(turn) = self.search.acquire().await else { return };
         let pids: Vec<u32> = self.pids.iter().map(|pid| pid.load(Relaxed)).collect();
         let Ok(at) = socket.local_addr() else { return };
         let found = tokio::task::spawn_blocking(move || connection_owner::connecting_process(from, at, &pids)).await;
+        drop(turn);
         // Connections of unknown processes are closed.
         let Ok(Some(from)) = found else { return };
         let Ok(other) = TcpStream::connect(real).await else { return };

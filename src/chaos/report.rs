@@ -10,14 +10,13 @@ use serde::Serialize;
 use super::{
     checker::PromiseResult,
     fault::name,
-    incident,
-    incident::Incident,
+    incident::{self, Incident},
     journal::{InjectedFault, RunSample},
     timeline,
 };
 use crate::runtime::terminal::print;
 
-#[derive(Debug, Serialize)]
+#[derive(Serialize)]
 pub(crate) struct ChaosReport {
     /// `passed` or `failed`.
     pub result: &'static str,
@@ -36,7 +35,7 @@ pub(crate) struct ChaosReport {
     pub samples: Vec<RunSample>,
 }
 
-#[derive(Debug, Default, Serialize)]
+#[derive(Default, Serialize)]
 pub(crate) struct RunStatistics {
     /// Number of persistent writes and reads in the checked histories.
     pub checked: usize,

@@ -38,11 +38,7 @@ impl Sampler {
         let mut ticks = interval(EVERY);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut answered, mut failed) = (0, 0);
-        loop {
-            tokio::select! {
-                () = end.cancelled() => return,
-                _ = ticks.tick() => {}
-            }
+        while end.run_until_cancelled(ticks.tick()).await.is_some() {
             let mut sample = RunSample { at: self.journal.seconds(), ..RunSample::default() };
             (sample.resident, sample.descriptors) = self.sizes();
             let (now_answered, now_failed) = (self.callers.answered.load(Relaxed), self.callers.failed.load(Relaxed));

@@ -10,12 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::push_checker::{CheckedSubscriber, ConnectionChecker};
 use crate::chaos::{
-    client::{
-        NacosClient, ServerEndpoint,
-        message::ClientInstance,
-        stream::ignore_pushes,
-        tally::{CallCounters, CallError},
-    },
+    client::{CallCounters, CallError, ClientInstance, NacosClient, ServerEndpoint, ignore_pushes},
     random::SeededRng,
 };
 
@@ -33,7 +28,7 @@ pub(crate) struct SdkState {
 pub(crate) struct ReconnectingClient {
     servers: Arc<Vec<ServerEndpoint>>,
     next: usize,
-    chance: SeededRng,
+    pub chance: SeededRng,
     tally: Arc<CallCounters>,
     watch: Option<Arc<CheckedSubscriber>>,
     client: Option<(NacosClient, Option<ConnectionChecker>)>,
@@ -58,10 +53,6 @@ impl ReconnectingClient {
             holds: SdkState::default(),
             connects: 0,
         }
-    }
-
-    pub(crate) fn chance(&mut self) -> &mut SeededRng {
-        &mut self.chance
     }
 
     /// Whether the connection is open, as far as the client knows.
@@ -96,7 +87,7 @@ impl ReconnectingClient {
         let on_push = connection.as_ref().map_or_else(ignore_pushes, ConnectionChecker::on_push);
         let client = NacosClient::connect(&self.servers[node], self.tally.clone(), on_push).await?;
         for (service, instances) in &self.holds.published {
-            publish(&client, service, instances).await?;
+            client.publish(service, instances).await?;
         }
         for service in &self.holds.watched {
             let view = client.subscribe(service).await?;
@@ -117,7 +108,7 @@ impl ReconnectingClient {
     pub(crate) async fn publish(&mut self, service: &str, instances: Vec<ClientInstance>) -> bool {
         self.holds.published.insert(service.to_owned(), instances.clone());
         let Some((client, _)) = &self.client else { return false };
-        let done = publish(client, service, &instances).await;
+        let done = client.publish(service, &instances).await;
         self.settled(done.is_ok())
     }
 
@@ -142,12 +133,5 @@ impl ReconnectingClient {
             self.disconnect();
         }
         done
-    }
-}
-
-async fn publish(client: &NacosClient, service: &str, instances: &[ClientInstance]) -> Result<(), CallError> {
-    match instances {
-        [one] => client.register(service, one).await,
-        several => client.batch(service, several).await,
     }
 }

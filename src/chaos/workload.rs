@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use anyhow::{Context, Result};
 use compact_str::format_compact;
+use futures_util::FutureExt;
 use parking_lot::Mutex;
 use tokio::{task::JoinSet, time::sleep};
 use tokio_util::sync::CancellationToken;
@@ -18,10 +19,7 @@ use super::{
     sdk::ReconnectingClient,
 };
 use crate::chaos::{
-    client::{
-        ServerEndpoint,
-        message::{ClientInstance, ListedInstance, ListedMetadata},
-    },
+    client::{ClientInstance, ListedInstance, ServerEndpoint, message::ListedMetadata},
     random::SeededRng,
 };
 
@@ -50,7 +48,6 @@ pub(crate) struct ChaosWorkload {
     pub callers: Arc<PersistentWorkload>,
     pub servers: Arc<Vec<ServerEndpoint>>,
     clients: JoinSet<ReconnectingClient>,
-    subscribers: JoinSet<ReconnectingClient>,
     beating: JoinSet<()>,
     calling: JoinSet<()>,
     beats: Vec<ServiceAndAddress>,
@@ -85,7 +82,6 @@ impl ChaosWorkload {
             callers,
             servers,
             clients: JoinSet::new(),
-            subscribers: JoinSet::new(),
             beating: JoinSet::new(),
             calling: JoinSet::new(),
             beats: Vec::new(),
@@ -109,27 +105,27 @@ impl ChaosWorkload {
         let mains = Arc::new(mains);
         for number in 0..STEADY {
             let sdk = ReconnectingClient::new(self.servers.clone(), number, seed, None);
-            self.clients.spawn(steady(sdk, number, self.shared.clone(), self.quiet.clone()));
+            self.clients.spawn(steady(sdk, number, self.shared.clone(), self.quiet.clone()).boxed());
         }
         for number in 0..CHURNING {
             let sdk = ReconnectingClient::new(self.servers.clone(), STEADY + number, seed, None);
-            self.clients.spawn(churning(sdk, number, self.shared.journal.clone(), self.quiet.clone()));
+            self.clients.spawn(churning(sdk, number, self.shared.journal.clone(), self.quiet.clone()).boxed());
         }
         for number in 0..BEATING {
             let beating = BeatingInstance::new(number, &beat_service(number), mains.clone(), nodes.http.clone());
             self.beats.push(beat_address(number, &beat_service(number)));
-            self.beating.spawn(beating.beat(self.shared.clone(), self.end.clone()));
+            self.beating.spawn(beating.beat(self.shared.clone(), self.end.clone()).boxed());
         }
         for number in 0..SUBSCRIBERS_A_NODE * self.servers.len() {
             let watch = CheckedSubscriber::new(format!("subscriber {number}"), self.shared.clone());
             self.watches.push(watch.clone());
             let mut sdk = ReconnectingClient::new(self.servers.clone(), number, seed, Some(watch));
             sdk.holds.watched = services();
-            self.subscribers.spawn(subscribing(sdk, self.quiet.clone()));
+            self.clients.spawn(subscribing(sdk, self.quiet.clone()).boxed());
         }
         for number in 0..CALLERS {
             let chance = SeededRng::new(seed, 1_000 + number as u64);
-            self.calling.spawn(self.callers.clone().act(chance, self.quiet.clone()));
+            self.calling.spawn(self.callers.clone().act(chance, self.quiet.clone()).boxed());
         }
     }
 
@@ -142,11 +138,7 @@ impl ChaosWorkload {
         let mut truth: ExpectedLists = services().into_iter().map(|service| (service, Vec::new())).collect();
         let mut held = Vec::new();
         let never = CancellationToken::new();
-        let mut all = std::mem::take(&mut self.clients);
-        while let Some(ended) = self.subscribers.join_next().await {
-            held.push(ended.context("a subscriber task panicked")?);
-        }
-        while let Some(ended) = all.join_next().await {
+        while let Some(ended) = self.clients.join_next().await {
             held.push(ended.context("a client task panicked")?);
         }
         for sdk in &mut held {
@@ -215,11 +207,10 @@ async fn steady(
         for (name, instances) in &sdk.holds.published {
             note(name, &instances[0]);
         }
-        pause(&mut sdk).await;
-        if quiet.is_cancelled() {
+        if !pause(&mut sdk, &quiet).await {
             break;
         }
-        let name = &names[sdk.chance().below(names.len())];
+        let name = &names[sdk.chance.below(names.len())];
         let instance = ClientInstance::new(number + 1, 8_000, shared.journal.millis());
         if sdk.publish(name, vec![instance.clone()]).await {
             note(name, &instance);
@@ -235,14 +226,10 @@ async fn churning(
     journal: Arc<RunJournal>,
     quiet: CancellationToken,
 ) -> ReconnectingClient {
-    while sdk.connected(&quiet).await {
-        pause(&mut sdk).await;
-        if quiet.is_cancelled() {
-            break;
-        }
-        let service = churned_service(sdk.chance().below(SERVICES));
+    while sdk.connected(&quiet).await && pause(&mut sdk, &quiet).await {
+        let service = churned_service(sdk.chance.below(SERVICES));
         let instance = |place: usize| ClientInstance::new(1_000 + number, 9_000 + place as u16, journal.millis());
-        match sdk.chance().below(20) {
+        match sdk.chance.below(20) {
             0..9 => drop(sdk.publish(&service, vec![instance(0)]).await),
             9..12 => drop(sdk.publish(&service, (0..4).map(instance).collect()).await),
             12..18 => drop(sdk.deregister(&service).await),
@@ -258,19 +245,16 @@ async fn churning(
 
 /// Keeps its subscriptions. It queries now and then to notice a node that does not answer any more.
 async fn subscribing(mut sdk: ReconnectingClient, quiet: CancellationToken) -> ReconnectingClient {
-    while sdk.connected(&quiet).await {
-        pause(&mut sdk).await;
-        if quiet.is_cancelled() {
-            break;
-        }
+    while sdk.connected(&quiet).await && pause(&mut sdk, &quiet).await {
         sdk.look().await;
     }
     sdk
 }
 
-async fn pause(sdk: &mut ReconnectingClient) {
-    let pause = sdk.chance().around(PAUSE);
-    sleep(pause).await;
+/// Waits before the next action. Returns whether the client goes on.
+async fn pause(sdk: &mut ReconnectingClient, quiet: &CancellationToken) -> bool {
+    sleep(sdk.chance.around(PAUSE)).await;
+    !quiet.is_cancelled()
 }
 
 /// The address of an instance with heartbeats.

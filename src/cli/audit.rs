@@ -3,11 +3,10 @@
 use std::{process::ExitCode, time::Duration};
 
 use clap::Args;
-use hyper::Method;
 use serde_json::Value;
 
 use crate::{
-    cli::{ApiArgs, address, client::call, moment, printable, say_missing, table},
+    cli::{ApiArgs, address, items, moment, printable, say_missing, table, text},
     runtime::terminal::print,
 };
 
@@ -51,14 +50,13 @@ pub(super) async fn run(args: AuditArgs) -> anyhow::Result<ExitCode> {
         ("within", &within),
         ("limit", &limit),
     ];
-    let answer = call(&args.target.server, Method::GET, "/access/audit", &query, None).await?;
+    let answer = args.target.get("/access/audit", &query).await?;
     if args.target.json {
         print(format_args!("{answer}"))?;
         return Ok(ExitCode::SUCCESS);
     }
     let mut table = table(&["TIME", "USER", "FROM", "OPERATION", "FOR", "STATUS", "CHANGE"]);
-    for entry in answer["changes"].as_array().into_iter().flatten() {
-        let text = |name: &str| printable(entry[name].as_str().unwrap_or_default());
+    for entry in items(&answer["changes"]) {
         let at = moment(entry["at"].as_u64().unwrap_or_default());
         let (status, change) = (entry["status"].to_string(), printable(&change(entry)));
         // Several instances of a service may have changed.
@@ -66,8 +64,8 @@ pub(super) async fn run(args: AuditArgs) -> anyhow::Result<ExitCode> {
         let port =
             request["port"].as_str().and_then(|port| port.parse().ok()).unwrap_or_else(|| request["port"].clone());
         let instance = request["ip"].as_str().map(|ip| format!(" {}", address(ip, &port)));
-        let target = text("target") + &instance.unwrap_or_default();
-        table.add_row([at, text("user"), text("from"), text("operation"), target, status, change]);
+        let target = text(entry, "target") + &instance.unwrap_or_default();
+        table.add_row([at, text(entry, "user"), text(entry, "from"), text(entry, "operation"), target, status, change]);
     }
     print(format_args!("{table}"))?;
     say_missing(&answer);

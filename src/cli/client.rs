@@ -2,7 +2,7 @@
 
 use std::{path::Path, time::Duration};
 
-use anyhow::{Context, bail};
+use anyhow::{Context, anyhow, bail};
 use base64::{Engine, prelude::BASE64_STANDARD};
 use http_body_util::{BodyExt, Full};
 use hyper::{
@@ -15,6 +15,7 @@ use serde_json::Value;
 use crate::{
     api::http,
     cli::{
+        ApiArgs,
         new_file::{FileAccess, NewFile},
         node_address::NodeAddress,
     },
@@ -30,36 +31,43 @@ pub(super) const OPERATION: Duration = http::OPERATION.saturating_add(Duration::
 /// Timeout for health probes.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Sends a request to `path` of the node at `server` and returns the JSON of the response.
-pub(super) async fn call(
-    server: &NodeAddress,
-    method: Method,
-    path: &str,
-    query: &[(&str, &str)],
-    body: Option<&Value>,
-) -> anyhow::Result<Value> {
-    let patience = if method == Method::GET { TIMEOUT } else { CHANGING };
-    call_for(patience, server, method, path, query, body).await
-}
-
-/// Like [`call`], with another timeout.
-pub(super) async fn call_for(
-    patience: Duration,
-    server: &NodeAddress,
-    method: Method,
-    path: &str,
-    query: &[(&str, &str)],
-    body: Option<&Value>,
-) -> anyhow::Result<Value> {
-    let query = form_urlencoded::Serializer::new(String::new()).extend_pairs(query).finish();
-    let uri = server.url(&format!("/roster/v1{path}?{query}"));
-    let body = Full::new(Bytes::from(body.map(Value::to_string).unwrap_or_default()));
-    let request = Request::builder().method(method).uri(&uri).header(CONTENT_TYPE, "application/json").body(body)?;
-    let (status, body) = exchange(patience, server, request).await?;
-    if status.is_success() {
-        return serde_json::from_slice(&body).with_context(|| format!("the answer of {server} is not JSON"));
+impl ApiArgs {
+    /// Reads `path` of the native API.
+    pub(super) async fn get(&self, path: &str, query: &[(&str, &str)]) -> anyhow::Result<Value> {
+        self.call(TIMEOUT, Method::GET, path, query, None).await
     }
-    refused(status, &body)
+
+    /// Sends a change to `path` of the native API.
+    pub(super) async fn post(&self, path: &str, body: &Value) -> anyhow::Result<Value> {
+        self.call(CHANGING, Method::POST, path, &[], Some(body)).await
+    }
+
+    /// Removes something at `path` of the native API.
+    pub(super) async fn delete(&self, path: &str, query: &[(&str, &str)]) -> anyhow::Result<Value> {
+        self.call(CHANGING, Method::DELETE, path, query, None).await
+    }
+
+    /// Sends a request to `path` of the native API and returns the JSON of the response.
+    pub(super) async fn call(
+        &self,
+        timeout: Duration,
+        method: Method,
+        path: &str,
+        query: &[(&str, &str)],
+        body: Option<&Value>,
+    ) -> anyhow::Result<Value> {
+        let (server, query) =
+            (&self.server, form_urlencoded::Serializer::new(String::new()).extend_pairs(query).finish());
+        let uri = server.url(&format!("/roster/v1{path}?{query}"));
+        let body = Full::new(Bytes::from(body.map(Value::to_string).unwrap_or_default()));
+        let request =
+            Request::builder().method(method).uri(&uri).header(CONTENT_TYPE, "application/json").body(body)?;
+        let (status, body) = exchange(timeout, server, request).await?;
+        if status.is_success() {
+            return serde_json::from_slice(&body).with_context(|| format!("the answer of {server} is not JSON"));
+        }
+        Err(refused(status, &body))
+    }
 }
 
 /// Sends a request to the part of the Nacos API that manages users. Returns its data.
@@ -83,12 +91,9 @@ pub(super) async fn call_account(
     bail!("refused: {}", why.map_or_else(|| String::from_utf8_lossy(&body).into_owned(), str::to_owned))
 }
 
-fn refused<T>(status: StatusCode, body: &[u8]) -> anyhow::Result<T> {
+fn refused(status: StatusCode, body: &[u8]) -> anyhow::Error {
     let answer: Value = serde_json::from_slice(body).unwrap_or_default();
-    match answer["message"].as_str() {
-        Some(message) => bail!("refused: {message}"),
-        None => bail!("the node answered {status}"),
-    }
+    answer["message"].as_str().map_or_else(|| anyhow!("the node answered {status}"), |why| anyhow!("refused: {why}"))
 }
 
 /// Downloads `path` of the node at `server` to a new file and returns its length in bytes. If the download fails, no file is
@@ -104,7 +109,7 @@ pub(super) async fn download(server: &NodeAddress, path: &str, file: &Path) -> a
     let status = response.status();
     let mut body = response.into_body();
     if !status.is_success() {
-        return refused(status, &body.collect().await?.to_bytes());
+        return Err(refused(status, &body.collect().await?.to_bytes()));
     }
     let mut length = 0;
     while let Some(frame) = tokio::time::timeout(TIMEOUT, body.frame()).await.context("the node stopped sending")? {
@@ -115,11 +120,6 @@ pub(super) async fn download(server: &NodeAddress, path: &str, file: &Path) -> a
     }
     out.finish().await?;
     Ok(length)
-}
-
-/// Whether the node at `server` responds and is ready for clients.
-pub(super) async fn is_ready(server: &NodeAddress) -> bool {
-    probe(server, "readiness").await.is_ok_and(|ready| ready)
 }
 
 /// Asks the node at `server` for a health probe: `liveness` or `readiness`.
@@ -139,7 +139,7 @@ fn add_login(request: &mut Request<Full<Bytes>>) -> anyhow::Result<()> {
 }
 
 async fn exchange(
-    patience: Duration,
+    timeout: Duration,
     server: &NodeAddress,
     mut request: Request<Full<Bytes>>,
 ) -> anyhow::Result<(StatusCode, Bytes)> {
@@ -152,8 +152,8 @@ async fn exchange(
         let status = response.status();
         anyhow::Ok((status, response.into_body().collect().await?.to_bytes()))
     };
-    tokio::time::timeout(patience, exchange)
+    tokio::time::timeout(timeout, exchange)
         .await
-        .with_context(|| format!("the node at {server} did not answer within {patience:?}{unknown}"))?
+        .with_context(|| format!("the node at {server} did not answer within {timeout:?}{unknown}"))?
         .with_context(|| format!("cannot reach a node at {server}"))
 }

@@ -12,8 +12,8 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::{
     cli::{
         ApiArgs,
-        client::{OPERATION, call, call_for, download},
-        table,
+        client::{OPERATION, download},
+        items, table,
     },
     cluster::raft,
     model::HostPort,
@@ -95,14 +95,17 @@ pub(super) struct StoppedNodeArgs {
 
 pub(super) async fn run(command: ClusterCommand) -> anyhow::Result<ExitCode> {
     match command {
-        ClusterCommand::Status { target } => status(&target).await?,
+        ClusterCommand::Status { target } => {
+            let cluster = target.get("/cluster", &[]).await?;
+            target.report(&cluster, &format!("{}\n\n{}", shown(&cluster), group(&cluster["raft"])))?;
+        }
         ClusterCommand::Join { address, target } => {
             let body = json!({"address": address.to_string()});
             let id = change(&target, Method::POST, "/cluster/members", &[], Some(&body)).await?;
             print(format_args!("{address} has joined as member {id}"))?;
         }
         ClusterCommand::Leave { target } => {
-            let cluster = call(&target.server, Method::GET, "/cluster", &[], None).await?;
+            let cluster = target.get("/cluster", &[]).await?;
             let own = text(&cluster["node"], "address");
             change(&target, Method::DELETE, "/cluster/members", &[("address", &own)], None).await?;
             print(format_args!(
@@ -120,7 +123,7 @@ pub(super) async fn run(command: ClusterCommand) -> anyhow::Result<ExitCode> {
             print(format_args!("member {id} is the leader"))?;
         }
         ClusterCommand::Snapshot { target } => {
-            call(&target.server, Method::POST, "/cluster/snapshot", &[], None).await?;
+            target.post("/cluster/snapshot", &json!({})).await?;
             print(format_args!("the node writes a snapshot"))?;
         }
         ClusterCommand::Backup { file, target } => {
@@ -148,16 +151,6 @@ pub(super) async fn run(command: ClusterCommand) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-async fn status(target: &ApiArgs) -> anyhow::Result<()> {
-    let cluster = call(&target.server, Method::GET, "/cluster", &[], None).await?;
-    if target.json {
-        print(format_args!("{cluster}"))?;
-    } else {
-        print(format_args!("{}\n\n{}", shown(&cluster), group(&cluster["raft"])))?;
-    }
-    Ok(())
-}
-
 /// Changes the members of the cluster. Returns the Raft id of the member that the node names in its response.
 async fn change(
     target: &ApiArgs,
@@ -166,7 +159,7 @@ async fn change(
     query: &[(&str, &str)],
     body: Option<&Value>,
 ) -> anyhow::Result<u64> {
-    let answer = call_for(OPERATION, &target.server, method, path, query, body).await?;
+    let answer = target.call(OPERATION, method, path, query, body).await?;
     answer["id"].as_u64().context("the node did not say which member")
 }
 
@@ -176,7 +169,7 @@ fn group(raft: &Value) -> String {
         return format!("persistent instances: {} ({})", text(raft, "part"), text(raft, "why"));
     }
     let index = |key: &str| raft[key].as_u64().map_or("none".to_owned(), |index| index.to_string());
-    let mut out = format!(
+    let out = format!(
         "persistent instances: {} {} in term {}, leader {}; applied {} of {} (snapshot {}), state {}",
         text(raft, "role"),
         raft["id"],
@@ -188,7 +181,7 @@ fn group(raft: &Value) -> String {
         text(raft, "hash"),
     );
     let mut voters = table(&["MEMBER", "ADDRESS", "ID", "VOTES", "HAS"]);
-    for voter in raft["voters"].as_array().into_iter().flatten() {
+    for voter in items(&raft["voters"]) {
         voters.add_row([
             voter["id"].to_string(),
             text(voter, "address"),
@@ -197,9 +190,7 @@ fn group(raft: &Value) -> String {
             voter["matched"].as_u64().map_or("unknown".to_owned(), |index| index.to_string()),
         ]);
     }
-    out.push('\n');
-    out.push_str(&voters.to_string());
-    out
+    format!("{out}\n{voters}")
 }
 
 fn shown(cluster: &Value) -> String {
@@ -207,7 +198,7 @@ fn shown(cluster: &Value) -> String {
     let mut table =
         table(&["ADDRESS", "STATE", "PHASE", "ID", "LINK", "HEARD", "OWNS", "BEHIND", "HAS OURS", "WE HAVE", "CLOCK"]);
     table.add_row([text(node, "address"), "this node".to_owned(), text(node, "phase"), short_id(node)]);
-    for member in cluster["members"].as_array().into_iter().flatten() {
+    for member in items(&cluster["members"]) {
         let flag = |key: &str, yes: &str, no: &str| if member[key] == true { yes } else { no }.to_owned();
         table.add_row([
             text(member, "address"),
@@ -246,7 +237,6 @@ fn ago(millis: &Value) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
 
     use super::*;
 

@@ -8,11 +8,10 @@ use std::{
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
-use hyper::Method;
 use serde_json::{Value, json};
 
 use crate::{
-    cli::{ApiArgs, client::call, moment, printable, table},
+    cli::{ApiArgs, items, moment, table, text},
     runtime::terminal::print,
 };
 
@@ -116,24 +115,24 @@ pub(super) async fn run(command: ConfigCommand) -> anyhow::Result<ExitCode> {
             body["format"] = format.or_else(ending).unwrap_or_default().into();
             body["expectedMd5"] = expected.into();
             body["content"] = read(&file)?.into();
-            let answer = call(&target.server, Method::POST, "/configs/content", &[], Some(&body)).await?;
-            report(&target, &answer, format_args!("set {}", name.data_id))
+            let answer = target.post("/configs/content", &body).await?;
+            target.report(&answer, &format!("set {}", name.data_id))
         }
         ConfigCommand::Remove { name, target } => {
-            let answer = call(&target.server, Method::DELETE, "/configs/content", &name.query(), None).await?;
+            let answer = target.delete("/configs/content", &name.query()).await?;
             let config = &name.data_id;
             match answer["removed"].as_bool() {
-                Some(true) => report(&target, &answer, format_args!("removed {config}")),
-                _ => report(&target, &answer, format_args!("nothing to do: there is no config {config}")),
+                Some(true) => target.report(&answer, &format!("removed {config}")),
+                _ => target.report(&answer, &format!("nothing to do: there is no config {config}")),
             }
         }
         ConfigCommand::List { data_id, group, namespace, target } => {
             let query = [("namespace", &*namespace), ("group", &group), ("dataId", &data_id)];
-            let all = call(&target.server, Method::GET, "/configs", &query, None).await?;
+            let all = target.get("/configs", &query).await?;
             show(&target, &all, &["GROUP", "DATA ID"], |one| vec![text(one, "group"), text(one, "dataId")])
         }
         ConfigCommand::History { name, target } => {
-            let all = call(&target.server, Method::GET, "/configs/versions", &name.query(), None).await?;
+            let all = target.get("/configs/versions", &name.query()).await?;
             show(&target, &all, &["REMOVED"], |one| {
                 let removed = one["removed"]["at"].as_u64();
                 vec![removed.map_or_else(String::new, |at| format!("{} by {}", moment(at), who(&one["removed"])))]
@@ -142,8 +141,8 @@ pub(super) async fn run(command: ConfigCommand) -> anyhow::Result<ExitCode> {
         ConfigCommand::Restore { name, revision, target } => {
             let mut body = name.body();
             body["revision"] = revision.into();
-            let answer = call(&target.server, Method::POST, "/configs/restore", &[], Some(&body)).await?;
-            report(&target, &answer, format_args!("{} has the text of revision {revision}", name.data_id))
+            let answer = target.post("/configs/restore", &body).await?;
+            target.report(&answer, &format!("{} has the text of revision {revision}", name.data_id))
         }
     }
 }
@@ -152,7 +151,7 @@ async fn get(name: &ConfigName, revision: Option<u64>, target: &ApiArgs) -> anyh
     let revision = revision.map(|revision| revision.to_string());
     let mut query = name.query().to_vec();
     query.extend(revision.as_deref().map(|revision| ("revision", revision)));
-    let config = call(&target.server, Method::GET, "/configs/content", &query, None).await?;
+    let config = target.get("/configs/content", &query).await?;
     if target.json {
         print(format_args!("{config}"))?;
     } else {
@@ -171,19 +170,6 @@ fn read(file: &Path) -> anyhow::Result<String> {
     Ok(text)
 }
 
-fn report(target: &ApiArgs, answer: &Value, done: std::fmt::Arguments<'_>) -> anyhow::Result<ExitCode> {
-    if target.json {
-        print(format_args!("{answer}"))?;
-    } else {
-        print(done)?;
-    }
-    Ok(ExitCode::SUCCESS)
-}
-
-fn text(one: &Value, key: &str) -> String {
-    printable(one[key].as_str().unwrap_or_default())
-}
-
 /// The user, or the address if nobody had to log in.
 fn who(changed: &Value) -> String {
     let user = text(changed, "user");
@@ -191,22 +177,12 @@ fn who(changed: &Value) -> String {
 }
 
 /// Prints versions of configs. `first` returns the first columns.
-fn show(
-    target: &ApiArgs,
-    all: &Value,
-    first: &[&str],
-    cells: impl Fn(&Value) -> Vec<String>,
-) -> anyhow::Result<ExitCode> {
-    if target.json {
-        print(format_args!("{all}"))?;
-        return Ok(ExitCode::SUCCESS);
-    }
+fn show(target: &ApiArgs, all: &Value, first: &[&str], cells: fn(&Value) -> Vec<String>) -> anyhow::Result<ExitCode> {
     let mut table = table(&[&["REVISION", "CHANGED", "BY", "BYTES", "FORMAT"], first].concat());
-    for one in all.as_array().into_iter().flatten() {
+    for one in items(all) {
         let changed = moment(one["changedAt"].as_u64().unwrap_or_default());
         let known = [one["revision"].to_string(), changed, who(one), one["bytes"].to_string(), text(one, "format")];
         table.add_row(known.into_iter().chain(cells(one)));
     }
-    print(format_args!("{table}"))?;
-    Ok(ExitCode::SUCCESS)
+    target.report(all, &table.to_string())
 }

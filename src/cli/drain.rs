@@ -2,11 +2,12 @@
 
 use std::{process::ExitCode, time::Duration};
 
+use clap::Args;
 use hyper::Method;
 use serde_json::{Value, json};
 
 use crate::{
-    cli::{ApiArgs, ServiceGroup, client::call_for, printable, table, texts},
+    cli::{ApiArgs, ServiceGroup, items, table, text, texts},
     model::HostPort,
     runtime::terminal::print,
 };
@@ -14,15 +15,29 @@ use crate::{
 /// How much longer than its timeout and its grace period a drain may take: the change itself needs a majority of the nodes.
 const MORE: Duration = Duration::from_secs(20);
 
-pub(super) async fn run(
-    service: &str,
-    address: &HostPort,
+#[derive(Args)]
+pub(super) struct DrainArgs {
+    /// Name of the service, without its group.
+    service: String,
+    /// IP and port of the instance.
+    address: HostPort,
+    /// How long to wait for the clients.
+    #[arg(long, default_value = "60s", value_parser = humantime::parse_duration)]
     timeout: Duration,
+    /// How long to wait after that, for calls of clients that chose the instance just before.
+    #[arg(long, default_value = "200ms", value_parser = humantime::parse_duration)]
     grace: Duration,
+    /// Show a drained instance again.
+    #[arg(long)]
     undo: bool,
-    place: &ServiceGroup,
-    target: &ApiArgs,
-) -> anyhow::Result<ExitCode> {
+    #[command(flatten)]
+    place: ServiceGroup,
+    #[command(flatten)]
+    target: ApiArgs,
+}
+
+pub(super) async fn run(args: DrainArgs) -> anyhow::Result<ExitCode> {
+    let DrainArgs { service, address, timeout, grace, undo, place, target } = args;
     let body = json!({
         "namespace": place.namespace,
         "group": place.group,
@@ -35,7 +50,7 @@ pub(super) async fn run(
     });
     let path = "/instances/drain";
     let longest = timeout.saturating_add(grace).saturating_add(MORE);
-    let result = call_for(longest, &target.server, Method::POST, path, &[], Some(&body)).await?;
+    let result = target.call(longest, Method::POST, path, &[], Some(&body)).await?;
     let is_drained = result["drained"] == true;
     if target.json {
         print(format_args!("{result}"))?;
@@ -44,7 +59,7 @@ pub(super) async fn run(
     } else if undo {
         print(format_args!("{address} of {service} is in lists again"))?;
     } else {
-        report(service, address, &result, is_drained)?;
+        report(&service, &address, &result, is_drained)?;
     }
     Ok(if is_drained || undo { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
@@ -67,15 +82,20 @@ fn report(service: &str, address: &HostPort, result: &Value, is_drained: bool) -
     if readers > 0 {
         print(format_args!("programs that read lists over HTTP or DNS may use it for {readers} s"))?;
     }
-    let waiting = result["waiting"].as_array().map_or(&[][..], Vec::as_slice);
+    let waiting = items(&result["waiting"]);
     if waiting.is_empty() {
         return Ok(());
     }
     let mut table = table(&["CLIENT", "SDK", "APPLICATION", "NODE", "NO ACK FOR"]);
     for one in waiting {
-        let text = |name: &str| printable(one[name].as_str().unwrap_or_default());
         let late = one["millis"].as_u64().unwrap_or_default() / 1_000;
-        table.add_row([text("client"), text("agent"), text("app"), text("node"), format!("{late} s")]);
+        table.add_row([
+            text(one, "client"),
+            text(one, "agent"),
+            text(one, "app"),
+            text(one, "node"),
+            format!("{late} s"),
+        ]);
     }
     print(format_args!("{table}"))?;
     let more = result["waitingCount"].as_u64().unwrap_or_default().saturating_sub(waiting.len() as u64);

@@ -4,11 +4,10 @@ use std::{net::IpAddr, process::ExitCode, time::Duration};
 
 use anyhow::bail;
 use clap::Args;
-use hyper::Method;
 use serde_json::Value;
 
 use crate::{
-    cli::{ApiArgs, ServiceGroup, address, client::call, printable, say_missing},
+    cli::{ApiArgs, ServiceGroup, address, items, printable, say_missing, text},
     model::HostPort,
     runtime::terminal::print,
 };
@@ -74,16 +73,16 @@ pub(super) async fn run(args: ExplainArgs) -> anyhow::Result<ExitCode> {
         ("port", port.as_deref().unwrap_or_default()),
         ("within", &within),
     ];
-    let story = call(&args.target.server, Method::GET, "/explain", &query, None).await?;
+    let story = args.target.get("/explain", &query).await?;
     if args.target.json {
         print(format_args!("{story}"))?;
         return Ok(ExitCode::SUCCESS);
     }
-    let all = |name: &str| story[name].as_array().cloned().unwrap_or_default();
-    for sentence in all("answer").iter().filter_map(Value::as_str) {
+
+    for sentence in items(&story["answer"]).iter().filter_map(Value::as_str) {
         print(format_args!("{}", printable(sentence)))?;
     }
-    let events = all("events");
+    let events = items(&story["events"]);
     match (events.is_empty(), service.is_none() && host.is_empty()) {
         (true, true) => print(format_args!("Nothing happened."))?,
         (true, false) => {}
@@ -92,7 +91,7 @@ pub(super) async fn run(args: ExplainArgs) -> anyhow::Result<ExitCode> {
     if story["cut"] == true {
         print(format_args!("  There are older events. Ask for a single instance to see them."))?;
     }
-    for event in &events {
+    for event in events {
         print(format_args!("  {}", line(event, service.is_none() || port.is_none())))?;
     }
     say_missing(&story);
@@ -101,14 +100,13 @@ pub(super) async fn run(args: ExplainArgs) -> anyhow::Result<ExitCode> {
 
 /// An event with its time, and with its instance if there are several.
 fn line(event: &Value, is_named: bool) -> String {
-    let text = |name: &str| printable(event[name].as_str().unwrap_or_default());
     let at = std::time::UNIX_EPOCH + Duration::from_millis(event["at"].as_u64().unwrap_or_default());
     let at = humantime::format_rfc3339_millis(at).to_string().replace('T', " ").replace('Z', "");
     let of = match event["ip"].as_str() {
-        Some(ip) if is_named => format!("{} {}  ", text("service"), address(ip, &event["port"])),
+        Some(ip) if is_named => format!("{} {}  ", text(event, "service"), address(ip, &event["port"])),
         _ => String::new(),
     };
-    format!("{at}  {of}{}", text("text"))
+    format!("{at}  {of}{}", text(event, "text"))
 }
 
 #[cfg(test)]

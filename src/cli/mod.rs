@@ -29,10 +29,7 @@ mod service;
 mod users;
 mod xds;
 
-use std::{
-    process::ExitCode,
-    time::{Duration, UNIX_EPOCH},
-};
+use std::process::ExitCode;
 
 use clap::{Args, Parser, Subcommand};
 use node_address::NodeAddress;
@@ -43,7 +40,8 @@ use crate::bench::{self, BenchArgs};
 use crate::{
     chaos::{self, ChaosArgs},
     model::HostPort,
-    runtime::terminal::say,
+    ops::moment,
+    runtime::terminal::{print, say},
 };
 #[cfg(not(feature = "load"))]
 use not_built::{self as bench, IgnoredArgs as BenchArgs};
@@ -104,6 +102,14 @@ struct ApiArgs {
     json: bool,
 }
 
+impl ApiArgs {
+    /// Prints the result of a command: `json` with `--json`, and otherwise `text`.
+    fn report(&self, json: &Value, text: &str) -> anyhow::Result<ExitCode> {
+        if self.json { print(format_args!("{json}")) } else { print(format_args!("{text}")) }?;
+        Ok(ExitCode::SUCCESS)
+    }
+}
+
 /// The namespace and group of a service.
 #[derive(Args)]
 struct ServiceGroup {
@@ -150,10 +156,19 @@ fn printable(text: &str) -> String {
     text.chars().map(escaped).collect()
 }
 
+/// A text in a JSON object, safe to print. Empty if it is missing.
+fn text(of: &Value, key: &str) -> String {
+    printable(of[key].as_str().unwrap_or_default())
+}
+
+/// The elements of a JSON list.
+fn items(list: &Value) -> &[Value] {
+    list.as_array().map_or(&[], Vec::as_slice)
+}
+
 /// The texts in a JSON list, separated by commas.
 fn texts(list: &Value) -> String {
-    let all = list.as_array().into_iter().flatten().filter_map(Value::as_str);
-    all.map(printable).collect::<Vec<_>>().join(", ")
+    items(list).iter().filter_map(Value::as_str).map(printable).collect::<Vec<_>>().join(", ")
 }
 
 /// An address in a JSON answer.
@@ -170,11 +185,6 @@ fn say_missing(answer: &Value) {
             say(format_args!("These nodes {why}, and may know more: {nodes}"));
         }
     }
-}
-
-/// A time in milliseconds since 1970, for people.
-fn moment(at: u64) -> String {
-    humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(at)).to_string()
 }
 
 /// An empty table with these column names.

@@ -3,11 +3,10 @@
 use std::process::ExitCode;
 
 use clap::Args;
-use hyper::Method;
 use serde_json::{Map, Value, json};
 
 use crate::{
-    cli::{ApiArgs, ServiceGroup, client::call, printable},
+    cli::{ApiArgs, ServiceGroup, printable},
     runtime::terminal::print,
 };
 
@@ -108,12 +107,8 @@ pub(super) async fn run(args: CheckArgs) -> anyhow::Result<ExitCode> {
         "service": service, "group": place.group, "namespace": place.namespace, "cluster": cluster,
         "checker": checker, "port": args.port,
     });
-    let answer = call(&target.server, Method::POST, "/services/check", &[], Some(&body)).await?;
-    match target.json {
-        true => print(format_args!("{answer}"))?,
-        false => print(format_args!("the health check of {service} in cluster {cluster} is changed"))?,
-    }
-    Ok(ExitCode::SUCCESS)
+    let answer = target.post("/services/check", &body).await?;
+    target.report(&answer, &format!("the health check of {service} in cluster {cluster} is changed"))
 }
 
 async fn show(args: &CheckArgs) -> anyhow::Result<ExitCode> {
@@ -123,7 +118,7 @@ async fn show(args: &CheckArgs) -> anyhow::Result<ExitCode> {
         ("namespace", &args.place.namespace),
         ("cluster", &args.cluster),
     ];
-    let answer = call(&args.target.server, Method::GET, "/services/check", &query, None).await?;
+    let answer = args.target.get("/services/check", &query).await?;
     if args.target.json {
         print(format_args!("{answer}"))?;
         return Ok(ExitCode::SUCCESS);

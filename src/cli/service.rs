@@ -3,13 +3,11 @@
 use std::process::ExitCode;
 
 use clap::Subcommand;
-use hyper::Method;
 use serde_json::{Value, json};
 
 use crate::{
-    cli::{ApiArgs, ServiceGroup, client::call, printable, probe, probe::CheckArgs, table},
+    cli::{ApiArgs, ServiceGroup, items, probe, probe::CheckArgs, table, text},
     model::limits,
-    runtime::terminal::print,
 };
 
 #[derive(Subcommand)]
@@ -64,64 +62,60 @@ pub(super) async fn run(command: ServiceCommand) -> anyhow::Result<ExitCode> {
             let body = json!({
                 "service": service, "group": place.group, "namespace": place.namespace, "threshold": threshold,
             });
-            let answer = call(&target.server, Method::POST, "/services/protection", &[], Some(&body)).await?;
-            match (target.json, threshold) {
-                (true, _) => print(format_args!("{answer}"))?,
-                (false, Some(threshold)) => print(format_args!("protection threshold of {service}: {threshold}"))?,
-                (false, None) => print(format_args!("{service} is not protected"))?,
+            let answer = target.post("/services/protection", &body).await?;
+            match threshold {
+                Some(threshold) => target.report(&answer, &format!("protection threshold of {service}: {threshold}")),
+                None => target.report(&answer, &format!("{service} is not protected")),
             }
-            Ok(ExitCode::SUCCESS)
         }
     }
 }
 
 async fn list(namespace: &str, target: &ApiArgs) -> anyhow::Result<ExitCode> {
-    let services = call(&target.server, Method::GET, "/services", &[("namespace", namespace)], None).await?;
-    if target.json {
-        print(format_args!("{services}"))?;
-        return Ok(ExitCode::SUCCESS);
-    }
+    let services = target.get("/services", &[("namespace", namespace)]).await?;
     let mut table = table(&["GROUP", "NAME", "INSTANCES", "SUBSCRIBERS"]);
-    for service in services.as_array().into_iter().flatten() {
-        let text = |key: &str| printable(service[key].as_str().unwrap_or_default());
+    for service in items(&services) {
         table.add_row([
-            text("group"),
-            text("name"),
+            text(service, "group"),
+            text(service, "name"),
             service["instances"].to_string(),
             service["subscribers"].to_string(),
         ]);
     }
-    print(format_args!("{table}"))?;
-    Ok(ExitCode::SUCCESS)
+    target.report(&services, &table.to_string())
 }
 
 /// Asks for pages until there are enough services.
-async fn search(text: &str, namespace: &str, failing: bool, most: usize, target: &ApiArgs) -> anyhow::Result<ExitCode> {
+async fn search(
+    words: &str,
+    namespace: &str,
+    failing: bool,
+    most: usize,
+    target: &ApiArgs,
+) -> anyhow::Result<ExitCode> {
     let (failing, mut found, mut after) = (failing.to_string(), Vec::new(), Some(String::new()));
     while let Some(next) = after.take().filter(|_| found.len() < most) {
         let size = (most - found.len()).min(limits::FOUND).to_string();
         let query =
-            [("text", text), ("namespace", namespace), ("failing", &failing), ("size", &size), ("after", &next)];
-        let mut page = call(&target.server, Method::GET, "/services/search", &query, None).await?;
+            [("text", words), ("namespace", namespace), ("failing", &failing), ("size", &size), ("after", &next)];
+        let mut page = target.get("/services/search", &query).await?;
         after = page["next"].as_str().map(str::to_owned);
         if let Value::Array(services) = page["services"].take() {
             found.extend(services);
         }
     }
-    let is_all = after.is_none();
-    if target.json {
-        print(format_args!("{}", Value::from(found)))?;
-        return Ok(ExitCode::SUCCESS);
-    }
+
     let mut table = table(&["NAMESPACE", "GROUP", "NAME", "HEALTHY", "MATCHING"]);
     for service in &found {
-        let text = |key: &str| printable(service[key].as_str().unwrap_or_default());
         let healthy = format!("{} of {}", service["healthy"], service["instances"]);
-        table.add_row([text("namespace"), text("group"), text("name"), healthy, text("matching")]);
+        table.add_row([
+            text(service, "namespace"),
+            text(service, "group"),
+            text(service, "name"),
+            healthy,
+            text(service, "matching"),
+        ]);
     }
-    print(format_args!("{table}"))?;
-    if !is_all {
-        print(format_args!("There are more. Use more words, or --most."))?;
-    }
-    Ok(ExitCode::SUCCESS)
+    let more = if after.is_some() { "\nThere are more. Use more words, or --most." } else { "" };
+    target.report(&found.into(), &format!("{table}{more}"))
 }

@@ -8,12 +8,7 @@ use serde_json::{Value, json};
 
 use crate::{
     auth::{Authorizer, check_new_password},
-    cli::{
-        ApiArgs,
-        client::{call, call_account},
-        printable, table,
-    },
-    runtime::terminal::print,
+    cli::{ApiArgs, client::call_account, items, printable, table, text},
     server::settings::login_of_commands,
 };
 
@@ -84,15 +79,10 @@ impl PasswordSource {
     }
 
     /// Says what was done. A random password is printed, because nobody else knows it.
-    fn report(&self, target: &ApiArgs, what: &str, password: &str) -> anyhow::Result<()> {
-        match (target.json, self.stdin) {
-            (true, given) => {
-                print(format_args!("{}", json!({"changed": true, "password": (!given).then_some(password)})))?;
-            }
-            (false, true) => print(format_args!("{} the given password", printable(what)))?,
-            (false, false) => print(format_args!("{} the password {password}", printable(what)))?,
-        }
-        Ok(())
+    fn report(&self, target: &ApiArgs, what: &str, password: &str) -> anyhow::Result<ExitCode> {
+        let which = if self.stdin { "the given password".to_owned() } else { format!("the password {password}") };
+        let json = json!({"changed": true, "password": (!self.stdin).then_some(password)});
+        target.report(&json, &format!("{} {which}", printable(what)))
     }
 }
 
@@ -147,55 +137,50 @@ fn read_line() -> anyhow::Result<String> {
 
 pub(super) async fn run_user(command: UserCommand) -> anyhow::Result<ExitCode> {
     match command {
-        UserCommand::List { target } => list_users(&target).await?,
+        UserCommand::List { target } => list_users(&target).await,
         UserCommand::Add { name, password: source, target } => {
             let password = source.read()?;
             call_account(&target.server, Method::POST, "/user", &[("username", &name), ("password", &password)])
                 .await?;
-            source.report(&target, &format!("created {name} with"), &password)?;
+            source.report(&target, &format!("created {name} with"), &password)
         }
         UserCommand::Password { name, password: source, target } => {
             let password = source.read()?;
             let (_, old) = login_of_commands().filter(|(user, _)| *user == name).unwrap_or_default();
             let body = json!({"user": name, "password": password, "oldPassword": old});
-            call(&target.server, Method::POST, "/access/password", &[], Some(&body)).await?;
-            source.report(&target, &format!("{name} has"), &password)?;
+            target.post("/access/password", &body).await?;
+            source.report(&target, &format!("{name} has"), &password)
         }
         UserCommand::Remove { name, target } => {
-            change(&target, Method::DELETE, "/user", &[("username", &name)], &format!("{name} is deleted")).await?;
+            change(&target, Method::DELETE, "/user", &[("username", &name)], &format!("{name} is deleted")).await
         }
-        UserCommand::Refused { target } => list_refused(&target).await?,
+        UserCommand::Refused { target } => list_refused(&target).await,
         UserCommand::TokenKey { stdin, revoke, target } => {
             let key = json!({"key": stdin.then(read_line).transpose()?, "revoke": revoke});
-            let answer = call(&target.server, Method::POST, "/access/key", &[], Some(&key)).await?;
-            match target.json {
-                true => print(format_args!("{answer}"))?,
-                false => print(format_args!("new tokens are signed with another key"))?,
-            }
+            let answer = target.post("/access/key", &key).await?;
+            target.report(&answer, "new tokens are signed with another key")
         }
     }
-    Ok(ExitCode::SUCCESS)
 }
 
 pub(super) async fn run_role(command: RoleCommand) -> anyhow::Result<ExitCode> {
     match command {
-        RoleCommand::List { target } => list_roles(&target).await?,
+        RoleCommand::List { target } => list_roles(&target).await,
         RoleCommand::Add { role, user, target } => {
             let params = [("role", role.as_str()), ("username", &user)];
-            change(&target, Method::POST, "/role", &params, &format!("{user} has the role {role}")).await?;
+            change(&target, Method::POST, "/role", &params, &format!("{user} has the role {role}")).await
         }
         RoleCommand::Remove { role, user, target } => {
             let params = [("role", role.as_str()), ("username", &user)];
-            change(&target, Method::DELETE, "/role", &params, &format!("{user} no longer has the role {role}")).await?;
+            change(&target, Method::DELETE, "/role", &params, &format!("{user} no longer has the role {role}")).await
         }
-        RoleCommand::Allow(args) => args.change(Method::POST, "now has").await?,
-        RoleCommand::Deny(args) => args.change(Method::DELETE, "no longer has").await?,
+        RoleCommand::Allow(args) => args.change(Method::POST, "now has").await,
+        RoleCommand::Deny(args) => args.change(Method::DELETE, "no longer has").await,
     }
-    Ok(ExitCode::SUCCESS)
 }
 
 impl PermissionArgs {
-    async fn change(&self, method: Method, now: &str) -> anyhow::Result<()> {
+    async fn change(&self, method: Method, now: &str) -> anyhow::Result<ExitCode> {
         let Self { role, resource, action, target } = self;
         let params = [("role", role.as_str()), ("resource", resource), ("action", action)];
         change(target, method, "/permission", &params, &format!("{role} {now} {action} on {resource}")).await
@@ -209,7 +194,7 @@ async fn change(
     path: &str,
     params: &[(&str, &str)],
     what: &str,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<ExitCode> {
     // The API of Nacos answers "ok" if there is nothing to delete. After a typing error, the access would stay unnoticed.
     if method == Method::DELETE {
         let all = entries(target, &format!("{path}/list")).await?;
@@ -221,52 +206,33 @@ async fn change(
         );
     }
     let answer = call_account(&target.server, method, path, params).await?;
-    match target.json {
-        true => print(format_args!("{answer}"))?,
-        false => print(format_args!("{}", printable(what)))?,
-    }
-    Ok(())
+    target.report(&answer, &printable(what))
 }
 
 /// All entries of a list.
 async fn entries(target: &ApiArgs, path: &str) -> anyhow::Result<Vec<Value>> {
     let all = [("pageNo", "1"), ("pageSize", "100000")];
-    let mut page = call_account(&target.server, Method::GET, path, &all).await?;
-    Ok(match page["pageItems"].take() {
-        Value::Array(entries) => entries,
-        _ => Vec::new(),
-    })
+    Ok(items(&call_account(&target.server, Method::GET, path, &all).await?["pageItems"]).to_vec())
 }
 
-fn text(entry: &Value, name: &str) -> String {
-    printable(entry[name].as_str().unwrap_or_default())
-}
-
-async fn list_users(target: &ApiArgs) -> anyhow::Result<()> {
+async fn list_users(target: &ApiArgs) -> anyhow::Result<ExitCode> {
     let (users, roles) = (entries(target, "/user/list").await?, entries(target, "/role/list").await?);
     let of = |user: &Value| -> Vec<String> {
         let own = roles.iter().filter(|role| role["username"] == user["username"]);
         own.map(|role| text(role, "role")).collect()
     };
-    if target.json {
-        let shown = users.iter().map(|user| json!({"name": user["username"], "roles": of(user)}));
-        print(format_args!("{}", Value::from_iter(shown)))?;
-        return Ok(());
-    }
+
     let mut table = table(&["USER", "ROLES"]);
     for user in &users {
         table.add_row([text(user, "username"), of(user).join(", ")]);
     }
-    print(format_args!("{table}"))?;
-    Ok(())
+    let json = users.iter().map(|user| json!({"name": user["username"], "roles": of(user)}));
+    target.report(&json.collect(), &table.to_string())
 }
 
-async fn list_roles(target: &ApiArgs) -> anyhow::Result<()> {
+async fn list_roles(target: &ApiArgs) -> anyhow::Result<ExitCode> {
     let (roles, permissions) = (entries(target, "/role/list").await?, entries(target, "/permission/list").await?);
-    if target.json {
-        print(format_args!("{}", json!({"roles": roles, "permissions": permissions})))?;
-        return Ok(());
-    }
+
     let mut names: Vec<String> = roles.iter().chain(&permissions).map(|entry| text(entry, "role")).collect();
     names.sort_unstable();
     names.dedup();
@@ -280,21 +246,15 @@ async fn list_roles(target: &ApiArgs) -> anyhow::Result<()> {
         let permissions = of(&permissions, |one| format!("{} {}", text(one, "action"), text(one, "resource")));
         table.add_row([name.clone(), users, permissions]);
     }
-    print(format_args!("{table}"))?;
-    Ok(())
+    target.report(&json!({"roles": roles, "permissions": permissions}), &table.to_string())
 }
 
-async fn list_refused(target: &ApiArgs) -> anyhow::Result<()> {
-    let refusals = call(&target.server, Method::GET, "/access/refusals", &[], None).await?;
-    if target.json {
-        print(format_args!("{refusals}"))?;
-        return Ok(());
-    }
+async fn list_refused(target: &ApiArgs) -> anyhow::Result<ExitCode> {
+    let refusals = target.get("/access/refusals", &[]).await?;
     let mut table = table(&["FROM", "OPERATION", "FOR", "TIMES", "WHY"]);
-    for one in refusals.as_array().into_iter().flatten() {
+    for one in items(&refusals) {
         let count = one["count"].to_string();
         table.add_row([text(one, "from"), text(one, "operation"), text(one, "target"), count, text(one, "why")]);
     }
-    print(format_args!("{table}"))?;
-    Ok(())
+    target.report(&refusals, &table.to_string())
 }

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use crate::{
     auth::{AuthError, Authorized},
     engine::{
-        node::{Input, NodeError, Reply},
+        node::{NodeError, Reply},
         registry::address,
     },
     model::{Address, HybridTime, MetadataOperation, Millis, Proposal, ServiceKey},
@@ -240,7 +240,6 @@ impl Ops {
     }
 
     fn drain_progress_now(&self, drain: &ActiveDrain) -> Result<DrainAnswer, NodeError> {
-        let runtime = self.connections.runtime();
         let Some((service, view)) = self.service(&drain.service)? else { return Ok(DrainAnswer::default()) };
         let drained = view.drained(&drain.address).filter(|drained| drained.at >= drain.at);
         let Some(drained) = drained else { return Ok(DrainAnswer::default()) };
@@ -248,7 +247,7 @@ impl Ops {
         if self.registered_after(drain, drained.at)?.is_some() {
             return Ok(DrainAnswer::default());
         }
-        let now = runtime.clock().tick();
+        let now = self.connections.runtime().clock().tick();
         let mut progress =
             DrainAnswer { known: true, readers: drained.read_until.since(now), ..DrainAnswer::default() };
         let discovering = self.connections.discovery_readers().unacked(&service.key, drained.before);
@@ -256,26 +255,13 @@ impl Ops {
         let of_xds =
             |client: Arc<str>| Waiting { client: client.to_string(), agent: "xDS".into(), ..Waiting::default() };
         progress.waiting.extend(discovering.into_iter().take(MAX_LISTED).map(of_xds));
-        let mut after = None;
-        loop {
-            let asked =
-                Input::FindUnacked { service: ServiceKey::clone(&drain.service), before: drained.before, after };
-            let Reply::Unacked(some, next) = runtime.handle(asked)? else {
-                unreachable!("the answer to this question")
-            };
-            progress.count += some.len() as u64;
-            let named =
-                some.into_iter().take(MAX_LISTED - progress.waiting.len()).map(|(subscription, since)| Waiting {
-                    client: subscription.client.id.to_string(),
-                    agent: subscription.attributes().agent.to_string(),
-                    app: subscription.attributes().app.to_string(),
-                    millis: since.map_or(0, |since| now.since(since)),
-                });
-            progress.waiting.extend(named);
-            after = next;
-            if after.is_none() {
-                return Ok(progress);
+        self.each_unacked(&drain.service, drained.before, &mut |subscription, millis| {
+            progress.count += 1;
+            if progress.waiting.len() < MAX_LISTED {
+                let (client, of) = (subscription.client.id.to_string(), subscription.attributes());
+                progress.waiting.push(Waiting { client, agent: of.agent.to_string(), app: of.app.to_string(), millis });
             }
-        }
+        })?;
+        Ok(progress)
     }
 }

@@ -23,7 +23,10 @@ pub mod search;
 pub(crate) mod subscribers;
 pub mod watch;
 
-use std::sync::Arc;
+use std::{
+    sync::Arc,
+    time::{Duration, UNIX_EPOCH},
+};
 
 use compact_str::CompactString;
 pub(crate) use operator_service::operator_service;
@@ -33,6 +36,7 @@ use crate::{
     auth::{AuthError, Authorizer},
     cluster::{peer::Peers, raft::Consensus},
     engine::{membership::Cluster, node::NodeError},
+    model::Millis,
     ops::{recorder::FlightRecorder, search::SearchCache},
     runtime::{FairQueue, connection::Connections, metrics::Metrics},
 };
@@ -49,6 +53,11 @@ pub struct Ops {
     search: SearchCache,
     /// Allows one scan of all events or all clients at a time.
     scans: FairQueue,
+}
+
+/// A time in milliseconds since 1970 as text in UTC. The script of the console shows it in the time zone of the browser.
+pub(crate) fn moment(at: Millis) -> String {
+    humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(at)).to_string()
 }
 
 /// Why an operation failed.

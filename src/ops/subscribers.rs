@@ -168,25 +168,13 @@ impl Ops {
     /// The subscribers of a service that are connected to this node, those without the newest list first.
     pub(super) fn local_push_status(&self, service: &Authorized<ServiceKey>) -> Result<ReadersAnswer, NodeError> {
         let Some((_, view)) = self.service(service)? else { return Ok(ReadersAnswer::default()) };
-        let runtime = self.connections.runtime();
-        let (now, before) = (runtime.clock().tick(), HybridTime(view.revision.0.saturating_sub(1)));
-        let (mut named, mut late, mut after) = (Vec::new(), 0, None);
-        loop {
-            let asked = Input::FindUnacked { service: ServiceKey::clone(service), before, after };
-            let Reply::Unacked(some, next) = runtime.handle(asked)? else {
-                unreachable!("the answer to this question")
-            };
-            late += some.len();
-            let lacking = some.iter().take(MAX_LISTED - named.len());
-            named
-                .extend(lacking.map(|(subscription, since)| {
-                    reader(subscription, Some(since.map_or(0, |since| now.since(since))))
-                }));
-            after = next;
-            if after.is_none() {
-                break;
+        let (mut named, mut late) = (Vec::new(), 0);
+        self.each_unacked(service, HybridTime(view.revision.0.saturating_sub(1)), &mut |subscription, millis| {
+            late += 1;
+            if named.len() < MAX_LISTED {
+                named.push(reader(subscription, Some(millis)));
             }
-        }
+        })?;
         for subscription in view.subscribers.values() {
             if named.len() >= MAX_LISTED {
                 break;
@@ -195,6 +183,27 @@ impl Ops {
                 named.push(reader(subscription, None));
             }
         }
-        Ok(ReadersAnswer { readers: named, count: view.subscribers.len() as u64, late: late as u64 })
+        Ok(ReadersAnswer { readers: named, count: view.subscribers.len() as u64, late })
+    }
+
+    /// Visits the subscribers on this node that have acknowledged no list after `before`, each with how long it has waited.
+    pub(super) fn each_unacked(
+        &self,
+        service: &Authorized<ServiceKey>,
+        before: HybridTime,
+        visit: &mut dyn FnMut(&Subscription, Millis),
+    ) -> Result<(), NodeError> {
+        let runtime = self.connections.runtime();
+        let (now, mut after) = (runtime.clock().tick(), None);
+        loop {
+            let asked = Input::FindUnacked { service: ServiceKey::clone(service), before, after };
+            let Reply::Unacked(some, next) = runtime.handle(asked)? else { unreachable!("the reply to `FindUnacked`") };
+            some.iter()
+                .for_each(|(subscription, since)| visit(subscription, since.map_or(0, |since| now.since(since))));
+            after = next;
+            if after.is_none() {
+                return Ok(());
+            }
+        }
     }
 }

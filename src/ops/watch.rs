@@ -5,7 +5,7 @@
 
 use std::{collections::VecDeque, str::FromStr, sync::Arc, time::Duration, vec};
 
-use ::metrics::gauge;
+use ::metrics::{Gauge, gauge};
 use thiserror::Error;
 use tokio::{
     task::yield_now,
@@ -144,19 +144,29 @@ pub struct Watch {
     /// The last revision that was sent. None if something else was sent since.
     told: Option<StateHash>,
     quiet_until: Instant,
-    _open: WatchGuard,
+    _open: StreamGuard,
 }
 
-/// Held as long as a watch is open.
-struct WatchGuard {
+/// Held as long as a watch or an xDS stream is open.
+pub(crate) struct StreamGuard {
     _permit: Share,
     /// While this exists, the node says which services change.
     _changes: Arc<()>,
+    open: Gauge,
 }
 
-impl Drop for WatchGuard {
+impl StreamGuard {
+    /// Counts the stream in the gauge with this name.
+    pub(crate) fn new(name: &'static str, permit: Share, runtime: &Runtime) -> Self {
+        let open = gauge!(name);
+        open.increment(1.0);
+        Self { _permit: permit, _changes: runtime.reader().watch_services(), open }
+    }
+}
+
+impl Drop for StreamGuard {
     fn drop(&mut self) {
-        gauge!(names::WATCHES).decrement(1.0);
+        self.open.decrement(1.0);
     }
 }
 
@@ -179,8 +189,7 @@ impl Watches {
         let mut cluster = runtime.cluster_changes();
         cluster.wait_for(|cluster| cluster.phase != Phase::Loading).await.map_err(|_| WatchError::Stopping)?;
         self.group.recovered().await;
-        let open = WatchGuard { _permit: permit, _changes: runtime.reader().watch_services() };
-        gauge!(names::WATCHES).increment(1.0);
+        let open = StreamGuard::new(names::WATCHES, permit, &runtime);
         let mut changes = self.connections.service_watches().begin();
         match scope.one() {
             Some(service) => changes.add(Arc::new(service)),

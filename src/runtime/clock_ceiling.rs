@@ -34,39 +34,21 @@ pub enum CeilingError {
     },
 }
 
-/// The clock file of a data directory.
-pub(super) struct CeilingFile<'a> {
-    dir: &'a Path,
-}
-
-impl<'a> CeilingFile<'a> {
-    pub(super) fn new(dir: &'a Path) -> Self {
-        Self { dir }
-    }
-
-    fn path(&self) -> PathBuf {
-        self.dir.join(NAME)
-    }
-
-    /// The ceiling that an earlier run stored, or 0.
-    pub(super) fn load(&self) -> Result<Millis, CeilingError> {
-        let path = self.path();
-        match durable::read(&path) {
-            Ok(Some(line)) => parse(&line).ok_or(CeilingError::Damaged { path }),
-            Ok(None) => Ok(0),
-            Err(cause) => Err(CeilingError::Io { path, cause }),
-        }
-    }
-
-    /// Stores a ceiling. It is on disk when this returns.
-    pub(super) fn store(&self, ceiling: Millis) -> Result<(), CeilingError> {
-        durable::replace(self.dir, NAME, |file| file.write_all(render(ceiling).as_bytes()))
-            .map_err(|cause| CeilingError::Io { path: self.path(), cause })
+/// The ceiling that an earlier run stored in this directory, or 0.
+pub(super) fn load(dir: &Path) -> Result<Millis, CeilingError> {
+    let path = dir.join(NAME);
+    match durable::read(&path) {
+        Ok(Some(line)) => parse(&line).ok_or(CeilingError::Damaged { path }),
+        Ok(None) => Ok(0),
+        Err(cause) => Err(CeilingError::Io { path, cause }),
     }
 }
 
-fn render(ceiling: Millis) -> String {
-    durable::seal(&format!("roster-clock 1 {ceiling}"))
+/// Stores a ceiling. It is on disk when this returns.
+pub(super) fn store(dir: &Path, ceiling: Millis) -> Result<(), CeilingError> {
+    let line = durable::seal(&format!("roster-clock 1 {ceiling}"));
+    durable::replace(dir, NAME, |file| file.write_all(line.as_bytes()))
+        .map_err(|cause| CeilingError::Io { path: dir.join(NAME), cause })
 }
 
 fn parse(line: &[u8]) -> Option<Millis> {
@@ -82,11 +64,11 @@ mod tests {
     #[test]
     fn a_stored_ceiling_is_loaded() {
         let dir = tempfile::tempdir().expect("a directory");
-        let file = CeilingFile::new(dir.path());
-        assert_eq!(file.load().expect("none yet"), 0);
-        file.store(1_760_000_000_000).expect("stores");
-        file.store(1_760_000_010_000).expect("stores again");
-        assert_eq!(file.load().expect("loads"), 1_760_000_010_000);
+
+        assert_eq!(load(dir.path()).expect("none yet"), 0);
+        store(dir.path(), 1_760_000_000_000).expect("stores");
+        store(dir.path(), 1_760_000_010_000).expect("stores again");
+        assert_eq!(load(dir.path()).expect("loads"), 1_760_000_010_000);
     }
 
     #[test]
@@ -94,7 +76,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         for text in ["", "roster-clock 1 17 00000000\n", "roster-clock 2 17 0\n", "\u{0}\u{0}\u{0}"] {
             fs::write(dir.path().join("clock"), text).expect("writes");
-            assert!(matches!(CeilingFile::new(dir.path()).load(), Err(CeilingError::Damaged { .. })), "{text:?}");
+            assert!(matches!(load(dir.path()), Err(CeilingError::Damaged { .. })), "{text:?}");
         }
     }
 

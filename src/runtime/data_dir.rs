@@ -12,7 +12,7 @@ use thiserror::Error;
 
 use crate::{
     model::NodeId,
-    runtime::{clock_ceiling::CeilingFile, journal::PublicationsFile, node_id, node_id::NodeIdFileError},
+    runtime::{journal::PublicationsFile, node_id, node_id::NodeIdFileError},
 };
 
 /// The permissions of the group and of others.
@@ -44,7 +44,7 @@ pub enum DataDirError {
 /// A data directory. It is locked, so that no other process can use it while this value exists.
 #[derive(Debug)]
 pub struct DataDir {
-    path: PathBuf,
+    pub(super) path: PathBuf,
     pub(super) entries: PublicationsFile,
     _lock: File,
 }
@@ -64,10 +64,6 @@ impl DataDir {
             Err(fs::TryLockError::WouldBlock) => Err(DataDirError::InUse { path: path.to_owned() }),
             Err(fs::TryLockError::Error(cause)) => Err(unwritable(cause)),
         }
-    }
-
-    pub(super) fn ceiling(&self) -> CeilingFile<'_> {
-        CeilingFile::new(&self.path)
     }
 
     /// The directory of the Raft group.

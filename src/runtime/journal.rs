@@ -258,7 +258,7 @@ mod tests {
 
     use super::*;
     use crate::{
-        engine::node::{Membership, WriteOperation},
+        engine::node::WriteOperation,
         model::{
             Attributes, ClientId, HybridTime, Incarnation, Instance, NodeId, PublicationId, Published, ServiceKey,
             SteadyTime, Version,
@@ -392,9 +392,7 @@ mod tests {
         fn start() -> Self {
             let dir = tempfile::tempdir().expect("a directory");
             let data = Arc::new(DataDir::open(dir.path()).expect("usable"));
-            let settings = crate::runtime::tests::SETTINGS;
-            let runtime = Runtime::start(settings, Membership::alone(NodeId(1), "n1:8848"), &data).expect("starts");
-            Self { _dir: dir, data, runtime }
+            Self { _dir: dir, runtime: crate::runtime::tests::start(&data), data }
         }
 
         fn register(&self, number: u16) {

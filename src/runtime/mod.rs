@@ -5,7 +5,8 @@
 //! - `connection/`: the connection table, outbound streams, and `idle_ejector.rs`, which expels idle connections.
 //! - `data_dir.rs`, `journal.rs`, `clock_ceiling.rs`, `node_id.rs`: what a node persists outside of Raft.
 //! - `probe/` runs TCP, HTTP and MySQL health checks.
-//! - `fairness.rs` has limits per source address and user. `tls/` loads certificates. `metrics/` exports to Prometheus.
+//! - `source_limit.rs` limits each source address, and `fair_share.rs` divides resources among users.
+//! - `tls/` loads certificates. `metrics/` exports to Prometheus.
 
 mod clock;
 mod clock_ceiling;
@@ -13,13 +14,14 @@ mod committed;
 pub mod connection;
 mod data_dir;
 pub(crate) mod durable;
-mod fairness;
+mod fair_share;
 mod journal;
 mod log;
 pub mod metrics;
 mod node_id;
 mod node_lock;
 pub mod probe;
+mod source_limit;
 pub mod terminal;
 pub mod tls;
 
@@ -38,10 +40,11 @@ use tokio::sync::{Notify, watch};
 pub use clock::Clock;
 pub use clock_ceiling::CeilingError;
 pub use data_dir::{DataDir, DataDirError};
-pub(crate) use fairness::{FairLimit, FairQueue, KeyedLock, LogLimit, Party, Quota, Share, Source, Turn};
+pub(crate) use fair_share::{FairQueue, KeyedLock, Party, Quota, Share, Turn};
 pub use log::{Log, LogError};
 pub use node_id::NodeIdFileError;
 pub(crate) use node_id::draw_bits;
+pub(crate) use source_limit::{FairLimit, LogLimit, Source};
 
 use crate::{
     engine::{
@@ -91,7 +94,7 @@ impl Runtime {
         membership: Membership,
         data: &DataDir,
     ) -> Result<Arc<Self>, CeilingError> {
-        let stored = data.ceiling().load()?;
+        let stored = clock_ceiling::load(&data.path)?;
         let node = Node::new(settings, membership, clock.now(), stored);
         let runtime = Arc::new(Self {
             reader: node.reader().clone(),
@@ -263,7 +266,7 @@ impl Runtime {
     fn raise_ceiling(&self, data: &DataDir) -> Result<(), CeilingError> {
         let ahead = self.time().max(self.asked.load(Ordering::Relaxed)) + CEILING_AHEAD.as_millis() as u64;
         let ceiling = ahead.max(self.ceiling.fetch_max(ahead, Ordering::Relaxed));
-        let stored = data.ceiling().store(ceiling);
+        let stored = clock_ceiling::store(&data.path, ceiling);
         // Used even if it could not be stored, see `persist_clock_ceiling`.
         let raised = self.handle(Input::CeilingStored(ceiling));
         debug_assert!(raised.is_ok(), "the node never refuses `Input::CeilingStored`");
@@ -280,10 +283,12 @@ mod tests {
     use super::*;
     use crate::model::NodeId;
 
-    pub(super) const SETTINGS: NodeSettings = NodeSettings::DEFAULT;
+    pub(super) fn start(data: &DataDir) -> Arc<Runtime> {
+        Runtime::start(NodeSettings::DEFAULT, Membership::alone(NodeId(1), "n1:8848"), data).expect("starts")
+    }
 
     fn stored(data: &DataDir) -> Millis {
-        data.ceiling().load().expect("readable")
+        clock_ceiling::load(&data.path).expect("readable")
     }
 
     /// Once, clients dropped all lists after two restarts in a row: the ceiling was ahead by as long as the node had been up,
@@ -294,7 +299,7 @@ mod tests {
         let data = DataDir::open(directory.path()).expect("usable");
         let mut highest = 0;
         for _ in 0..3 {
-            let runtime = Runtime::start(SETTINGS, Membership::alone(NodeId(1), "n1:8848"), &data).expect("starts");
+            let runtime = start(&data);
             let began = stored(&data);
             assert!(began > highest, "stamps of this run are above those of the last");
             for _ in 0..100 {
@@ -311,7 +316,7 @@ mod tests {
     async fn a_hold_for_reading_is_measured_too() {
         let directory = tempfile::tempdir().expect("a directory");
         let data = DataDir::open(directory.path()).expect("usable");
-        let runtime = Runtime::start(SETTINGS, Membership::alone(NodeId(1), "n1:8848"), &data).expect("starts");
+        let runtime = start(&data);
         let longest = runtime.stats().longest_hold;
         let hold = runtime.locked.hold(&runtime.clock);
         let end = runtime.clock.elapsed() + Duration::from_micros(longest + 1);

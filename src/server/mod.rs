@@ -25,9 +25,10 @@ use std::{
     time::Duration,
 };
 
+use futures_util::{FutureExt, future::BoxFuture};
 pub use own_entry::OwnEntryError;
 use thiserror::Error;
-use tokio::{net::TcpListener, sync::watch, task::JoinSet, time::timeout};
+use tokio::{net::TcpListener, task::JoinSet, time::timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
@@ -140,8 +141,8 @@ pub struct Server {
 
 /// How the tasks of a node tell each other of its start and its end.
 struct Signals {
-    /// Becomes true when the node starts to stop.
-    stop: watch::Sender<bool>,
+    /// Cancelled when the node starts to stop.
+    stop: CancellationToken,
     /// Cancelled when the other nodes have been told everything.
     ended: CancellationToken,
     loaded: CancellationToken,
@@ -182,10 +183,11 @@ impl Server {
         let group = Group::new(runtime.clone(), peers.clone(), bootstrap, settings.raft.clone())?;
         let connections = Connections::new(runtime.clone(), settings.connection);
         let (tls, certificate) = ClientTls::load(settings, &runtime, &place.address)?.unzip();
-        let (stop, stopped) = watch::channel(false);
-        let udp = open_udp(settings.host, &runtime, &metrics)?;
+        let stop = CancellationToken::new();
+        let udp = UdpPusher::open(settings.host, runtime.clone(), metrics.clone())
+            .map_err(|cause| StartError::Udp { host: settings.host, cause })?;
         let recorder = open_recorder(settings, &runtime, &data)?;
-        let process = Process { stopping: stopped.clone(), log, recorder: recorder.clone() };
+        let process = Process { stopping: stop.clone(), log, recorder: recorder.clone() };
         let (of, http) = (metrics.clone(), settings.http.clone());
         let auth = Arc::new(Authorizer::new(settings.auth, runtime.clone(), group.clone(), &settings.data)?);
         let api = Api::new(connections.clone(), of, peers.clone(), group.clone(), process, http, auth.clone());
@@ -200,21 +202,21 @@ impl Server {
         let deliver = OutputDelivery::new(runtime.clone(), connections.clone(), udp.clone(), peers.clone(), targets);
         let (loaded, left) = (deliver.loaded.clone(), deliver.left.clone());
         let mut tasks = JoinSet::new();
-        let dns = start_dns(&mut tasks, &stopped, settings, &runtime)?;
+        let dns = start_dns(&mut tasks, &stop, settings, &runtime)?;
         tasks.spawn(deliver.run(ended.clone()));
-        tasks.spawn(until(stopped.clone(), udp.clone().send()));
-        tasks.spawn(until(stopped.clone(), udp.read()));
-        tasks.spawn(until(stopped.clone(), connections.clone().detect()));
-        tasks.spawn(until(stopped.clone(), upkeep(metrics)));
-        tasks.spawn(until_ended(ended.clone(), runtime.clone().persist_clock_ceiling(data.clone())));
-        tasks.spawn(until(stopped.clone(), cluster_log::log_changes(runtime.clone(), recorder.clone())));
-        tasks.spawn(until_ended(ended.clone(), record(recorder.clone(), loaded.clone())));
-        tasks.spawn(until(stopped.clone(), runtime.write_journal(data.clone())));
+        tasks.spawn(until(stop.clone(), udp.clone().send()));
+        tasks.spawn(until(stop.clone(), udp.read()));
+        tasks.spawn(until(stop.clone(), connections.clone().detect()));
+        tasks.spawn(until(stop.clone(), upkeep(metrics)));
+        tasks.spawn(until(ended.clone(), runtime.clone().persist_clock_ceiling(data.clone())));
+        tasks.spawn(until(stop.clone(), cluster_log::log_changes(runtime.clone(), recorder.clone())));
+        tasks.spawn(until(ended.clone(), record(recorder.clone(), loaded.clone())));
+        tasks.spawn(until(stop.clone(), runtime.write_journal(data.clone())));
         tasks.spawn(cluster::serve(peers.clone(), cluster_port, member_services, ended.clone()));
-        tasks.spawn(until_ended(ended.clone(), peers.dial()));
-        tasks.spawn(until(stopped.clone(), spawn_auth_tasks(settings, auth.clone(), connections.clone())));
+        tasks.spawn(until(ended.clone(), peers.dial()));
+        tasks.spawn(until(stop.clone(), auth_tasks(settings, auth.clone(), connections.clone())));
         for certificate in certificate.into_iter().chain(node_certificate) {
-            tasks.spawn(until(stopped.clone(), certificate.run()));
+            tasks.spawn(until(stop.clone(), certificate.run()));
         }
         let raft = group.spawn(ended.clone()).map_err(StartError::Thread)?;
         // The ports open only after the applied Raft state was loaded. Otherwise lists could lack persistent instances.
@@ -222,7 +224,7 @@ impl Server {
         if group.is_removed() {
             return Err(StartError::Removed(settings.data.clone()));
         }
-        let dns = open_ports(&mut tasks, &stopped, listeners, &app, tls.as_ref(), dns);
+        let dns = open_ports(&mut tasks, &stop, listeners, &app, tls.as_ref(), dns);
         let grace = settings.shutdown_grace;
         let signals = Signals { stop, ended, loaded, left };
         Ok(Self { addresses, dns, connections, auth, recorder, data, signals, tasks, group, raft, grace })
@@ -270,7 +272,7 @@ impl Server {
         let leaving = runtime.handle(Input::Leave);
         debug_assert!(leaving.is_ok(), "nothing to refuse");
         self.record(vec![EventKind::Stopping]).await;
-        self.signals.stop.send_replace(true);
+        self.signals.stop.cancel();
         if timeout(LEAVING, self.signals.left.cancelled()).await.is_err() {
             tracing::warn!("not all members know that this node leaves; they will find out");
         }
@@ -287,10 +289,6 @@ impl Server {
             tracing::error!("the thread of raft ended with a panic");
         }
     }
-}
-
-fn open_udp(host: IpAddr, runtime: &Arc<Runtime>, metrics: &Arc<Metrics>) -> Result<Arc<UdpPusher>, StartError> {
-    UdpPusher::open(host, runtime.clone(), metrics.clone()).map_err(|cause| StartError::Udp { host, cause })
 }
 
 /// Opens the flight recorder, if it is on.
@@ -316,13 +314,14 @@ async fn record(recorder: Option<Arc<FlightRecorder>>, loaded: CancellationToken
 /// Starts the DNS server, if it is on. It cannot answer before the node has loaded.
 fn start_dns(
     tasks: &mut JoinSet<()>,
-    stopped: &watch::Receiver<bool>,
+    stop: &CancellationToken,
     settings: &ServerSettings,
     runtime: &Arc<Runtime>,
 ) -> Result<Option<Dns>, StartError> {
     let Some(dns) = &settings.dns else { return Ok(None) };
     let failed = |cause| StartError::Listen { address: SocketAddr::new(settings.host, dns.port), cause };
-    let (dns, serving) = Dns::open(settings.host, dns, runtime.clone(), stopping(stopped.clone())).map_err(failed)?;
+    let (dns, serving) =
+        Dns::open(settings.host, dns, runtime.clone(), stop.clone().cancelled_owned()).map_err(failed)?;
     tasks.spawn(serving);
     Ok(Some(dns))
 }
@@ -330,37 +329,25 @@ fn start_dns(
 /// Serves clients until the node stops. Returns the address of the DNS server, if there is one.
 fn open_ports(
     tasks: &mut JoinSet<()>,
-    stopped: &watch::Receiver<bool>,
+    stop: &CancellationToken,
     listeners: [TcpListener; 2],
     app: &Arc<App>,
     tls: Option<&Arc<ClientTls>>,
     dns: Option<Dns>,
 ) -> Option<SocketAddr> {
     for listener in listeners {
-        tasks.spawn(until(stopped.clone(), listen::accept(listener, app.clone(), tls.cloned())));
+        tasks.spawn(until(stop.clone(), listen::accept(listener, app.clone(), tls.cloned())));
     }
     dns.map(|dns| dns.begin())
 }
 
-async fn stopping(mut stopped: watch::Receiver<bool>) {
-    // An error means that the sender was dropped, so the node is gone.
-    let _ = stopped.wait_for(|stopped| *stopped).await;
-}
-
-async fn until(stopped: watch::Receiver<bool>, work: impl Future<Output = ()>) {
-    tokio::select! {
-        () = stopping(stopped) => {}
-        () = work => {}
-    }
-}
-
-async fn until_ended(ended: CancellationToken, work: impl Future<Output = ()>) {
-    // `None` means that it was cancelled, which is fine.
-    let _ = ended.run_until_cancelled_owned(work).await;
+fn until(end: CancellationToken, work: impl Future<Output = ()> + Send + 'static) -> BoxFuture<'static, ()> {
+    // All tasks have one type, so the compiler makes the code for spawning them once.
+    end.run_until_cancelled_owned(work.boxed()).map(drop).boxed()
 }
 
 /// Creates the first admin, applies changes of permissions to connected clients, and notes who is refused.
-fn spawn_auth_tasks(
+fn auth_tasks(
     settings: &ServerSettings,
     authorizer: Arc<Authorizer>,
     connections: Arc<Connections>,

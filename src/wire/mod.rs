@@ -6,7 +6,6 @@
 //! - `service_info.rs` encodes instance lists, and `udp.rs` wraps them for UDP push. `json.rs` has Jackson's coercions.
 //! - `peer/` has the messages between nodes, and `raft.rs` the encoding of Raft entries.
 
-mod ability;
 mod beat;
 mod config;
 mod error;

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 
-use crate::wire::{Body, ServiceInfo, ability, json, response};
+use crate::wire::{Body, ServiceInfo, json, response};
 
 /// A list for a subscriber: `NotifySubscriberRequest` with that `requestId`.
 pub fn notify_subscriber(request_id: u64, info: &ServiceInfo<'_>) -> Body {
@@ -51,16 +51,13 @@ pub(crate) fn connect_reset(request_id: u64, target: Option<(&str, &str)>, conne
 #[derive(Serialize)]
 pub(super) struct Headers {}
 
-/// The answer to a set-up that negotiates: `SetupAckRequest` with our abilities.
+/// The answer to a set-up that negotiates: `SetupAckRequest` with our abilities (Nacos `ServerAbilities`). An ability is announced
+/// only when it works: a client that reads `false` falls back or refuses by itself, one that reads a wrong `true` fails.
 pub(crate) fn setup_ack() -> Body {
-    #[derive(Serialize)]
-    #[serde(rename_all = "camelCase")]
-    struct SetupAck<'a> {
-        headers: Headers,
-        module: &'a str,
-        ability_table: ability::AbilityTable,
-    }
-    response::json(&SetupAck { headers: Headers {}, module: "internal", ability_table: ability::ABILITIES })
+    Body::from(concat!(
+        r#"{"headers":{},"module":"internal","abilityTable":"#,
+        r#"{"supportPersistentInstanceByGrpc":true,"fuzzyWatch":true,"lock":false,"mcp":false}}"#,
+    ))
 }
 
 /// What a response on the stream says: the `requestId` it answers, if it names one that reads, and whether it succeeded.

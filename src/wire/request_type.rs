@@ -89,41 +89,31 @@ impl RequestType {
 
     /// The class name of the request.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::ServerCheck => "ServerCheckRequest",
-            Self::HealthCheck => "HealthCheckRequest",
-            Self::Instance => "InstanceRequest",
-            Self::BatchInstance => "BatchInstanceRequest",
-            Self::PersistentInstance => "PersistentInstanceRequest",
-            Self::ServiceQuery => "ServiceQueryRequest",
-            Self::ServiceList => "ServiceListRequest",
-            Self::SubscribeService => "SubscribeServiceRequest",
-            Self::NamingFuzzyWatch => "NamingFuzzyWatchRequest",
-            Self::ConfigQuery => "ConfigQueryRequest",
-            Self::ConfigPublish => "ConfigPublishRequest",
-            Self::ConfigRemove => "ConfigRemoveRequest",
-            Self::ConfigBatchListen => "ConfigBatchListenRequest",
-            Self::NotImplemented(request, _) | Self::ClusterOnly(request) => request,
-        }
+        self.classes().0
     }
 
     /// The class name of its response.
     pub fn response(self) -> &'static str {
+        self.classes().1
+    }
+
+    fn classes(self) -> (&'static str, &'static str) {
         match self {
-            Self::ServerCheck => "ServerCheckResponse",
-            Self::HealthCheck => "HealthCheckResponse",
-            Self::Instance | Self::PersistentInstance => "InstanceResponse",
-            Self::BatchInstance => "BatchInstanceResponse",
-            Self::ServiceQuery => "QueryServiceResponse",
-            Self::ServiceList => "ServiceListResponse",
-            Self::SubscribeService => "SubscribeServiceResponse",
-            Self::NamingFuzzyWatch => "NamingFuzzyWatchResponse",
-            Self::ConfigQuery => "ConfigQueryResponse",
-            Self::ConfigPublish => "ConfigPublishResponse",
-            Self::ConfigRemove => "ConfigRemoveResponse",
-            Self::ConfigBatchListen => "ConfigChangeBatchListenResponse",
-            Self::NotImplemented(_, response) => response,
-            Self::ClusterOnly(_) => "ErrorResponse",
+            Self::ServerCheck => ("ServerCheckRequest", "ServerCheckResponse"),
+            Self::HealthCheck => ("HealthCheckRequest", "HealthCheckResponse"),
+            Self::Instance => ("InstanceRequest", "InstanceResponse"),
+            Self::BatchInstance => ("BatchInstanceRequest", "BatchInstanceResponse"),
+            Self::PersistentInstance => ("PersistentInstanceRequest", "InstanceResponse"),
+            Self::ServiceQuery => ("ServiceQueryRequest", "QueryServiceResponse"),
+            Self::ServiceList => ("ServiceListRequest", "ServiceListResponse"),
+            Self::SubscribeService => ("SubscribeServiceRequest", "SubscribeServiceResponse"),
+            Self::NamingFuzzyWatch => ("NamingFuzzyWatchRequest", "NamingFuzzyWatchResponse"),
+            Self::ConfigQuery => ("ConfigQueryRequest", "ConfigQueryResponse"),
+            Self::ConfigPublish => ("ConfigPublishRequest", "ConfigPublishResponse"),
+            Self::ConfigRemove => ("ConfigRemoveRequest", "ConfigRemoveResponse"),
+            Self::ConfigBatchListen => ("ConfigBatchListenRequest", "ConfigChangeBatchListenResponse"),
+            Self::NotImplemented(request, response) => (request, response),
+            Self::ClusterOnly(request) => (request, "ErrorResponse"),
         }
     }
 }

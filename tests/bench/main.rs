@@ -6,33 +6,49 @@
 mod small_http;
 mod small_server;
 
-use std::process::Stdio;
-
 use serde_json::Value;
 use small_server::{Mistake, SmallServer};
 
-/// Returns whether the command succeeded, and the first run of its report.
-async fn bench(mistake: Mistake, arguments: &[&str]) -> (bool, Value) {
+/// Runs `roster bench` with these arguments, which are separated by spaces, and some more. Returns whether it succeeded, and the
+/// runs of its report.
+async fn run(arguments: &str, more: &[&str]) -> (bool, Value) {
+    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_roster"));
+    command.args(["bench", "--json"]).args(arguments.split(' ')).args(more);
+    let output = tokio::task::spawn_blocking(move || command.output()).await.unwrap().unwrap();
+    let [text, errors] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+    let report: Value = serde_json::from_str(&text).unwrap_or_else(|error| panic!("{error}: {text}{errors}"));
+    (output.status.success(), report["runs"].clone())
+}
+
+/// Runs a workload against a small server. Returns whether the command succeeded, and the first run of its report.
+async fn bench(mistake: Mistake, arguments: &str) -> (bool, Value) {
     let server = SmallServer::start(mistake).await;
-    run(arguments, ["--server", &server.main_address()]).await
+    let (success, runs) = run(arguments, &["--server", &server.main_address()]).await;
+    (success, runs[0].clone())
 }
 
 /// The same against a cluster. One server plays all nodes, so they always agree.
-async fn bench_cluster(mistake: Mistake, nodes: usize, arguments: &[&str]) -> (bool, Value) {
+async fn bench_cluster(mistake: Mistake, nodes: usize, arguments: &str) -> (bool, Value) {
     let server = SmallServer::start(mistake).await;
-    let servers = vec![server.main_address(); nodes].join(",");
-    run(arguments, ["--servers", &servers]).await
+    let (success, runs) = run(arguments, &["--servers", &vec![server.main_address(); nodes].join(",")]).await;
+    (success, runs[0].clone())
 }
 
-async fn run(arguments: &[&str], target: [&str; 2]) -> (bool, Value) {
-    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_roster"));
-    command.arg("bench").args(arguments).arg("--json").args(target);
-    command.stdout(Stdio::piped()).stderr(Stdio::piped());
-    let output = tokio::task::spawn_blocking(move || command.output()).await.unwrap().unwrap();
-    let text = String::from_utf8(output.stdout).unwrap();
-    let errors = String::from_utf8_lossy(&output.stderr).into_owned();
-    let report: Value = serde_json::from_str(&text).unwrap_or_else(|error| panic!("{error}: {text}{errors}"));
-    (output.status.success(), report["runs"][0].clone())
+/// Checks that a workload fails, and counts all mistakes in one `counter`. Returns its first run.
+async fn counted_as(counter: &str, mistake: Mistake, arguments: &str) -> Value {
+    let (success, run) = bench(mistake, arguments).await;
+    assert!(!success, "{arguments}: {run}");
+    for name in ["errors", "wrong", "lost"] {
+        assert_eq!(run[name].as_u64().unwrap() > 0, name == counter, "{name} of {arguments}: {run}");
+    }
+    run
+}
+
+/// Runs a workload that starts its own nodes, and returns its two runs.
+async fn with_own_nodes(arguments: &str, more: &[&str]) -> [Value; 2] {
+    let (success, runs) = run(arguments, more).await;
+    assert!(success && runs.as_array().unwrap().len() == 2, "{runs}");
+    [runs[0].clone(), runs[1].clone()]
 }
 
 fn failures(run: &Value) -> (u64, u64, u64) {
@@ -40,63 +56,32 @@ fn failures(run: &Value) -> (u64, u64, u64) {
     (count("errors"), count("wrong"), count("lost"))
 }
 
-const PUSH: &[&str] = &["push", "--subscribers", "5", "--instances", "3", "--rounds", "4", "--pause", "20ms"];
-const CHURN: &[&str] = &["churn", "--connections", "6", "--services", "8", "--duration", "400ms", "--pause", "1ms"];
-const STORM: &[&str] = &["storm", "--clients", "20", "--services", "4", "--subscribers", "40", "--settle", "100ms"];
+const PUSH: &str = "push --subscribers 5 --instances 3 --rounds 4 --pause 20ms";
+const CHURN: &str = "churn --connections 6 --services 8 --duration 400ms --pause 1ms";
+const STORM: &str = "storm --clients 20 --services 4 --subscribers 40 --settle 100ms";
 
-const SMALL_HTTP: &[&str] = &["--connections", "3", "--instances", "20", "--services", "7", "--count", "100"];
-/// Forty instances send heartbeats. There are as many services.
-const HELD: &[&str] = &[
-    "beat",
-    "--hold",
-    "--connections",
-    "3",
-    "--instances",
-    "20",
-    "--interval",
-    "200ms",
-    "--duration",
-    "400ms",
-    "--settle",
-    "1ms",
-    "--services",
-];
+const SMALL_HTTP: &str = "--connections 3 --instances 20 --services 7 --count 100";
+/// Twenty instances send two heartbeats each.
+const HELD: &str = "beat --hold --connections 3 --instances 20 --interval 200ms --duration 400ms --settle 1ms";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_workload_succeeds_against_a_correct_server() {
-    let small = ["--connections", "2", "--in-flight", "2", "--count", "100"];
-    let workloads = [
-        [&["register"], &small[..]].concat(),
-        [&["query", "--instances", "7"], &small[..]].concat(),
-        vec!["hold", "--connections", "5", "--duration", "100ms", "--settle", "10ms"],
-        vec![
-            "hold",
-            "--connections",
-            "4",
-            "--instances-per-connection",
-            "6",
-            "--services",
-            "4",
-            "--duration",
-            "100ms",
-            "--settle",
-            "10ms",
-        ],
-        [&["http-register"], SMALL_HTTP].concat(),
-        [&["http-register", "--same"], SMALL_HTTP].concat(),
-        vec!["http-query", "--instances", "7", "--connections", "3", "--count", "100"],
-        [&["beat"], SMALL_HTTP].concat(),
-        [&["beat", "--full"], SMALL_HTTP].concat(),
-        [HELD, &["7"]].concat(),
-        PUSH.to_vec(),
-        CHURN.to_vec(),
-        STORM.to_vec(),
-    ];
-    for mut workload in workloads {
-        if [PUSH, CHURN, STORM].iter().any(|pushes| workload.starts_with(pushes)) {
-            workload.extend(["--wait", "20s"]);
-        }
-        let (success, run) = bench(Mistake::None, &workload).await;
+    for workload in [
+        "register --connections 2 --in-flight 2 --count 100",
+        "query --instances 7 --connections 2 --in-flight 2 --count 100",
+        "hold --connections 5 --duration 100ms --settle 10ms",
+        "hold --connections 4 --instances-per-connection 6 --services 4 --duration 100ms --settle 10ms",
+        &format!("http-register {SMALL_HTTP}"),
+        &format!("http-register --same {SMALL_HTTP}"),
+        "http-query --instances 7 --connections 3 --count 100",
+        &format!("beat {SMALL_HTTP}"),
+        &format!("beat --full {SMALL_HTTP}"),
+        &format!("{HELD} --services 7"),
+        &format!("{PUSH} --wait 20s"),
+        &format!("{CHURN} --wait 20s"),
+        &format!("{STORM} --wait 20s"),
+    ] {
+        let (success, run) = bench(Mistake::None, workload).await;
         assert_eq!(failures(&run), (0, 0, 0), "{workload:?}: {run}");
         assert!(success, "{workload:?}: {run}");
     }
@@ -104,11 +89,10 @@ async fn every_workload_succeeds_against_a_correct_server() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn scale_starts_its_own_nodes_and_compares_two_binaries() {
-    let small = ["--connections", "3", "--instances-per-connection", "20", "--services", "10", "--queries", "50"];
-    let binary = env!("CARGO_BIN_EXE_roster");
-    let short = ["scale", "--duration", "1500ms", "--settle", "10ms", "--binary", binary];
-    let (success, run) = run(&[&short[..], &small].concat(), ["--against", binary]).await;
-    assert!(success && failures(&run) == (0, 0, 0), "{run}");
+    let small = "--connections 3 --instances-per-connection 20 --services 10 --queries 50";
+    let (short, binary) = (format!("scale --duration 1500ms --settle 10ms {small}"), env!("CARGO_BIN_EXE_roster"));
+    let [run, _] = with_own_nodes(&short, &["--binary", binary, "--against", binary]).await;
+    assert_eq!(failures(&run), (0, 0, 0), "{run}");
     for figure in [
         "idle_rss_bytes",
         "load_slowest_registration_us",
@@ -130,24 +114,24 @@ async fn each_push_is_measured_once_for_each_subscriber() {
     assert!(run["latency_us"]["p50"].is_u64());
 }
 
-const CONVERGENCE: &[&str] = &["convergence", "--subscribers", "2", "--rounds", "4", "--pause", "20ms"];
+const CONVERGENCE: &str = "convergence --subscribers 2 --rounds 4 --pause 20ms";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn convergence_is_measured_at_the_subscribers_of_the_other_nodes() {
-    let (success, run) = bench_cluster(Mistake::None, 3, &[CONVERGENCE, &["--wait", "20s"]].concat()).await;
+    let (success, run) = bench_cluster(Mistake::None, 3, &format!("{CONVERGENCE} --wait 20s")).await;
     assert!(success, "{run}");
     assert_eq!((&run["pushes_expected"], &run["ops"]), (&16.into(), &16.into()), "{run}");
     assert!(run["latency_us"]["p99"].is_u64() && run["from_request_p99_us"].is_u64(), "{run}");
-    let (success, run) = bench_cluster(Mistake::DropPushes, 3, &[CONVERGENCE, &["--wait", "500ms"]].concat()).await;
+    let (success, run) = bench_cluster(Mistake::DropPushes, 3, &format!("{CONVERGENCE} --wait 500ms")).await;
     assert!(!success && failures(&run).2 > 0, "{run}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn workloads_use_all_nodes_of_a_cluster() {
     for workload in [
-        &["register", "--connections", "4", "--count", "50"][..],
-        &["query", "--connections", "4", "--count", "50"],
-        &["http-query", "--connections", "4", "--count", "50"],
+        "register --connections 4 --count 50",
+        "query --connections 4 --count 50",
+        "http-query --connections 4 --count 50",
         PUSH,
         CHURN,
     ] {
@@ -161,43 +145,26 @@ async fn workloads_use_all_nodes_of_a_cluster() {
 async fn missing_pushes_are_counted_as_lost() {
     for workload in [PUSH, CHURN, STORM] {
         // The pushes never arrive, however long the command waits.
-        let workload = [workload, &["--wait", "500ms"]].concat();
-        let (success, run) = bench(Mistake::DropPushes, &workload).await;
-        let (errors, wrong, lost) = failures(&run);
-        assert!(!success && lost > 0, "{workload:?}: {run}");
-        assert_eq!((errors, wrong), (0, 0), "{workload:?}: {run}");
+        counted_as("lost", Mistake::DropPushes, &format!("{workload} --wait 500ms")).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn lists_with_missing_instances_are_counted_as_wrong() {
-    let (success, run) = bench(Mistake::HideHostSometimes, &["query", "--count", "100"]).await;
-    let (errors, wrong, lost) = failures(&run);
-    assert!(!success && wrong > 0, "{run}");
-    assert_eq!((errors, lost), (0, 0), "{run}");
+    counted_as("wrong", Mistake::HideHostSometimes, "query --count 100").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_kind_of_mistake_over_http_is_counted_as_such() {
-    for (mistake, workload) in [
-        (Mistake::HideHostSometimes, &["http-query", "--connections", "2", "--count", "100"][..]),
-        (Mistake::ForgetSometimes, &["beat", "--connections", "2", "--instances", "10", "--count", "100"]),
-        (Mistake::ForgetSometimes, &[HELD, &["7"]].concat()),
-    ] {
-        let (success, run) = bench(mistake, workload).await;
-        let (errors, wrong, lost) = failures(&run);
-        assert!(!success && wrong > 0, "{workload:?}: {run}");
-        assert_eq!((errors, lost), (0, 0), "{workload:?}: {run}");
-    }
-    let (success, run) = bench(Mistake::RefuseSometimes, &[&["http-register"], SMALL_HTTP].concat()).await;
-    let (errors, wrong, lost) = failures(&run);
-    assert!(!success && errors > 0, "{run}");
-    assert_eq!((wrong, lost), (0, 0), "{run}");
+    counted_as("wrong", Mistake::HideHostSometimes, "http-query --connections 2 --count 100").await;
+    counted_as("wrong", Mistake::ForgetSometimes, "beat --connections 2 --instances 10 --count 100").await;
+    counted_as("wrong", Mistake::ForgetSometimes, &format!("{HELD} --services 7")).await;
+    counted_as("errors", Mistake::RefuseSometimes, &format!("http-register {SMALL_HTTP}")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn beat_hold_sends_one_heartbeat_for_each_instance_and_interval() {
-    let (_, run) = bench(Mistake::None, &[HELD, &["7"]].concat()).await;
+    let (_, run) = bench(Mistake::None, &format!("{HELD} --services 7")).await;
     assert_eq!(run["ops"], 40, "{run}");
     assert_eq!(run["instances"], 20, "{run}");
 }
@@ -205,38 +172,20 @@ async fn beat_hold_sends_one_heartbeat_for_each_instance_and_interval() {
 #[tokio::test(flavor = "multi_thread")]
 async fn instances_that_are_missing_after_a_hold_are_counted_as_lost() {
     // More than twenty services, because every twentieth query returns a wrong list.
-    let workload = [HELD, &["20"]].concat();
-    let (success, run) = bench(Mistake::HideHostSometimes, &workload).await;
-    let (errors, wrong, lost) = failures(&run);
-    assert!(!success && lost > 0, "{run}");
-    assert_eq!((errors, wrong), (0, 0), "{run}");
+    counted_as("lost", Mistake::HideHostSometimes, &format!("{HELD} --services 20")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn refused_requests_are_counted_as_errors() {
-    let (success, run) = bench(Mistake::RefuseSometimes, &["register", "--count", "200"]).await;
-    let (errors, wrong, lost) = failures(&run);
-    assert!(!success && errors > 0, "{run}");
-    assert_eq!((wrong, lost), (0, 0), "{run}");
+    let run = counted_as("errors", Mistake::RefuseSometimes, "register --count 200").await;
     // Each of the 32 workers also sends a request before the measured ones, which may be refused.
-    assert!((200..=232).contains(&(run["ops"].as_u64().unwrap() + errors)), "{run}");
-}
-
-/// Runs a workload that starts its own nodes. Returns its report.
-async fn with_own_nodes(arguments: &[&str]) -> Value {
-    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_roster"));
-    command.args(["bench", "--json"]).args(arguments);
-    let output = tokio::task::spawn_blocking(move || command.output()).await.unwrap().unwrap();
-    let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{errors}{}", String::from_utf8_lossy(&output.stdout));
-    serde_json::from_slice(&output.stdout).unwrap()
+    assert!((200..=232).contains(&(run["ops"].as_u64().unwrap() + failures(&run).0)), "{run}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn persist_starts_its_own_nodes() {
-    let report = with_own_nodes(&["persist", "--writers", "1,8", "--duration", "1s", "--snapshot-entries", "20"]).await;
-    assert_eq!(report["runs"].as_array().unwrap().len(), 2, "{report}");
-    for (run, writers) in report["runs"].as_array().unwrap().iter().zip([1, 8]) {
+    let runs = with_own_nodes("persist --writers 1,8 --duration 1s --snapshot-entries 20", &[]).await;
+    for (run, writers) in runs.iter().zip([1, 8]) {
         assert_eq!((failures(run), &run["writers"]), ((0, 0, 0), &writers.into()), "{run}");
         for figure in ["ops", "snapshots", "fdatasync_p50_us", "node3_rss_bytes_after"] {
             assert!(run[figure].as_u64().unwrap() > 0, "{figure}: {run}");
@@ -247,10 +196,7 @@ async fn persist_starts_its_own_nodes() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nacos_and_xds_clients_get_all_changes() {
-    let report = with_own_nodes(&["xds", "--clients", "20", "--rounds", "3", "--settle", "100ms"]).await;
-    let runs = report["runs"].as_array().unwrap();
-    assert_eq!(runs.len(), 2, "{report}");
-    for run in runs {
+    for run in &with_own_nodes("xds --clients 20 --rounds 3 --settle 100ms", &[]).await {
         assert_eq!((failures(run), &run["ops"]), ((0, 0, 0), &60.into()), "{run}");
         assert!(run["latency_us"]["p50"].as_u64().unwrap() > 0, "{run}");
     }
@@ -258,10 +204,7 @@ async fn nacos_and_xds_clients_get_all_changes() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn checks_are_compared_with_a_loop_that_only_connects() {
-    let report = with_own_nodes(&["probe", "--instances", "50", "--duration", "6s", "--settle", "10ms"]).await;
-    let runs = report["runs"].as_array().expect("runs");
-    assert_eq!(runs.len(), 2, "{report}");
-    for run in runs {
-        assert!(run["ops"].as_u64() > Some(0) && run["cpu_us_per_probe"].is_number(), "{report}");
+    for run in with_own_nodes("probe --instances 50 --duration 6s --settle 10ms", &[]).await {
+        assert!(run["ops"].as_u64() > Some(0) && run["cpu_us_per_probe"].is_number(), "{run}");
     }
 }

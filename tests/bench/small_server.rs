@@ -7,11 +7,13 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use roster::proto::{
-    Metadata, Payload,
-    bi_request_stream_server::{BiRequestStream, BiRequestStreamServer},
-    google::protobuf::Any,
-    request_server::{Request as RequestService, RequestServer},
+use roster::{
+    chaos::envelope,
+    proto::{
+        Payload,
+        bi_request_stream_server::{BiRequestStream, BiRequestStreamServer},
+        request_server::{Request as RequestService, RequestServer},
+    },
 };
 use serde_json::{Value, json};
 use tokio::{net::TcpListener, sync::mpsc, task::JoinHandle};
@@ -225,13 +227,10 @@ impl BiRequestStream for Shared {
 }
 
 fn payload(kind: &str, body: &Value) -> Payload {
-    Payload {
-        metadata: Some(Metadata { r#type: kind.to_owned(), ..Metadata::default() }),
-        body: Some(Any { type_url: String::new(), value: body.to_string().into() }),
-    }
+    envelope::payload(kind, body.to_string())
 }
 
 fn open(payload: Payload) -> (String, Value) {
-    let body = payload.body.unwrap_or_default().value;
-    (payload.metadata.unwrap_or_default().r#type, serde_json::from_slice(&body).unwrap())
+    let (kind, body) = envelope::open(payload);
+    (kind, serde_json::from_slice(&body).unwrap())
 }

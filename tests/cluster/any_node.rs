@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{Cluster, Node, Ports, all_show, call, client, connect_to_all, metric, register, shown};
+use crate::support::{Cluster, Node, Ports, all_show, client, connect_to_all, metric, register, shown};
 
 /// How long a change may take to reach the other nodes. It usually takes milliseconds.
 const SOON: std::time::Duration = std::time::Duration::from_secs(5);
@@ -17,15 +17,9 @@ const API_VERSIONS: [(&str, &str); 4] = [
     ("v3-client", "/nacos/v3/client/ns/instance"),
 ];
 
-async fn done(node: &Node, method: &str, target: &str) -> String {
-    let (status, body) = call(&node.address, method, target, "").await.expect("answered");
-    assert_eq!(status, 200, "{method} {target} at {}: {body}", node.address);
-    body
-}
-
 async fn listed(node: &Node, target: &str, service: &str) -> Ports {
     let target = format!("{target}?serviceName={service}");
-    let (status, body) = call(&node.address, "GET", &target, "").await.expect("answered");
+    let (status, body) = node.call("GET", &target, "").await;
     // This list returns 404 if the service has no instances.
     assert!(status == 200 || (status == 404 && body.contains("is not found")), "{target}: {status}: {body}");
     shown(&serde_json::from_str::<Value>(&body).expect("JSON"))
@@ -33,7 +27,7 @@ async fn listed(node: &Node, target: &str, service: &str) -> Ports {
 
 /// The address of the node that is responsible for the client at this port.
 async fn responsible(node: &Node, port: u16) -> String {
-    let body = done(node, "GET", &format!("/nacos/v1/ns/operator/distro/client?ip={IP}&port={port}")).await;
+    let body = node.ok("GET", &format!("/nacos/v1/ns/operator/distro/client?ip={IP}&port={port}"), "").await;
     let answer: Value = serde_json::from_str(&body).expect("JSON");
     answer["responsibleServer"].as_str().expect("an address").to_owned()
 }
@@ -84,7 +78,7 @@ async fn a_forwarded_write_is_shown_at_once_by_the_node_that_was_asked() {
             let entry = not_responsible(&cluster, *port).await;
             let owner = responsible(entry, *port).await;
             let (before, owned) = (forwarded(entry).await, owns(entry, &owner).await);
-            done(entry, "POST", &format!("{path}?serviceName={service}&ip={IP}&port={port}")).await;
+            entry.ok("POST", &format!("{path}?serviceName={service}&ip={IP}&port={port}"), "").await;
             let read = listed(entry, &list, service).await;
             assert!(read.contains(port), "{service}: {} does not show {port}: {read:?}", entry.address);
             assert_eq!(forwarded(entry).await, before + 1.0, "{service} {port}");
@@ -93,7 +87,7 @@ async fn a_forwarded_write_is_shown_at_once_by_the_node_that_was_asked() {
         all_show(&cluster.all(), service, &ports.iter().copied().collect(), SOON).await;
         for port in &ports {
             let entry = not_responsible(&cluster, *port).await;
-            done(entry, "DELETE", &format!("{path}?serviceName={service}&ip={IP}&port={port}")).await;
+            entry.ok("DELETE", &format!("{path}?serviceName={service}&ip={IP}&port={port}"), "").await;
             let read = listed(entry, &list, service).await;
             assert!(!read.contains(port), "{service}: {} still shows {port}", entry.address);
         }
@@ -109,18 +103,18 @@ async fn heartbeats_are_forwarded_to_the_responsible_node() {
         let entry = not_responsible(&cluster, port).await;
         let before = forwarded(entry).await;
         let light =
-            done(entry, "PUT", &format!("{path}?serviceName=DEFAULT_GROUP@@{service}&ip={IP}&port={port}")).await;
+            entry.ok("PUT", &format!("{path}?serviceName=DEFAULT_GROUP@@{service}&ip={IP}&port={port}"), "").await;
         assert!(light.contains("20404"), "the instance is unknown: {light}");
         let beat = json!({"ip": IP, "port": port, "cluster": "DEFAULT", "weight": 1.0, "metadata": {}}).to_string();
         let beat = beat.replace('"', "%22").replace('{', "%7B").replace('}', "%7D");
-        done(entry, "PUT", &format!("{path}?serviceName=DEFAULT_GROUP@@{service}&beat={beat}")).await;
+        entry.ok("PUT", &format!("{path}?serviceName=DEFAULT_GROUP@@{service}&beat={beat}"), "").await;
         assert_eq!(
             entry.ports(service).await,
             Some(Ports::from([port])),
             "a full heartbeat registers the instance, and it is shown at once"
         );
         let light =
-            done(entry, "PUT", &format!("{path}?serviceName=DEFAULT_GROUP@@{service}&ip={IP}&port={port}")).await;
+            entry.ok("PUT", &format!("{path}?serviceName=DEFAULT_GROUP@@{service}&ip={IP}&port={port}"), "").await;
         assert!(light.contains("10200"), "{light}");
         assert_eq!(forwarded(entry).await, before + 3.0, "{service}");
         all_show(&cluster.all(), service, &Ports::from([port]), SOON).await;
@@ -128,8 +122,8 @@ async fn heartbeats_are_forwarded_to_the_responsible_node() {
     let entry = not_responsible(&cluster, 72).await;
     let before = forwarded(entry).await;
     let target = format!("/nacos/v3/client/ns/instance?serviceName=three&ip={IP}&port=72");
-    done(entry, "POST", &target).await;
-    done(entry, "POST", &format!("{target}&heartBeat=true")).await;
+    entry.ok("POST", &target, "").await;
+    entry.ok("POST", &format!("{target}&heartBeat=true"), "").await;
     assert_eq!(forwarded(entry).await, before + 2.0);
     all_show(&cluster.all(), "three", &Ports::from([72]), SOON).await;
 }

@@ -5,13 +5,15 @@ use std::{
     io::{Read, Write},
     net::{TcpListener, TcpStream},
     path::Path,
-    process::{Command, Stdio},
+    process::Stdio,
 };
 
 use roster::chaos::free_ports;
+use rustix::process::{Pid, Signal, kill_process};
 
 use crate::support::{
-    Cluster, DEADLINE, Launch, Node, Ports, WriteOutcome, all_show, group, leader, put, roster, same_state, until,
+    Cluster, DEADLINE, Launch, Node, Ports, WriteOutcome, all_show, eventually, group, leader, put, put_done, roster,
+    same_state, until, voters,
 };
 
 /// Runs `roster cluster` and returns its output, or its error.
@@ -28,32 +30,27 @@ fn path(path: &Path) -> &str {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restored_backup_is_a_new_cluster() {
     let dir = tempfile::tempdir().expect("a directory");
-    let ports = free_ports(2).expect("free ports");
-    let launch = |index: usize| Launch {
-        port: ports[index],
-        data: dir.path().join(format!("node{index}")),
-        ..Launch::default()
-    };
-    let node = Node::start(launch(0));
+    let node = Node::start_in(dir.path().join("old"), None);
     node.wait_until_ready().await;
     leader(std::slice::from_ref(&node)).await;
     for port in 1..=3 {
-        assert_eq!(put(&node.address, "ledger", port, 1).await, WriteOutcome::Done);
+        put_done(&node, "ledger", port, 1).await;
     }
     let file = dir.path().join("backup");
     run(&["backup", path(&file), "--server", &node.address]).expect("copies");
     assert!(run(&["backup", path(&file), "--server", &node.address]).is_err(), "an existing file is not replaced");
     assert_eq!(put(&node.address, "ledger", 4, 1).await, WriteOutcome::Done, "written after the backup");
-    let (data, address) = (launch(1).data, format!("127.0.0.1:{}", ports[1]));
+    let (data, port) = (dir.path().join("new"), free_ports(1).expect("a free port")[0]);
+    let address = format!("127.0.0.1:{port}");
     let restore = ["restore", path(&file), "--data", path(&data), "--advertise", &address];
     run(&restore).expect("restores");
     let refused = run(&restore).expect_err("the directory is not empty");
     assert!(refused.contains("empty directory"), "{refused}");
-    let restored = Node::start(launch(1));
+    let restored = Node::start(Launch { port, data, ..Launch::default() });
     restored.wait_until_ready().await;
     leader(std::slice::from_ref(&restored)).await;
     all_show(&[&restored], "ledger", &Ports::from([1, 2, 3]), DEADLINE).await;
-    assert_eq!(put(&restored.address, "ledger", 5, 1).await, WriteOutcome::Done);
+    put_done(&restored, "ledger", 5, 1).await;
     let groups = (group(&node).await.expect("answers"), group(&restored).await.expect("answers"));
     assert_ne!(groups.0["group"], groups.1["group"], "the restored node has a new group");
 }
@@ -86,7 +83,7 @@ async fn a_backup_file_appears_only_when_it_is_complete() {
     assert!(!output.status.success() && message.contains("stopped sending"), "{message}");
     assert_eq!(names(), 0, "no file is left");
 
-    for signal in ["-INT", "-TERM", "-KILL"] {
+    for signal in [Signal::INT, Signal::TERM, Signal::KILL] {
         let interrupted = start();
         let _open = begin_answer(&listener, "some");
         until("the first bytes are written", DEADLINE, async || {
@@ -95,10 +92,9 @@ async fn a_backup_file_appears_only_when_it_is_complete() {
         })
         .await;
         assert!(!file.exists());
-        let sent = Command::new("kill").args([signal, &interrupted.id().to_string()]).status();
-        assert!(sent.expect("kill runs").success());
+        kill_process(Pid::from_child(&interrupted), signal).expect("a process");
         assert!(!interrupted.wait_with_output().expect("ends").status.success());
-        assert_eq!(names(), usize::from(signal == "-KILL"), "{signal}");
+        assert_eq!(names(), usize::from(signal == Signal::KILL), "{signal:?}");
     }
 
     let whole = start();
@@ -111,7 +107,7 @@ async fn a_backup_file_appears_only_when_it_is_complete() {
 async fn a_single_remaining_node_recovers_and_the_others_join_it() {
     let mut cluster = Cluster::start().await;
     leader(&cluster.nodes).await;
-    assert_eq!(put(&cluster.nodes[0].address, "ledger", 1, 1).await, WriteOutcome::Done);
+    put_done(&cluster.nodes[0], "ledger", 1, 1).await;
     all_show(&cluster.all(), "ledger", &Ports::from([1]), DEADLINE).await;
     let (data, address) = (cluster.nodes[0].launch.data.clone(), cluster.nodes[0].address.clone());
     let recover = ["recover", "--data", path(&data), "--advertise", &address];
@@ -129,14 +125,9 @@ async fn a_single_remaining_node_recovers_and_the_others_join_it() {
     for node in &mut cluster.nodes {
         node.start_again();
     }
-    until("the other nodes have joined", DEADLINE, async || {
-        let raft = group(&cluster.nodes[0]).await?;
-        let votes = raft["voters"].as_array()?.iter().filter(|voter| voter["votes"] == true).count();
-        (votes == 3).then_some(())
-    })
-    .await;
+    eventually("the other nodes have joined", async || voters(&cluster.nodes[0]).await == Some(3)).await;
     cluster.wait_until_whole().await;
     all_show(&cluster.all(), "ledger", &Ports::from([1]), DEADLINE).await;
-    assert_eq!(put(&cluster.nodes[2].address, "ledger", 2, 1).await, WriteOutcome::Done);
+    put_done(&cluster.nodes[2], "ledger", 2, 1).await;
     same_state(&cluster.all(), DEADLINE).await;
 }

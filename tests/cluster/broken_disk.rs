@@ -10,8 +10,8 @@ use roster::chaos::shim::{self, ShimFault};
 use tokio::task::JoinSet;
 
 use crate::support::{
-    Cluster, DEADLINE, Node, Ports, RawClient, WriteOutcome, all_show, call, group, leader, metric, put, read,
-    same_state, until,
+    Cluster, DEADLINE, Node, PATIENT, Ports, WriteOutcome, all_show, eventually, group, leader, metric, put, put_done,
+    read, same_state, until,
 };
 
 const SERVICE: &str = "ledger";
@@ -37,11 +37,8 @@ impl Callers {
             running.spawn(async move {
                 let mut version = from;
                 while !stop.load(Relaxed) || version < from + EACH {
-                    assert_eq!(
-                        put(&node, SERVICE, port, version + 1).await,
-                        WriteOutcome::Done,
-                        "version {version} at {node}"
-                    );
+                    let outcome = put(&node, SERVICE, port, version + 1).await;
+                    assert_eq!(outcome, WriteOutcome::Done, "version {version} at {node}");
                     version += 1;
                 }
                 (port, version)
@@ -75,20 +72,14 @@ async fn check_refuses_persistent_writes(node: &Node) {
 
 /// Checks that a node with a broken disk still takes ephemeral instances, pushes them, and shows its persistent ones.
 async fn check_serves_everything_else(node: &Node, others: &[&Node], port: u16) {
-    let watcher = RawClient::connect(node.launch.port, "Nacos-Rust-Client:0.8.3").await.expect("connects");
+    let watcher = node.connect("Nacos-Rust-Client:0.8.3").await;
     watcher.subscribe("own").await;
     let register = format!("/nacos/v2/ns/instance?serviceName=own&ip=10.0.0.1&port={port}");
-    let (status, body) = call(&node.address, "POST", &register, "").await.expect("answers");
-    assert_eq!(status, 200, "{body}");
-    until("the subscriber gets the list", DEADLINE, async || {
-        watcher.lists().iter().any(|list| list.contains(&port)).then_some(())
-    })
-    .await;
+    node.ok("POST", &register, "").await;
+    eventually("the subscriber gets the list", async || watcher.lists().iter().any(|list| list.contains(&port))).await;
     for other in others {
-        until("the other nodes show the instance", DEADLINE, async || {
-            other.ports("own").await?.contains(&port).then_some(())
-        })
-        .await;
+        let is_shown = async || other.ports("own").await.is_some_and(|ports| ports.contains(&port));
+        eventually("the other nodes show the instance", is_shown).await;
     }
     let shown = node.ports(SERVICE).await.expect("answers");
     assert_eq!(shown, (1..=CALLERS).collect::<Ports>(), "the persistent instances are still shown");
@@ -99,8 +90,7 @@ async fn check_serves_everything_else(node: &Node, others: &[&Node], port: u16) 
 async fn a_broken_disk_only_stops_persistent_writes_on_its_own_node() {
     let dir = tempfile::tempdir().expect("a directory");
     let shim = shim::install(dir.path()).expect("a library");
-    let patient: &[&str] = &["--write-deadline", "10s"];
-    let mut cluster = Cluster::launch_with(&[patient, patient, patient], Some(&shim));
+    let mut cluster = Cluster::launch_with(&[PATIENT; 3], Some(&shim));
     cluster.wait_until_whole().await;
     let mut from = 0;
     for (round, (how, leads)) in ROUNDS.iter().enumerate() {
@@ -109,7 +99,7 @@ async fn a_broken_disk_only_stops_persistent_writes_on_its_own_node() {
         let others = [&cluster.nodes[(index + 1) % 3], &cluster.nodes[(index + 2) % 3]];
         let broken = &cluster.nodes[index];
         for port in 1..=CALLERS {
-            assert_eq!(put(&broken.address, SERVICE, port, from + 1).await, WriteOutcome::Done);
+            put_done(broken, SERVICE, port, from + 1).await;
         }
         let before = group(broken).await.expect("answers");
         let callers = Callers::start(others, from + 1);

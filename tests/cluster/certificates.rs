@@ -4,19 +4,15 @@ use std::{fs, net::SocketAddr, path::Path, sync::Arc};
 
 use prost::Message;
 use roster::{
-    chaos::free_ports,
     proto::peer::{Handshake, handshake::Step},
-    runtime::{
-        tls,
-        tls::{NODE_NAME, TlsFiles},
-    },
+    runtime::tls::{self, NODE_NAME, TlsFiles},
     server::settings::PEER_OFFSET,
 };
 use tokio::{io::AsyncWriteExt, net::TcpStream};
 use tokio_rustls::{TlsConnector, rustls::pki_types::ServerName};
 
 use crate::support::{
-    Cluster, DEADLINE, Launch, Node, Ports, WriteOutcome, all_show, call, metric, put, read, roster, same_state, until,
+    Cluster, DEADLINE, Node, Ports, WriteOutcome, all_show, eventually, metric, put, read, roster, same_state, until,
 };
 
 fn create(dir: &Path, arguments: &[&str]) {
@@ -47,7 +43,7 @@ async fn call_as_client(node: &Node, all: &Path) {
     let length = u16::try_from(hello.len()).expect("short").to_be_bytes();
     socket.write_all(&[&length, &*hello].concat()).await.expect("sent");
     socket.flush().await.expect("sent");
-    until("the log has the reason", DEADLINE, async || node.log().contains("is not for a node").then_some(())).await;
+    eventually("the log has the reason", async || node.log().contains("is not for a node")).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -67,7 +63,7 @@ async fn nodes_with_certificates_form_a_cluster_and_nobody_else_gets_in() {
     // Each of these may be forwarded to another node.
     for port in 1..=20 {
         let target = format!("/nacos/v2/ns/instance?serviceName=orders&ip=10.0.0.{port}&port={port}");
-        assert_eq!(call(&first.address, "POST", &target, "").await.expect("answered").0, 200);
+        first.ok("POST", &target, "").await;
     }
     all_show(&cluster.all(), "orders", &Ports::from_iter(1..=20), DEADLINE).await;
     same_state(&cluster.all(), DEADLINE).await;
@@ -89,15 +85,8 @@ async fn nodes_with_certificates_form_a_cluster_and_nobody_else_gets_in() {
     assert_eq!(logged("connected to a member"), connections, "no connection was closed");
 
     call_as_client(first, &all).await;
-    let port = free_ports(1).expect("a free port")[0];
-    let mut stranger = Node::start(Launch {
-        port,
-        data: data.path().join("stranger"),
-        more: ["--join", &first.address, "--advertise", &format!("127.0.0.1:{port}")].map(str::to_owned).to_vec(),
-        ..Launch::default()
-    });
+    let mut stranger = Node::start_in(data.path().join("stranger"), Some(&first.address));
     let reason = "one of the two nodes uses TLS and the other does not";
-    until(reason, DEADLINE, async || (first.log().contains(reason) && stranger.log().contains(reason)).then_some(()))
-        .await;
+    eventually(reason, async || first.log().contains(reason) && stranger.log().contains(reason)).await;
     stranger.kill();
 }

@@ -2,7 +2,7 @@
 
 use roster::chaos::shim::{self, ShimFault};
 
-use crate::support::{Cluster, DEADLINE, WriteOutcome, all_show, leader, put, same_state};
+use crate::support::{Cluster, DEADLINE, PATIENT, WriteOutcome, all_show, leader, put, same_state};
 
 const DAY: i64 = 24 * 3_600;
 
@@ -10,9 +10,7 @@ const DAY: i64 = 24 * 3_600;
 async fn every_node_takes_persistent_writes_while_a_clock_is_wrong() {
     let library = tempfile::tempdir().expect("a directory");
     let built = shim::install(library.path()).expect("a library");
-    // A slow machine must not make the test fail.
-    let patient: &[&str] = &["--write-deadline", "10s"];
-    let cluster = Cluster::launch_with(&[patient; 3], Some(&built));
+    let cluster = Cluster::launch_with(&[PATIENT; 3], Some(&built));
     cluster.wait_until_whole().await;
     let leads = leader(&cluster.nodes).await;
     let mut port = 0;

@@ -3,24 +3,24 @@
 #![expect(clippy::disallowed_methods, reason = "the test waits for real processes")]
 
 use std::{
-    io::{BufRead, BufReader, Read},
     net::{TcpListener, TcpStream},
     path::Path,
-    process::{Child, Command, Stdio},
-    sync::mpsc::{Receiver, SyncSender, sync_channel},
+    process::Stdio,
+    sync::mpsc::{Receiver, sync_channel},
     time::{Duration, Instant},
 };
 
 use parking_lot::{Mutex, MutexGuard};
-use roster::chaos::free_ports;
+use roster::chaos::{ChildProcess, free_ports};
+use rustix::process::{Pid, Signal, kill_process};
 
-use crate::support::roster;
+use crate::support::{roster, send_lines};
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
 /// A cluster of three processes. It is killed when dropped.
 struct Dev {
-    child: Child,
+    child: ChildProcess,
     lines: Receiver<String>,
     port: u16,
     /// Only one test at a time, because two would find the same free ports.
@@ -28,11 +28,6 @@ struct Dev {
 }
 
 static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
-
-fn kill(signal: &str, pid: u32) {
-    let sent = Command::new("kill").args([signal, &pid.to_string()]).status().expect("kill runs");
-    assert!(sent.success());
-}
 
 /// The first main port of three nodes, ten ports apart, whose ports are all free.
 fn first_port() -> u16 {
@@ -44,11 +39,6 @@ fn first_port() -> u16 {
     (0..100).map(|_| free_ports(8).expect("free ports")[0]).find(all_free).expect("free ports")
 }
 
-fn collect(from: impl Read + Send + 'static, into: SyncSender<String>) {
-    let lines = BufReader::new(from).lines();
-    std::thread::spawn(move || lines.map_while(Result::ok).try_for_each(|line| into.send(line)));
-}
-
 impl Dev {
     fn start(data: &Path) -> Self {
         let one_at_a_time = ONE_AT_A_TIME.lock();
@@ -57,9 +47,9 @@ impl Dev {
         command.args(["dev", "--nodes", "3", "--port", &port.to_string(), "--data"]).arg(data);
         let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("starts");
         let (send, lines) = sync_channel(10_000);
-        collect(child.stdout.take().expect("piped"), send.clone());
-        collect(child.stderr.take().expect("piped"), send);
-        Self { child, lines, port, _one_at_a_time: one_at_a_time }
+        send_lines(child.stdout.take().expect("piped"), send.clone());
+        send_lines(child.stderr.take().expect("piped"), send);
+        Self { child: ChildProcess(child), lines, port, _one_at_a_time: one_at_a_time }
     }
 
     fn line(&self, containing: &str) -> String {
@@ -75,7 +65,7 @@ impl Dev {
     }
 
     /// Waits for the table of nodes, and returns their process ids.
-    fn pids(&self) -> Vec<u32> {
+    fn pids(&self) -> Vec<i32> {
         let rows = (0..3).map(|node| self.line(&format!("127.0.0.1:{}  ready", self.port + 10 * node)));
         rows.map(|row| row.split_whitespace().nth(3).and_then(|pid| pid.parse().ok()).expect("a process id")).collect()
     }
@@ -94,13 +84,6 @@ impl Dev {
     }
 }
 
-impl Drop for Dev {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
 #[test]
 fn the_others_keep_running_after_a_kill_and_stop_on_a_signal() {
     let data = tempfile::tempdir().expect("a directory");
@@ -110,17 +93,17 @@ fn the_others_keep_running_after_a_kill_and_stop_on_a_signal() {
     let addresses: Vec<String> = (0..3).map(|node| format!("127.0.0.1:{}", dev.port + 10 * node)).collect();
     assert!(told.contains(&addresses.join(",")), "{told}");
     assert!(data.path().join("node3").is_dir());
-    kill("-KILL", pids[1]);
+    kill_process(Pid::from_raw(pids[1]).expect("not 0"), Signal::KILL).expect("a process");
     let ended = dev.line("node 2 ended");
     assert!(ended.contains("signal: 9"), "{ended}");
     assert!(dev.is_served(0) && !dev.is_served(1) && dev.is_served(2));
-    kill("-TERM", dev.child.id());
+    dev.child.signal(Signal::TERM).expect("a process");
     let stopping = dev.line("stopping: closing");
     assert!(
         stopping.starts_with("[1] ") || stopping.starts_with("[3] "),
         "the line begins with the number of the node: {stopping}"
     );
-    assert_eq!(dev.child.wait().expect("ends").code(), Some(0));
+    assert_eq!(dev.child.0.wait().expect("ends").code(), Some(0));
     dev.wait_until_stopped();
 }
 
@@ -129,7 +112,7 @@ fn all_nodes_stop_when_the_command_is_killed() {
     let data = tempfile::tempdir().expect("a directory");
     let dev = Dev::start(data.path());
     dev.pids();
-    kill("-KILL", dev.child.id());
+    dev.child.signal(Signal::KILL).expect("a process");
     dev.wait_until_stopped();
 }
 
@@ -155,5 +138,5 @@ fn the_command_ends_when_all_nodes_have_ended() {
     let mut child = Dev::start(&file);
     child.line("node 1 ended: exit status: 1");
     child.line("no node is left");
-    assert_eq!(child.child.wait().expect("ends").code(), Some(1));
+    assert_eq!(child.child.0.wait().expect("ends").code(), Some(1));
 }

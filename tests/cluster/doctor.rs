@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{Cluster, DEADLINE, Node, RawClient, call, roster, same_state, until};
+use crate::support::{Cluster, DEADLINE, Node, roster, same_state, until};
 
 /// The exit code and the findings of the command.
 async fn doctor(node: &Node) -> (Option<i32>, Value) {
@@ -21,10 +21,10 @@ async fn doctor_names_what_is_wrong_and_what_to_do() {
     assert_eq!(doctor(&cluster.nodes[0]).await, (Some(0), json!([])), "nothing is wrong");
 
     // The group of the consumer is wrong.
-    let client = RawClient::connect(cluster.nodes[1].launch.port, "consumer").await.expect("connects");
+    let client = cluster.nodes[1].connect("consumer").await;
     client.subscribe("orders").await;
     let register = "/nacos/v1/ns/instance?serviceName=orders&groupName=shop&ip=10.0.0.1&port=80&healthy=false";
-    assert_eq!(call(&cluster.nodes[2].address, "POST", register, "").await.expect("answered").0, 200);
+    cluster.nodes[2].ok("POST", register, "").await;
     let problems = async |node: &Node| {
         let (code, findings) = doctor(node).await;
         let text = |found: &Value, name: &str| found[name].as_str().expect("a text").to_owned();
@@ -64,13 +64,13 @@ async fn doctor_names_what_is_wrong_and_what_to_do() {
 async fn one_node_answers_for_all_nodes() {
     let cluster = Cluster::start().await;
     same_state(&cluster.all(), DEADLINE).await;
-    let client = RawClient::connect(cluster.nodes[1].launch.port, "consumer").await.expect("connects");
+    let client = cluster.nodes[1].connect("consumer").await;
     client.subscribe("orders").await;
     for node in &cluster.nodes {
         let change = "/nacos/v1/ns/instance?serviceName=orders&ip=10.0.0.1&port=80&ephemeral=false&weight=2";
-        assert_eq!(call(&node.address, "POST", change, "").await.expect("answered").0, 200);
+        node.ok("POST", change, "").await;
         let change = format!("/nacos/v1/ns/service?serviceName=of-{}", node.launch.port);
-        assert_eq!(call(&node.address, "POST", &change, "").await.expect("answered").0, 200);
+        node.ok("POST", &change, "").await;
     }
     let asked = &cluster.nodes[0];
     let ask = async |path: &str| asked.get(path).await.expect("answered");

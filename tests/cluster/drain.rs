@@ -9,6 +9,7 @@ use std::{
 };
 
 use nacos_sdk::api::naming::{NamingService, ServiceInstance};
+use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -18,8 +19,7 @@ use tokio::{
 };
 
 use crate::support::{
-    Cluster, DEADLINE, MACHINE, RawClient, call, call_within, client, connect_to_all, leader, same_state, shown,
-    subscribe, until,
+    Cluster, DEADLINE, MACHINE, call_within, client, connect_to_all, eventually, leader, same_state, shown, subscribe,
 };
 
 const DRAINS: usize = 100;
@@ -59,7 +59,7 @@ impl Server {
     /// Waits until this is called more often than now.
     async fn is_called(&self) {
         let before = self.calls.load(Relaxed);
-        until("a call arrives", DEADLINE, async || (self.calls.load(Relaxed) > before).then_some(())).await;
+        eventually("a call arrives", async || self.calls.load(Relaxed) > before).await;
     }
 
     fn instance(&self) -> ServiceInstance {
@@ -76,6 +76,8 @@ impl Server {
 async fn is_answered(port: u16) -> bool {
     let talk = async {
         let mut server = TcpStream::connect(("127.0.0.1", port)).await?;
+        // Thousands of sockets in TIME_WAIT would slow down the proxies of other tests, which search all sockets.
+        server.set_zero_linger()?;
         let mut answer = String::new();
         server.read_to_string(&mut answer).await?;
         std::io::Result::Ok(answer == "ok")
@@ -113,12 +115,9 @@ async fn ask(address: &str, body: Value) -> Value {
 /// A node that has never heard of an instance has nothing to drain. Drains do not wait for readers of this list.
 async fn wait_until_known(cluster: &Cluster, port: u16) {
     for node in &cluster.nodes {
-        let has_it = async || {
-            let (_, list) =
-                call(&node.address, "GET", &format!("/roster/v1/instances?service={SERVICE}"), "").await.ok()?;
-            shown(&serde_json::from_str(&list).ok()?).contains(&port).then_some(())
-        };
-        until("the node has the instance", DEADLINE, has_it).await;
+        let target = format!("/roster/v1/instances?service={SERVICE}");
+        let has_it = async || node.get(&target).await.is_some_and(|list| shown(&list).contains(&port));
+        eventually("the node has the instance", has_it).await;
     }
 }
 
@@ -178,13 +177,13 @@ async fn a_node_drains_an_instance_before_it_hears_that_it_started_again() {
     // Registrations that follow each other reach the other nodes late.
     let cluster = start(&["--sync-window", "2s"]).await;
     let (owner, asked) = (&cluster.nodes[0], &cluster.nodes[1]);
-    let client = RawClient::connect(owner.launch.port, "both").await.expect("connects");
+    let client = owner.connect("both").await;
     client.subscribe(SERVICE).await;
     let listed = || client.lists().last().map(|list| list.len());
     client.register(SERVICE, 80).await;
     wait_until_known(&cluster, 80).await;
     for round in 0..3 {
-        until("the subscriber has the instance", DEADLINE, async || (listed() == Some(1)).then_some(())).await;
+        eventually("the subscriber has the instance", async || listed() == Some(1)).await;
         drain(&asked.address, "10.0.0.1", 80).await;
         assert_eq!(listed(), Some(0), "round {round}");
         client.register(SERVICE, 80).await;
@@ -196,26 +195,23 @@ async fn a_drain_names_nodes_that_do_not_answer() {
     let cluster = start(&[]).await;
     let asked = leader(&cluster.nodes).await;
     let (asked, silent) = (&cluster.nodes[asked], &cluster.nodes[(asked + 1) % 3]);
-    let publisher = RawClient::connect(asked.launch.port, "publisher").await.expect("connects");
+    let publisher = asked.connect("publisher").await;
     publisher.register(SERVICE, 80).await;
-    let subscriber = RawClient::connect(silent.launch.port, "subscriber").await.expect("connects");
+    let subscriber = silent.connect("subscriber").await;
     subscriber.subscribe(SERVICE).await;
     let ask = async |undo: bool| {
         ask(&asked.address, json!({"service": SERVICE, "ip": "10.0.0.1", "port": 80, "timeout": 1, "undo": undo})).await
     };
-    until("all subscribers acknowledge", DEADLINE, async || (ask(false).await["drained"] == true).then_some(())).await;
+    eventually("all subscribers acknowledge", async || ask(false).await["drained"] == true).await;
     assert_eq!(subscriber.lists().last().map(|list| list.len()), Some(0), "the subscriber has no instance any more");
     ask(true).await;
-    silent.signal("-STOP");
+    silent.signal(Signal::STOP);
     let now = ask(false).await;
     // Its clients may not have noticed yet that it is down.
-    let is_down = async || {
-        let (_, members) = call(&asked.address, "GET", "/roster/v1/cluster", "").await.expect("answered");
-        members.contains(r#""state":"down""#).then_some(())
-    };
-    until("the silent node is down", DEADLINE, is_down).await;
+    let is_down = async || asked.call("GET", "/roster/v1/cluster", "").await.1.contains(r#""state":"down""#);
+    eventually("the silent node is down", is_down).await;
     let later = ask(false).await;
-    silent.signal("-CONT");
+    silent.signal(Signal::CONT);
     for result in [now, later] {
         let shown = (&result["drained"], &result["silentNodes"], &result["downNodes"]);
         assert_eq!(shown, (&json!(false), &json!([silent.address]), &json!([])), "{result}");

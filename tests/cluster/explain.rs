@@ -62,7 +62,7 @@ async fn each_node_names_the_cause_of_an_incident() {
         .finish();
     let registered = call(&cluster.nodes[1].address, "POST", &format!("/nacos/v1/ns/instance?{silent}"), "").await;
     assert_eq!(registered.expect("answered"), (200, "ok".to_owned()));
-    let orphan = RawClient::connect(cluster.nodes[2].launch.port, JAVA).await.expect("connects");
+    let orphan = cluster.nodes[2].connect(JAVA).await;
     orphan.register("orphaned", 80).await;
     all_show(&cluster.all(), "orphaned", &Ports::from([80]), DEADLINE).await;
     for node in &cluster.nodes {

@@ -5,8 +5,8 @@ use std::{fs, time::Duration};
 use tokio::time::{Instant, sleep};
 
 use crate::support::{
-    Cluster, DEADLINE, MACHINE, Poller, Ports, RawClient, all_show, connect_to_all, register, register_all, same_hosts,
-    subscribe, until,
+    Cluster, DEADLINE, MACHINE, Poller, Ports, RawClient, all_show, connect_to_all, eventually, register, register_all,
+    same_hosts, subscribe_to_all, until,
 };
 
 /// Longer than the leases of the restored instances.
@@ -19,21 +19,17 @@ async fn no_list_is_empty_after_all_nodes_were_killed_and_restarted() {
     let mut cluster = Cluster::start().await;
     let clients = connect_to_all(&cluster, 2).await;
     let all: Ports = register_all(&clients, "orders").await.into_iter().flatten().collect();
-    let mut watchers = Vec::new();
+    let watchers = subscribe_to_all(&clients, "orders", &all).await;
     for (index, clients) in clients.iter().enumerate() {
-        watchers.push(subscribe(&clients[0], "orders").await);
         // Registered last. So if it is on disk, everything else is too.
         register(&clients[0], &format!("marker-{index}"), 1).await;
     }
     all_show(&cluster.all(), "orders", &all, DEADLINE).await;
-    for watcher in &watchers {
-        watcher.wait_for(&all, DEADLINE).await;
-    }
     for (index, node) in cluster.nodes.iter().enumerate() {
         let marker = format!("marker-{index}").into_bytes();
         let stored = || fs::read(node.launch.data.join("publications")).unwrap_or_default();
         let is_stored = || stored().windows(marker.len()).any(|window| window == marker);
-        until("the publications are on disk", DEADLINE, async || is_stored().then_some(())).await;
+        eventually("the publications are on disk", async || is_stored()).await;
     }
 
     cluster.nodes.iter_mut().for_each(|node| node.kill());

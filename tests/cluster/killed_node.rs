@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::support::{
-    CONFIRMATION, Cluster, Node, PATIENCE, Poller, Ports, RawClient, all_show, connect_to_all, register_all, subscribe,
+    CONFIRMATION, Cluster, Node, PATIENCE, Poller, Ports, all_show, connect_to_all, register_all, subscribe_to_all,
     until,
 };
 
@@ -38,22 +38,16 @@ async fn clients_that_reconnect_stay_listed_and_others_are_removed_after_their_l
     let mut cluster = Cluster::start().await;
     let clients = connect_to_all(&cluster, 2).await;
     let living: Ports = register_all(&clients, "orders").await.into_iter().flatten().collect();
-    let mut watchers = Vec::new();
-    for clients in &clients[..2] {
-        watchers.push(subscribe(&clients[0], "orders").await);
-    }
+    let watchers = subscribe_to_all(&clients[..2], "orders", &living).await;
     let mut lost = Vec::new();
     for (number, (agent, _)) in LOST_CLIENTS.iter().enumerate() {
-        let raw = RawClient::connect(cluster.nodes[2].launch.port, agent).await.expect("connects");
+        let raw = cluster.nodes[2].connect(agent).await;
         raw.register("lost", number as u16 + 1).await;
         lost.push(raw);
     }
     let all: usize = clients.iter().map(Vec::len).sum();
     all_show(&cluster.all(), "orders", &living, RECONNECT).await;
     all_show(&cluster.all(), "lost", &Ports::from([1, 2]), RECONNECT).await;
-    for watcher in &watchers {
-        watcher.wait_for(&living, RECONNECT).await;
-    }
 
     let poller = Poller::start(&cluster, "orders", &living);
     let killed = Instant::now();

@@ -1,8 +1,9 @@
 //! A node that has not loaded the data of the others yet refuses clients and queries.
 
+use rustix::process::Signal;
 use tonic::Code;
 
-use crate::support::{Cluster, DEADLINE, Ports, RawClient, all_show, call, connect_to_all, register, until};
+use crate::support::{Cluster, DEADLINE, Ports, RawClient, all_show, connect_to_all, register, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_loading_node_refuses_clients_and_queries() {
@@ -14,7 +15,7 @@ async fn a_loading_node_refuses_clients_and_queries() {
     all_show(&cluster.all(), "orders", &both, DEADLINE).await;
     cluster.nodes[2].stop().await;
     // The others accept connections but do not answer, so the starting node waits for them.
-    cluster.nodes[..2].iter().for_each(|node| node.signal("-STOP"));
+    cluster.nodes[..2].iter().for_each(|node| node.signal(Signal::STOP));
     cluster.nodes[2].start_again();
     let loading = &cluster.nodes[2];
     until("the node listens", DEADLINE, async || loading.cluster().await).await;
@@ -26,12 +27,12 @@ async fn a_loading_node_refuses_clients_and_queries() {
         "/nacos/v2/ns/instance/list?serviceName=orders",
         "/nacos/v3/client/ns/instance/list?serviceName=orders",
     ] {
-        let (status, body) = call(&loading.address, "GET", target, "").await.expect("answered");
+        let (status, body) = loading.call("GET", target, "").await;
         assert_eq!(status, 503, "{target}: {body}");
     }
     let refused = RawClient::connect(loading.launch.port, "Nacos-Rust-Client:0.8.3").await.err().expect("refused");
     assert_eq!(refused.code(), Code::Unavailable, "{refused}");
-    cluster.nodes[..2].iter().for_each(|node| node.signal("-CONT"));
+    cluster.nodes[..2].iter().for_each(|node| node.signal(Signal::CONT));
     let first = until("the node returns a list", DEADLINE, async || loading.ports("orders").await).await;
     assert_eq!(first, both, "the first list is complete");
     loading.wait_until_ready().await;

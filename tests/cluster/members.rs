@@ -8,33 +8,18 @@ use std::{
     time::Duration,
 };
 
-use roster::chaos::free_ports;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::support::{
-    Cluster, DEADLINE, Launch, Node, Ports, WriteOutcome, all_show, call, group, leader, put, same_state, until,
+    Cluster, DEADLINE, Node, Ports, all_show, call, eventually, group, leader, put_done, same_state, until, voters,
 };
-
-async fn voters(node: &Node) -> Option<Vec<String>> {
-    let raft = group(node).await?;
-    let voting = raft["voters"].as_array()?.iter().filter(|voter| voter["votes"] == true);
-    Some(voting.filter_map(|voter| voter["address"].as_str().map(str::to_owned)).collect())
-}
 
 async fn wait_for_voters(nodes: &[&Node], count: usize) {
     for node in nodes {
         let what = format!("{} sees {count} voters", node.address);
-        until(&what, DEADLINE, async || (voters(node).await?.len() == count).then_some(())).await;
+        eventually(&what, async || voters(node).await == Some(count)).await;
     }
-}
-
-fn start_joining_node(members: &str) -> (Node, TempDir) {
-    let data = tempfile::tempdir().expect("a directory");
-    let port = free_ports(1).expect("free ports")[0];
-    let more = ["--join", members, "--advertise", &format!("127.0.0.1:{port}")].map(str::to_owned).to_vec();
-    let node = Node::start(Launch { port, data: data.path().join("node"), more, ..Launch::default() });
-    (node, data)
 }
 
 /// Registers one instance after the other until `stop` is set, and returns their number. Panics if one fails.
@@ -58,11 +43,12 @@ async fn no_write_fails_while_a_node_joins_and_the_leader_leaves() {
     let led = leader(&cluster.nodes).await;
     let writer = (led + 1) % 3;
     for port in 60_000..60_200 {
-        assert_eq!(put(&cluster.nodes[writer].address, "old", port, 1).await, WriteOutcome::Done);
+        put_done(&cluster.nodes[writer], "old", port, 1).await;
     }
     let stop = Arc::new(AtomicBool::new(false));
     let writing = tokio::spawn(write(cluster.nodes[writer].address.clone(), stop.clone()));
-    let (fourth, _data) = start_joining_node(&cluster.addresses());
+    let data = tempfile::tempdir().expect("a directory");
+    let fourth = Node::start_in(data.path().join("fourth"), Some(&cluster.addresses()));
     fourth.wait_until_ready().await;
     let mut all = cluster.all();
     all.push(&fourth);
@@ -74,11 +60,10 @@ async fn no_write_fails_while_a_node_joins_and_the_leader_leaves() {
     .await;
     let gone = &cluster.nodes[led];
     let target = format!("/roster/v1/cluster/members?address={}", gone.address);
-    let (status, body) = call(&gone.address, "DELETE", &target, "").await.expect("answered");
-    assert_eq!(status, 200, "{body}");
+    gone.ok("DELETE", &target, "").await;
     let stay: Vec<&Node> = all.into_iter().filter(|node| node.address != gone.address).collect();
     wait_for_voters(&stay, 3).await;
-    until("the removed node stops", DEADLINE, async || gone.cluster().await.is_none().then_some(())).await;
+    eventually("the removed node stops", async || gone.cluster().await.is_none()).await;
     stop.store(true, Relaxed);
     let written = writing.await.expect("no write failed");
     all_show(&stay, "ledger", &(1..=written).collect(), DEADLINE).await;
@@ -89,45 +74,40 @@ async fn no_write_fails_while_a_node_joins_and_the_leader_leaves() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_nodes_join_a_single_one_and_the_leader_is_changed_on_request() {
     let data = tempfile::tempdir().expect("a directory");
-    let port = free_ports(1).expect("free ports")[0];
-    let launch = Launch { port, data: data.path().join("first"), ..Launch::default() };
-    let first = Node::start(launch);
+    let first = Node::start_in(data.path().join("first"), None);
     first.wait_until_ready().await;
     let alone = std::slice::from_ref(&first);
     leader(alone).await;
-    assert_eq!(put(&first.address, "ledger", 1, 1).await, WriteOutcome::Done);
-    let (second, _second) = start_joining_node(&first.address);
-    let (third, _third) = start_joining_node(&first.address);
+    put_done(&first, "ledger", 1, 1).await;
+    let second = Node::start_in(data.path().join("second"), Some(&first.address));
+    let third = Node::start_in(data.path().join("third"), Some(&first.address));
     let all = [&first, &second, &third];
     wait_for_voters(&all, 3).await;
     all_show(&all, "ledger", &Ports::from([1]), DEADLINE).await;
     let body = json!({"address": second.address}).to_string();
-    let (status, answer) = call(&third.address, "POST", "/roster/v1/cluster/leader", &body).await.expect("answered");
-    assert_eq!(status, 200, "{answer}");
+    let answer = third.ok("POST", "/roster/v1/cluster/leader", &body).await;
     let id = serde_json::from_str::<Value>(&answer).expect("JSON")["id"].as_u64();
     until("the chosen node is the leader", Duration::from_secs(5), async || {
         let raft = group(&second).await?;
         (raft["role"] == "leader" && raft["id"].as_u64() == id).then_some(())
     })
     .await;
-    assert_eq!(put(&third.address, "ledger", 2, 1).await, WriteOutcome::Done);
+    put_done(&third, "ledger", 2, 1).await;
     all_show(&all, "ledger", &Ports::from([1, 2]), DEADLINE).await;
 }
 
 /// Starts a node and one that joins it. Then the first leaves, so that the second is alone.
 async fn leave_the_second_alone() -> (Node, TempDir) {
     let data = tempfile::tempdir().expect("a directory");
-    let port = free_ports(1).expect("free ports")[0];
-    let first = Node::start(Launch { port, data: data.path().join("first"), ..Launch::default() });
+    let first = Node::start_in(data.path().join("first"), None);
     first.wait_until_ready().await;
-    let (second, second_data) = start_joining_node(&first.address);
+    let second = Node::start_in(data.path().join("second"), Some(&first.address));
     wait_for_voters(&[&first, &second], 2).await;
-    assert_eq!(put(&first.address, "ledger", 1, 1).await, WriteOutcome::Done);
+    put_done(&first, "ledger", 1, 1).await;
     let target = format!("/roster/v1/cluster/members?address={}", first.address);
-    let (status, body) = call(&first.address, "DELETE", &target, "").await.expect("answered");
-    assert_eq!(status, 200, "{body}");
+    first.ok("DELETE", &target, "").await;
     wait_for_voters(&[&second], 1).await;
-    (second, second_data)
+    (second, data)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -142,7 +122,7 @@ async fn a_joined_node_that_is_left_alone_leads_after_each_restart() {
         }
         node.start_again();
         node.wait_until_ready().await;
-        assert_eq!(put(&node.address, "ledger", port, 1).await, WriteOutcome::Done);
+        put_done(&node, "ledger", port, 1).await;
         all_show(&[&node], "ledger", &(1..=port).collect(), DEADLINE).await;
     }
 }

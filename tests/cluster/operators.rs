@@ -1,17 +1,13 @@
 //! Requests of operators to one node that concern the whole cluster.
 
+use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::support::{Cluster, DEADLINE, Node, RawClient, call, leader, until};
+use crate::support::{Cluster, DEADLINE, Node, call, eventually, leader, until};
 
 async fn ask(node: &Node, method: &str, target: &str) -> Value {
-    let (status, body) = call(&node.address, method, target, "").await.expect("answered");
-    assert_eq!(status, 200, "{method} {target} at {}: {body}", node.address);
+    let body = node.ok(method, target, "").await;
     serde_json::from_str(&body).unwrap_or(Value::String(body))
-}
-
-fn port(node: &Node) -> u16 {
-    node.launch.port
 }
 
 /// The sorted texts of the member `name` of all subscribers.
@@ -29,7 +25,7 @@ async fn every_node_lists_the_subscribers_and_connections_of_all_nodes() {
     for (node, version) in cluster.nodes.iter().zip(["v1", "v2", "v3"]) {
         // Two clients of the same program.
         for _ in 0..2 {
-            let client = RawClient::connect(port(node), version).await.expect("connects");
+            let client = node.connect(version).await;
             client.subscribe("orders").await;
             clients.push(client);
         }
@@ -54,13 +50,13 @@ async fn every_node_lists_the_subscribers_and_connections_of_all_nodes() {
         assert_eq!((&connections["total"], &connections["completed"]), (&json!(6), &json!(true)), "{connections}");
         assert_eq!((&connections["max"], &connections["min"]), (&json!(2), &json!(2)), "{connections}");
     }
-    cluster.nodes[2].signal("-STOP");
+    cluster.nodes[2].signal(Signal::STOP);
     let left = ask(&cluster.nodes[0], "GET", "/nacos/v1/ns/service/subscribers?serviceName=orders").await;
     assert_eq!(left["count"], 4, "a node that does not answer is left out: {left}");
     assert!(cluster.nodes[0].log().contains("does not respond"), "the log says so");
     let readers = ask(&cluster.nodes[0], "GET", "/roster/v1/services/subscribers?service=orders").await;
     assert_eq!((&readers["count"], &readers["silentNodes"]), (&json!(4), &json!([cluster.nodes[2].address])));
-    cluster.nodes[2].signal("-CONT");
+    cluster.nodes[2].signal(Signal::CONT);
     for node in &mut cluster.nodes {
         node.kill();
     }
@@ -103,19 +99,18 @@ async fn smart_reload_moves_clients_away_from_the_node_with_most_connections() {
     let cluster = Cluster::start().await;
     let mut clients = Vec::new();
     for _ in 0..6 {
-        clients.push(RawClient::connect(port(&cluster.nodes[0]), "Nacos-Java-Client:v2.5.1").await.expect("connects"));
+        clients.push(cluster.nodes[0].connect("Nacos-Java-Client:v2.5.1").await);
     }
     // Asks another node than the one with too many connections.
     ask(&cluster.nodes[1], "POST", "/nacos/v3/admin/core/loader/smartReloadCluster?loaderFactor=0").await;
     let redirected = || clients.iter().filter(|client| client.is_redirected()).count();
-    until("four of six clients are told to connect elsewhere", DEADLINE, async || (redirected() == 4).then_some(()))
-        .await;
+    eventually("four of six clients are told to connect elsewhere", async || redirected() == 4).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_node_counts_all_clients_by_kind_and_marks_its_own() {
     let cluster = Cluster::start().await;
-    let client = RawClient::connect(port(&cluster.nodes[0]), "Nacos-Java-Client:v2.5.1").await.expect("connects");
+    let client = cluster.nodes[0].connect("Nacos-Java-Client:v2.5.1").await;
     client.register("orders", 1).await;
     let counts = async |node: &Node| {
         let all = ask(node, "GET", "/nacos/v1/ns/operator/metrics?onlyStatus=false").await;
@@ -153,6 +148,6 @@ async fn a_refused_change_of_leader_says_why() {
     })
     .await;
     let remove = format!("/roster/v1/cluster/members?address={dead}");
-    let (status, answer) = call(&leader.address, "DELETE", &remove, "").await.expect("answered");
+    let (status, answer) = leader.call("DELETE", &remove, "").await;
     assert!(status == 503 && answer.contains("no leader is known"), "{status}: {answer}");
 }

@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use roster::model::limits::CLIENT_TIMEOUT_MILLIS;
+use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
 
 use crate::support::{
-    Cluster, DEADLINE, MACHINE, Node, POLL_PAUSE, Poller, Ports, RawClient, all_show, connect_to_all, register_all,
-    same_hosts, subscribe,
+    Cluster, DEADLINE, MACHINE, Node, POLL_PAUSE, Poller, Ports, all_show, connect_to_all, register_all, same_hosts,
+    subscribe_to_all,
 };
 
 /// Longer than the lease of these clients, the failure detection, and the keep-alive of connections between nodes.
@@ -40,25 +41,19 @@ async fn a_node_that_hangs_loses_no_instance_of_a_living_client() {
     let ports = register_all(&clients, "orders").await;
     let of_others: Ports = ports[..2].iter().flatten().copied().collect();
     let mut all: Ports = ports.into_iter().flatten().collect();
-    let mut watchers = Vec::new();
-    for clients in &clients {
-        watchers.push(subscribe(&clients[0], "orders").await);
-    }
     // The SDK clients reconnect to another node meanwhile. This client does not.
-    let staying = RawClient::connect(cluster.nodes[2].launch.port, "Nacos-Rust-Client:0.8.3").await.expect("connects");
+    let staying = cluster.nodes[2].connect("Nacos-Rust-Client:0.8.3").await;
     staying.register("orders", STAYING_PORT).await;
     all.insert(STAYING_PORT);
     all_show(&cluster.all(), "orders", &all, DEADLINE).await;
-    for watcher in &watchers {
-        watcher.wait_for(&all, DEADLINE).await;
-    }
+    let watchers = subscribe_to_all(&clients, "orders", &all).await;
 
     let poller = Poller::start(&cluster, "orders", &of_others);
-    cluster.nodes[2].signal("-STOP");
+    cluster.nodes[2].signal(Signal::STOP);
     sleep(PAUSE).await;
     let meanwhile = cluster.nodes[0].ports("orders").await.expect("an answer");
     assert!(!meanwhile.contains(&STAYING_PORT), "its lease has ended");
-    cluster.nodes[2].signal("-CONT");
+    cluster.nodes[2].signal(Signal::CONT);
     let resumed = Instant::now();
     let whole = async {
         all_show(&cluster.all(), "orders", &all, DEADLINE).await;
@@ -84,19 +79,19 @@ async fn only_a_connection_that_ended_during_a_pause_leaves_a_lease() {
     let cluster = Cluster::start().await;
     let node = &cluster.nodes[2];
     let connect = async |port| {
-        let client = RawClient::connect(node.launch.port, "Nacos-Python-Client:v3.2.0").await.expect("connects");
+        let client = node.connect("Nacos-Python-Client:v3.2.0").await;
         client.register("orders", port).await;
         client
     };
     let (moving, staying) = (connect(MOVING_PORT).await, connect(STAYING_PORT).await);
     all_show(&cluster.all(), "orders", &[MOVING_PORT, STAYING_PORT].into(), DEADLINE).await;
 
-    node.signal("-STOP");
+    node.signal(Signal::STOP);
     sleep(Duration::from_millis(CLIENT_TIMEOUT_MILLIS)).await;
     drop(moving);
     let resume = async {
         sleep(Duration::from_millis(CLIENT_TIMEOUT_MILLIS)).await;
-        node.signal("-CONT");
+        node.signal(Signal::CONT);
     };
     tokio::join!(staying.register("orders", STAYING_PORT), resume);
     // The write is only done when the client has answered the probe.

@@ -6,21 +6,12 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::support::{
-    Cluster, DEADLINE, Node, PATIENCE, Ports, WriteOutcome, all_show, call, client, delete, group, leader, metric, put,
-    read, same_state, subscribe, until,
+    Cluster, DEADLINE, PATIENCE, PATIENT, Ports, WriteOutcome, all_show, call, client, delete, eventually, group,
+    leader, metric, put, put_done, read, same_state, subscribe, until, voters,
 };
 
 /// How long writes through another node may fail after the leader died.
 const FAILOVER: Duration = Duration::from_secs(2);
-
-fn ports(all: impl IntoIterator<Item = u16>) -> Ports {
-    all.into_iter().collect()
-}
-
-async fn put_done(node: &Node, service: &str, port: u16, version: u64) {
-    let outcome = put(&node.address, service, port, version).await;
-    assert_eq!(outcome, WriteOutcome::Done, "at {}", node.address);
-}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn acknowledged_writes_are_on_all_nodes_and_survive_killing_all() {
@@ -33,16 +24,10 @@ async fn acknowledged_writes_are_on_all_nodes_and_survive_killing_all() {
         put_done(node, "ledger", port, 1).await;
         assert!(node.ports("ledger").await.expect("answers").contains(&port), "the asked node shows the write at once");
     }
-    all_show(&cluster.all(), "ledger", &ports([1, 2, 3]), DEADLINE).await;
-    until("the subscriber gets the list", DEADLINE, async || {
-        (watcher.lists().last() == Some(&ports([1, 2, 3]))).then_some(())
-    })
-    .await;
+    all_show(&cluster.all(), "ledger", &Ports::from([1, 2, 3]), DEADLINE).await;
+    eventually("the subscriber gets the list", async || watcher.lists().last() == Some(&Ports::from([1, 2, 3]))).await;
     assert_eq!(delete(&cluster.nodes[0].address, "ledger", 2).await, WriteOutcome::Done);
-    until("the subscriber gets the list", DEADLINE, async || {
-        (watcher.lists().last() == Some(&ports([1, 3]))).then_some(())
-    })
-    .await;
+    eventually("the subscriber gets the list", async || watcher.lists().last() == Some(&Ports::from([1, 3]))).await;
     for node in &mut cluster.nodes {
         node.kill();
     }
@@ -50,14 +35,13 @@ async fn acknowledged_writes_are_on_all_nodes_and_survive_killing_all() {
         node.start_again();
     }
     cluster.wait_until_whole().await;
-    all_show(&cluster.all(), "ledger", &ports([1, 3]), DEADLINE).await;
+    all_show(&cluster.all(), "ledger", &Ports::from([1, 3]), DEADLINE).await;
     same_state(&cluster.all(), DEADLINE).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_write_waits_for_the_next_leader_instead_of_failing() {
-    let patient: &[&str] = &["--write-deadline", "10s"];
-    let mut cluster = Cluster::launch(&[patient, patient, patient]);
+    let mut cluster = Cluster::launch(&[PATIENT; 3]);
     cluster.wait_until_whole().await;
     let led = leader(&cluster.nodes).await;
     for number in 1..=3 {
@@ -70,7 +54,7 @@ async fn a_write_waits_for_the_next_leader_instead_of_failing() {
     let took = killed.elapsed();
     println!("first write after the leader's death: {took:?}");
     assert!(took < FAILOVER * PATIENCE, "{took:?}");
-    assert_eq!(other.ports("ledger").await, Some(ports([1, 2, 3, 4])));
+    assert_eq!(other.ports("ledger").await, Some(Ports::from([1, 2, 3, 4])));
     cluster.nodes[led].start_again();
     cluster.wait_until_whole().await;
     same_state(&cluster.all(), DEADLINE).await;
@@ -81,7 +65,7 @@ async fn without_a_majority_only_persistent_writes_and_strong_reads_fail() {
     let mut cluster = Cluster::start().await;
     leader(&cluster.nodes).await;
     put_done(&cluster.nodes[0], "ledger", 1, 1).await;
-    all_show(&cluster.all(), "ledger", &ports([1]), DEADLINE).await;
+    all_show(&cluster.all(), "ledger", &Ports::from([1]), DEADLINE).await;
     cluster.nodes[1].kill();
     cluster.nodes[2].kill();
     let alone = &cluster.nodes[0];
@@ -90,13 +74,13 @@ async fn without_a_majority_only_persistent_writes_and_strong_reads_fail() {
     assert!(matches!(outcome, WriteOutcome::NotDone(_) | WriteOutcome::Unknown(_)), "{outcome:?}");
     assert!(began.elapsed() < Duration::from_millis(2_500) * PATIENCE, "{:?}", began.elapsed());
     assert!(read(&alone.address, "ledger", 1).await.is_err(), "a strong read fails");
-    assert_eq!(alone.ports("ledger").await, Some(ports([1])), "the persistent instances are still shown");
+    assert_eq!(alone.ports("ledger").await, Some(Ports::from([1])), "the persistent instances are still shown");
     let register = "/nacos/v2/ns/instance?serviceName=own&ip=10.0.0.1&port=7";
-    let (status, body) = call(&alone.address, "POST", register, "").await.expect("answered");
-    assert_eq!((status, alone.ports("own").await), (200, Some(ports([7]))), "{body}");
+    let (status, body) = alone.call("POST", register, "").await;
+    assert_eq!((status, alone.ports("own").await), (200, Some(Ports::from([7]))), "{body}");
     assert!(alone.is_ready().await);
-    until("the node reports that there is no leader", DEADLINE, async || {
-        (metric(&alone.metrics().await, "roster_raft_has_leader", "") == 0.0).then_some(())
+    eventually("the node reports that there is no leader", async || {
+        metric(&alone.metrics().await, "roster_raft_has_leader", "") == 0.0
     })
     .await;
 }
@@ -113,30 +97,24 @@ async fn a_node_with_an_emptied_disk_joins_as_a_new_member() {
     cluster.nodes[2].start_again();
     put_done(&cluster.nodes[1], "ledger", 3, 1).await;
     cluster.wait_until_whole().await;
-    until("the node votes again", DEADLINE, async || {
-        let raft = group(&cluster.nodes[2]).await?;
-        let voters = raft["voters"].as_array()?.iter().filter(|voter| voter["votes"] == true).count();
-        (raft["role"] == "follower" && voters == 3).then_some(())
-    })
-    .await;
+    let node = &cluster.nodes[2];
+    let follows = async || group(node).await.is_some_and(|raft| raft["role"] == "follower");
+    eventually("the node votes again", async || voters(node).await == Some(3) && follows().await).await;
     assert_ne!(group(&cluster.nodes[2]).await.expect("answers")["id"].as_u64(), before, "the new member has a new id");
-    all_show(&cluster.all(), "ledger", &ports([1, 2, 3]), DEADLINE).await;
+    all_show(&cluster.all(), "ledger", &Ports::from([1, 2, 3]), DEADLINE).await;
     same_state(&cluster.all(), DEADLINE).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_is_catching_up_never_says_that_something_does_not_exist() {
-    let patient: &[&str] = &["--write-deadline", "10s"];
-    let mut cluster = Cluster::launch(&[patient; 3]);
+    let mut cluster = Cluster::launch(&[PATIENT; 3]);
     cluster.wait_until_whole().await;
     put_done(&cluster.nodes[0], "ledger", 1, 1).await;
     cluster.nodes[2].kill();
     for number in 1..=200 {
         put_done(&cluster.nodes[number % 2], &format!("missed-{number}"), 1, 1).await;
     }
-    let made =
-        call(&cluster.nodes[0].address, "POST", "/nacos/v2/console/namespace?namespaceId=missed&namespaceName=m", "");
-    assert_eq!(made.await.expect("answered").0, 200);
+    cluster.nodes[0].ok("POST", "/nacos/v2/console/namespace?namespaceId=missed&namespaceName=m", "").await;
     cluster.nodes[2].start_again();
     let node = &cluster.nodes[2];
     for (target, there) in [

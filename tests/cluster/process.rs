@@ -9,7 +9,8 @@ use std::{
     sync::mpsc::sync_channel,
 };
 
-use roster::chaos::free_ports;
+use roster::chaos::{ChildProcess, free_ports};
+use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::support::{RunningNode, roster};
@@ -19,11 +20,6 @@ fn start(data: &Path) -> RunningNode {
 }
 
 impl RunningNode {
-    fn signal(&self, signal: &str) {
-        let sent = Command::new("kill").args([signal, &self.child.id().to_string()]).status();
-        assert!(sent.expect("kill runs").success());
-    }
-
     fn cli(&self, args: &[&str]) -> Output {
         roster().args(args).args(["--server", &self.address]).output().expect("runs")
     }
@@ -55,12 +51,12 @@ fn data() -> tempfile::TempDir {
 #[test]
 fn a_signal_stops_a_node_with_exit_code_0() {
     let data = data();
-    for signal in ["-INT", "-TERM"] {
+    for signal in [Signal::INT, Signal::TERM] {
         let mut node = start(data.path());
         node.wait_for_log("only this machine can connect; --host 0.0.0.0 allows all machines");
-        node.signal(signal);
-        let status = node.child.wait().expect("ends");
-        assert_eq!(status.code(), Some(0), "{signal}");
+        node.child.signal(signal).expect("a process");
+        let status = node.child.0.wait().expect("ends");
+        assert_eq!(status.code(), Some(0), "{signal:?}");
     }
 }
 
@@ -158,7 +154,7 @@ fn a_node_that_is_not_among_its_peers_says_what_to_do() {
     let remote = start(&format!("127.0.0.1:{port},10.0.0.1:{port}"));
     assert!(remote.contains("10.0.0.1") && remote.contains("--host 0.0.0.0"), "{remote}");
     let absent = start("127.0.0.1:1,127.0.0.1:2");
-    assert!(absent.contains("none of --peers") && absent.contains("--advertise"), "{absent}");
+    assert!(absent.contains("none of --peers is this node") && absent.contains("--advertise"), "{absent}");
 }
 
 #[test]
@@ -244,11 +240,11 @@ fn a_node_keeps_running_without_a_reader_of_its_log() {
     let port = free_port().to_string();
     let mut command = roster();
     command.args(["server", "--port", &port, "--data"]).arg(data.path()).stderr(pipe_without_reader());
-    let child = command.spawn().expect("starts");
+    let child = ChildProcess(command.spawn().expect("starts"));
     let mut node = RunningNode { child, log: sync_channel(0).1, address: format!("127.0.0.1:{port}") };
     node.cli_text(&["health", "--ready", "--wait", "30s"]);
-    node.signal("-TERM");
-    assert_eq!(node.child.wait().expect("ends").code(), Some(0));
+    node.child.signal(Signal::TERM).expect("a process");
+    assert_eq!(node.child.0.wait().expect("ends").code(), Some(0));
 
     let failed = roster().args(["server", "--config", "/nowhere.toml"]).stderr(pipe_without_reader()).status();
     assert_eq!(failed.expect("runs").code(), Some(1));
@@ -309,7 +305,7 @@ fn list_timestamps_grow_after_a_kill() {
         let now = stamp(&node);
         assert!(now > before, "{now} after {before}");
         before = now;
-        node.signal("-KILL");
+        node.child.signal(Signal::KILL).expect("a process");
     }
 }
 

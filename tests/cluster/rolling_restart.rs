@@ -17,7 +17,7 @@ use tokio::{
 
 use crate::support::{
     Cluster, DEADLINE, MACHINE, Poller, Ports, all_show, client, connect_to_all, instance, register_all, same_hosts,
-    subscribe,
+    subscribe_to_all,
 };
 
 const CHURNERS: usize = 5;
@@ -87,14 +87,8 @@ async fn a_rolling_restart_loses_no_instance() {
     let mut cluster = Cluster::start().await;
     let clients = connect_to_all(&cluster, 2).await;
     let steady: Ports = register_all(&clients, "steady").await.into_iter().flatten().collect();
-    let mut watchers = Vec::new();
-    for clients in &clients {
-        watchers.push(subscribe(&clients[0], "steady").await);
-    }
     all_show(&cluster.all(), "steady", &steady, DEADLINE).await;
-    for watcher in &watchers {
-        watcher.wait_for(&steady, DEADLINE).await;
-    }
+    let watchers = subscribe_to_all(&clients, "steady", &steady).await;
 
     let (stop, done) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
     let mut churners = JoinSet::new();

@@ -1,15 +1,13 @@
 //! Measures a cluster with 100,000 instances: its cost while nothing changes, the start of a node, and the time until subscribers
 //! on other nodes get a change.
 
-use std::{
-    process::{Child, Stdio},
-    time::Duration,
-};
+use std::{process::Stdio, time::Duration};
 
+use roster::chaos::{ChildProcess, ProcessStats};
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
-use crate::support::{Cluster, DEADLINE, MACHINE, Node, PATIENCE, RawClient, call, metric, roster, until};
+use crate::support::{Cluster, DEADLINE, MACHINE, Node, PATIENCE, call, eventually, metric, roster, until};
 
 const CONNECTIONS: usize = 100;
 const INSTANCES_EACH: usize = 1_000;
@@ -24,38 +22,16 @@ const IDLE_BYTES: f64 = 5_000.0;
 const READY: Duration = Duration::from_secs(2);
 /// Upper limit for the slowest of 100 changes, in microseconds.
 const CONVERGENCE: u64 = 15_000;
-/// `USER_HZ`. It is always 100 for programs on Linux.
-const TICKS_PER_SECOND: f64 = 100.0;
 
-/// A running `roster bench`. It is killed when dropped.
-struct Bench(Child);
-
-impl Bench {
-    /// Starts clients that register all instances through these nodes, and keep them.
-    fn hold(nodes: &[Node]) -> Self {
-        let addresses: Vec<&str> = nodes.iter().map(|node| node.address.as_str()).collect();
-        let [connections, each, services] = [CONNECTIONS, INSTANCES_EACH, SERVICES].map(|count| count.to_string());
-        let mut command = roster();
-        command.args(["bench", "hold", "--servers", &addresses.join(","), "--connections", &connections]);
-        command.args(["--instances-per-connection", &each, "--services", &services]);
-        command.args(["--duration", "1h", "--json"]);
-        Self(command.stdout(Stdio::null()).spawn().expect("starts"))
-    }
-}
-
-impl Drop for Bench {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
-/// CPU time that a process has used, in seconds.
-fn cpu(pid: u32) -> f64 {
-    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).expect("a process");
-    let (_, fields) = stat.rsplit_once(')').expect("a name");
-    let times = fields.split_ascii_whitespace().skip(11).take(2);
-    times.map(|ticks| ticks.parse::<f64>().expect("a number")).sum::<f64>() / TICKS_PER_SECOND
+/// Starts clients that register all instances through these nodes, and keep them.
+fn hold(nodes: &[Node]) -> ChildProcess {
+    let addresses: Vec<&str> = nodes.iter().map(|node| node.address.as_str()).collect();
+    let [connections, each, services] = [CONNECTIONS, INSTANCES_EACH, SERVICES].map(|count| count.to_string());
+    let mut command = roster();
+    command.args(["bench", "hold", "--servers", &addresses.join(","), "--connections", &connections]);
+    command.args(["--instances-per-connection", &each, "--services", &services]);
+    command.args(["--duration", "1h", "--json"]);
+    ChildProcess(command.stdout(Stdio::null()).spawn().expect("starts"))
 }
 
 async fn holds_all(node: &Node) -> bool {
@@ -74,15 +50,16 @@ async fn agrees(node: &Node) -> bool {
 
 async fn measure_idle(cluster: &Cluster) {
     let sent = async |node: &Node| metric(&node.metrics().await, "roster_peer_bytes_total", "direction=\"sent\"");
+    let stats = |node: &Node| ProcessStats::take(node.pid()).expect("a process");
     let mut before = Vec::new();
     for node in &cluster.nodes {
-        before.push((sent(node).await, cpu(node.pid()), Instant::now()));
+        before.push((sent(node).await, stats(node), Instant::now()));
     }
     sleep(IDLE_TIME).await;
     for (node, (bytes, busy, began)) in cluster.nodes.iter().zip(before) {
         let seconds = began.elapsed().as_secs_f64();
         let to_each = (sent(node).await - bytes) / seconds / 2.0;
-        let busy = (cpu(node.pid()) - busy) / seconds * 1_000.0;
+        let busy = stats(node).cpu_since(&busy).as_secs_f64() / seconds * 1_000.0;
         eprintln!(
             "idle, {} sends {to_each:.0} bytes a second to each other and uses {busy:.1} ms CPU a second",
             node.address
@@ -97,12 +74,7 @@ async fn measure_start(node: &mut Node) -> Duration {
     let began = Instant::now();
     node.start_again();
     let mut refused = 0;
-    loop {
-        if let Ok((status, _)) = call(&node.address, "GET", "/nacos/v3/admin/core/state/readiness", "").await
-            && status == 200
-        {
-            break;
-        }
+    while !node.is_ready().await {
         let list = call(&node.address, "GET", "/nacos/v1/ns/service/list?pageNo=1&pageSize=1", "").await;
         match list {
             Ok((503, _)) => refused += 1,
@@ -125,20 +97,19 @@ async fn an_idle_cluster_with_100_000_instances_costs_little_and_a_restarted_nod
     let _alone = MACHINE.write().await;
     let mut cluster = Cluster::start().await;
     let began = Instant::now();
-    let _bench = Bench::hold(&cluster.nodes[..2]);
+    let _bench = hold(&cluster.nodes[..2]);
     for node in &cluster.nodes {
         until("the node has all instances", DEADLINE * PATIENCE, async || holds_all(node).await.then_some(())).await;
     }
     eprintln!("{INSTANCES} instances were on all nodes after {:.1?}", began.elapsed());
     for node in &cluster.nodes {
-        until("the nodes have the same data", DEADLINE, async || agrees(node).await.then_some(())).await;
+        eventually("the nodes have the same data", async || agrees(node).await).await;
     }
     measure_idle(&cluster).await;
     let took = measure_start(&mut cluster.nodes[2]).await;
     assert!(holds_all(&cluster.nodes[2]).await, "a ready node has all instances");
-    RawClient::connect(cluster.nodes[2].launch.port, "Nacos-Rust-Client:0.8.3")
-        .await
-        .expect("a ready node accepts clients");
+    // A ready node accepts clients.
+    cluster.nodes[2].connect("Nacos-Rust-Client:0.8.3").await;
     assert!(took < READY * PATIENCE, "ready after {took:?}");
 }
 

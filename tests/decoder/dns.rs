@@ -3,6 +3,8 @@
 //! No question may cause a panic. An answer can be read, has the id and the question of its question, and is not larger than the
 //! client allows.
 
+use std::cell::RefCell;
+
 use domain::{
     base::{Message, MessageBuilder, Name, ParsedName, Rtype, iana::Rcode},
     rdata::{A, Aaaa, Soa, Srv},
@@ -48,8 +50,16 @@ pub fn samples() -> Vec<Vec<u8>> {
     NAMES.into_iter().flat_map(typed).collect()
 }
 
+/// Asks a question. All calls of a thread share one node, because starting one is slow.
+pub fn ask(question: &[u8]) -> Option<(Rcode, usize)> {
+    thread_local! {
+        static SERVER: RefCell<Server> = RefCell::new(Server::start());
+    }
+    SERVER.with_borrow_mut(|server| server.ask(question))
+}
+
 /// A node with a few services, and its answers.
-pub struct Server {
+struct Server {
     runtime: std::sync::Arc<Runtime>,
     answers: Resolver,
     dice: fastrand::Rng,
@@ -57,7 +67,7 @@ pub struct Server {
 }
 
 impl Server {
-    pub fn start() -> Self {
+    fn start() -> Self {
         let data = tempfile::tempdir().expect("a directory");
         let directory = DataDir::open(&data.path().join("node")).expect("a new directory");
         let membership = Membership::alone(NodeId(1), "127.0.0.1:8848");
@@ -81,7 +91,7 @@ impl Server {
     }
 
     /// Asks over both transports. Returns the code and the number of records of the answer over TCP, if there is one.
-    pub fn ask(&mut self, question: &[u8]) -> Option<(Rcode, usize)> {
+    fn ask(&mut self, question: &[u8]) -> Option<(Rcode, usize)> {
         self.ask_over(DnsTransport::Udp, question, 1_232);
         self.ask_over(DnsTransport::Tcp, question, 65_535)
     }
@@ -95,7 +105,6 @@ impl Server {
         assert_eq!(out[..2], question[..2], "the same id");
         let message = Message::from_slice(&out).expect("a header");
         assert!(message.header().qr());
-        let mut records = 0;
         let (questions, answer, authority, additional) = message.sections().expect("all sections");
         for asked in questions {
             assert!(asked.is_ok());
@@ -112,7 +121,6 @@ impl Server {
             };
             assert!(is_readable, "{:?}", record.rtype());
         }
-        records += answer.count();
-        Some((message.header().rcode(), records))
+        Some((message.header().rcode(), answer.count()))
     }
 }

@@ -6,6 +6,8 @@
 #[path = "../support/handlers.rs"]
 mod handlers;
 
+use std::cell::RefCell;
+
 use axum::{
     body::{Body, to_bytes},
     http::{Method, Request, header::CONTENT_TYPE},
@@ -117,31 +119,23 @@ fn encoded_query(query: &[u8]) -> String {
     text
 }
 
-/// Replaces its node after many requests, because the registered instances would fill the memory.
-pub struct RenewedServer {
-    server: Server,
-    asked: usize,
-}
-
+/// The node is replaced after this number of requests, because the registered instances would fill the memory.
 const REQUESTS_PER_NODE: usize = 20_000;
 
-impl Default for RenewedServer {
-    fn default() -> Self {
-        Self { server: Server::start(), asked: 0 }
+/// Sends a request made of `bytes`. The first byte chooses the operation, the second one the content type. The first line of the
+/// rest is the query, and the other lines are the body. All calls of a thread share one node, because starting one is slow.
+pub fn ask(bytes: &[u8]) {
+    thread_local! {
+        static SERVER: RefCell<(Server, usize)> = RefCell::new((Server::start(), 0));
     }
-}
-
-impl RenewedServer {
-    /// Sends a request made of `bytes`. The first byte chooses the operation, the second one the content type. The first line of
-    /// the rest is the query, and the other lines are the body.
-    pub fn ask(&mut self, bytes: &[u8]) {
-        let [operation, kind, rest @ ..] = bytes else { return };
-        self.asked += 1;
-        if self.asked.is_multiple_of(REQUESTS_PER_NODE) {
-            self.server = Server::start();
+    let [operation, kind, rest @ ..] = bytes else { return };
+    let mut lines = rest.splitn(2, |byte| *byte == b'\n');
+    let (query, body) = (lines.next().unwrap_or_default(), lines.next().unwrap_or_default());
+    SERVER.with_borrow_mut(|(server, asked)| {
+        *asked += 1;
+        if asked.is_multiple_of(REQUESTS_PER_NODE) {
+            *server = Server::start();
         }
-        let mut lines = rest.splitn(2, |byte| *byte == b'\n');
-        let (query, body) = (lines.next().unwrap_or_default(), lines.next().unwrap_or_default());
-        self.server.ask(usize::from(*operation), query, usize::from(*kind), body.to_vec());
-    }
+        server.ask(usize::from(*operation), query, usize::from(*kind), body.to_vec());
+    });
 }

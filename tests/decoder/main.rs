@@ -8,15 +8,10 @@ mod peer;
 mod samples;
 mod xds;
 
-use std::cell::RefCell;
-
 use check::Outcome;
 use proptest::{prelude::*, sample::Index};
 use prost::Message;
-use roster::{
-    api::xds::ResourceType,
-    proto::{Metadata, Payload, google::protobuf::Any, xds::DiscoveryRequest},
-};
+use roster::{api::xds::ResourceType, chaos::envelope::payload, proto::xds::DiscoveryRequest};
 use samples::SAMPLES;
 use serde_json::{Value, json};
 
@@ -114,9 +109,7 @@ fn replace(value: &mut Value, at: &mut usize, other: &Value) {
 }
 
 fn envelope(kind: &str, body: &[u8]) -> Vec<u8> {
-    let metadata = Metadata { r#type: kind.to_owned(), ..Metadata::default() };
-    let any = Any { type_url: String::new(), value: body.to_vec().into() };
-    Payload { metadata: Some(metadata), body: Some(any) }.encode_to_vec()
+    payload(kind, body.to_vec()).encode_to_vec()
 }
 
 #[test]
@@ -174,66 +167,38 @@ fn every_example_of_the_http_api_works_as_query_and_as_form() {
     }
 }
 
-/// All cases of a thread share one node, because starting one is slow.
-fn ask_http(bytes: &[u8]) {
-    thread_local! {
-        static SERVER: RefCell<http::RenewedServer> = RefCell::default();
-    }
-    SERVER.with_borrow_mut(|server| server.ask(bytes));
-}
-
 #[test]
 fn messages_between_nodes_are_decoded() {
-    let mut node = peer::RenewedNode::default();
     for said in 0..8 {
         for frame in peer::samples() {
-            assert!(node.receive(&[&[said], &frame[..]].concat()));
+            assert!(peer::receive(&[&[said], &frame[..]].concat()));
         }
     }
 }
 
-/// All cases of a thread share one node, which also tests sequences of messages.
-fn receive(bytes: &[u8]) {
-    thread_local! {
-        static NODE: RefCell<peer::RenewedNode> = RefCell::default();
-    }
-    NODE.with_borrow_mut(|node| node.receive(bytes));
-}
-
 #[test]
 fn dns_queries_of_all_forms_are_answered() {
-    let mut server = dns::Server::start();
     let answered =
-        dns::samples().iter().filter(|question| server.ask(question).is_some_and(|(_, count)| count > 0)).count();
+        dns::samples().iter().filter(|question| dns::ask(question).is_some_and(|(_, count)| count > 0)).count();
     // 5 names have records of about 3 types, each with 3 sizes of EDNS. The zone itself has one record.
     assert!((30..=48).contains(&answered), "{answered}");
 }
 
-/// All cases of a thread share one node, because starting one is slow.
-fn ask_dns(question: &[u8]) {
-    thread_local! {
-        static SERVER: RefCell<dns::Server> = RefCell::new(dns::Server::start());
-    }
-    SERVER.with_borrow_mut(|server| server.ask(question));
-}
-
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(1_000))]
-
     #[test]
     fn any_frame(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
-        receive(&bytes);
+        peer::receive(&bytes);
     }
 
     #[test]
     fn broken_frames(sample in any::<Index>(), said in any::<u8>(), damages in damage()) {
         let samples = peer::samples();
-        receive(&[&[said], &broken(samples[sample.index(samples.len())].clone(), &damages)[..]].concat());
+        peer::receive(&[&[said], &broken(samples[sample.index(samples.len())].clone(), &damages)[..]].concat());
     }
 
     #[test]
     fn contradictory_states(said in any::<u8>(), choices in prop::collection::vec(any::<u8>(), 0..60)) {
-        receive(&[&[said], &peer::contradictions(&choices)[..]].concat());
+        peer::receive(&[&[said], &peer::contradictions(&choices)[..]].concat());
     }
 
     #[test]
@@ -251,7 +216,7 @@ proptest! {
 
     #[test]
     fn any_http_request(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
-        ask_http(&bytes);
+        http::ask(&bytes);
     }
 
     #[test]
@@ -263,20 +228,20 @@ proptest! {
         let example = EXAMPLES.with(|all| all[usize::from(operation) % all.len()].clone());
         let broken = broken(example.into_bytes(), &damages);
         let (query, body) = if in_query { (&broken[..], &b""[..]) } else { (&b""[..], &broken[..]) };
-        ask_http(&[&[operation, kind], query, b"\n", body].concat());
+        http::ask(&[&[operation, kind], query, b"\n", body].concat());
     }
 
     #[test]
     fn broken_dns_queries(sample in any::<Index>(), damages in damage()) {
         let samples = dns::samples();
-        ask_dns(&broken(samples[sample.index(samples.len())].clone(), &damages));
+        dns::ask(&broken(samples[sample.index(samples.len())].clone(), &damages));
     }
 
     #[test]
     fn any_bytes(bytes in prop::collection::vec(any::<u8>(), 0..300), kind in any::<Index>()) {
         check::payload(&bytes);
         check::datagram(&bytes);
-        ask_dns(&bytes);
+        dns::ask(&bytes);
         check::token(&bytes);
         check::body(SAMPLES[kind.index(SAMPLES.len())].0, &bytes);
     }

@@ -1,7 +1,7 @@
 //! Checks for any bytes on the stream from another node. Either they are refused, or they encode to the same bytes again. No
 //! message may bring the state of the node into contradictions.
 
-use std::sync::Arc;
+use std::{cell::RefCell, sync::Arc};
 
 use prost::Message as _;
 use roster::{
@@ -169,8 +169,17 @@ pub fn contradictions(choices: &[u8]) -> Vec<u8> {
     Frame { message: Some(proto::frame::Message::Sync(proto::Sync { number: 1, states })) }.encode_to_vec()
 }
 
+/// Gives `bytes` to a node, and returns whether they are a valid message. All calls of a thread share one node, which also tests
+/// sequences of messages.
+pub fn receive(bytes: &[u8]) -> bool {
+    thread_local! {
+        static NODE: RefCell<RenewedNode> = RefCell::default();
+    }
+    NODE.with_borrow_mut(|node| node.receive(bytes))
+}
+
 /// A node that receives any bytes from two other nodes.
-pub struct RenewedNode {
+struct RenewedNode {
     node: Node,
     now: Now,
     heard: usize,
@@ -197,7 +206,7 @@ impl Default for RenewedNode {
 impl RenewedNode {
     /// Receives `bytes`, and returns whether they are a valid message. The first byte chooses the sender and how much time has
     /// passed. The rest is the frame. Sometimes both other nodes die, and this node keeps what they sent.
-    pub fn receive(&mut self, bytes: &[u8]) -> bool {
+    fn receive(&mut self, bytes: &[u8]) -> bool {
         let Some((&[said], frame)) = bytes.split_first_chunk() else { return false };
         let Some(message) = read(frame) else { return false };
         self.heard += 1;

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::{
     openapi::{self, Described},
-    support::{HttpRequest, Node, Session, payload},
+    support::{HttpRequest, Node, Session, encoded, eventually, named, parsed, payload},
     xds,
 };
 
@@ -23,6 +23,13 @@ fn auth_on(raw: &mut RawSettings) {
     raw.admin_password = ADMIN.parse().ok();
 }
 
+/// Starts a node with permissions. Returns a token of the admin.
+async fn start() -> (Node, String) {
+    let node = Node::start_with(auth_on).await;
+    let admin = log_in(&node, "nacos", ADMIN).await;
+    (node, admin)
+}
+
 /// Starts a node with permissions, and with the admin and the key of the recorded Nacos servers. Returns a token of the admin.
 pub async fn start_as_recorded(password: &str) -> (Node, String) {
     let chosen = password.parse().ok();
@@ -36,18 +43,15 @@ pub async fn start_as_recorded(password: &str) -> (Node, String) {
 
 /// Sends a request with a token. Returns the status and the body.
 pub async fn ask(node: &Node, method: &str, target: &str, token: &str, body: Option<&Value>) -> (u16, String) {
-    let mut headers = vec![("Content-Type".to_owned(), "application/json".to_owned())];
-    if !token.is_empty() {
-        headers.push(("Authorization".to_owned(), format!("Bearer {token}")));
-    }
-    let body = body.map(|body| body.to_string().into_bytes());
-    let request = HttpRequest { method: method.to_uppercase(), target: target.to_owned(), headers, body };
-    let answer = request.send(node.http_port()).await.expect("answered");
+    let mut request = HttpRequest::new(method, target).headers(&[("Content-Type", "application/json")]);
+    request.headers.extend((!token.is_empty()).then(|| ("Authorization".to_owned(), format!("Bearer {token}"))));
+    request.body = body.map(|body| body.to_string().into_bytes());
+    let answer = request.to(node).await;
     (answer.status, String::from_utf8_lossy(&answer.body).into_owned())
 }
 
 /// A gRPC request with a token.
-pub fn signed(kind: &str, body: &Value, token: &str) -> roster::proto::Payload {
+pub fn signed(kind: &str, body: &dyn std::fmt::Display, token: &str) -> roster::proto::Payload {
     let mut request = payload(kind, body.to_string());
     request.metadata.as_mut().expect("metadata").headers.insert("accessToken".into(), token.into());
     request
@@ -60,19 +64,10 @@ pub async fn done(node: &Node, method: &str, target: &str, token: &str) {
 
 /// Logs in until it works, because the first admin is created after the start.
 pub async fn log_in(node: &Node, user: &str, password: &str) -> String {
-    let query = form_urlencoded::Serializer::new(String::new())
-        .extend_pairs([("username", user), ("password", password)])
-        .finish();
-    let logging_in = async {
-        loop {
-            let (status, body) = node.http("POST", &format!("/nacos/v1/auth/users/login?{query}")).await;
-            if status == 200 {
-                let login: Value = serde_json::from_str(&body).expect("JSON");
-                return login["accessToken"].as_str().expect("a token").to_owned();
-            }
-        }
-    };
-    tokio::time::timeout(crate::support::DEADLINE, logging_in).await.expect("a login")
+    let path = format!("/nacos/v1/auth/users/login?{}", encoded(&[("username", user), ("password", password)]));
+    let (_, login) =
+        eventually(async || Some(node.http("POST", &path).await).filter(|(status, _)| *status == 200)).await;
+    parsed(&login)["accessToken"].as_str().expect("a token").to_owned()
 }
 
 /// Creates a user that may do `action` with `resource`, and logs in. Returns the token.
@@ -89,8 +84,7 @@ pub async fn user(node: &Node, admin: &str, name: &str, resource: &str, action: 
 
 /// The hash of all that Raft committed, and the list of services.
 async fn state(node: &Node, admin: &str) -> (Value, String) {
-    let (_, cluster) = ask(node, "GET", "/roster/v1/cluster", admin, None).await;
-    let cluster: Value = serde_json::from_str(&cluster).expect("JSON");
+    let cluster = parsed(&ask(node, "GET", "/roster/v1/cluster", admin, None).await.1);
     let hash = cluster["raft"]["hash"].clone();
     assert!(hash.is_string(), "{cluster}");
     let (_, services) = ask(node, "GET", "/nacos/v1/ns/catalog/services?pageNo=1&pageSize=100", admin, None).await;
@@ -104,12 +98,11 @@ type May = fn(&str) -> bool;
 struct Users(Vec<(&'static str, String, May)>);
 
 impl Users {
-    async fn create(node: &Node) -> (String, Self) {
-        let admin = log_in(node, "nacos", ADMIN).await;
-        let reader = user(node, &admin, "reader", "public:*:*", "r").await;
-        let stranger = user(node, &admin, "stranger", "other:*:*", "rw").await;
+    async fn create(node: &Node, admin: &str) -> Self {
+        let reader = user(node, admin, "reader", "public:*:*", "r").await;
+        let stranger = user(node, admin, "stranger", "other:*:*", "rw").await;
         let nothing = |needs: &str| needs == "nothing";
-        let users = vec![
+        Self(vec![
             ("nobody", String::new(), nothing as May),
             ("a wrong token", format!("{admin}x"), nothing),
             ("the reader", reader, |needs| {
@@ -117,8 +110,7 @@ impl Users {
                 reads || ["nothing", "login"].contains(&needs)
             }),
             ("the stranger", stranger, |needs| ["nothing", "login"].contains(&needs)),
-        ];
-        (admin, Self(users))
+        ])
     }
 
     /// Sends a request as each of them, and checks who is refused.
@@ -132,8 +124,8 @@ impl Users {
 
 #[tokio::test]
 async fn each_http_operation_needs_its_permission_and_a_refused_one_changes_nothing() {
-    let node = Node::start_with(auth_on).await;
-    let (admin, users) = Users::create(&node).await;
+    let (node, admin) = start().await;
+    let users = Users::create(&node, &admin).await;
     done(&node, "POST", "/nacos/v1/ns/instance?serviceName=orders&ip=10.0.0.1&port=8080&ephemeral=false", &admin).await;
     let before = state(&node, &admin).await;
     for Described { method, target, body, needs, is_stream, .. } in openapi::all(&node).await {
@@ -144,22 +136,25 @@ async fn each_http_operation_needs_its_permission_and_a_refused_one_changes_noth
             users.check(&node, (method, &target), body.as_ref(), needs).await;
         }
     }
+    for (method, path, body) in [
+        ("POST", "instances", Some(json!({"service": "orders"}))),
+        ("DELETE", "instances?service=orders", None),
+        ("POST", "services/protection", Some(json!({"service": "orders", "threshold": 2}))),
+        ("POST", "services/check", Some(json!({"service": "orders"}))),
+    ] {
+        // The permission is checked before the other parameters.
+        users.check(&node, (method, &format!("/roster/v1/{path}")), body.as_ref(), "write service").await;
+    }
     assert_eq!(state(&node, &admin).await, before);
     node.stop().await;
 }
 
 #[tokio::test]
 async fn each_grpc_request_needs_its_permission() {
-    let node = Node::start_with(auth_on).await;
-    let (admin, users) = Users::create(&node).await;
+    let (node, admin) = start().await;
+    let users = Users::create(&node, &admin).await;
     let session = Session::connect(&node).await;
-    let service = json!({"namespace": "public", "groupName": "DEFAULT_GROUP", "serviceName": "orders"});
-    let with = |members: Value| {
-        let mut body = service.clone();
-        let body = body.as_object_mut().expect("an object");
-        body.extend(members.as_object().expect("an object").clone());
-        json!(body).to_string()
-    };
+    let with = |members| named("orders", members);
     let instance = json!({"ip": "10.0.0.1", "port": 1});
     for (kind, body, needs) in [
         ("InstanceRequest", with(json!({"type": "registerInstance", "instance": instance})), "write service"),
@@ -183,9 +178,7 @@ async fn each_grpc_request_needs_its_permission() {
         ("ServerCheckRequest", "{}".into(), "nothing"),
     ] {
         for (who, token, may) in &users.0 {
-            let mut request = payload(kind, body.clone());
-            let headers = &mut request.metadata.as_mut().expect("metadata").headers;
-            headers.insert("accessToken".into(), token.clone());
+            let request = signed(kind, &body, token);
             let answer = session.client.unary(request).await.expect("answered");
             let code = answer.body["errorCode"].as_i64().unwrap_or_default();
             assert_eq!(code != 403, may(needs), "{who}, {kind} needs {needs}: {}", answer.body);
@@ -198,16 +191,14 @@ async fn each_grpc_request_needs_its_permission() {
 
 #[tokio::test]
 async fn listeners_hear_only_of_configs_that_they_may_read() {
-    let node = Node::start_with(auth_on).await;
-    let admin = log_in(&node, "nacos", ADMIN).await;
+    let (node, admin) = start().await;
     let ann = user(&node, &admin, "ann", "public:g:config/mine", "r").await;
     for id in ["mine", "theirs"] {
         done(&node, "POST", &format!("/nacos/v1/cs/configs?dataId={id}&group=g&content=x"), &admin).await;
     }
     let session = Session::connect(&node).await;
     let contexts = ["mine", "theirs"].map(|id| json!({"dataId": id, "group": "g", "tenant": "", "md5": ""}));
-    let mut request = payload("ConfigBatchListenRequest", json!({"configListenContexts": contexts}).to_string());
-    request.metadata.as_mut().expect("metadata").headers.insert("accessToken".into(), ann.clone());
+    let request = signed("ConfigBatchListenRequest", &json!({"configListenContexts": contexts}), &ann);
     let answer = session.client.unary(request).await.expect("answered").body;
     assert_eq!(answer["changedConfigs"], json!([{"dataId": "mine", "group": "g", "tenant": ""}]));
     let listener = "/nacos/v1/cs/configs/listener?Listening-Configs=theirs%02g%02%01mine%02g%02%01";
@@ -220,8 +211,7 @@ async fn listeners_hear_only_of_configs_that_they_may_read() {
 
 #[tokio::test]
 async fn a_login_works_in_all_forms_that_clients_use() {
-    let node = Node::start_with(auth_on).await;
-    let token = log_in(&node, "nacos", ADMIN).await;
+    let (node, token) = start().await;
     let list = "/nacos/v1/ns/instance/list?serviceName=s";
     for (header, extra) in [
         (("accessToken", token.clone()), ""),
@@ -230,9 +220,8 @@ async fn a_login_works_in_all_forms_that_clients_use() {
         (("Accept", "*/*".into()), "&username=nacos&password=an%20admin"),
         (("Accept", "*/*".into()), &format!("&accessToken={token}")),
     ] {
-        let headers = vec![(header.0.to_owned(), header.1)];
-        let request = HttpRequest { method: "GET".into(), target: format!("{list}{extra}"), headers, body: None };
-        assert_eq!(request.send(node.http_port()).await.expect("answered").status, 200, "{} {extra}", header.0);
+        let request = HttpRequest::new("GET", &format!("{list}{extra}")).headers(&[(header.0, &header.1)]);
+        assert_eq!(request.to(&node).await.status, 200, "{} {extra}", header.0);
     }
     for wrong in ["username=nacos&password=x", "username=x&password=x", "username=&password="] {
         let (status, body) = node.http("POST", &format!("/nacos/v1/auth/login?{wrong}")).await;
@@ -263,14 +252,12 @@ async fn a_token_from_before_permissions_were_needed_stays_valid() {
 
 /// The entries in an answer with the audit trail.
 fn changes(answer: &str) -> Vec<Value> {
-    let mut answer: Value = serde_json::from_str(answer).expect("JSON");
-    serde_json::from_value(answer["changes"].take()).expect("a list")
+    serde_json::from_value(parsed(answer)["changes"].take()).expect("a list")
 }
 
 #[tokio::test]
 async fn changes_by_people_are_in_the_audit_trail_without_secrets() {
-    let node = Node::start_with(auth_on).await;
-    let admin = log_in(&node, "nacos", ADMIN).await;
+    let (node, admin) = start().await;
     let instance = "serviceName=orders&ip=10.0.0.1&port=80&ephemeral=false";
     done(&node, "POST", &format!("/nacos/v1/ns/instance?{instance}"), &admin).await;
     done(&node, "PUT", &format!("/nacos/v1/ns/instance?{instance}&weight=5"), &admin).await;
@@ -319,9 +306,7 @@ async fn observing_refuses_nothing_and_lists_who_would_be_refused() {
     for _ in 0..2 {
         done(&node, "POST", "/nacos/v1/ns/instance?serviceName=s&ip=10.0.0.1&port=1", "").await;
     }
-    let (status, refusals) = node.http("GET", "/roster/v1/access/refusals").await;
-    assert_eq!(status, 200);
-    let refusals: Value = serde_json::from_str(&refusals).expect("JSON");
+    let refusals = node.get("/roster/v1/access/refusals").await;
     let first = &refusals[1];
     let shown = json!([first["operation"], first["target"], first["from"], first["count"]]);
     assert_eq!(shown, json!(["registerInstance", "public:DEFAULT_GROUP:naming/s", "127.0.0.1", 2]), "{refusals}");
@@ -346,8 +331,7 @@ async fn the_first_admin_has_a_random_password_in_a_private_file() {
 
 #[tokio::test]
 async fn another_key_for_tokens_keeps_the_old_tokens_valid() {
-    let node = Node::start_with(auth_on).await;
-    let old = log_in(&node, "nacos", ADMIN).await;
+    let (node, old) = start().await;
     let short = json!({"key": "c2hvcnQ="});
     assert_eq!(ask(&node, "POST", "/roster/v1/access/key", &old, Some(&short)).await.0, 400);
     let key = json!({ "key": RECORDED_KEY });
@@ -375,22 +359,18 @@ pub async fn closed(session: &Session) {
 
 #[tokio::test]
 async fn a_change_of_permissions_reaches_connected_clients() {
-    let node = Node::start_with(auth_on).await;
-    let admin = log_in(&node, "nacos", ADMIN).await;
+    let (node, admin) = start().await;
     let token = user(&node, &admin, "ann", "public:*:naming/orders", "rw").await;
-    let set_up = |agent: &str| format!(r#"{{"clientVersion":"{agent}","labels":{{}},"abilityTable":{{}}}}"#);
+
     let ask = async |session: &Session, kind: &str, service: &str| {
         let instance = json!({"ip": "10.0.0.1", "port": 1});
         let body = json!({
             "serviceName": service, "type": "registerInstance", "instance": instance, "subscribe": true, "clusters": "",
         });
-        let mut request = payload(kind, body.to_string());
-        let headers = &mut request.metadata.as_mut().expect("metadata").headers;
-        headers.insert("accessToken".into(), token.clone());
-        session.client.unary(request).await.expect("answered").body["errorCode"].as_i64()
+        session.client.unary(signed(kind, &body, &token)).await.expect("answered").body["errorCode"].as_i64()
     };
-    let java = Session::connect_as(&node, &set_up("Nacos-Java-Client:v3.2.1")).await;
-    let go = Session::connect_as(&node, &set_up("Nacos-Go-Client:v2.3.5")).await;
+    let java = Session::of_sdk(&node, "Nacos-Java-Client:v3.2.1").await;
+    let go = Session::of_sdk(&node, "Nacos-Go-Client:v2.3.5").await;
     assert_eq!(ask(&java, "SubscribeServiceRequest", "orders").await, Some(0));
     assert_eq!(ask(&java, "InstanceRequest", "bills").await, Some(403));
     assert_eq!(ask(&go, "InstanceRequest", "bills").await, Some(403));
@@ -407,8 +387,7 @@ async fn a_change_of_permissions_reaches_connected_clients() {
 
 #[tokio::test]
 async fn xds_clients_see_only_services_that_their_user_may_read() {
-    let node = Node::start_with(auth_on).await;
-    let admin = log_in(&node, "nacos", ADMIN).await;
+    let (node, admin) = start().await;
     let ann = user(&node, &admin, "ann", "public:*:naming/mine", "r").await;
     for service in ["mine", "theirs"] {
         let instance = format!("/nacos/v1/ns/instance?serviceName={service}&ip=10.0.0.1&port=80&ephemeral=false");

@@ -6,7 +6,7 @@ use tokio::time::timeout;
 
 use crate::{
     auth,
-    support::{DEADLINE, HttpRequest, Node, RawClient, Session, payload},
+    support::{DEADLINE, HttpRequest, Node, RawClient, Session, eventually, payload},
 };
 
 const MIB: usize = 1024 * 1024;
@@ -28,16 +28,12 @@ fn registration(service: &str, bytes: usize) -> String {
 
 /// Repeats a call until the result is this one, because the node may notice earlier requests late.
 async fn answered_with(client: &RawClient, kind: &str, body: &str, result: i64) -> Value {
-    let calls = async {
-        loop {
-            let answer = client.call(kind, body).await.expect("an answer");
-            assert_ne!(answer.kind, "ErrorResponse", "SDKs repeat a request at once after an ErrorResponse");
-            if answer.body["resultCode"] == result {
-                return answer.body;
-            }
-        }
-    };
-    timeout(DEADLINE, calls).await.unwrap_or_else(|_| panic!("{kind} is answered with {result}"))
+    eventually(async || {
+        let answer = client.call(kind, body).await.expect("an answer");
+        assert_ne!(answer.kind, "ErrorResponse", "SDKs repeat a request at once after an ErrorResponse");
+        Some(answer.body).filter(|body| body["resultCode"] == result)
+    })
+    .await
 }
 
 /// Lets `holder` send most of a long request, until `long` of `other` is refused. If `long` takes the memory first, tries again.
@@ -109,7 +105,7 @@ async fn callers_without_a_login_take_no_memory_from_users() {
     let (stranger, user, long) =
         (Session::connect(&node).await, Session::connect(&node).await, registration("s", MIB / 2));
     let _stuck = block(&stranger.client, &stranger.client, &long).await;
-    let request = auth::signed("InstanceRequest", &serde_json::from_str(&long).expect("JSON"), &token);
+    let request = auth::signed("InstanceRequest", &long, &token);
     assert_eq!(user.client.unary(request).await.expect("an answer").body["errorCode"], 0);
     let config = json!({"dataId": "a", "content": "x".repeat(100_000)});
     assert_eq!(auth::ask(&node, "POST", "/roster/v1/configs/content", &token, Some(&config)).await.0, 200);
@@ -143,20 +139,16 @@ async fn requests_of_all_connections_have_a_memory_limit() {
     let long = registration("s", MIB / 2);
     let (stuck, refused) = block(&session.client, &other.client, &long).await;
     assert!(refused["message"].as_str().is_some_and(|message| message.contains("share of the node's 1048576 bytes")));
-    let request = |bytes: usize| HttpRequest {
-        method: "POST".into(),
-        target: "/nacos/v1/ns/instance".into(),
-        headers: vec![("Content-Type".into(), "application/x-www-form-urlencoded".into())],
-        body: Some(format!("serviceName=s&ip=10.0.0.1&port=80&pad={}", "x".repeat(bytes)).into_bytes()),
-    };
-    let refused = request(MIB / 2).send(node.http_port()).await.expect("an answer");
+    let form = format!("serviceName=s&ip=10.0.0.1&port=80&pad={}", "x".repeat(MIB / 2));
+    let request = HttpRequest::new("POST", "/nacos/v1/ns/instance").form(&form);
+    let refused = request.to(&node).await;
     assert_eq!(refused.status, 503);
     assert!(String::from_utf8_lossy(&refused.body).contains("share of the node's 1048576 bytes"));
     // The connection ends in the middle of a request.
     drop(session);
     answered_with(&other.client, "InstanceRequest", &long, 200).await;
     drop(stuck);
-    assert_eq!(request(MIB / 2).send(node.http_port()).await.expect("an answer").status, 200);
+    assert_eq!(request.to(&node).await.status, 200);
     node.stop().await;
 }
 

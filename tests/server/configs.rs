@@ -46,7 +46,7 @@ async fn told(session: &Session, count: usize) -> Value {
 
 #[tokio::test]
 async fn a_listener_is_told_of_each_change_and_reads_it() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let (one, two) = (Session::connect(&node).await, Session::connect(&node).await);
     assert_eq!(query(&one, "a.yaml", "").await, (json!(300), Value::Null), "absent");
     assert_eq!(listen(&two, "a.yaml", "public", "").await, json!([]));
@@ -84,20 +84,18 @@ async fn a_refused_publication_changes_nothing() {
 
 #[tokio::test]
 async fn http_clients_read_write_and_wait_for_changes() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let session = Session::connect(&node).await;
     let (name, v1) = ("dataId=a&group=g", "/nacos/v1/cs/configs");
     assert_eq!(node.http("GET", &format!("{v1}?{name}")).await.0, 404);
     let entry = "Listening-Configs=a%02g%02%02dev%01a%02g%02%01";
-    let headers = vec![("Long-Pulling-Timeout".to_owned(), "30000".to_owned())];
-    let wait = HttpRequest { method: "POST".into(), target: format!("{v1}/listener?{entry}"), headers, body: None };
-    let wait = wait.send(node.http_port());
+    let wait =
+        HttpRequest::new("POST", &format!("{v1}/listener?{entry}")).headers(&[("Long-Pulling-Timeout", "30000")]);
     let change = async {
         // The poll may begin before or after this change. Both must end it.
         assert_eq!(node.http("POST", &format!("{v1}?{name}&content=one")).await, (200, "true".to_owned()));
     };
-    let (changed, ()) = tokio::join!(wait, change);
-    let changed = changed.expect("answered");
+    let (changed, ()) = tokio::join!(wait.to(&node), change);
     assert_eq!(
         (changed.status, &changed.body[..]),
         (200, &b"a%02g%01"[..]),
@@ -105,16 +103,14 @@ async fn http_clients_read_write_and_wait_for_changes() {
     );
     assert_eq!(query(&session, "a", "").await.0, 300, "another group");
     assert_eq!(node.http("GET", &format!("{v1}?{name}&tenant=")).await, (200, "one".to_owned()));
-    let (_, wrapped) = node.http("GET", "/nacos/v3/client/cs/config?dataId=a&groupName=g").await;
-    let wrapped: Value = serde_json::from_str(&wrapped).expect("JSON");
+    let wrapped = node.get("/nacos/v3/client/cs/config?dataId=a&groupName=g").await;
     assert_eq!(
         (&wrapped["data"]["content"], &wrapped["data"]["md5"]),
         (&json!("one"), &json!("f97c5d29941bfb1b2fdab0874906ab82"))
     );
     let (status, _) = node.http("POST", &format!("{v1}?{name}&content=two&casMd5=0")).await;
     assert_eq!(status, 409);
-    let (_, page) = node.http("GET", &format!("{v1}?search=blur&dataId=*&group=&pageNo=1&pageSize=10")).await;
-    let page: Value = serde_json::from_str(&page).expect("JSON");
+    let page = node.get(&format!("{v1}?search=blur&dataId=*&group=&pageNo=1&pageSize=10")).await;
     assert_eq!((&page["totalCount"], &page["pageItems"][0]["content"]), (&json!(1), &json!("one")));
     assert_eq!(node.http("DELETE", &format!("{v1}?{name}")).await, (200, "true".to_owned()));
     assert_eq!(node.http("GET", &format!("{v1}?{name}")).await.0, 404);
@@ -124,17 +120,12 @@ async fn http_clients_read_write_and_wait_for_changes() {
 /// Nacos 2.5.1 and 3.0.3 take `casMd5` and `betaIps` from headers.
 #[tokio::test]
 async fn what_changes_the_meaning_of_a_write_is_honored_or_refused() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let session = Session::connect(&node).await;
     for path in ["v1/cs/configs", "v2/cs/config", "v3/admin/cs/config"] {
         let send = async |method: &str, more: &str, header: Option<(&str, &str)>| {
             let target = format!("/nacos/{path}?dataId=a&group=DEFAULT_GROUP&content=new&{more}");
-            let headers = header.map(|(name, value)| (name.into(), value.into())).into_iter().collect();
-            HttpRequest { method: method.into(), target, headers, body: None }
-                .send(node.http_port())
-                .await
-                .expect("answered")
-                .status
+            HttpRequest::new(method, &target).headers(header.as_slice()).to(&node).await.status
         };
         publish(&session, "a", "old", "").await;
         let before = query(&session, "a", "").await;

@@ -6,28 +6,9 @@ mod recorded;
 mod setup;
 mod slow;
 
-use serde_json::{Value, json};
+use serde_json::json;
 
-use crate::support::{Message, RawClient, Session};
-
-/// A request for a service, as JSON.
-fn named(service: &str, mut request: Value) -> String {
-    request["namespace"] = "public".into();
-    request["serviceName"] = service.into();
-    request["groupName"] = "DEFAULT_GROUP".into();
-    request.to_string()
-}
-
-async fn register(client: &RawClient, service: &str, instance: Value) -> Value {
-    let body = named(service, json!({"type": "registerInstance", "instance": instance}));
-    client.call("InstanceRequest", body).await.expect("answered").body
-}
-
-async fn subscribe(client: &RawClient, service: &str) {
-    let body = named(service, json!({"subscribe": true, "clusters": ""}));
-    let answer = client.call("SubscribeServiceRequest", body).await.expect("answered");
-    assert_eq!(answer.body["resultCode"], 200, "{}", answer.body);
-}
+use crate::support::{Message, RawClient, Session, named};
 
 /// The number of instances in the response to a query.
 async fn count(client: &RawClient, service: &str) -> usize {
@@ -48,8 +29,4 @@ async fn wait_for_push(session: &Session, service: &str, instances: usize) {
     });
     let shown = shown.await;
     assert!(shown.is_some(), "{service} with {instances} instances was not pushed: {:?}", session.stream.received());
-}
-
-fn instance(port: u16) -> Value {
-    json!({"ip": "10.7.7.7", "port": port})
 }

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::{
     auth::{start_as_recorded, user},
-    support::{DEADLINE, HttpAnswer, HttpRequest, Message, Node, RawClient, Session, acknowledge},
+    support::{HttpAnswer, HttpRequest, Node, Session, encoded, eventually},
 };
 
 const PAGES: [&str; 16] = [
@@ -28,29 +28,23 @@ const PAGES: [&str; 16] = [
 
 /// A request with these headers. A body is a form.
 async fn ask(node: &Node, method: &str, target: &str, headers: &[(&str, &str)], body: Option<&str>) -> HttpAnswer {
-    let mut all: Vec<(String, String)> =
-        headers.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
-    if body.is_some() {
-        all.push(("Content-Type".into(), "application/x-www-form-urlencoded".into()));
-    }
-    let body = body.map(|body| body.as_bytes().to_vec());
-    let request = HttpRequest { method: method.into(), target: target.into(), headers: all, body };
-    request.send(node.http_port()).await.expect("answered")
+    let request = HttpRequest::new(method, target).headers(headers);
+    body.into_iter().fold(request, HttpRequest::form).to(node).await
 }
 
 async fn page(node: &Node, target: &str, headers: &[(&str, &str)]) -> (u16, String) {
     let answer = ask(node, "GET", target, headers, None).await;
-    (answer.status, String::from_utf8(answer.body).expect("text"))
+    (answer.status, answer.text())
 }
 
 async fn register(node: &Node, service: &str, more: &str) {
     let target = format!("/nacos/v3/client/ns/instance?serviceName={service}&ip=10.0.0.1&port=80&{more}");
-    assert_eq!(node.http("POST", &target).await.0, 200);
+    node.ok("POST", &target).await;
 }
 
 async fn publish(node: &Node, text: &str) {
     let target = format!("/nacos/v1/cs/configs?dataId=a.yaml&group=DEFAULT_GROUP&type=yaml&content={text}");
-    assert_eq!(node.http("POST", &target).await.0, 200);
+    node.ok("POST", &target).await;
 }
 
 /// The paths of the stylesheet, the script and the icon of a page.
@@ -60,7 +54,7 @@ fn assets(page: &str) -> Vec<&str> {
 
 #[tokio::test]
 async fn all_pages_work_in_both_languages_without_inline_code() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     register(&node, "orders", "metadata=zone%3Da").await;
     publish(&node, "port:+80").await;
     for target in PAGES {
@@ -68,7 +62,7 @@ async fn all_pages_work_in_both_languages_without_inline_code() {
             let answer = ask(&node, "GET", target, &[("Accept-Language", language)], None).await;
             let policy = answer.header("content-security-policy").expect("a policy").to_owned();
             assert!(policy.starts_with("default-src 'none'") && !policy.contains("unsafe"), "{policy}");
-            let shown = String::from_utf8(answer.body).expect("text");
+            let shown = answer.text();
             assert_eq!(answer.status, 200, "{target}: {shown}");
             assert!(shown.contains(&format!(">{title}</a>")), "{target}: {shown}");
             for inline in [" style=", "<style", "<script>", " onclick=", "javascript:"] {
@@ -83,7 +77,7 @@ async fn all_pages_work_in_both_languages_without_inline_code() {
 
 #[tokio::test]
 async fn people_find_the_console_and_its_first_page_is_small() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     for entrance in ["/", "/index.html", "/nacos/", "/nacos/index.html", "/console/"] {
         let (status, shown) = page(&node, entrance, &[]).await;
         assert!(status == 200 && shown.contains("<h1>Overview</h1>"), "{entrance}: {shown}");
@@ -108,7 +102,7 @@ async fn people_find_the_console_and_its_first_page_is_small() {
 
 #[tokio::test]
 async fn a_page_shows_what_the_api_knows_and_no_markup_of_clients() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     register(&node, "orders", "metadata=note%3D%3Cscript%3Ealert(1)%3C/script%3E").await;
     let session = Session::connect(&node).await;
     session.client.call("SubscribeServiceRequest", SUBSCRIBE).await.expect("subscribed");
@@ -119,12 +113,8 @@ async fn a_page_shows_what_the_api_knows_and_no_markup_of_clients() {
     let address = format!("127.0.0.1:{}", node.http_port());
     assert!(shown.contains(&format!(">{address}</td>")), "the owner of the instance: {shown}");
     // This client acknowledges no list.
-    let client = RawClient::open(node.grpc_port()).await;
-    let is_list = |message: &Message| message.kind == "NotifySubscriberRequest";
-    let stream = client.stream_acking(move |message| if is_list(message) { None } else { acknowledge(message) }).await;
-    stream.send("ConnectionSetupRequest", r#"{"clientVersion":"quiet:v1","abilityTable":{}}"#);
-    stream.wait(|all| all.iter().any(|it| it.kind == "SetupAckRequest").then_some(())).await.expect("is set up");
-    client.call("SubscribeServiceRequest", SUBSCRIBE).await.expect("subscribed");
+    let quiet = Session::quiet(&node).await;
+    quiet.client.call("SubscribeServiceRequest", SUBSCRIBE).await.expect("subscribed");
     let late = late_subscribers(&node, 1).await;
     assert_eq!((&late["subscribers"][0]["agent"], &late["count"]), (&json!("quiet:v1"), &json!(2)), "{late}");
     let (_, shown) = page(&node, "/console/service?service=orders", &[]).await;
@@ -136,26 +126,18 @@ const SUBSCRIBE: &str = r#"{"serviceName":"orders","subscribe":true}"#;
 
 /// The subscribers of a service, as soon as so many of them lack the newest list.
 async fn late_subscribers(node: &Node, wanted: usize) -> Value {
-    let asking = async {
-        loop {
-            let (_, answer) = node.http("GET", "/roster/v1/services/subscribers?service=orders").await;
-            let answer: Value = serde_json::from_str(&answer).expect("JSON");
-            if answer["late"] == wanted {
-                return answer;
-            }
-        }
-    };
-    tokio::time::timeout(DEADLINE, asking).await.expect("in time")
+    let path = "/roster/v1/services/subscribers?service=orders";
+    eventually(async || Some(node.get(path).await).filter(|answer| answer["late"] == wanted)).await
 }
 
 #[tokio::test]
 async fn the_history_shows_a_missing_instance_and_who_used_it() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let instance = "/nacos/v1/ns/instance?serviceName=orders&ip=10.0.0.1&port=80";
-    assert_eq!(node.http("POST", instance).await.0, 200);
+    node.ok("POST", instance).await;
     let session = Session::connect(&node).await;
     session.client.call("SubscribeServiceRequest", SUBSCRIBE).await.expect("subscribed");
-    assert_eq!(node.http("DELETE", instance).await.0, 200);
+    node.ok("DELETE", instance).await;
     for target in ["service=orders", "service=orders&ip=10.0.0.1&port=80", "ip=10.0.0.1"] {
         let (_, shown) = page(&node, &format!("/console/history?{target}"), &[]).await;
         assert!(shown.contains("10.0.0.1:80 of orders is missing since <time datetime="), "{shown}");
@@ -177,7 +159,7 @@ async fn the_history_shows_a_missing_instance_and_who_used_it() {
 
 #[tokio::test]
 async fn doctor_finds_an_instance_that_flaps() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let findings = async |language| {
         let answer = ask(&node, "GET", "/roster/v1/doctor?here=true", &[("Accept-Language", language)], None).await;
         serde_json::from_slice::<Value>(&answer.body).expect("JSON")["findings"].take()
@@ -187,7 +169,7 @@ async fn doctor_finds_an_instance_that_flaps() {
         assert_eq!(findings("en").await, json!([]), "after {round}");
         register(&node, "orders", "").await;
         let target = "/nacos/v3/client/ns/instance?serviceName=orders&ip=10.0.0.1&port=80";
-        assert_eq!(node.http("DELETE", target).await.0, 200);
+        node.ok("DELETE", target).await;
     }
     let found = findings("en").await;
     let expected = "10.0.0.1:80 of orders in group DEFAULT_GROUP of namespace public comes and goes all the time";
@@ -206,7 +188,7 @@ async fn doctor_finds_an_instance_that_flaps() {
 
 #[tokio::test]
 async fn lists_are_split_into_pages_and_searched() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     for number in 0..51 {
         register(&node, &format!("s{number:02}"), "").await;
     }
@@ -226,9 +208,7 @@ async fn lists_are_split_into_pages_and_searched() {
 
 /// Logs in over the form. Returns the cookie.
 async fn log_in(node: &Node, name: &str, password: &str) -> String {
-    let form = form_urlencoded::Serializer::new(String::new())
-        .extend_pairs([("username", name), ("password", password), ("to", "/console/services")])
-        .finish();
+    let form = encoded(&[("username", name), ("password", password), ("to", "/console/services")]);
     let own = format!("http://127.0.0.1:{}", node.http_port());
     let answer = ask(node, "POST", "/console/login", &[("Origin", &own)], Some(&form)).await;
     assert_eq!((answer.status, answer.header("location")), (303, Some("/console/services")));

@@ -1,7 +1,5 @@
 //! The context path moves the API, but not the other pages.
 
-use serde_json::Value;
-
 use crate::support::Node;
 
 async fn at(context: &str) -> Node {
@@ -35,8 +33,7 @@ async fn the_api_is_only_served_below_the_context_path() {
         for path in ["/metrics", "/roster/v1/cluster", "/roster/v1/instances?service=s"] {
             assert_eq!(node.http("GET", path).await.0, 200, "{path}");
         }
-        let (_, description) = node.http("GET", "/roster/v1/openapi.json").await;
-        let description: Value = serde_json::from_str(&description).expect("JSON");
+        let description = node.get("/roster/v1/openapi.json").await;
         let paths = description["paths"].as_object().expect("paths");
         let mut of_nacos = paths.keys().filter(|path| !path.starts_with("/roster/"));
         assert!(of_nacos.all(|path| path.starts_with(&format!("{prefix}/")) && !path.starts_with("/nacos")));

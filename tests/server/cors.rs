@@ -10,9 +10,7 @@ async fn allowing(origins: &str) -> Node {
 }
 
 async fn ask(node: &Node, method: &str, target: &str, headers: &[(&str, &str)]) -> HttpAnswer {
-    let headers = headers.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-    let request = HttpRequest { method: method.into(), target: target.into(), headers, body: None };
-    request.send(node.http_port()).await.expect("an answer")
+    HttpRequest::new(method, target).headers(headers).to(node).await
 }
 
 /// Sends the request that a browser sends before an unusual one.
@@ -82,7 +80,7 @@ async fn no_origin_is_allowed_by_default_and_all_can_be() {
     assert_eq!(allowed.header("access-control-allow-credentials"), None);
     node.stop().await;
 
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     for answer in [preflight(&node, OPS).await, ask(&node, "GET", LIST, &[("Origin", OPS)]).await] {
         let told = answer.headers.iter().find(|(name, _)| name.starts_with("access-control") || name == "vary");
         assert_eq!(told, None);

@@ -1,6 +1,6 @@
 //! DNS over real sockets: cut answers, changes, bursts, and many questions on one connection.
 
-use std::{collections::BTreeSet, net::SocketAddr, time::Duration};
+use std::{collections::BTreeSet, net::SocketAddr};
 
 use domain::{
     base::{Message, MessageBuilder, Name, Rtype, iana::Rcode},
@@ -16,7 +16,7 @@ use tokio::{
     time::timeout,
 };
 
-use crate::support::{DEADLINE, Node};
+use crate::support::{DEADLINE, Node, eventually};
 
 /// A node with a DNS server, and its address.
 async fn start() -> (Node, SocketAddr) {
@@ -51,9 +51,14 @@ fn summary(answer: &[u8]) -> (Rcode, bool, u16) {
     (message.header().rcode(), message.header().tc(), message.header_counts().ancount())
 }
 
-async fn udp(to: SocketAddr, name: &str, rtype: Rtype) -> Vec<u8> {
+async fn connect(to: SocketAddr) -> UdpSocket {
     let socket = UdpSocket::bind("127.0.0.1:0").await.expect("a socket");
     socket.connect(to).await.expect("an address");
+    socket
+}
+
+async fn udp(to: SocketAddr, name: &str, rtype: Rtype) -> Vec<u8> {
+    let socket = connect(to).await;
     socket.send(&question(7, name, rtype)).await.expect("sent");
     let mut answer = vec![0; 4_096];
     let length = timeout(DEADLINE, socket.recv(&mut answer)).await.expect("in time").expect("answered");
@@ -130,8 +135,7 @@ async fn the_next_answer_after_a_change_has_it() {
 async fn two_thousand_questions_at_once_lose_none() {
     const QUESTIONS: u16 = 2_000;
     let (node, address) = start().await;
-    let socket = UdpSocket::bind("127.0.0.1:0").await.expect("a socket");
-    socket.connect(address).await.expect("an address");
+    let socket = connect(address).await;
     let reading = async {
         let (mut answer, mut missing) = ([0; 512], (0..QUESTIONS).collect::<BTreeSet<u16>>());
         while !missing.is_empty() {
@@ -158,8 +162,7 @@ async fn two_thousand_questions_at_once_lose_none() {
 #[tokio::test]
 async fn no_question_is_lost_while_the_node_stops() {
     let (node, address) = start().await;
-    let socket = UdpSocket::bind("127.0.0.1:0").await.expect("a socket");
-    socket.connect(address).await.expect("an address");
+    let socket = connect(address).await;
     let question = question(7, "nacos", Rtype::SOA);
     socket.send(&question).await.expect("sent");
     assert!(socket.recv(&mut [0; 512]).await.is_ok(), "it answers before");
@@ -177,24 +180,14 @@ async fn no_question_is_lost_while_the_node_stops() {
 async fn a_source_above_its_limit_gets_no_answers() {
     let node = Node::start_with_dns(|dns| dns.queries_per_ip = Some(1)).await;
     let address = node.server().dns_address().expect("DNS is on");
-    let socket = UdpSocket::bind("127.0.0.1:0").await.expect("a socket");
-    socket.connect(address).await.expect("an address");
+    let socket = connect(address).await;
     for id in 0..100 {
         socket.send(&question(id, "nacos", Rtype::SOA)).await.expect("sent");
     }
     let limited = r#"roster_dns_queries_total{result="limited"}"#;
-    let reading = async {
-        loop {
-            let metrics = node.http("GET", "/metrics").await.1;
-            let line = metrics.lines().find_map(|line| line.strip_prefix(limited)?.trim().parse::<u32>().ok());
-            // The burst may fall into two seconds.
-            if line.is_some_and(|count| count >= 98) {
-                return;
-            }
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    timeout(DEADLINE, reading).await.expect("most are not answered");
+    let count = |page: &str| page.lines().find_map(|line| line.strip_prefix(limited)?.trim().parse::<u32>().ok());
+    // The burst may fall into two seconds.
+    eventually(async || count(&node.ok("GET", "/metrics").await).filter(|count| *count >= 98)).await;
     node.stop().await;
 }
 

@@ -4,11 +4,10 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 
 use crate::{
-    support::{DEADLINE, HttpRequest, Message, Node, RawClient, Session, acknowledge},
+    support::{DEADLINE, HttpRequest, Node, Session},
     xds::Stream,
 };
 
-const SETUP: &str = r#"{"clientVersion":"quiet:v1","labels":{"source":"sdk","module":"naming"},"abilityTable":{}}"#;
 const ORDERS: &str = "public~DEFAULT_GROUP~orders";
 
 async fn register(session: &Session) {
@@ -19,7 +18,7 @@ async fn register(session: &Session) {
 
 /// A node with one instance, and its publisher.
 async fn start() -> (Node, Session) {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let publisher = Session::connect(&node).await;
     register(&publisher).await;
     (node, publisher)
@@ -31,17 +30,13 @@ async fn drain(node: &Node, seconds: u64, undo: bool) -> Value {
 }
 
 async fn ask(node: &Node, body: Value) -> Value {
-    let headers = vec![("Content-Type".to_owned(), "application/json".to_owned())];
-    let (method, target) = ("POST".to_owned(), "/roster/v1/instances/drain".to_owned());
-    let request = HttpRequest { method, target, headers, body: Some(body.to_string().into_bytes()) };
-    let answer = request.send(node.http_port()).await.expect("an answer");
+    let answer = HttpRequest::new("POST", "/roster/v1/instances/drain").json(&body).to(node).await;
     assert_eq!(answer.status, 200, "{}", String::from_utf8_lossy(&answer.body));
     serde_json::from_slice(&answer.body).expect("JSON")
 }
 
 async fn count(node: &Node) -> usize {
-    let (_, list) = node.http("GET", "/roster/v1/instances?service=orders").await;
-    let list: Value = serde_json::from_str(&list).expect("JSON");
+    let list = node.get("/roster/v1/instances?service=orders").await;
     list["hosts"].as_array().map_or(0, Vec::len)
 }
 
@@ -85,11 +80,7 @@ async fn a_registration_during_the_grace_period_is_drained_with_a_new_grace_peri
 #[tokio::test]
 async fn a_subscriber_without_an_ack_is_named() {
     let (node, _publisher) = start().await;
-    let client = RawClient::open(node.grpc_port()).await;
-    let is_list = |message: &Message| message.kind == "NotifySubscriberRequest";
-    let stream = client.stream_acking(move |message| if is_list(message) { None } else { acknowledge(message) }).await;
-    stream.send("ConnectionSetupRequest", SETUP);
-    stream.wait(|all| all.iter().any(|it| it.kind == "SetupAckRequest").then_some(())).await.expect("is set up");
+    let Session { client, stream: _open } = Session::quiet(&node).await;
     let subscribe = json!({"serviceName": "orders", "subscribe": true}).to_string();
     client.call("SubscribeServiceRequest", subscribe).await.expect("subscribes");
     let result = drain(&node, 1, false).await;

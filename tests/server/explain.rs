@@ -4,15 +4,11 @@ use serde_json::Value;
 
 use crate::{
     auth::{self, ask},
-    support::Node,
+    support::{Node, parsed},
 };
 
 const INSTANCE: &str = "/nacos/v1/ns/instance?serviceName=orders&ip=10.0.0.5&port=80";
 const HERE: &str = "/roster/v1/explain?ip=10.0.0.5";
-
-fn json(body: &str) -> Value {
-    serde_json::from_str(body).expect("JSON")
-}
 
 #[tokio::test]
 async fn users_learn_only_of_services_that_they_may_read() {
@@ -24,16 +20,16 @@ async fn users_learn_only_of_services_that_they_may_read() {
         assert_eq!(status, 200, "{body}");
     }
     let (_, told) = ask(&node, "GET", HERE, &ann, None).await;
-    let told = json(&told);
+    let told = parsed(&told);
     let answer = told["answer"][0].as_str().expect("a sentence");
     assert!(answer.contains("It was deregistered over HTTP by nacos from 127.0.0.1."), "{answer}");
     let (status, told) = ask(&node, "GET", HERE, &bob, None).await;
-    assert_eq!((status, &json(&told)["events"]), (200, &Value::Array(Vec::new())), "{told}");
+    assert_eq!((status, &parsed(&told)["events"]), (200, &Value::Array(Vec::new())), "{told}");
     assert!(!told.contains("orders"), "{told}");
     let (status, _) = ask(&node, "GET", "/roster/v1/explain?service=orders", &bob, None).await;
     assert_eq!(status, 403);
     assert_eq!(node.http("GET", HERE).await.0, 403, "without a login");
-    let lately = async |login| json(&ask(&node, "GET", "/roster/v1/explain", login, None).await.1)["events"].take();
+    let lately = async |login| parsed(&ask(&node, "GET", "/roster/v1/explain", login, None).await.1)["events"].take();
     let words =
         |events: &Value| events.as_array().expect("a list").iter().map(|it| it["event"].clone()).collect::<Vec<_>>();
     assert_eq!(words(&lately(&bob).await), ["started"], "only what happened to nodes");
@@ -43,12 +39,11 @@ async fn users_learn_only_of_services_that_they_may_read() {
 
 #[tokio::test]
 async fn wrong_questions_are_refused_and_an_unknown_instance_is_none() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     for query in ["port=x", "limit=x", "ip=10.0.0.5&port=x", "service=orders&within=yesterday"] {
         assert_eq!(node.http("GET", &format!("/roster/v1/explain?{query}")).await.0, 400, "{query}");
     }
-    let (_, told) = node.http("GET", HERE).await;
-    let told = json(&told)["answer"][0].as_str().expect("a sentence").to_owned();
+    let told = node.get(HERE).await["answer"][0].as_str().expect("a sentence").to_owned();
     assert!(told.starts_with("No instance on 10.0.0.5 is registered, and none was since "), "{told}");
     node.stop().await;
 

@@ -1,16 +1,12 @@
 //! HTTP requests that gRPC clients and probes send. Both ports answer them.
 
-use serde_json::{Value, json};
+use serde_json::json;
 
-use crate::support::{Node, Session};
-
-fn parsed(body: &str) -> Value {
-    serde_json::from_str(body).unwrap_or_else(|fault| panic!("{fault}: {body}"))
-}
+use crate::support::{Node, Session, instance, parsed};
 
 #[tokio::test]
 async fn both_ports_answer_probes_and_logins() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     for port in node.server().addresses().map(|address| address.port()) {
         for path in ["/nacos/v1/console/health/liveness", "/nacos/v1/console/health/readiness"] {
             assert_eq!(node.http_at(port, "GET", path).await, (200, "OK".to_owned()));
@@ -34,18 +30,14 @@ async fn both_ports_answer_probes_and_logins() {
 
 #[tokio::test]
 async fn both_metrics_pages_count_instances_and_clients() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let session = Session::connect(&node).await;
-    let body = json!({"serviceName": "counted", "groupName": "DEFAULT_GROUP", "namespace": "public",
-        "type": "registerInstance", "instance": {"ip": "10.7.7.7", "port": 1}});
-    session.client.call("InstanceRequest", body.to_string()).await.expect("registers");
-    let (_, body) = node.http("GET", "/nacos/v1/ns/operator/metrics?onlyStatus=false").await;
-    let numbers = parsed(&body);
+    session.client.register("counted", instance(1)).await;
+    let numbers = node.get("/nacos/v1/ns/operator/metrics?onlyStatus=false").await;
     assert_eq!(numbers["serviceCount"], 1, "{numbers}");
     assert_eq!(numbers["instanceCount"], 1, "{numbers}");
     assert_eq!(numbers["connectionBasedClientCount"], 1, "{numbers}");
-    let (status, page) = node.http("GET", "/metrics").await;
-    assert_eq!(status, 200);
+    let page = node.ok("GET", "/metrics").await;
     let gauge = |name: &str| page.lines().any(|line| line.starts_with(name) && !line.starts_with('#'));
     for name in ["roster_connections", "roster_clients", "roster_services", "roster_instances", "roster_subscribers"] {
         assert!(gauge(name), "no {name} in\n{page}");
@@ -56,7 +48,7 @@ async fn both_metrics_pages_count_instances_and_clients() {
 
 #[tokio::test]
 async fn requests_are_counted_by_operation_version_and_status() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let register = "serviceName=counted&ip=10.0.0.1&port=80";
     for (method, path) in [
         ("POST", &*format!("/nacos/v1/ns/instance?{register}")),

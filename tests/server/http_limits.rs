@@ -31,20 +31,20 @@ async fn node_with_short_timeouts() -> Node {
 }
 
 async fn instances(node: &Node) -> usize {
-    let (status, list) = node.http("GET", "/nacos/v1/ns/instance/list?serviceName=bounded").await;
-    assert_eq!(status, 200);
+    let list = node.ok("GET", "/nacos/v1/ns/instance/list?serviceName=bounded").await;
     list.matches(r#""instanceId""#).count()
 }
 
 /// Sends a registration with this body, and returns the status.
 async fn post(node: &Node, kind: &str, body: Vec<u8>) -> u16 {
-    let headers = vec![("Content-Type".to_owned(), kind.to_owned())];
-    let request = HttpRequest { method: "POST".into(), target: REGISTER.into(), headers, body: Some(body) };
-    request.send(node.http_port()).await.expect("an answer").status
+    HttpRequest::new("POST", REGISTER).body(kind, &body).to(node).await.status
 }
 
-async fn open(node: &Node) -> TcpStream {
-    TcpStream::connect(("127.0.0.1", node.http_port())).await.expect("the node accepts")
+/// Opens a connection, and sends the beginning of a request.
+async fn open(node: &Node, sent: &str) -> TcpStream {
+    let mut socket = TcpStream::connect(("127.0.0.1", node.http_port())).await.expect("the node accepts");
+    socket.write_all(sent.as_bytes()).await.expect("written");
+    socket
 }
 
 /// Sends `piece` again and again until the node closes the connection. Returns the response, and how long that took.
@@ -74,7 +74,7 @@ fn in_bounds(took: Duration) {
 
 #[tokio::test]
 async fn bodies_of_more_than_a_mebibyte_are_refused() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let form = |bytes: usize| [b"pad=", &b"x".repeat(bytes - 4)[..]].concat();
     assert_eq!(post(&node, FORM, form(BODY_BYTES + 1)).await, 413);
     assert_eq!(post(&node, "text/plain", form(BODY_BYTES + 1)).await, 413);
@@ -89,8 +89,8 @@ async fn bodies_of_more_than_a_mebibyte_are_refused() {
 
 #[tokio::test]
 async fn chunked_bodies_have_the_same_limit() {
-    let node = Node::start_with(|_| {}).await;
-    let mut socket = open(&node).await;
+    let node = Node::start().await;
+    let mut socket = open(&node, "").await;
     let head = format!(
         "POST {REGISTER} HTTP/1.1\r\nHost: a\r\nContent-Type: {FORM}\r\nTransfer-Encoding: chunked\r\n\r\n{:x}\r\n",
         2 * BODY_BYTES
@@ -116,11 +116,11 @@ async fn chunked_bodies_have_the_same_limit() {
 /// Most clients send the whole body before they read the response.
 #[tokio::test]
 async fn a_client_that_sends_far_too_much_can_read_the_error() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let length = 4 * BODY_BYTES;
     let head = format!("POST {REGISTER} HTTP/1.1\r\nHost: a\r\nContent-Type: {FORM}\r\n");
     let body = "x".repeat(length);
-    let mut socket = open(&node).await;
+    let mut socket = open(&node, "").await;
     let talking = async {
         for request in [
             format!("{head}Content-Length: {length}\r\n\r\n{body}"),
@@ -143,14 +143,13 @@ async fn a_client_that_sends_far_too_much_can_read_the_error() {
 
 #[tokio::test]
 async fn a_client_that_expects_100_continue_is_refused_before_it_sends_the_body() {
-    let node = Node::start_with(|_| {}).await;
-    let mut socket = open(&node).await;
+    let node = Node::start().await;
     let length = 4 * BODY_BYTES;
     let head = format!(
         "POST {REGISTER} HTTP/1.1\r\nHost: a\r\nContent-Type: {FORM}\r\nContent-Length: {length}\r\n\
          Expect: 100-continue\r\n\r\n"
     );
-    socket.write_all(head.as_bytes()).await.expect("written");
+    let mut socket = open(&node, &head).await;
     let mut said = String::new();
     timeout(DEADLINE, socket.read_to_string(&mut said)).await.expect("in time").expect("an answer");
     assert!(said.starts_with("HTTP/1.1 413"), "{said}");
@@ -159,23 +158,22 @@ async fn a_client_that_expects_100_continue_is_refused_before_it_sends_the_body(
 
 #[tokio::test]
 async fn too_long_headers_are_refused() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let pad = |bytes: usize| vec![("X-Pad".to_owned(), "x".repeat(bytes))];
     let many = (0..200).map(|number| (format!("X-{number}"), "x".to_owned())).collect();
     for headers in [pad(HEAD_BYTES), many] {
-        let request = HttpRequest { method: "POST".into(), target: REGISTER.into(), headers, body: None };
-        assert_eq!(request.send(node.http_port()).await.expect("an answer").status, 431);
+        let request = HttpRequest { headers, ..HttpRequest::new("POST", REGISTER) };
+        assert_eq!(request.to(&node).await.status, 431);
     }
     assert_eq!(instances(&node).await, 0, "nothing was registered");
-    let request =
-        HttpRequest { method: "POST".into(), target: REGISTER.into(), headers: pad(HEAD_BYTES / 2), body: None };
-    assert_eq!(request.send(node.http_port()).await.expect("an answer").status, 200);
+    let request = HttpRequest { headers: pad(HEAD_BYTES / 2), ..HttpRequest::new("POST", REGISTER) };
+    assert_eq!(request.to(&node).await.status, 200);
     node.stop().await;
 }
 
 #[tokio::test]
 async fn requests_with_more_than_1000_parameters_are_refused() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let form = |count: usize| "a=1&".repeat(count).into_bytes();
     // Three parameters are in the query.
     assert_eq!(post(&node, FORM, form(998)).await, 400);
@@ -186,7 +184,7 @@ async fn requests_with_more_than_1000_parameters_are_refused() {
 
 #[tokio::test]
 async fn the_number_of_clusters_is_limited_in_all_versions() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let clusters = |bytes: usize| "c,".repeat(bytes / 2);
     for (path, name) in [("v1/ns", "clusters"), ("v2/ns", "clusterName"), ("v3/client/ns", "clusterName")] {
         let list = |bytes| format!("/nacos/{path}/instance/list?serviceName=s&{name}={}", clusters(bytes));
@@ -199,8 +197,7 @@ async fn the_number_of_clusters_is_limited_in_all_versions() {
 #[tokio::test]
 async fn a_client_that_sends_headers_too_slowly_is_disconnected() {
     let node = node_with_short_timeouts().await;
-    let mut socket = open(&node).await;
-    socket.write_all(b"POST /nacos HTTP/1.1\r\nX-Pad: ").await.expect("written");
+    let socket = open(&node, "POST /nacos HTTP/1.1\r\nX-Pad: ").await;
     let (_, took) = cut_off(socket, b"x").await;
     in_bounds(took);
     node.stop().await;
@@ -209,11 +206,7 @@ async fn a_client_that_sends_headers_too_slowly_is_disconnected() {
 #[tokio::test]
 async fn slow_headers_after_another_request_end_the_connection() {
     let node = node_with_short_timeouts().await;
-    let mut socket = open(&node).await;
-    socket
-        .write_all(b"GET /nacos/v1/nothing HTTP/1.1\r\nHost: a\r\n\r\nGET /x HTTP/1.1\r\nX-Pad: ")
-        .await
-        .expect("written");
+    let socket = open(&node, "GET /nacos/v1/nothing HTTP/1.1\r\nHost: a\r\n\r\nGET /x HTTP/1.1\r\nX-Pad: ").await;
     let (said, took) = cut_off(socket, b"x").await;
     assert!(said.starts_with("HTTP/1.1 404"), "{said}");
     in_bounds(took);
@@ -223,10 +216,8 @@ async fn slow_headers_after_another_request_end_the_connection() {
 #[tokio::test]
 async fn a_client_that_sends_its_body_too_slowly_gets_a_timeout() {
     let node = node_with_short_timeouts().await;
-    let mut socket = open(&node).await;
     let head = format!("POST {REGISTER} HTTP/1.1\r\nHost: a\r\nContent-Type: {FORM}\r\nContent-Length: 100000\r\n\r\n");
-    socket.write_all(head.as_bytes()).await.expect("written");
-    let (said, took) = cut_off(socket, b"x").await;
+    let (said, took) = cut_off(open(&node, &head).await, b"x").await;
     assert!(said.starts_with("HTTP/1.1 408"), "{said}");
     in_bounds(took);
     assert_eq!(instances(&node).await, 0, "nothing was registered");
@@ -236,10 +227,9 @@ async fn a_client_that_sends_its_body_too_slowly_gets_a_timeout() {
 #[tokio::test]
 async fn idle_connections_are_closed() {
     let node = node_with_short_timeouts().await;
-    let (_, took) = cut_off(open(&node).await, b"").await;
+    let (_, took) = cut_off(open(&node, "").await, b"").await;
     in_bounds(took);
-    let mut socket = open(&node).await;
-    socket.write_all(b"GET /nacos/v1/nothing HTTP/1.1\r\nHost: a\r\n\r\n").await.expect("written");
+    let socket = open(&node, "GET /nacos/v1/nothing HTTP/1.1\r\nHost: a\r\n\r\n").await;
     let (said, took) = cut_off(socket, b"").await;
     assert!(said.starts_with("HTTP/1.1 404"), "{said}");
     assert!(took >= BOUND, "the connection must wait for the next request: {took:?}");
@@ -250,7 +240,7 @@ async fn idle_connections_are_closed() {
 #[tokio::test]
 async fn a_client_that_does_not_read_is_disconnected() {
     let node = node_with_short_timeouts().await;
-    let mut socket = open(&node).await;
+    let mut socket = open(&node, "").await;
     let requests = "GET /roster/v1/openapi.json HTTP/1.1\r\nHost: a\r\n\r\n".repeat(100);
     let ask_on = async { while socket.write_all(requests.as_bytes()).await.is_ok() {} };
     timeout(DEADLINE, ask_on).await.expect("the node closes the connection");
@@ -268,13 +258,8 @@ async fn a_change_of_members_may_take_longer_than_other_requests() {
     // This member accepts connections but does not answer. The node waits a second for it.
     let silent = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = format!("127.0.0.1:{}", silent.local_addr().expect("an address").port() - PEER_OFFSET);
-    let request = HttpRequest {
-        method: "POST".into(),
-        target: "/roster/v1/cluster/members".into(),
-        headers: vec![("Content-Type".to_owned(), "application/json".to_owned())],
-        body: Some(format!(r#"{{"address":"{address}"}}"#).into_bytes()),
-    };
-    let answer = request.send(node.http_port()).await.expect("an answer");
+    let request = HttpRequest::new("POST", "/roster/v1/cluster/members").json(&serde_json::json!({"address": address}));
+    let answer = request.to(&node).await;
     let said = String::from_utf8_lossy(&answer.body);
     assert_eq!(answer.status, 503, "{said}");
     assert!(said.contains("no answer in time"), "{said}");

@@ -6,36 +6,23 @@ use roster::{
 };
 use serde_json::{Value, json};
 
-use crate::support::{Message, Node, Session};
+use crate::support::{Message, Node, Session, named};
 
 const JAVA: &str = "Nacos-Java-Client:v2.5.1";
 const PYTHON: &str = "Nacos-Python-Client:v3.2.0";
-
-async fn connect(node: &Node, version: &str) -> Session {
-    let labels = json!({"source": "sdk", "module": "naming"});
-    let setup = json!({"clientVersion": version, "labels": labels, "abilityTable": {}});
-    Session::connect_as(node, &setup.to_string()).await
-}
-
-fn request(mut body: Value) -> String {
-    for (key, value) in [("namespace", "public"), ("serviceName", "huge"), ("groupName", "DEFAULT_GROUP")] {
-        body[key] = value.into();
-    }
-    body.to_string()
-}
 
 /// Publishes instances of 60 KB each.
 async fn publish(publisher: &Session, count: u16) {
     let text = "x".repeat(60_000);
     let instance = |port| json!({"ip": "10.0.0.1", "port": port, "metadata": {"text": text}});
     let all: Vec<Value> = (0..count).map(instance).collect();
-    let body = request(json!({"type": "batchRegisterInstance", "instances": all}));
+    let body = named("huge", json!({"type": "batchRegisterInstance", "instances": all}));
     let answer = publisher.client.call("BatchInstanceRequest", body).await.expect("an answer");
     assert_eq!(answer.body["resultCode"], 200, "{}", answer.body);
 }
 
 async fn subscribe(session: &Session, subscribe: bool) -> Value {
-    let body = request(json!({"subscribe": subscribe, "clusters": ""}));
+    let body = named("huge", json!({"subscribe": subscribe, "clusters": ""}));
     let answer = session.client.call("SubscribeServiceRequest", body).await.expect("an answer");
     assert_eq!(
         answer.kind, "SubscribeServiceResponse",
@@ -56,16 +43,16 @@ async fn wait_for_push(session: &Session, count: usize) {
 
 #[tokio::test]
 async fn no_client_gets_a_list_above_its_limit() {
-    let node = Node::start_with(|_| {}).await;
-    let publisher = connect(&node, JAVA).await;
+    let node = Node::start().await;
+    let publisher = Session::of_sdk(&node, JAVA).await;
     publish(&publisher, 80).await;
-    let (java, python) = (connect(&node, JAVA).await, connect(&node, PYTHON).await);
+    let (java, python) = (Session::of_sdk(&node, JAVA).await, Session::of_sdk(&node, PYTHON).await);
     assert_eq!(instances(&subscribe(&java, true).await), Some(80));
     let refused = subscribe(&python, true).await;
     assert_eq!((&refused["resultCode"], &refused["success"], instances(&refused)), (&500.into(), &false.into(), None));
     let message = refused["message"].as_str().expect("a message");
     assert!(message.contains("this client reads 4194304 at most. Split the service DEFAULT_GROUP@@huge"), "{message}");
-    let query = request(json!({"cluster": ""}));
+    let query = named("huge", json!({"cluster": ""}));
     let refused = python.client.call("ServiceQueryRequest", query.clone()).await.expect("an answer");
     assert_eq!((refused.kind.as_str(), &refused.body["resultCode"]), ("QueryServiceResponse", &500.into()));
     let taken = java.client.call("ServiceQueryRequest", query).await.expect("an answer");
@@ -83,8 +70,8 @@ async fn no_client_gets_a_list_above_its_limit() {
 
 #[tokio::test]
 async fn pages_of_names_respect_the_limit_of_the_client() {
-    let node = Node::start_with(|_| {}).await;
-    let python = connect(&node, PYTHON).await;
+    let node = Node::start().await;
+    let python = Session::of_sdk(&node, PYTHON).await;
     let runtime = node.server().connections().runtime();
     // The longest possible names, with three bytes for each character.
     let name = "の".repeat(500);

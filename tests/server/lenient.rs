@@ -2,17 +2,13 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{Node, Session};
+use crate::support::{Node, Session, encoded, named};
 
 /// Larger than the metadata of an instance can ever be.
 const HUGE: usize = 600_000;
 
-fn query(pairs: &[(&str, &str)]) -> String {
-    form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish()
-}
-
 async fn ask(node: &Node, method: &str, path: &str, pairs: &[(&str, &str)]) -> (u16, Value) {
-    let (status, body) = node.http(method, &format!("/nacos{path}?{}", query(pairs))).await;
+    let (status, body) = node.http(method, &format!("/nacos{path}?{}", encoded(pairs))).await;
     (status, serde_json::from_str(&body).unwrap_or(Value::String(body)))
 }
 
@@ -35,7 +31,7 @@ const BEATS: [&str; 8] = [
 
 #[tokio::test]
 async fn for_a_known_instance_only_the_address_in_a_heartbeat_counts() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let service = ("serviceName", "DEFAULT_GROUP@@s");
     for path in ["/v1/ns/instance/beat", "/v2/ns/instance/beat"] {
         for beat in BEATS {
@@ -56,7 +52,7 @@ async fn for_a_known_instance_only_the_address_in_a_heartbeat_counts() {
 
 #[tokio::test]
 async fn null_means_the_same_as_a_missing_value() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let beat = r#"{"ip":"10.0.0.1","port":80,"ephemeral":null,"weight":null,"cluster":null,"metadata":null,"x":[]}"#;
     for known in [false, true] {
         let (status, answer) = ask(&node, "PUT", "/v1/ns/instance/beat", &[("serviceName", "s"), ("beat", beat)]).await;
@@ -71,7 +67,7 @@ async fn null_means_the_same_as_a_missing_value() {
 
 #[tokio::test]
 async fn unused_parameters_are_not_checked() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let register = [("serviceName", "s"), ("ip", "10.0.0.1"), ("port", "80")];
     let odd = [("metadata", "{\"a\""), ("clusterName", "a b"), ("weight", "-1"), ("healthy", "perhaps")];
     let unused =
@@ -103,12 +99,10 @@ async fn unused_parameters_are_not_checked() {
 
 #[tokio::test]
 async fn a_grpc_client_can_deregister_an_instance_that_became_invalid() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let session = Session::connect(&node).await;
     let request = |kind: &str, instance: Value| {
-        let body = json!({"serviceName": "s", "groupName": "DEFAULT_GROUP", "namespace": "public", "type": kind,
-            "instance": instance});
-        session.client.call("InstanceRequest", body.to_string())
+        session.client.call("InstanceRequest", named("s", json!({"type": kind, "instance": instance})))
     };
     let legal = json!({"ip": "10.0.0.1", "port": 80});
     assert_eq!(request("registerInstance", legal).await.expect("answered").body["resultCode"], 200);
@@ -124,7 +118,7 @@ async fn a_grpc_client_can_deregister_an_instance_that_became_invalid() {
 
 #[tokio::test]
 async fn a_batch_without_instances_means_all_instances() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     for port in ["80", "81"] {
         let instance = [("serviceName", "s"), ("ip", "10.0.0.1"), ("port", port)];
         assert_eq!(ask(&node, "POST", "/v1/ns/instance", &instance).await.0, 200);

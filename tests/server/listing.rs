@@ -2,29 +2,11 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{Node, Session};
-
-async fn get(node: &Node, path: &str) -> Value {
-    let (status, body) = node.http("GET", path).await;
-    assert_eq!(status, 200, "{path}: {body}");
-    serde_json::from_str(&body).unwrap_or_else(|fault| panic!("{path}: {fault}: {body}"))
-}
+use crate::support::{Node, Session, instance};
 
 /// The member `data` of a response.
 async fn data(node: &Node, path: &str) -> Value {
-    get(node, path).await["data"].take()
-}
-
-async fn publish(session: &Session, service: &str, port: u16) {
-    let body = json!({"serviceName": service, "groupName": "DEFAULT_GROUP", "namespace": "public",
-        "type": "registerInstance", "instance": {"ip": "10.7.7.7", "port": port}});
-    session.client.call("InstanceRequest", body.to_string()).await.expect("registers");
-}
-
-async fn subscribe(session: &Session, service: &str, clusters: &str) {
-    let body = json!({"serviceName": service, "groupName": "DEFAULT_GROUP", "namespace": "public",
-        "subscribe": true, "clusters": clusters});
-    session.client.call("SubscribeServiceRequest", body.to_string()).await.expect("subscribes");
+    node.get(path).await["data"].take()
 }
 
 const SETUP: &str = r#"{"clientVersion":"Nacos-Java-Client:v2.5.1","labels":{"AppName":"shop"},"abilityTable":{}}"#;
@@ -37,10 +19,10 @@ fn members(list: &Value, name: &str) -> Vec<String> {
 
 #[tokio::test]
 async fn a_connected_client_is_shown_with_its_publications_and_subscriptions() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let session = Session::connect_as(&node, SETUP).await;
-    publish(&session, "made", 1).await;
-    subscribe(&session, "wanted", "c1,c2").await;
+    session.client.register("made", instance(1)).await;
+    session.client.subscribe("wanted", "c1,c2").await;
     let id = session.client.id().await.to_string();
     let (ip, port) = id.split_once('_').expect("an id").1.rsplit_once('_').expect("an id");
     let port: u16 = port.parse().expect("a port");
@@ -76,17 +58,17 @@ async fn a_connected_client_is_shown_with_its_publications_and_subscriptions() {
 
 #[tokio::test]
 async fn v1_lists_subscribers_in_pages_and_by_part_of_the_service_name() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let mut sessions = Vec::new();
     // Equal clients of one host count separately, as in Nacos 2.5.1.
     for app in ["shop", "shop", "stock", "till"] {
         let session = Session::connect_as(&node, &SETUP.replace("shop", app)).await;
-        subscribe(&session, "orders", "c1").await;
+        session.client.subscribe("orders", "c1").await;
         sessions.push(session);
     }
-    subscribe(&sessions[0], "my-orders", "").await;
+    sessions[0].client.subscribe("my-orders", "").await;
     let path = "/nacos/v1/ns/service/subscribers?serviceName=order&pageSize=3";
-    let (first, second) = (get(&node, path).await, get(&node, &format!("{path}&pageNo=2")).await);
+    let (first, second) = (node.get(path).await, node.get(&format!("{path}&pageNo=2")).await);
     assert_eq!((&first["count"], &second["count"]), (&json!(5), &json!(5)));
     assert_eq!(first["subscribers"].as_array().map(Vec::len), Some(3));
     let shown = &second["subscribers"][1];
@@ -106,7 +88,7 @@ async fn v1_lists_subscribers_in_pages_and_by_part_of_the_service_name() {
 
 #[tokio::test]
 async fn operators_see_the_instances_of_all_clusters_by_default() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let lists = [("/nacos/v3/admin/ns", ""), ("/nacos/v3/console/ns", "/pageItems"), ("/v3/console/ns", "/pageItems")];
     let shown = async |clusters: &str| {
         let mut all = Vec::new();
@@ -119,14 +101,14 @@ async fn operators_see_the_instances_of_all_clusters_by_default() {
     };
     for (cluster, port) in [("c2", 2), ("c1", 1), ("c2", 3)] {
         let path = format!("/nacos/v1/ns/instance?serviceName=s&clusterName={cluster}&ip=10.0.0.1&port={port}");
-        assert_eq!(node.http("POST", &path).await.0, 200);
+        node.ok("POST", &path).await;
     }
     assert_eq!(shown("").await, ["c1", "c2", "c2"]);
     assert_eq!(shown("&clusterName=").await, ["c1", "c2", "c2"]);
     assert_eq!(shown("&clusterName=c1").await, ["c1"]);
     for port in 1..=3 {
         let path = format!("/nacos/v1/ns/instance?serviceName=s&ip=10.0.0.1&port={port}");
-        assert_eq!(node.http("DELETE", &path).await.0, 200);
+        node.ok("DELETE", &path).await;
     }
     assert_eq!(shown("").await, [""; 0], "the service exists and is empty");
     node.stop().await;
@@ -134,11 +116,11 @@ async fn operators_see_the_instances_of_all_clusters_by_default() {
 
 #[tokio::test]
 async fn the_console_can_deregister_persistent_instances() {
-    let node = Node::start_with(|_| {}).await;
-    let count = async || get(&node, "/nacos/v1/ns/instance/list?serviceName=s").await["hosts"].as_array().map(Vec::len);
+    let node = Node::start().await;
+    let count = async || node.get("/nacos/v1/ns/instance/list?serviceName=s").await["hosts"].as_array().map(Vec::len);
     for (path, more) in [("/v3/console/ns", ""), ("/nacos/v3/console/ns", "&ephemeral=false&metadata=x")] {
         let register = "/nacos/v1/ns/instance?serviceName=s&ip=10.0.0.1&port=1&ephemeral=false";
-        assert_eq!(node.http("POST", register).await.0, 200);
+        node.ok("POST", register).await;
         let remove = format!("{path}/instance?serviceName=s&ip=10.0.0.1&port=1");
         let (status, refused) = node.http("DELETE", &format!("{remove}&ephemeral=true")).await;
         assert_eq!((status, count().await), (400, Some(1)), "{refused}");
@@ -151,11 +133,11 @@ async fn the_console_can_deregister_persistent_instances() {
 #[tokio::test]
 async fn a_page_can_contain_all_entries() {
     const SERVICES: usize = 2_100;
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let session = Session::connect(&node).await;
     let mut names: Vec<String> = (0..SERVICES).map(|n| format!("s{n}")).collect();
     for name in &names {
-        publish(&session, name, 1).await;
+        session.client.register(name, instance(1)).await;
     }
     names.sort();
     let list = "/nacos/v3/admin/ns/service/list";
@@ -170,11 +152,11 @@ async fn a_page_can_contain_all_entries() {
     let expected: Vec<_> = names.iter().filter(|it| it.contains("20") && it.ends_with('9')).cloned().collect();
     let exact = members(&found["pageItems"], "name");
     assert!(expected.iter().all(|name| exact.contains(name)) && exact.is_sorted(), "{exact:?}");
-    let names_v1 = get(&node, "/nacos/v1/ns/service/names").await;
+    let names_v1 = node.get("/nacos/v1/ns/service/names").await;
     assert_eq!(names_v1["count"], SERVICES);
-    let targets = get(&node, "/nacos/prometheus").await;
+    let targets = node.get("/nacos/prometheus").await;
     assert_eq!(targets.as_array().map(Vec::len), Some(SERVICES));
-    let one = get(&node, "/nacos/prometheus/namespaceId/public/service/s9").await;
+    let one = node.get("/nacos/prometheus/namespaceId/public/service/s9").await;
     assert_eq!(one, json!([{"targets": ["10.7.7.7:1"], "labels": {"__meta_clusterName": "DEFAULT"}}]));
     node.stop().await;
 }
@@ -198,11 +180,11 @@ async fn only_console_paths_work_without_the_context_path_and_discovery_can_be_d
 
 #[tokio::test]
 async fn a_single_node_is_responsible_for_all_clients() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let own = json!({"responsibleServer": format!("127.0.0.1:{}", node.http_port())});
     let of = "client/distro?ip=10.0.0.1&port=80";
     assert_eq!(data(&node, &format!("/nacos/v2/ns/{of}")).await, own);
     assert_eq!(data(&node, &format!("/nacos/v3/admin/ns/{of}")).await, own);
-    assert_eq!(get(&node, "/nacos/v1/ns/operator/distro/client?ip=10.0.0.1&port=80").await, own);
+    assert_eq!(node.get("/nacos/v1/ns/operator/distro/client?ip=10.0.0.1&port=80").await, own);
     node.stop().await;
 }

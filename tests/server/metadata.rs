@@ -2,10 +2,9 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{HttpRequest, Node, Session};
+use crate::support::{HttpRequest, Node, Session, encoded};
 
 const DEFAULT_LIMIT: usize = 64 * 1024;
-const FORM: &str = "application/x-www-form-urlencoded";
 
 /// Metadata of `bytes` bytes.
 fn metadata(bytes: usize) -> Value {
@@ -17,48 +16,32 @@ fn request(service: &str, port: u16, metadata: &Value) -> Value {
         "instance": {"ip": "10.0.0.1", "port": port, "metadata": metadata}})
 }
 
-/// Encodes parameters for a form or a query.
-fn encoded(pairs: &[(&str, &str)]) -> String {
-    form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish()
-}
-
-fn form(method: &str, path: &str, pairs: &[(&str, &str)]) -> HttpRequest {
-    let headers = vec![("Content-Type".into(), FORM.into())];
-    HttpRequest { method: method.into(), target: path.into(), headers, body: Some(encoded(pairs).into_bytes()) }
-}
-
 /// Registers an instance over HTTP, with the parameters in a form or in the query. Returns the status.
 async fn post(node: &Node, service: &str, metadata: &Value, in_form: bool) -> u16 {
     let metadata = metadata.to_string();
     let pairs = [("serviceName", service), ("ip", "10.0.0.1"), ("port", "80"), ("metadata", &metadata)];
     let path = "/nacos/v1/ns/instance";
     let request = match in_form {
-        true => form("POST", path, &pairs),
-        false => {
-            let target = format!("{path}?{}", encoded(&pairs));
-            HttpRequest { method: "POST".into(), target, headers: vec![], body: None }
-        }
+        true => HttpRequest::new("POST", path).form(&encoded(&pairs)),
+        false => HttpRequest::new("POST", &format!("{path}?{}", encoded(&pairs))),
     };
-    request.send(node.http_port()).await.expect("an answer").status
+    request.to(node).await.status
 }
 
 /// Adds metadata to all instances of a service. Returns the status.
 async fn label(node: &Node, service: &str, labels: &Value) -> u16 {
     let pairs = [("serviceName", service), ("metadata", &labels.to_string())];
-    let request = form("PUT", "/nacos/v1/ns/instance/metadata/batch", &pairs);
-    request.send(node.http_port()).await.expect("an answer").status
+    HttpRequest::new("PUT", "/nacos/v1/ns/instance/metadata/batch").form(&encoded(&pairs)).to(node).await.status
 }
 
 /// The metadata of the only instance of a service.
 async fn shown(node: &Node, service: &str) -> Value {
-    let (status, list) = node.http("GET", &format!("/nacos/v1/ns/instance/list?serviceName={service}")).await;
-    assert_eq!(status, 200);
-    serde_json::from_str::<Value>(&list).expect("JSON")["hosts"][0]["metadata"].clone()
+    node.get(&format!("/nacos/v1/ns/instance/list?serviceName={service}")).await["hosts"][0]["metadata"].take()
 }
 
 #[tokio::test]
 async fn all_registrations_accept_long_metadata() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let session = Session::connect(&node).await;
     let (most, more) = (metadata(DEFAULT_LIMIT), metadata(DEFAULT_LIMIT + 1));
     for (kind, service) in [("InstanceRequest", "grpc"), ("PersistentInstanceRequest", "persistent")] {
@@ -97,7 +80,7 @@ async fn the_limit_for_metadata_can_be_set() {
 /// Two requests within the limit must not create an instance that is too large for clients.
 #[tokio::test]
 async fn metadata_from_several_requests_has_one_limit() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let long = "x".repeat(40 * 1024);
     assert_eq!(post(&node, "one", &json!({}), true).await, 200);
     assert_eq!(label(&node, "one", &json!({ "a": long })).await, 200);
@@ -110,10 +93,9 @@ async fn metadata_from_several_requests_has_one_limit() {
 /// The metadata of all instances is one entry in the Raft log, and a long entry would delay all other writes.
 #[tokio::test]
 async fn the_metadata_in_one_request_is_limited() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     for port in 1..=30 {
-        let path = format!("/nacos/v1/ns/instance?serviceName=many&ip=10.0.0.1&port={port}");
-        assert_eq!(node.http("POST", &path).await.0, 200);
+        node.instance("POST", "many", port, "").await;
     }
     assert_eq!(label(&node, "many", &json!({ "a": "x".repeat(40 * 1024) })).await, 400);
     assert_eq!(shown(&node, "many").await, json!({}));

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::json;
 
-use crate::support::{Node, Session};
+use crate::support::{Node, Session, instance, named};
 
 /// One line of the text format.
 #[derive(Debug)]
@@ -57,16 +57,8 @@ fn panel(all: &[Sample], name: &str, labels: &[(&str, &str)]) -> Option<f64> {
 /// Uses a node like clients and operators do, over both protocols.
 async fn use_all(node: &Node) -> Session {
     let session = Session::connect(node).await;
-    let service = json!({"serviceName": "made", "groupName": "DEFAULT_GROUP", "namespace": "public"});
-    let with = |more: serde_json::Value| {
-        let mut body = service.clone();
-        body.as_object_mut().expect("an object").extend(more.as_object().expect("an object").clone());
-        body.to_string()
-    };
-    let subscription = with(json!({"subscribe": true, "clusters": ""}));
-    session.client.call("SubscribeServiceRequest", subscription).await.expect("subscribes");
-    let instance = with(json!({"type": "registerInstance", "instance": {"ip": "10.7.7.7", "port": 1}}));
-    session.client.call("InstanceRequest", instance).await.expect("registers");
+    session.client.subscribe("made", "").await;
+    session.client.register("made", instance(1)).await;
     for (method, path, status) in [
         ("POST", "/nacos/v1/ns/instance?serviceName=other&ip=10.0.0.1&port=80", 200),
         // This works as soon as there is a Raft leader.
@@ -81,22 +73,21 @@ async fn use_all(node: &Node) -> Session {
         assert_eq!(node.http(method, path).await.0, status, "{method} {path}");
     }
     let pushed = |node: &Node| {
-        let stats = node.server().connections().runtime().stats();
+        let stats = node.stats();
         stats.pushes.acked > 0 && stats.pending_pushes == 0 && stats.pushes.acked == stats.pushes.sent
     };
     node.until(pushed).await;
-    let instance = with(json!({"type": "deregisterInstance", "instance": {"ip": "10.7.7.7", "port": 1}}));
-    session.client.call("InstanceRequest", instance).await.expect("deregisters");
-    node.until(|node| node.server().connections().runtime().stats().pushes.empty > 0 && pushed(node)).await;
+    let body = named("made", json!({"type": "deregisterInstance", "instance": instance(1)}));
+    session.client.call("InstanceRequest", body).await.expect("deregisters");
+    node.until(|node| node.stats().pushes.empty > 0 && pushed(node)).await;
     session
 }
 
 #[tokio::test]
 async fn dashboards_for_nacos_show_the_values_of_a_node() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let _session = use_all(&node).await;
-    let (status, page) = node.http("GET", "/nacos/actuator/prometheus").await;
-    assert_eq!(status, 200);
+    let page = node.ok("GET", "/nacos/actuator/prometheus").await;
     let all = samples(&page);
     let monitor = |name| panel(&all, "nacos_monitor", &[("name", name)]);
     for (name, value) in [

@@ -6,7 +6,10 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 
-use crate::{auth, support::Node};
+use crate::{
+    auth,
+    support::{HttpRequest, Node},
+};
 
 const ANSWERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/api/http/examples.json");
 /// In this order, one example prepares the next one.
@@ -44,15 +47,13 @@ pub struct Described {
 
 #[tokio::test]
 async fn the_responses_to_all_examples_are_as_described() {
-    let node = Node::start_with(|_| {}).await;
-    let (status, description) = node.http("GET", "/roster/v1/openapi.json").await;
-    assert_eq!(status, 200);
-    let description: Value = serde_json::from_str(&description).expect("JSON");
+    let node = Node::start().await;
+    let description = node.get("/roster/v1/openapi.json").await;
     node.stop().await;
 
     let mut answers = BTreeMap::new();
     for (_, described) in by_tag(&description).into_iter().filter(|(tag, _)| tag != "roster") {
-        let node = Node::start_with(|_| {}).await;
+        let node = Node::start().await;
         prepare(&node).await;
         for one in described {
             let answer = ask(&node, &one).await;
@@ -77,7 +78,7 @@ async fn the_responses_to_all_examples_are_as_described() {
 
 #[tokio::test]
 async fn rosters_own_api_accepts_its_examples_and_no_other_names() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     prepare(&node).await;
     for Described { key, method, target, body, is_stream, .. } in
         all(&node).await.into_iter().filter(|one| one.tag == "roster")
@@ -96,22 +97,21 @@ async fn rosters_own_api_accepts_its_examples_and_no_other_names() {
 
 /// All operations of a node over HTTP.
 pub async fn all(node: &Node) -> Vec<Described> {
-    let (_, description) = node.http("GET", "/roster/v1/openapi.json").await;
-    by_tag(&serde_json::from_str(&description).expect("JSON")).into_values().flatten().collect()
+    by_tag(&node.get("/roster/v1/openapi.json").await).into_values().flatten().collect()
 }
 
 /// Creates an instance for the examples. Its cluster has no health checker, so that its health can be set.
 async fn prepare(node: &Node) {
     let instance = "/nacos/v3/client/ns/instance?serviceName=orders&ip=10.0.0.1&port=8080&metadata=zone%3Da";
-    assert_eq!(node.http("POST", instance).await.0, 200);
+    node.ok("POST", instance).await;
     let cluster = "/nacos/v3/admin/ns/cluster?serviceName=orders&clusterName=DEFAULT&checkPort=80\
                    &useInstancePort4Check=true&healthChecker=%7B%22type%22%3A%22NONE%22%7D";
-    assert_eq!(node.http("PUT", cluster).await.0, 200);
+    node.ok("PUT", cluster).await;
     let config = "/nacos/v1/cs/configs?dataId=orders.yaml&group=DEFAULT_GROUP&type=yaml&content=port%3A+80";
-    assert_eq!(node.http("POST", config).await.0, 200);
+    node.ok("POST", config).await;
     // A role exists only while a user has it.
     for one in ["user?username=bob&password=b", "role?role=shop&username=bob"] {
-        assert_eq!(node.http("POST", &format!("/nacos/v3/auth/{one}")).await.0, 200);
+        node.ok("POST", &format!("/nacos/v3/auth/{one}")).await;
     }
 }
 
@@ -171,17 +171,11 @@ fn described(path: &str, method: &'static str, operation: &Value) -> Described {
 }
 
 async fn ask(node: &Node, described: &Described) -> Value {
-    let request = crate::support::HttpRequest {
-        method: described.method.to_uppercase(),
-        target: described.target.replace("8848", &node.http_port().to_string()),
-        headers: Vec::new(),
-        body: None,
-    };
-    let answer = request.send(node.http_port()).await.expect("an answer");
-    let text = String::from_utf8(answer.body).expect("text");
+    let target = described.target.replace("8848", &node.http_port().to_string());
+    let answer = HttpRequest::new(described.method, &target).to(node).await;
+    let text = answer.text();
     assert_eq!(answer.status, 200, "{} {}: {text}", described.method, described.target);
-    let header = answer.headers.iter().find(|(name, _)| name.eq_ignore_ascii_case("content-type"));
-    let content_type = header.map_or("", |(_, value)| value.split(';').next().unwrap_or_default());
+    let content_type = answer.header("content-type").and_then(|value| value.split(';').next()).unwrap_or_default();
     let text = text.replace(&node.http_port().to_string(), "8848");
     let body = match content_type {
         "application/json" => steady(serde_json::from_str(&text).expect("JSON")),

@@ -1,71 +1,41 @@
 //! Requests of operators, as far as there are no recordings.
 
-use http_body_util::{BodyExt, Empty};
-use hyper::{Request, body::Bytes, client::conn::http1};
-use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
-use tokio::net::TcpStream;
 
-use crate::support::{HttpRequest, Node, Session};
-
-fn parsed(body: &str) -> Value {
-    serde_json::from_str(body).unwrap_or_else(|fault| panic!("{fault}: {body}"))
-}
-
-async fn done(node: &Node, method: &str, path: &str) -> Value {
-    let (status, body) = node.http(method, path).await;
-    assert_eq!(status, 200, "{method} {path}: {body}");
-    serde_json::from_str(&body).unwrap_or(Value::String(body))
-}
-
-/// A connection that stays open.
-async fn keep(port: u16) -> http1::SendRequest<Empty<Bytes>> {
-    let socket = TcpStream::connect(("127.0.0.1", port)).await.expect("the node accepts");
-    let (send, connection) = http1::handshake(TokioIo::new(socket)).await.expect("the node speaks HTTP/1.1");
-    tokio::spawn(connection);
-    send
-}
-
-async fn ask(send: &mut http1::SendRequest<Empty<Bytes>>, path: &str) -> (u16, String) {
-    let request = Request::get(path).header("host", "127.0.0.1").body(Empty::new()).expect("a request");
-    let answer = send.send_request(request).await.expect("answered");
-    let status = answer.status().as_u16();
-    let body = answer.into_body().collect().await.expect("a body").to_bytes();
-    (status, String::from_utf8(body.to_vec()).expect("a text"))
-}
+use crate::support::{HttpConnection, HttpRequest, Node, Session, parsed};
 
 #[tokio::test]
 async fn a_stopping_node_is_alive_but_not_ready() {
-    let node = Node::start_with(|_| {}).await;
-    let mut kept = keep(node.http_port()).await;
+    let node = Node::start().await;
+    let mut kept = HttpConnection::open(node.http_port()).await;
     let probes = ["/nacos/v1/console/health/", "/nacos/v2/console/health/", "/nacos/v3/admin/core/state/"];
     for probe in probes {
-        assert_eq!(ask(&mut kept, &format!("{probe}readiness")).await.0, 200);
+        assert_eq!(kept.ask("GET", &format!("{probe}readiness")).await.0, 200);
     }
     node.stop().await;
     for probe in probes {
-        let (status, body) = ask(&mut kept, &format!("{probe}readiness")).await;
+        let (status, body) = kept.ask("GET", &format!("{probe}readiness")).await;
         assert!(status == 500 && body.contains("naming not in readiness"), "{probe}: {status} {body}");
-        assert_eq!(ask(&mut kept, &format!("{probe}liveness")).await.0, 200);
+        assert_eq!(kept.ask("GET", &format!("{probe}liveness")).await.0, 200);
     }
 }
 
 #[tokio::test]
 async fn clients_get_the_switches_that_operators_set() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let switches = "/nacos/v3/admin/ns/ops/switches";
-    done(&node, "PUT", &format!("{switches}?entry=clientBeatInterval&value=6000")).await;
-    done(&node, "PUT", &format!("{switches}?entry=pushCacheMillis&value=20000&debug=true")).await;
+    node.ok("PUT", &format!("{switches}?entry=clientBeatInterval&value=6000")).await;
+    node.ok("PUT", &format!("{switches}?entry=pushCacheMillis&value=20000&debug=true")).await;
     let beat = "/nacos/v1/ns/instance/beat?serviceName=s&ip=10.0.0.1&port=1";
-    assert_eq!(done(&node, "PUT", beat).await["clientBeatInterval"], 6_000, "also in an empty list");
-    done(&node, "POST", "/nacos/v1/ns/instance?serviceName=s&ip=10.0.0.1&port=1").await;
-    assert_eq!(done(&node, "PUT", beat).await["clientBeatInterval"], 6_000);
+    assert_eq!(parsed(&node.ok("PUT", beat).await)["clientBeatInterval"], 6_000, "also in an empty list");
+    node.ok("POST", "/nacos/v1/ns/instance?serviceName=s&ip=10.0.0.1&port=1").await;
+    assert_eq!(parsed(&node.ok("PUT", beat).await)["clientBeatInterval"], 6_000);
     let own = "serviceName=s&ip=10.0.0.2&port=1";
     let metadata = "metadata=preserved.heart.beat.interval%3D7000";
-    done(&node, "POST", &format!("/nacos/v1/ns/instance?{own}&{metadata}")).await;
-    let beat = done(&node, "PUT", &format!("/nacos/v1/ns/instance/beat?{own}")).await;
+    node.ok("POST", &format!("/nacos/v1/ns/instance?{own}&{metadata}")).await;
+    let beat = parsed(&node.ok("PUT", &format!("/nacos/v1/ns/instance/beat?{own}")).await);
     assert_eq!(beat["clientBeatInterval"], 7_000, "the interval of the instance has priority");
-    assert_eq!(done(&node, "GET", "/nacos/v1/ns/instance/list?serviceName=s").await["cacheMillis"], 20_000);
+    assert_eq!(node.get("/nacos/v1/ns/instance/list?serviceName=s").await["cacheMillis"], 20_000);
     let session = Session::connect(&node).await;
     let query = json!({"serviceName": "s", "groupName": "DEFAULT_GROUP", "namespace": "public"});
     let answer = session.client.call("ServiceQueryRequest", query.to_string()).await.expect("answered").body;
@@ -75,16 +45,16 @@ async fn clients_get_the_switches_that_operators_set() {
 
 #[tokio::test]
 async fn a_namespace_without_an_id_gets_a_new_one() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     for create in [
         "/nacos/v1/console/namespaces?customNamespaceId=&namespaceName=a",
         "/nacos/v2/console/namespace?namespaceId=&namespaceName=a",
         "/nacos/v3/admin/core/namespace?namespaceId=%20&namespaceName=a",
         "/nacos/v3/console/core/namespace?namespaceName=a",
     ] {
-        done(&node, "POST", create).await;
+        node.ok("POST", create).await;
     }
-    let all = done(&node, "GET", "/nacos/v3/admin/core/namespace/list").await;
+    let all = node.get("/nacos/v3/admin/core/namespace/list").await;
     let ids: Vec<&str> =
         all["data"].as_array().expect("a list").iter().filter_map(|it| it["namespace"].as_str()).collect();
     assert_eq!((ids.len(), ids[0]), (5, "public"));
@@ -95,7 +65,7 @@ async fn a_namespace_without_an_id_gets_a_new_one() {
 
 #[tokio::test]
 async fn invalid_names_of_namespaces_are_refused() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let long = |characters: usize| "n".repeat(characters);
     for (query, words) in [
         (format!("namespaceId={}&namespaceName=a", long(129)), "too long namespaceId, over 128"),
@@ -113,15 +83,12 @@ async fn invalid_names_of_namespaces_are_refused() {
 
 #[tokio::test]
 async fn a_single_node_is_listed_as_the_whole_cluster() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let here = format!("127.0.0.1:{}", node.http_port());
     for path in ["/serverlist", "/nacos/serverlist?namespace=a"] {
         assert_eq!(node.http("GET", path).await, (200, format!("{here}\n")));
     }
-    let shown = |path: String| {
-        let node = &node;
-        async move { done(node, "GET", &path).await["data"].as_array().map(Vec::len) }
-    };
+    let shown = async |path: String| node.get(&path).await["data"].as_array().map(Vec::len);
     assert_eq!(shown("/nacos/v3/admin/core/cluster/node/list?address=127.0".to_owned()).await, Some(1));
     assert_eq!(shown("/nacos/v3/admin/core/cluster/node/list?address=27.0".to_owned()).await, Some(0));
     assert_eq!(shown(format!("/nacos/v1/core/cluster/nodes?keyword={}", node.http_port())).await, Some(1));
@@ -130,10 +97,10 @@ async fn a_single_node_is_listed_as_the_whole_cluster() {
 
 #[tokio::test]
 async fn clients_above_a_limit_are_sent_to_another_node() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let sessions = [Session::connect(&node).await, Session::connect(&node).await];
     let reload = "/nacos/v3/admin/core/loader/reloadCurrent?count=1&redirectAddress=10.0.0.9:8848";
-    done(&node, "POST", reload).await;
+    node.ok("POST", reload).await;
     node.until(|_| sessions.iter().any(|session| reset_to(session).is_some())).await;
     let told: Vec<Value> = sessions.iter().filter_map(reset_to).collect();
     assert_eq!(told, [json!("10.0.0.9")], "one of two clients");
@@ -150,7 +117,7 @@ fn reset_to(session: &Session) -> Option<Value> {
 
 #[tokio::test]
 async fn requests_for_configurations_are_refused() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     for path in ["/nacos/v3/console/cs/config/list", "/v3/console/cs/config", "/nacos/v3/admin/cs/history/list"] {
         for method in ["GET", "POST"] {
             let (status, body) = node.http(method, path).await;
@@ -162,20 +129,16 @@ async fn requests_for_configurations_are_refused() {
 
 #[tokio::test]
 async fn operations_with_a_json_body_also_accept_a_form() {
-    let node = Node::start_with(|_| {}).await;
-    let log = |content_type: &str, body: &str| HttpRequest {
-        method: "PUT".into(),
-        target: "/nacos/v3/admin/core/ops/log".into(),
-        headers: vec![("Content-Type".into(), content_type.into())],
-        body: Some(body.as_bytes().to_vec()),
-    };
+    let node = Node::start().await;
+
     for (content_type, body, status) in [
         ("application/json", r#"{"logName":"core","logLevel":"INFO"}"#, 200),
         ("application/x-www-form-urlencoded", "logName=core&logLevel=INFO", 200),
         ("application/json", r#"{"logName":"core"}"#, 400),
         ("application/json", "{", 400),
     ] {
-        let answer = log(content_type, body).send(node.http_port()).await.expect("answered");
+        let answer =
+            HttpRequest::new("PUT", "/nacos/v3/admin/core/ops/log").body(content_type, body.as_bytes()).to(&node).await;
         assert_eq!(answer.status, status, "{body}");
     }
     node.stop().await;
@@ -183,33 +146,26 @@ async fn operations_with_a_json_body_also_accept_a_form() {
 
 #[tokio::test]
 async fn v1_answers_a_wrong_method_like_an_unknown_path() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let list = "ns/instance/list?serviceName=s";
     for (method, v1, v2) in [("HEAD", 501, 200), ("OPTIONS", 501, 200), ("POST", 501, 405)] {
         assert_eq!(node.http(method, &format!("/nacos/v1/{list}")).await.0, v1, "{method}");
         assert_eq!(node.http(method, &format!("/nacos/v2/{list}")).await.0, v2, "{method}");
     }
-    let away = HttpRequest { method: "GET".into(), target: "/nacos".into(), headers: Vec::new(), body: None };
-    let answer = away.send(node.http_port()).await.expect("answered");
+    let answer = HttpRequest::new("GET", "/nacos").to(&node).await;
     assert_eq!((answer.status, answer.header("location")), (302, Some("/nacos/")));
     node.stop().await;
 }
 
 #[tokio::test]
 async fn commands_for_the_raft_group_have_an_effect_or_are_refused() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let this = format!("127.0.0.1:{}", node.http_port());
     let group = "naming_persistent_service_v2";
     for path in ["/nacos/v1/core/ops/raft", "/nacos/v2/core/ops/raft", "/nacos/v3/admin/core/ops/raft"] {
         let command = async |body: Value| {
-            let request = HttpRequest {
-                method: "POST".into(),
-                target: path.into(),
-                headers: vec![("Content-Type".into(), "application/json".into())],
-                body: Some(body.to_string().into_bytes()),
-            };
-            let answer = request.send(node.http_port()).await.expect("an answer");
-            let text = String::from_utf8(answer.body).expect("a text");
+            let answer = HttpRequest::new("POST", path).json(&body).to(&node).await;
+            let text = answer.text();
             let code = serde_json::from_str::<Value>(&text).ok().and_then(|said| said["code"].as_u64());
             (answer.status == 200 && matches!(code, Some(0 | 200)), text)
         };

@@ -1,24 +1,20 @@
 //! What operators set on an instance: which values, and for how long.
 
-use serde_json::Value;
-
 use crate::support::Node;
 
 async fn write(node: &Node, method: &str, more: &str) {
-    let path = format!("/nacos/v1/ns/instance?serviceName=orders&ip=10.0.0.5&port=80&{more}");
-    assert_eq!(node.http(method, &path).await, (200, "ok".to_owned()), "{method} {more}");
+    node.instance(method, "orders", 80, &format!("&{more}")).await;
 }
 
 /// None if lists do not have the instance.
 async fn weight(node: &Node) -> Option<f64> {
-    let (_, list) = node.http("GET", "/nacos/v1/ns/instance/list?serviceName=orders").await;
-    serde_json::from_str::<Value>(&list).expect("JSON")["hosts"][0]["weight"].as_f64()
+    node.get("/nacos/v1/ns/instance/list?serviceName=orders").await["hosts"][0]["weight"].as_f64()
 }
 
 #[tokio::test]
 async fn a_deregistration_ends_an_override() {
     for kind in ["ephemeral=true", "ephemeral=false"] {
-        let node = Node::start_with(|_| {}).await;
+        let node = Node::start().await;
         write(&node, "POST", kind).await;
         for _ in 0..3 {
             write(&node, "PUT", "enabled=false").await;
@@ -33,7 +29,7 @@ async fn a_deregistration_ends_an_override() {
 
 #[tokio::test]
 async fn an_override_has_only_what_was_set_and_is_explained_as_inherited() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     for method in ["PATCH", "PUT"] {
         write(&node, "POST", "weight=3").await;
         write(&node, method, "enabled=true").await;
@@ -42,8 +38,7 @@ async fn an_override_has_only_what_was_set_and_is_explained_as_inherited() {
     }
     write(&node, "PUT", "enabled=false").await;
     write(&node, "POST", "weight=5").await;
-    let (_, told) = node.http("GET", "/roster/v1/explain?service=orders").await;
-    let answer = serde_json::from_str::<Value>(&told).expect("JSON")["answer"].to_string();
+    let answer = node.get("/roster/v1/explain?service=orders").await["answer"].to_string();
     assert!(answer.contains("It inherited what somebody had set on its address before: disabled."), "{answer}");
     node.stop().await;
 }

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{HttpRequest, Node, Session};
+use crate::support::{HttpRequest, JAVA, Node, Session};
 
 /// All pages are full, so only a page after the last one shows the end.
 const ENTRIES: usize = 6;
@@ -37,10 +37,7 @@ const LISTS: [List; 12] = [
 
 impl List {
     async fn page(&self, node: &Node, number: &str, size: &str) -> (Vec<Value>, Option<u64>) {
-        let path = format!("{}&pageNo={number}&pageSize={size}", self.path);
-        let (status, body) = node.http("GET", &path).await;
-        assert_eq!(status, 200, "{path}: {body}");
-        let body: Value = serde_json::from_str(&body).expect("JSON");
+        let body = node.get(&format!("{}&pageNo={number}&pageSize={size}", self.path)).await;
         let entries = body.pointer(self.entries).and_then(Value::as_array).cloned().unwrap_or_default();
         (entries, self.count.and_then(|count| body.pointer(count)?.as_u64()))
     }
@@ -48,20 +45,16 @@ impl List {
 
 /// A node with this number of services, instances of one service, and subscribers of it.
 async fn filled() -> Node {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     for number in 0..ENTRIES {
         let services = (number > 0).then(|| format!("s{number}")).into_iter().chain(["s0".to_owned()]);
         for service in services {
             let path = format!("/nacos/v1/ns/instance?serviceName={service}&ip=10.0.0.{number}&port=80");
-            assert_eq!(node.http("POST", &path).await.0, 200);
+            node.ok("POST", &path).await;
         }
-        let poll = HttpRequest {
-            method: "GET".into(),
-            target: format!("/nacos/v1/ns/instance/list?serviceName=s0&clientIP=127.0.0.1&udpPort={}", 55_000 + number),
-            headers: vec![("User-Agent".into(), "Nacos-Java-Client:v1.4.2".into())],
-            body: None,
-        };
-        assert_eq!(poll.send(node.http_port()).await.expect("answered").status, 200);
+        let target =
+            format!("/nacos/v1/ns/instance/list?serviceName=s0&clientIP=127.0.0.1&udpPort={}", 55_000 + number);
+        assert_eq!(HttpRequest::new("GET", &target).headers(&[JAVA]).to(&node).await.status, 200);
     }
     node
 }

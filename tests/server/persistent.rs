@@ -3,18 +3,10 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{Node, Outcome, RawClient, Session, payload};
+use crate::support::{HttpRequest, Node, Outcome, RawClient, Session, instance, named, payload};
 
 fn request(operation: &str, service: &str, port: u16) -> String {
-    json!({"serviceName": service, "groupName": "DEFAULT_GROUP", "namespace": "public", "type": operation,
-        "instance": {"ip": "10.7.7.7", "port": port}})
-    .to_string()
-}
-
-fn subscription(service: &str) -> String {
-    json!({"serviceName": service, "groupName": "DEFAULT_GROUP", "namespace": "public", "subscribe": true,
-        "clusters": ""})
-    .to_string()
+    named(service, json!({"type": operation, "instance": instance(port)}))
 }
 
 fn code(answer: &Outcome) -> (&str, i64, &str) {
@@ -47,9 +39,9 @@ async fn done(node: &Node, method: &str, path: &str) {
 
 #[tokio::test]
 async fn subscribers_get_changes_over_all_protocols() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let (publisher, watcher) = (Session::connect(&node).await, Session::connect(&node).await);
-    watcher.client.call("SubscribeServiceRequest", subscription("store")).await.expect("subscribes");
+    watcher.client.subscribe("store", "").await;
     register(&publisher.client, "store", 1).await;
     shown(&watcher, &[(1, true, false)]).await;
     let at = "serviceName=store&ip=10.7.7.7";
@@ -76,7 +68,7 @@ async fn subscribers_get_changes_over_all_protocols() {
 
 #[tokio::test]
 async fn a_service_has_either_ephemeral_or_persistent_instances() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let session = Session::connect(&node).await;
     register(&session.client, "kept", 1).await;
     let refused = "errCode: 400, errMsg: Current service DEFAULT_GROUP@@kept is persistent service, can't register \
@@ -99,33 +91,29 @@ async fn a_service_has_either_ephemeral_or_persistent_instances() {
 
 #[tokio::test]
 async fn operators_see_the_owner_and_the_kind_of_an_instance() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let session = Session::connect(&node).await;
     register(&session.client, "store", 1).await;
-    let get = async |path: &str| -> Value {
-        let (status, body) = node.http("GET", path).await;
-        assert_eq!(status, 200, "{path}: {body}");
-        serde_json::from_str(&body).expect("JSON")
-    };
-    let clients = get("/nacos/v2/ns/client/list").await;
+
+    let clients = node.get("/nacos/v2/ns/client/list").await;
     assert!(clients["data"].as_array().is_some_and(|all| all.contains(&json!("10.7.7.7:1#false"))), "{clients}");
-    let client = get("/nacos/v2/ns/client?clientId=10.7.7.7:1%23false").await;
+    let client = node.get("/nacos/v2/ns/client?clientId=10.7.7.7:1%23false").await;
     assert_eq!((&client["data"]["ephemeral"], &client["data"]["clientIp"]), (&json!(false), &json!("10.7.7.7")));
     for (ephemeral, count) in [("true", 0), ("false", 1)] {
         let path = format!("/nacos/v2/ns/client/service/publisher/list?serviceName=store&ephemeral={ephemeral}");
-        assert_eq!(get(&path).await["data"].as_array().map(Vec::len), Some(count), "{ephemeral}");
+        assert_eq!(node.get(&path).await["data"].as_array().map(Vec::len), Some(count), "{ephemeral}");
     }
-    let numbers = get("/nacos/v3/admin/ns/ops/metrics?onlyStatus=false").await;
+    let numbers = node.get("/nacos/v3/admin/ns/ops/metrics?onlyStatus=false").await;
     let numbers = ["persistentIpPortClientCount", "ephemeralIpPortClientCount"].map(|name| &numbers["data"][name]);
     assert_eq!(numbers, [1, 0]);
-    let services = get("/roster/v1/services").await;
+    let services = node.get("/roster/v1/services").await;
     assert_eq!((services[0]["name"].as_str(), services[0]["instances"].as_u64()), (Some("store"), Some(1)));
     node.stop().await;
 }
 
 #[tokio::test]
 async fn a_generated_instance_id_does_not_change() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let session = Session::connect(&node).await;
     let mut body: Value = serde_json::from_str(&request("registerInstance", "store", 1)).expect("JSON");
     body["instance"]["metadata"] = json!({"preserved.instance.id.generator": "snowflake"});
@@ -141,16 +129,15 @@ async fn a_generated_instance_id_does_not_change() {
 
 #[tokio::test]
 async fn rosters_own_api_registers_both_kinds() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let post = async |ephemeral: Value| {
         let body = json!({"service": "store", "ip": "10.7.7.7", "port": 1, "ephemeral": ephemeral});
-        let request = crate::support::HttpRequest {
-            method: "POST".to_owned(),
-            target: "/roster/v1/instances".to_owned(),
-            headers: Vec::new(),
+        // Without a `Content-Type`.
+        let request = HttpRequest {
             body: Some(body.to_string().into_bytes()),
+            ..HttpRequest::new("POST", "/roster/v1/instances")
         };
-        request.send(node.http_port()).await.expect("an answer").status
+        request.to(&node).await.status
     };
     assert_eq!(post(json!("no")).await, 400);
     assert_eq!(post(json!(false)).await, 200);
@@ -167,7 +154,7 @@ async fn rosters_own_api_registers_both_kinds() {
 
 #[tokio::test]
 async fn reads_can_be_strong() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let session = Session::connect(&node).await;
     register(&session.client, "store", 1).await;
     for path in [
@@ -183,7 +170,7 @@ async fn reads_can_be_strong() {
         }
     }
     for (kind, asked) in [("ServiceQueryRequest", ""), ("SubscribeServiceRequest", "strong")] {
-        let mut read = payload(kind, subscription("store"));
+        let mut read = payload(kind, named("store", json!({"subscribe": true, "clusters": ""})));
         let metadata = read.metadata.as_mut().expect("metadata");
         metadata.headers.insert("consistency".to_owned(), asked.to_owned());
         let answer = session.client.unary(read.clone()).await.expect("an answer");

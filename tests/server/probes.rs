@@ -22,29 +22,24 @@ fn closed() -> (TcpSocket, u16) {
     (socket, port)
 }
 
-async fn ask(node: &Node, method: &str, target: &str, body: Option<Value>) -> Value {
-    let headers = vec![("Content-Type".to_owned(), "application/json".to_owned())];
-    let body = body.map(|body| body.to_string().into_bytes());
-    let request = HttpRequest { method: method.to_owned(), target: target.to_owned(), headers, body };
-    let answer = request.send(node.http_port()).await.expect("answered");
-    let text = String::from_utf8(answer.body).expect("a text");
-    assert_eq!(answer.status, 200, "{method} {target}: {text}");
-    serde_json::from_str(&text).unwrap_or(Value::String(text))
+async fn post(node: &Node, path: &str, body: Value) {
+    let answer = HttpRequest::new("POST", &format!("/roster/v1/services/{path}")).json(&body).to(node).await;
+    assert_eq!(answer.status, 200, "{path}: {}", answer.text());
 }
 
 /// Creates a service for persistent instances, whose checks change the health at once.
 async fn prepare(node: &Node, service: &str, mut checker: Value) {
     let created = format!("/nacos/v2/ns/service?serviceName={service}&ephemeral=false");
-    ask(node, "POST", &created, None).await;
+    node.ok("POST", &created).await;
     // By default such a service is protected: if all its instances are unhealthy, clients see all of them as healthy.
-    ask(node, "POST", "/roster/v1/services/protection", Some(json!({"service": service, "threshold": null}))).await;
+    post(node, "protection", json!({"service": service, "threshold": null})).await;
     (checker["interval"], checker["failures"], checker["recoveries"]) = (json!("1s"), json!(1), json!(1));
-    ask(node, "POST", "/roster/v1/services/check", Some(json!({"service": service, "checker": checker}))).await;
+    post(node, "check", json!({"service": service, "checker": checker})).await;
 }
 
 async fn register(node: &Node, service: &str, port: u16) {
     let target = format!("/nacos/v2/ns/instance?serviceName={service}&ip=127.0.0.1&port={port}&ephemeral=false");
-    ask(node, "POST", &target, None).await;
+    node.ok("POST", &target).await;
 }
 
 /// Waits until an instance has this health. Returns the instance in Roster's own API.
@@ -52,7 +47,7 @@ async fn until_healthy(node: &Node, service: &str, port: u16, healthy: bool) -> 
     let mut seen = Value::Null;
     let waiting = async {
         loop {
-            seen = ask(node, "GET", &format!("/roster/v1/instances?service={service}"), None).await;
+            seen = node.get(&format!("/roster/v1/instances?service={service}")).await;
             let host = seen["hosts"].as_array().into_iter().flatten().find(|host| host["port"] == port).cloned();
             if let Some(host) = host.filter(|host| host["healthy"] == healthy) {
                 return host;
@@ -66,7 +61,7 @@ async fn until_healthy(node: &Node, service: &str, port: u16, healthy: bool) -> 
 
 #[tokio::test]
 async fn a_dead_port_is_unhealthy_until_somebody_listens() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     prepare(&node, "tcp", json!({"type": "TCP"})).await;
     let ((dead, port), (alive, other)) = (closed(), closed());
     let _alive = alive.listen(16).expect("listens");
@@ -76,7 +71,7 @@ async fn a_dead_port_is_unhealthy_until_somebody_listens() {
     let reason = shown["healthReason"].as_str().expect("a reason");
     assert!(reason.starts_with("connect: refused, 1 of 1 from node "), "{reason}");
     assert!(shown["healthSince"].as_u64().is_some_and(|since| since > 1_700_000_000_000));
-    let official = ask(&node, "GET", "/nacos/v1/ns/instance/list?serviceName=tcp", None).await;
+    let official = node.get("/nacos/v1/ns/instance/list?serviceName=tcp").await;
     assert!(!official.to_string().contains("healthReason"), "SDKs may fail on unknown members");
     let _listener = dead.listen(16).expect("listens");
     let shown = until_healthy(&node, "tcp", port, true).await;
@@ -105,7 +100,7 @@ async fn web_server(status: Arc<AtomicU16>) -> u16 {
 async fn an_http_check_needs_the_expected_status() {
     let status = Arc::new(AtomicU16::new(204));
     let port = web_server(status.clone()).await;
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     prepare(&node, "web", json!({"type": "HTTP", "path": "/up", "expectedResponseCode": 204})).await;
     register(&node, "web", port).await;
     status.store(500, Relaxed);
@@ -116,12 +111,10 @@ async fn an_http_check_needs_the_expected_status() {
 
     // Somebody sets the health without checks. Old results do not count any more when checks begin again.
     until_healthy(&node, "web", port, true).await;
-    let set = async |checker: Value| {
-        ask(&node, "POST", "/roster/v1/services/check", Some(json!({"service": "web", "checker": checker}))).await
-    };
+    let set = async |checker: Value| post(&node, "check", json!({"service": "web", "checker": checker})).await;
     set(json!({"type": "NONE"})).await;
     let unhealthy = format!("/nacos/v2/ns/health?serviceName=web&ip=127.0.0.1&port={port}&healthy=false");
-    ask(&node, "PUT", &unhealthy, None).await;
+    node.ok("PUT", &unhealthy).await;
     set(json!({"type": "TCP", "interval": "10m", "failures": 9})).await;
     assert_eq!(until_healthy(&node, "web", port, false).await["healthReason"], Value::Null);
     set(json!({"type": "HTTP", "path": "/up", "expectedResponseCode": 204, "interval": "1s", "recoveries": 1})).await;
@@ -132,8 +125,8 @@ async fn an_http_check_needs_the_expected_status() {
     let change = format!(
         "/nacos/v1/ns/cluster?serviceName=web&clusterName=DEFAULT&checkPort=80&useInstancePort4Check=true&healthChecker={checker}"
     );
-    ask(&node, "PUT", &change, None).await;
-    let kept = ask(&node, "GET", "/roster/v1/services/check?service=web", None).await;
+    node.ok("PUT", &change).await;
+    let kept = node.get("/roster/v1/services/check?service=web").await;
     assert_eq!((&kept["checker"]["path"], &kept["checker"]["interval"]), (&json!("/gone"), &json!("1s")));
     let shown = until_healthy(&node, "web", port, false).await;
     assert!(shown["healthReason"].as_str().is_some_and(|reason| reason.starts_with("GET /gone: status 404, ")));
@@ -166,7 +159,7 @@ async fn a_mysql_check_reads_the_greeting() {
             }
         }
     });
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     prepare(&node, "db", json!({"type": "MYSQL"})).await;
     register(&node, "db", port).await;
     let shown = until_healthy(&node, "db", port, false).await;
@@ -179,20 +172,17 @@ async fn a_mysql_check_reads_the_greeting() {
 
 #[tokio::test]
 async fn illegal_checks_are_refused() {
-    let node = Node::start_with(|_| {}).await;
-    ask(&node, "POST", "/nacos/v2/ns/service?serviceName=s&ephemeral=false", None).await;
+    let node = Node::start().await;
+    node.ok("POST", "/nacos/v2/ns/service?serviceName=s&ephemeral=false").await;
     for (checker, why) in [
         (json!({"type": "PING"}), "must be one of TCP, HTTP, MYSQL, NONE"),
         (json!({"type": "HTTP", "path": "http://10.0.0.1/"}), "must begin with '/'"),
         (json!({"type": "TCP", "interval": "10ms"}), "between 1 second and 1 hour"),
         (json!({"type": "TCP", "timeout": "6s"}), "below their interval"),
     ] {
-        let headers = vec![("Content-Type".to_owned(), "application/json".to_owned())];
-        let body = Some(json!({"service": "s", "checker": checker}).to_string().into_bytes());
-        let target = "/roster/v1/services/check".to_owned();
-        let answer = HttpRequest { method: "POST".to_owned(), target, headers, body }.send(node.http_port()).await;
-        let answer = answer.expect("answered");
-        let text = String::from_utf8(answer.body).expect("a text");
+        let body = json!({"service": "s", "checker": checker});
+        let answer = HttpRequest::new("POST", "/roster/v1/services/check").json(&body).to(&node).await;
+        let text = answer.text();
         assert!(answer.status == 400 && text.contains(why), "{checker}: {} {text}", answer.status);
     }
     node.stop().await;

@@ -1,16 +1,13 @@
 //! The official Rust client against a real node.
 
-use std::{
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{fmt::Debug, sync::Arc, time::Duration};
 
 use crate::support::Node;
 use nacos_sdk::api::{
     naming::{NamingChangeEvent, NamingEventListener, NamingService, NamingServiceBuilder, ServiceInstance},
     props::ClientProps,
 };
-use tokio::sync::Notify;
+use tokio::sync::watch;
 
 /// How long anything may take that depends on the SDK. It needs up to 15 s to register again after a lost connection.
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -40,42 +37,37 @@ fn list(instances: &[ServiceInstance]) -> List {
     list
 }
 
-/// The lists that the SDK passed to one subscription.
+/// The values that the SDK passed to a listener.
 #[derive(Default)]
-struct Listener {
-    lists: Mutex<Vec<List>>,
-    changed: Notify,
+pub struct Listener<T>(watch::Sender<Vec<T>>);
+
+impl<T: PartialEq + Debug> Listener<T> {
+    pub fn push(&self, value: T) {
+        self.0.send_modify(|all| all.push(value));
+    }
+
+    /// Waits until this is the last value.
+    pub async fn until(&self, expected: T, deadline: Duration) {
+        let mut all = self.0.subscribe();
+        let is_told = tokio::time::timeout(deadline, all.wait_for(|all| all.last() == Some(&expected))).await.is_ok();
+        assert!(is_told, "never told {expected:?}, but {:?}", *all.borrow());
+    }
 }
 
-impl NamingEventListener for Listener {
+impl NamingEventListener for Listener<List> {
     fn event(&self, event: Arc<NamingChangeEvent>) {
-        let told = list(event.instances.as_deref().unwrap_or_default());
-        self.lists.lock().expect("no panic under it").push(told);
-        self.changed.notify_waiters();
+        self.push(list(event.instances.as_deref().unwrap_or_default()));
     }
 }
 
-impl Listener {
-    /// Waits until this is the last list.
+impl Listener<List> {
     async fn told(&self, expected: &[(i32, &str)]) {
-        let expected: List = expected.iter().map(|(port, zone)| (*port, (*zone).to_owned())).collect();
-        let waiting = async {
-            loop {
-                let changed = self.changed.notified();
-                if self.lists.lock().expect("no panic under it").last() == Some(&expected) {
-                    return;
-                }
-                changed.await;
-            }
-        };
-        let told = tokio::time::timeout(DEADLINE, waiting).await;
-        let lists = self.lists.lock().expect("no panic under it").clone();
-        assert!(told.is_ok(), "never told {expected:?}, but {lists:?}");
+        self.until(expected.iter().map(|(port, zone)| (*port, (*zone).to_owned())).collect(), DEADLINE).await;
     }
 }
 
-async fn subscribe(client: &NamingService, service: &str) -> Arc<Listener> {
-    let listener = Arc::new(Listener::default());
+async fn subscribe(client: &NamingService, service: &str) -> Arc<Listener<List>> {
+    let listener = Arc::new(Listener::<List>::default());
     client.subscribe(service.to_owned(), None, Vec::new(), listener.clone()).await.expect("subscribes");
     listener
 }
@@ -87,7 +79,7 @@ async fn all(client: &NamingService, service: &str, clusters: &[&str]) -> List {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_listener_gets_each_change_of_another_client() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let (publisher, watcher) = (client(&node).await, client(&node).await);
     let orders = "orders".to_owned();
     let listener = subscribe(&watcher, "orders").await;
@@ -113,7 +105,7 @@ async fn a_listener_gets_each_change_of_another_client() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_gets_nothing_after_it_unsubscribed() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let (publisher, watcher) = (client(&node).await, client(&node).await);
     let (gone, stays) = (subscribe(&watcher, "orders").await, subscribe(&watcher, "bills").await);
     publisher.register_instance("orders".to_owned(), None, instance(1, "a")).await.expect("registers");
@@ -129,7 +121,7 @@ async fn a_client_gets_nothing_after_it_unsubscribed() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_that_reconnects_keeps_its_instances_and_subscriptions() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let (publisher, watcher) = (client(&node).await, client(&node).await);
     let listener = subscribe(&watcher, "orders").await;
     publisher.register_instance("orders".to_owned(), None, instance(1, "a")).await.expect("registers");
@@ -137,10 +129,10 @@ async fn a_client_that_reconnects_keeps_its_instances_and_subscriptions() {
 
     // All connections end as when a node stops. The node keeps running, and both clients reconnect to it.
     node.server().connections().reset_gradually(1, Duration::ZERO).await;
-    assert_eq!(node.server().connections().runtime().stats().size.instances, 0, "removed at once");
+    assert_eq!(node.stats().size.instances, 0, "removed at once");
     publisher.register_instance("bills".to_owned(), None, instance(9, "a")).await.ok();
     let back = async {
-        while node.server().connections().runtime().stats().size.instances == 0 {
+        while node.stats().size.instances == 0 {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
@@ -148,7 +140,7 @@ async fn a_client_that_reconnects_keeps_its_instances_and_subscriptions() {
     // The watcher has subscribed again when it gets a change.
     let renewed = async {
         loop {
-            let subscribers = node.server().connections().runtime().stats().size.subscribers;
+            let subscribers = node.stats().size.subscribers;
             if subscribers > 0 && all(&publisher, "orders", &[]).await == [(1, "a".to_owned())] {
                 return;
             }
@@ -163,7 +155,7 @@ async fn a_client_that_reconnects_keeps_its_instances_and_subscriptions() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_persistent_instance_stays_after_its_client_is_gone() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let (publisher, watcher) = (client(&node).await, client(&node).await);
     let listener = subscribe(&watcher, "store").await;
     let kept = ServiceInstance { ephemeral: false, ..instance(1, "a") };

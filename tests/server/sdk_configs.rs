@@ -1,17 +1,13 @@
 //! Configs of the config service through the official Rust client.
 
-use std::{
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
-use crate::support::Node;
+use crate::{sdk::Listener, support::Node};
 use nacos_sdk::api::{
     config::{ConfigChangeListener, ConfigResponse, ConfigService, ConfigServiceBuilder},
     error::Error,
     props::ClientProps,
 };
-use tokio::sync::Notify;
 
 /// How long a listener may take. Usually it gets a change at once. If it misses one, the SDK only looks again after 60 s.
 const DEADLINE: Duration = Duration::from_secs(20);
@@ -37,50 +33,25 @@ async fn read(client: &ConfigService) -> Result<(String, String), Error> {
     Ok((found.content().clone(), found.md5().clone()))
 }
 
-/// The texts that the SDK passed to a listener.
-#[derive(Default)]
-struct Listener {
-    texts: Mutex<Vec<String>>,
-    changed: Notify,
-}
-
-impl ConfigChangeListener for Listener {
+impl ConfigChangeListener for Listener<String> {
     fn notify(&self, config: ConfigResponse) {
-        self.texts.lock().expect("no panic under it").push(config.content().clone());
-        self.changed.notify_waiters();
-    }
-}
-
-impl Listener {
-    /// Waits until this is the last text.
-    async fn told(&self, expected: &str) {
-        let waiting = async {
-            loop {
-                let changed = self.changed.notified();
-                if self.texts.lock().expect("no panic under it").last().is_some_and(|text| text == expected) {
-                    return;
-                }
-                changed.await;
-            }
-        };
-        let told = tokio::time::timeout(DEADLINE, waiting).await;
-        assert!(told.is_ok(), "never told {expected:?}, but {:?}", self.texts.lock().expect("no panic under it"));
+        self.push(config.content().clone());
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_listener_gets_each_change_of_a_config() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let (writer, reader) = (client(&node).await, client(&node).await);
     write(&writer, "a: 1").await;
 
-    let ((id, group), listener) = (rates(), Arc::new(Listener::default()));
+    let ((id, group), listener) = (rates(), Arc::new(Listener::<String>::default()));
     reader.add_listener(id, group, listener.clone()).await.expect("listens");
     // The SDK first reads the text, and then tells the node that it listens. It never reports a change between the two.
-    node.until(|node| node.server().connections().runtime().stats().size.listeners > 0).await;
+    node.until(|node| node.stats().size.listeners > 0).await;
     for text in ["a: 2", "größe: \"5 µm\"\r\n名前: 🙂\n"] {
         write(&writer, text).await;
-        listener.told(text).await;
+        listener.until(text.to_owned(), DEADLINE).await;
         assert_eq!(read(&writer).await.expect("reads").0, text);
     }
     node.stop().await;
@@ -88,7 +59,7 @@ async fn a_listener_gets_each_change_of_a_config() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_config_is_replaced_only_with_its_md5_and_can_be_removed() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let client = client(&node).await;
     let swap = |text: &str, md5: &str| {
         let ((id, group), text, md5) = (rates(), text.to_owned(), md5.to_owned());

@@ -5,9 +5,7 @@ use serde_json::{Value, json};
 use crate::{auth, support::Node};
 
 async fn search(node: &Node, query: &str) -> Value {
-    let (status, text) = node.http("GET", &format!("/roster/v1/services/search?{query}")).await;
-    assert_eq!(status, 200, "{query}: {text}");
-    serde_json::from_str(&text).expect("JSON")
+    node.get(&format!("/roster/v1/services/search?{query}")).await
 }
 
 fn names(page: &Value) -> Vec<&str> {
@@ -16,7 +14,7 @@ fn names(page: &Value) -> Vec<&str> {
 
 #[tokio::test]
 async fn services_are_found_by_name_address_and_metadata() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     for (service, more) in [
         ("orders", "ip=10.0.0.1&port=80&metadata=zone%3Db"),
         ("old-orders", "ip=10.0.0.2&port=80&namespaceId=prod"),
@@ -44,8 +42,7 @@ async fn services_are_found_by_name_address_and_metadata() {
     assert_eq!(names(&search(&node, &format!("size=1&after={after}")).await), ["users"]);
     assert_eq!(first["totals"]["services"], 2);
     // The index follows what changes.
-    let target = "/nacos/v1/ns/instance?serviceName=orders&ip=10.0.0.1&port=80";
-    assert_eq!(node.http("DELETE", target).await, (200, "ok".into()));
+    node.instance("DELETE", "orders", 80, "").await;
     assert_eq!(names(&search(&node, "text=10.0.0.1").await), ["users"]);
     for wrong in ["size=0", "size=1001", "size=x", "after=x", "failing=x", "namespace=%3F"] {
         assert_eq!(node.http("GET", &format!("/roster/v1/services/search?{wrong}")).await.0, 400, "{wrong}");
@@ -57,8 +54,7 @@ async fn services_are_found_by_name_address_and_metadata() {
 async fn a_user_finds_only_services_that_it_may_read() {
     let (node, admin) = auth::start_as_recorded("secret").await;
     for service in ["orders", "orders-archive"] {
-        let target = format!("/nacos/v1/ns/instance?serviceName={service}&ip=10.0.0.1&port=80&accessToken={admin}");
-        assert_eq!(node.http("POST", &target).await.0, 200);
+        node.instance("POST", service, 80, &format!("&accessToken={admin}")).await;
     }
     let ann = auth::user(&node, &admin, "ann", "public:DEFAULT_GROUP:naming/orders", "r").await;
     let found = search(&node, &format!("text=orders&accessToken={ann}")).await;

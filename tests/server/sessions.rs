@@ -32,9 +32,7 @@ async fn everything_ends(end: impl AsyncFn(&Node, &str, &str)) {
         let own = user(&node, &admin, "ann", "public:*:*", "r").await;
         let token = if is_of_nacos { token_of_nacos("ann") } else { own };
         let send = async |method: &str, target: &str, header: (&str, &str)| {
-            let headers = [("accessToken", &*token), header].map(|(name, value)| (name.into(), value.into())).into();
-            let request = HttpRequest { method: method.into(), target: target.into(), headers, body: None };
-            request.send(node.http_port()).await.expect("answered").status
+            HttpRequest::new(method, target).headers(&[("accessToken", &token), header]).to(&node).await.status
         };
         let (session, subscription) =
             (Session::connect(&node).await, json!({"serviceName": "orders", "subscribe": true}));
@@ -46,7 +44,7 @@ async fn everything_ends(end: impl AsyncFn(&Node, &str, &str)) {
         let socket = UdpSocket::bind("127.0.0.1:0").await.expect("a port");
         let polling = format!("{LIST}&udpPort={}", socket.local_addr().expect("an address").port());
         assert_eq!(send("GET", &polling, ("User-Agent", "Nacos-Java-Client:v1.4.8")).await, 200);
-        let subscribers = |node: &Node| node.server().connections().runtime().stats().size.subscribers;
+        let subscribers = |node: &Node| node.stats().size.subscribers;
         assert_eq!(subscribers(&node), 2);
         let mut watch = Watch::open(node.http_port(), "", &token).await;
         watch.follow().await;

@@ -37,11 +37,8 @@ async fn node(certificates: &Certificates, mode: &str, change: impl FnOnce(&mut 
 }
 
 async fn register(client: &RawClient, ip: &str) {
-    let instance = json!({"ip": ip, "port": 80});
-    let body = json!({"namespace": "public", "serviceName": "tls", "groupName": "DEFAULT_GROUP",
-        "type": "registerInstance", "instance": instance});
-    let answer = client.call("InstanceRequest", body.to_string()).await.expect("answered");
-    assert_eq!(answer.body["resultCode"], 200, "{}", answer.body);
+    let answer = client.register("tls", json!({"ip": ip, "port": 80})).await;
+    assert_eq!(answer["resultCode"], 200, "{answer}");
 }
 
 #[tokio::test]

@@ -9,11 +9,6 @@ use crate::support::{Datagram, JAVA, Node, Session, Subscriber};
 
 const LIST: &str = "/nacos/v1/ns/instance/list?serviceName=s&clientIP=127.0.0.1&udpPort=UDP_PORT";
 
-async fn register(node: &Node, service: &str, port: u16) {
-    let target = format!("/nacos/v1/ns/instance?serviceName={service}&ip=10.0.0.1&port={port}");
-    assert_eq!(node.http("POST", &target).await, (200, "ok".to_owned()));
-}
-
 /// Polls like a Java client, receives the first push and acknowledges it.
 async fn subscribed(node: &Node) -> (Subscriber, Datagram) {
     let subscriber = Subscriber::new().await;
@@ -23,33 +18,25 @@ async fn subscribed(node: &Node) -> (Subscriber, Datagram) {
     (subscriber, first)
 }
 
-fn acked(node: &Node) -> u64 {
-    node.server().connections().runtime().stats().pushes.acked
-}
-
-fn subscribers(node: &Node) -> usize {
-    node.server().connections().runtime().stats().size.subscribers
-}
-
 #[tokio::test]
 async fn a_poll_subscribes_to_pushes_that_all_come_from_one_socket() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let (subscriber, first) = subscribed(&node).await;
     assert_eq!((first.ports(), first.compressed), (vec![], false));
-    node.until(|node| acked(node) == 1).await;
-    register(&node, "s", 1).await;
+    node.until(|node| node.stats().pushes.acked == 1).await;
+    node.instance("POST", "s", 1, "").await;
     let second = subscriber.receive().await;
     assert_eq!((second.ports(), second.from), (vec![1], first.from));
     subscriber.acknowledge(&second, false).await;
-    node.until(|node| acked(node) == 2).await;
+    node.until(|node| node.stats().pushes.acked == 2).await;
     node.stop().await;
 }
 
 #[tokio::test]
 async fn a_long_datagram_is_compressed() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     for port in 1..=6 {
-        register(&node, "s", port).await;
+        node.instance("POST", "s", port, "").await;
     }
     let (_, push) = subscribed(&node).await;
     assert_eq!((push.ports(), push.compressed), ((1..=6).collect(), true));
@@ -59,7 +46,7 @@ async fn a_long_datagram_is_compressed() {
 
 #[tokio::test]
 async fn only_suitable_clients_with_a_valid_address_are_subscribed() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let subscriber = Subscriber::new().await;
     for agent in ["curl/8.0", "Nacos-Python-Client:v9.0.0", "Nacos-Java-Client:v0.0.9", "nacos-sdk-rust:v1.0.0", ""] {
         assert_eq!(subscriber.poll(&node, LIST, ("User-Agent", agent)).await.0, 200, "{agent}");
@@ -74,13 +61,13 @@ async fn only_suitable_clients_with_a_valid_address_are_subscribed() {
         let target = target.replace("UDP_PORT", "abc");
         assert_eq!(subscriber.poll(&node, &target, JAVA).await.0, 400, "{target}");
     }
-    assert_eq!(subscribers(&node), 0);
+    assert_eq!(node.stats().size.subscribers, 0);
     node.stop().await;
 }
 
 #[tokio::test]
 async fn polls_of_all_api_versions_subscribe() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let spellings = [
         (LIST.to_owned(), ("Client-Version", "Nacos-C-Client:v1.0.21")),
         (LIST.replace("&clientIP=127.0.0.1", ""), JAVA),
@@ -93,13 +80,13 @@ async fn polls_of_all_api_versions_subscribe() {
         let push = subscriber.receive().await;
         subscriber.acknowledge(&push, true).await;
     }
-    node.until(|node| acked(node) == 4).await;
+    node.until(|node| node.stats().pushes.acked == 4).await;
     node.stop().await;
 }
 
 #[tokio::test]
 async fn datagrams_that_are_no_acks_are_ignored() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let subscriber = Subscriber::new().await;
     subscriber.poll(&node, LIST, JAVA).await;
     let push = subscriber.receive().await;
@@ -110,15 +97,15 @@ async fn datagrams_that_are_no_acks_are_ignored() {
     {
         subscriber.send(&push, bytes).await;
     }
-    assert_eq!(acked(&node), 0);
+    assert_eq!(node.stats().pushes.acked, 0);
     subscriber.acknowledge(&push, true).await;
-    node.until(|node| acked(node) == 1).await;
+    node.until(|node| node.stats().pushes.acked == 1).await;
     node.stop().await;
 }
 
 #[tokio::test]
 async fn a_list_that_is_too_large_for_a_datagram_does_not_delay_others() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let session = Session::connect(&node).await;
     let noise = |seed: u64| -> String {
         let mut state = seed;
@@ -157,11 +144,11 @@ async fn one_socket_reaches_ipv4_and_ipv6_clients() {
     .await;
     for ip in ["127.0.0.1", "::1"] {
         let subscriber = Subscriber::at(ip).await;
-        let before = acked(&node);
+        let before = node.stats().pushes.acked;
         assert_eq!(subscriber.poll(&node, &LIST.replace("127.0.0.1", ip), JAVA).await.0, 200);
         let push = subscriber.receive().await;
         subscriber.acknowledge(&push, true).await;
-        node.until(|node| acked(node) == before + 1).await;
+        node.until(|node| node.stats().pushes.acked == before + 1).await;
     }
     node.stop().await;
 }

@@ -12,20 +12,10 @@ use crate::{
     support::{DEADLINE, Node, Session, Watch},
 };
 
-async fn register(node: &Node, service: &str, port: u16) {
-    let target = format!("/nacos/v1/ns/instance?serviceName={service}&ip=10.0.0.1&port={port}");
-    assert_eq!(node.http("POST", &target).await, (200, "ok".into()));
-}
-
-async fn deregister(node: &Node, service: &str, port: u16) {
-    let target = format!("/nacos/v1/ns/instance?serviceName={service}&ip=10.0.0.1&port={port}");
-    assert_eq!(node.http("DELETE", &target).await, (200, "ok".into()));
-}
-
 #[tokio::test]
 async fn watchers_get_what_they_asked_for_and_then_only_changes() {
-    let node = Node::start_with(|_| {}).await;
-    register(&node, "orders", 80).await;
+    let node = Node::start().await;
+    node.instance("POST", "orders", 80, "").await;
     let queries = ["", "service=orders", "service=o*", "namespace=*", "service=b*"];
     let mut watches = Vec::new();
     for query in queries {
@@ -34,9 +24,9 @@ async fn watchers_get_what_they_asked_for_and_then_only_changes() {
         assert_eq!(watch.resets, ["the watch begins"]);
         watches.push(watch);
     }
-    register(&node, "orders", 81).await;
-    register(&node, "bills", 90).await;
-    deregister(&node, "orders", 80).await;
+    node.instance("POST", "orders", 81, "").await;
+    node.instance("POST", "bills", 90, "").await;
+    node.instance("DELETE", "orders", 80, "").await;
     let sees = |query: &str, service| match query {
         "" | "namespace=*" => true,
         "service=b*" => service == "bills",
@@ -53,7 +43,7 @@ async fn watchers_get_what_they_asked_for_and_then_only_changes() {
     // A watcher that was away gets the changes since then, and one with an unknown revision everything.
     let revision = std::mem::take(&mut watches[0].revision);
     drop(watches);
-    register(&node, "orders", 82).await;
+    node.instance("POST", "orders", 82, "").await;
     let mut again = Watch::open(node.http_port(), &format!("revision={revision}"), "").await;
     again.until("orders", &[82]).await;
     assert_eq!((again.known.len(), again.resets.len()), (1, 0), "only the change");
@@ -64,9 +54,9 @@ async fn watchers_get_what_they_asked_for_and_then_only_changes() {
         let mut later = Watch::open(node.http_port(), query, "").await;
         later.follow().await;
         assert_eq!((later.known.len(), later.resets.len()), (0, 0), "nothing of what exists");
-        register(&node, "orders", 83).await;
+        node.instance("POST", "orders", 83, "").await;
         later.until("orders", &[83]).await;
-        deregister(&node, "orders", 83).await;
+        node.instance("DELETE", "orders", 83, "").await;
     }
     // A node that stops ends all watches, so that clients go on at another one.
     node.stop().await;
@@ -75,7 +65,7 @@ async fn watchers_get_what_they_asked_for_and_then_only_changes() {
 
 #[tokio::test]
 async fn one_change_of_a_service_with_10_000_instances_is_short() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let instance = |port: u16| json!({"ip": "10.0.0.1", "port": port, "metadata": {"zone": "a", "version": "1.2.3"}});
     let all: Vec<Value> = (1..=10_000).map(instance).collect();
     let session = Session::connect(&node).await;
@@ -85,7 +75,7 @@ async fn one_change_of_a_service_with_10_000_instances_is_short() {
     let mut watch = Watch::open(node.http_port(), "service=orders", "").await;
     watch.follow().await;
     assert_eq!(watch.known["orders"].len(), 10_000);
-    register(&node, "orders", 10_001).await;
+    node.instance("POST", "orders", 10_001, "").await;
     watch.follow().await;
     assert_eq!((watch.known["orders"].len(), watch.resets.len()), (10_001, 1));
     assert!(watch.bytes <= 2_048, "{} bytes for one change", watch.bytes);
@@ -96,8 +86,7 @@ async fn one_change_of_a_service_with_10_000_instances_is_short() {
 async fn a_watcher_gets_only_services_that_it_may_read() {
     let (node, admin) = auth::start_as_recorded("secret").await;
     for service in ["orders", "bills", "users"] {
-        let target = format!("/nacos/v1/ns/instance?serviceName={service}&ip=10.0.0.1&port=80&accessToken={admin}");
-        assert_eq!(node.http("POST", &target).await.0, 200);
+        node.instance("POST", service, 80, &format!("&accessToken={admin}")).await;
     }
     let token = auth::user(&node, &admin, "ann", "public:DEFAULT_GROUP:naming/orders", "r").await;
     let mut watch = Watch::open(node.http_port(), "namespace=*", &token).await;
@@ -105,12 +94,12 @@ async fn a_watcher_gets_only_services_that_it_may_read() {
     assert_eq!(watch.known.keys().collect::<Vec<_>>(), ["orders"]);
     // A new permission counts for open watches, too.
     let permission = "permission?role=of-ann&resource=public:DEFAULT_GROUP:naming/bills&action=r";
-    assert_eq!(node.http("POST", &format!("/nacos/v3/auth/{permission}&accessToken={admin}")).await.0, 200);
+    node.ok("POST", &format!("/nacos/v3/auth/{permission}&accessToken={admin}")).await;
     watch.until("bills", &[80]).await;
     // A watcher that was away meanwhile must hear of services that it could not read before.
     let revision = std::mem::take(&mut watch.revision);
     let permission = "permission?role=of-ann&resource=public:DEFAULT_GROUP:naming/users&action=r";
-    assert_eq!(node.http("POST", &format!("/nacos/v3/auth/{permission}&accessToken={admin}")).await.0, 200);
+    node.ok("POST", &format!("/nacos/v3/auth/{permission}&accessToken={admin}")).await;
     let mut resumed = Watch::open(node.http_port(), &format!("namespace=*&revision={revision}"), &token).await;
     resumed.follow().await;
     assert_eq!((resumed.resets.len(), resumed.known.len()), (1, 3));
@@ -153,8 +142,8 @@ async fn next(events: &mut Streaming<WatchEvent>) -> GrpcEvent {
 
 #[tokio::test]
 async fn grpc_has_the_same_events_and_revisions() {
-    let node = Node::start_with(|_| {}).await;
-    register(&node, "orders", 80).await;
+    let node = Node::start().await;
+    node.instance("POST", "orders", 80, "").await;
     let mut events = over_grpc(&node, "", "").await.expect("open");
     let GrpcEvent::Reset(reset) = next(&mut events).await else { panic!("a reset is first") };
     assert_eq!(reset.reason, "the watch begins");
@@ -167,7 +156,7 @@ async fn grpc_has_the_same_events_and_revisions() {
     let mut over_http = Watch::open(node.http_port(), "namespace=*", "").await;
     over_http.follow().await;
     assert_eq!(over_http.revision, revision);
-    deregister(&node, "orders", 80).await;
+    node.instance("DELETE", "orders", 80, "").await;
     let mut events = over_grpc(&node, &revision, "").await.expect("open");
     let GrpcEvent::Service(update) = next(&mut events).await else { panic!("only the change") };
     assert_eq!((update.replace, update.settings, update.instances.len()), (false, None, 0));

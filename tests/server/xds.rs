@@ -100,18 +100,12 @@ fn ports(assignment: &[u8]) -> Vec<u32> {
 }
 
 async fn register(node: &Node, port: u16, more: &str) {
-    let target = format!("/nacos/v1/ns/instance?serviceName=orders&ip=10.0.0.1&port={port}&ephemeral=false{more}");
-    assert_eq!(node.http("POST", &target).await, (200, "ok".into()));
-}
-
-async fn deregister(node: &Node, port: u16) {
-    let target = format!("/nacos/v1/ns/instance?serviceName=orders&ip=10.0.0.1&port={port}&ephemeral=false");
-    assert_eq!(node.http("DELETE", &target).await, (200, "ok".into()));
+    node.instance("POST", "orders", port, &format!("&ephemeral=false{more}")).await;
 }
 
 #[tokio::test]
 async fn a_grpc_client_is_led_from_the_name_to_the_instances() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let mut stream = Stream::open(&node, None).await.expect("open");
     stream.ask(LISTENER, &["orders"], "");
     let listener = stream.next().await;
@@ -129,14 +123,14 @@ async fn a_grpc_client_is_led_from_the_name_to_the_instances() {
     register(&node, 82, "&weight=0").await;
     register(&node, 83, "&weight=9").await;
     while stream.ports(&[ORDERS]).await != [80, 83] {}
-    deregister(&node, 80).await;
+    node.instance("DELETE", "orders", 80, "&ephemeral=false").await;
     assert_eq!(stream.ports(&[ORDERS]).await, [83]);
     node.stop().await;
 }
 
 #[tokio::test]
 async fn a_refusal_can_ask_for_another_name() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     register(&node, 80, "").await;
     let mut stream = Stream::open(&node, None).await.expect("open");
     stream.ask(ENDPOINTS, &["bills"], "");
@@ -155,14 +149,14 @@ async fn a_refusal_can_ask_for_another_name() {
 
 #[tokio::test]
 async fn the_java_client_loses_the_cluster_for_a_moment_when_a_service_is_empty() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     register(&node, 80, "").await;
     let mut stream = Stream::open(&node, None).await.expect("open");
     stream.ask_as("gRPC Java", CLUSTER, &[ORDERS], "");
     assert_eq!(stream.next().await.resources.len(), 1);
     stream.ask(ENDPOINTS, &[ORDERS], "");
     assert_eq!(stream.ports(&[ORDERS]).await, [80]);
-    deregister(&node, 80).await;
+    node.instance("DELETE", "orders", 80, "&ephemeral=false").await;
     assert_eq!(stream.ports(&[ORDERS]).await, [0; 0]);
     for expected in [0, 1] {
         let response = stream.next().await;
@@ -185,7 +179,7 @@ async fn changes(responses: &mut Streaming<DeltaDiscoveryResponse>) -> (String, 
 
 #[tokio::test]
 async fn envoy_gets_all_services_and_then_only_changes() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     register(&node, 80, "").await;
     let (requests, receiver) = channel(16);
     let opened = connect(&node).await.delta_aggregated_resources(ReceiverStream::new(receiver)).await;
@@ -201,7 +195,7 @@ async fn envoy_gets_all_services_and_then_only_changes() {
     ask(ENDPOINTS, &[ORDERS]);
     assert_eq!(changes(&mut responses).await, (ENDPOINTS.into(), vec![(ORDERS.into(), vec![80])]));
     let bills = "/nacos/v1/ns/instance?serviceName=bills&ip=10.0.0.2&port=1";
-    assert_eq!(node.http("POST", bills).await.0, 200);
+    node.ok("POST", bills).await;
     assert_eq!(changes(&mut responses).await, (CLUSTER.into(), vec![("public~DEFAULT_GROUP~bills".into(), vec![])]));
     register(&node, 81, "").await;
     assert_eq!(changes(&mut responses).await, (ENDPOINTS.into(), vec![(ORDERS.into(), vec![80, 81])]));

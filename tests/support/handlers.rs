@@ -23,14 +23,11 @@ use roster::{
     server::settings::RawSettings,
 };
 use tempfile::TempDir;
-use tokio::sync::watch;
 
 /// The handlers of a node, and what must live as long as they do.
 pub struct Handlers {
     pub router: Router,
     _data: TempDir,
-    /// Dropping this would tell the node that it is stopping.
-    _running: watch::Sender<bool>,
 }
 
 impl Handlers {
@@ -42,7 +39,7 @@ impl Handlers {
         let directory = DataDir::open(&settings.data).expect("a new directory");
         let membership = Membership::alone(NodeId(1), "127.0.0.1:8848");
         let runtime = Runtime::start(settings.node, membership, &directory).expect("a node");
-        let (running, stopping) = watch::channel(false);
+
         let group = group(&runtime);
         let authorizer =
             Authorizer::new(settings.auth, runtime.clone(), group.clone(), &settings.data).expect("random numbers");
@@ -51,11 +48,11 @@ impl Handlers {
             Metrics::install().expect("metrics"),
             Peers::new(runtime.clone(), &PeerSettings::default()).expect("no members"),
             group,
-            Process { stopping, log: None, recorder: None },
+            Process { stopping: Default::default(), log: None, recorder: None },
             settings.http,
             Arc::new(authorizer),
         ));
-        (Self { router, _data: data, _running: running }, runtime)
+        (Self { router, _data: data }, runtime)
     }
 }
 

@@ -1,12 +1,12 @@
 //! Users with their roles, and roles with their permissions.
 
 use askama::Template;
-use serde::{Deserialize, de::DeserializeOwned};
+use serde::Deserialize;
 
 use crate::api::console::{
     frame::{Frame, PAGE_SIZE, Pager, Section},
     texts::Texts,
-    visit::{PageError, PageResult, Visit},
+    visit::{PageResult, Visit},
 };
 
 #[derive(Deserialize)]
@@ -61,25 +61,16 @@ impl UsersPage<'_> {
 }
 
 /// The most roles and permissions that are shown.
-const MOST: &str = "1000";
-
-async fn read<T: DeserializeOwned>(
-    visit: &Visit,
-    what: &str,
-    page: &str,
-    size: &str,
-) -> Result<NacosList<T>, PageError> {
-    visit.ask_nacos(&format!("/v3/auth/{what}/list"), [("pageNo", page), ("pageSize", size)]).await
-}
+const FIRST_PAGE: [(&str, &str); 2] = [("pageNo", "1"), ("pageSize", "1000")];
 
 /// `GET /console/users?page=`
 pub(super) async fn show(visit: &Visit) -> PageResult {
     let (number, size) = (visit.page_number(), PAGE_SIZE.to_string());
     let wanted = number.to_string();
     let (users, members, permissions) = tokio::join!(
-        read::<UserRow>(visit, "user", &wanted, &size),
-        read::<RoleRow>(visit, "role", "1", MOST),
-        read::<PermissionRow>(visit, "permission", "1", MOST),
+        visit.ask_nacos::<NacosList<UserRow>>("/v3/auth/user/list", [("pageNo", &*wanted), ("pageSize", &size)]),
+        visit.ask_nacos::<NacosList<RoleRow>>("/v3/auth/role/list", FIRST_PAGE),
+        visit.ask_nacos::<NacosList<PermissionRow>>("/v3/auth/permission/list", FIRST_PAGE),
     );
     let users = users?;
     let page = UsersPage {

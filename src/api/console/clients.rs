@@ -2,11 +2,7 @@
 
 use serde::Deserialize;
 
-use crate::api::console::{
-    frame::service_url,
-    service::address_of_client,
-    visit::{PageError, Visit},
-};
+use crate::api::console::{frame::service_url, service::address_of_client};
 
 /// The clients that were found, as the API returns it.
 #[derive(Deserialize)]
@@ -30,15 +26,6 @@ struct ServiceLink {
     namespace: String,
     group: String,
     name: String,
-}
-
-impl ClientListView {
-    pub(super) async fn find<'a>(
-        visit: &Visit,
-        query: impl IntoIterator<Item = (&'a str, &'a str)>,
-    ) -> Result<Self, PageError> {
-        visit.ask("/roster/v1/clients", query).await
-    }
 }
 
 impl ClientRow {

@@ -1,9 +1,8 @@
 //! Configs with their versions.
 
 use askama::Template;
-use axum::http::StatusCode;
+use imara_diff::{Algorithm, Diff, InternedInput, Token};
 use serde::Deserialize;
-use similar::{ChangeTag, TextDiff};
 
 use crate::{
     api::console::{
@@ -99,18 +98,24 @@ struct DiffLine {
 
 /// The changed lines with some lines around them.
 fn compare(before: &str, after: &str) -> Vec<DiffLine> {
-    let diff = TextDiff::from_lines(before, after);
-    let groups = diff.grouped_ops(CONTEXT_LINES);
-    let changes = groups.iter().flatten().flat_map(|part| diff.iter_changes(part));
-    let line = |change: similar::Change<&str>| {
-        let (class, sign) = match change.tag() {
-            ChangeTag::Delete => ("removed", "-"),
-            ChangeTag::Insert => ("added", "+"),
-            ChangeTag::Equal => ("", " "),
-        };
-        DiffLine { class, sign, text: change.value().trim_end_matches(['\r', '\n']).to_owned() }
+    let input = InternedInput::new(before, after);
+    let mut diff = Diff::compute(Algorithm::Myers, &input);
+    diff.postprocess_lines(&input);
+    let (mut lines, mut shown) = (Vec::new(), 0);
+    let mut add = |class, sign, tokens: &[Token]| {
+        let text = |token: &Token| input.interner[*token].trim_end_matches(['\r', '\n']).to_owned();
+        lines.extend(tokens.iter().map(|token| DiffLine { class, sign, text: text(token) }));
     };
-    changes.map(line).collect()
+    let mut hunks = diff.hunks().peekable();
+    while let Some(hunk) = hunks.next() {
+        let (start, end) = (hunk.before.start as usize, hunk.before.end as usize);
+        add("", " ", &input.before[start.saturating_sub(CONTEXT_LINES).max(shown)..start]);
+        add("removed", "-", &input.before[start..end]);
+        add("added", "+", &input.after[hunk.after.start as usize..hunk.after.end as usize]);
+        shown = hunks.peek().map_or(input.before.len(), |next| next.before.start as usize).min(end + CONTEXT_LINES);
+        add("", " ", &input.before[end..shown]);
+    }
+    lines
 }
 
 #[derive(Template)]
@@ -144,7 +149,7 @@ impl ConfigPage<'_> {
 async fn text(visit: &Visit, names: [(&str, &str); 3], revision: &str) -> Result<Option<ConfigVersionRow>, PageError> {
     match visit.ask("/roster/v1/configs/content", names.into_iter().chain([("revision", revision)])).await {
         Ok(version) => Ok(Some(version)),
-        Err(PageError::Api { status: StatusCode::NOT_FOUND, .. }) if revision.is_empty() => Ok(None),
+        Err(error) if error.is_not_found() && revision.is_empty() => Ok(None),
         Err(error) => Err(error),
     }
 }

@@ -1,7 +1,6 @@
 //! The layout that all pages share: navigation, links, and the formats of numbers and times.
 
-use std::time::{Duration, UNIX_EPOCH};
-
+pub(super) use crate::ops::moment;
 use crate::{
     api::console::{assets::Assets, texts::Texts, visit::Visit},
     model::Millis,
@@ -45,37 +44,40 @@ pub(super) struct Frame<'a> {
     pub(super) context: &'a str,
 }
 
-impl<'a> Frame<'a> {
-    pub(super) fn new(visit: &'a Visit, section: Section, title: String) -> Self {
-        let (text, namespace) = (visit.text, visit.param("namespace"));
+impl Visit {
+    /// The parts that all pages have.
+    pub(super) fn frame(&self, section: Section, title: impl Into<String>) -> Frame<'_> {
+        let (text, namespace) = (self.text, self.param("namespace"));
         let of_namespace = |path| url(path, [("namespace", namespace)]);
         let all = [
             (Section::Overview, super::ROOT.to_owned(), text.overview, true),
             (Section::Services, of_namespace("/console/services"), text.services, true),
             (Section::Configs, of_namespace("/console/configs"), text.configs, true),
             (Section::Cluster, "/console/cluster".to_owned(), text.cluster, true),
-            (Section::Problems, "/console/problems".to_owned(), text.problems, visit.is_admin),
+            (Section::Problems, "/console/problems".to_owned(), text.problems, self.is_admin),
             (Section::Namespaces, "/console/namespaces".to_owned(), text.namespaces, true),
-            (Section::Users, "/console/users".to_owned(), text.users, visit.is_admin),
-            (Section::Audit, "/console/audit".to_owned(), text.audit, visit.is_admin),
+            (Section::Users, "/console/users".to_owned(), text.users, self.is_admin),
+            (Section::Audit, "/console/audit".to_owned(), text.audit, self.is_admin),
         ];
         let seen = all.into_iter().filter(|(.., is_seen)| *is_seen);
         let sections =
             seen.map(|(of, href, name, _)| NavLink { href, name: name.to_owned(), is_here: of == section }).collect();
-        let separator = if visit.uri.query().is_some_and(|query| !query.is_empty()) { '&' } else { '?' };
-        let here = visit.uri.path_and_query().map_or("", |here| here.as_str());
-        Self {
+        let separator = if self.uri.query().is_some_and(|query| !query.is_empty()) { '&' } else { '?' };
+        let here = self.uri.path_and_query().map_or("", |here| here.as_str());
+        Frame {
             text,
             assets: Assets::get(),
-            title,
-            user: visit.user.as_deref().unwrap_or_default(),
-            is_admin: visit.is_admin,
+            title: title.into(),
+            user: self.user.as_deref().unwrap_or_default(),
+            is_admin: self.is_admin,
             sections,
             other_language: format!("{here}{separator}language={}", text.other_code),
-            context: &visit.console.context,
+            context: &self.console.context,
         }
     }
+}
 
+impl Frame<'_> {
     /// A number with a comma between thousands, for templates.
     pub(super) fn grouped(&self, number: &usize) -> String {
         grouped(*number)
@@ -93,11 +95,6 @@ pub(super) fn url<'a>(path: &str, query: impl IntoIterator<Item = (&'a str, &'a 
 /// The page of a service.
 pub(super) fn service_url(namespace: &str, group: &str, service: &str) -> String {
     url("/console/service", [("namespace", namespace), ("group", group), ("service", service)])
-}
-
-/// A time in milliseconds since 1970 as text in UTC. The script of the console shows it in the time zone of the browser.
-pub(super) fn moment(at: Millis) -> String {
-    humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(at)).to_string()
 }
 
 /// A duration in its greatest unit.

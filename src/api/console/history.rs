@@ -156,7 +156,7 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
     let is_address = names.service.is_empty() && !ip.is_empty();
     let clients = async {
         match is_address {
-            true => ClientListView::find(visit, [("ip", ip)]).await.map(Some),
+            true => visit.ask::<ClientListView>("/roster/v1/clients", [("ip", ip)]).await.map(Some),
             false => Ok(None),
         }
     };

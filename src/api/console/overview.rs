@@ -29,12 +29,10 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
             false => Ok(DiagnosisView::default()),
         }
     };
-    let (cluster, failing, problems, history) = tokio::join!(
-        ClusterSummary::read(visit),
-        SearchResultView::failing(visit),
-        problems,
-        HistoryView::latest(visit, [])
-    );
+    let failing = [("namespace", "*"), ("failing", "true"), ("size", "20")];
+    let failing = visit.ask::<SearchResultView>("/roster/v1/services/search", failing);
+    let (cluster, failing, problems, history) =
+        tokio::join!(ClusterSummary::read(visit), failing, problems, HistoryView::latest(visit, []));
     let page = OverviewPage {
         frame: visit.frame(Section::Overview, visit.text.overview),
         cluster: cluster?,

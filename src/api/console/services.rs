@@ -11,7 +11,7 @@ use crate::api::console::{
     history::address_url,
     namespaces::{NamespaceRow, all_namespaces},
     texts::Texts,
-    visit::{PageError, PageResult, Visit},
+    visit::{PageResult, Visit},
 };
 
 /// A page of the services that were found, as the API returns it.
@@ -71,13 +71,6 @@ pub(super) fn state(text: &Texts, instances: usize, healthy: usize, callable: us
     }
 }
 
-impl SearchResultView {
-    /// Services in all namespaces that have instances, and clients call none of them.
-    pub(super) async fn failing(visit: &Visit) -> Result<Self, PageError> {
-        visit.ask("/roster/v1/services/search", [("namespace", "*"), ("failing", "true"), ("size", "20")]).await
-    }
-}
-
 /// The IP address that somebody searches for, with or without a port.
 fn ip_in(words: &str) -> Option<String> {
     let ip = words.parse::<SocketAddr>().map(|address| address.ip()).or_else(|_| words.parse::<IpAddr>());
@@ -113,7 +106,7 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
     let clients = async {
         match words.is_empty() || !after.is_empty() {
             true => Ok(None),
-            false => ClientListView::find(visit, [("text", words)]).await.map(Some),
+            false => visit.ask::<ClientListView>("/roster/v1/clients", [("text", words)]).await.map(Some),
         }
     };
     let found = visit.ask::<SearchResultView>("/roster/v1/services/search", asked);

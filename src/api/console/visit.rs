@@ -177,11 +177,6 @@ impl Visit {
         }
         serde_json::from_slice(&body).map_err(|error| broken(&url, &error))
     }
-
-    /// The parts that all pages have.
-    pub(super) fn frame(&self, section: Section, title: impl Into<String>) -> Frame<'_> {
-        Frame::new(self, section, title.into())
-    }
 }
 
 fn broken(path: &str, error: &dyn std::fmt::Display) -> PageError {

@@ -227,10 +227,10 @@ fn target(one: &DnsEndpoint, zone: &Zone) -> Name<Vec<u8>> {
         name.push(label.len() as u8);
         name.extend_from_slice(label.as_bytes());
     };
-    match (&one.host, one.host.ip()) {
-        (EndpointHost::Name(host), _) => host.split('.').for_each(&mut push),
-        (_, ip) => {
-            push(&instance_label(ip.expect("all others have an address"), one.port));
+    match &one.host {
+        EndpointHost::Name(host) => host.split('.').for_each(&mut push),
+        EndpointHost::Ip(ip) => {
+            push(&instance_label(*ip, one.port));
             push(INSTANCE);
             name.extend_from_slice(&zone.name.as_slice()[..zone.name.len() - 1]);
         }

@@ -1,6 +1,6 @@
 //! The instances of a service as DNS shows them.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 
 use crate::engine::registry::ServiceView;
 
@@ -13,8 +13,7 @@ const LARGEST: f64 = 255.0;
 /// Where an instance is. The order is that of SRV records.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum EndpointHost {
-    V4(Ipv4Addr),
-    V6(Ipv6Addr),
+    Ip(IpAddr),
     /// An instance that was registered with a host name.
     Name(String),
 }
@@ -31,16 +30,14 @@ pub(super) struct DnsEndpoint {
 impl EndpointHost {
     fn of(address: &str) -> Option<Self> {
         match address.parse() {
-            Ok(IpAddr::V4(ip)) => Some(Self::V4(ip)),
-            Ok(IpAddr::V6(ip)) => Some(Self::V6(ip)),
+            Ok(ip) => Some(Self::Ip(ip)),
             Err(_) => is_host_name(address).then(|| Self::Name(address.to_ascii_lowercase())),
         }
     }
 
     pub(super) fn ip(&self) -> Option<IpAddr> {
         match self {
-            Self::V4(ip) => Some((*ip).into()),
-            Self::V6(ip) => Some((*ip).into()),
+            Self::Ip(ip) => Some(*ip),
             Self::Name(_) => None,
         }
     }
@@ -49,11 +46,7 @@ impl EndpointHost {
 impl DnsEndpoint {
     /// An instance whose weight does not matter.
     pub(super) fn at(address: SocketAddr) -> Self {
-        let host = match address.ip() {
-            IpAddr::V4(ip) => EndpointHost::V4(ip),
-            IpAddr::V6(ip) => EndpointHost::V6(ip),
-        };
-        Self { host, port: address.port(), weight: 1 }
+        Self { host: EndpointHost::Ip(address.ip()), port: address.port(), weight: 1 }
     }
 }
 

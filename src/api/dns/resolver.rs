@@ -4,6 +4,7 @@
 
 use std::{
     collections::BTreeSet,
+    net::IpAddr,
     sync::{
         Arc, OnceLock,
         atomic::{AtomicU64, Ordering},
@@ -106,8 +107,8 @@ impl CachedService {
     /// One of the instances that have a record of this type, by weight.
     fn pick_weighted(&self, rtype: Rtype, dice: &mut Rng) -> Option<&DnsEndpoint> {
         let fits = |one: &&DnsEndpoint| match rtype {
-            Rtype::A => matches!(one.host, EndpointHost::V4(_)),
-            Rtype::AAAA => matches!(one.host, EndpointHost::V6(_)),
+            Rtype::A => matches!(one.host, EndpointHost::Ip(IpAddr::V4(_))),
+            Rtype::AAAA => matches!(one.host, EndpointHost::Ip(IpAddr::V6(_))),
             _ => true,
         };
         let all = || self.endpoints.iter().filter(fits);

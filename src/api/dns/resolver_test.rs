@@ -122,16 +122,12 @@ fn decode(asked: &[u8], bytes: &[u8], outcome: QueryOutcome) -> DecodedAnswer {
 
 impl DnsFixture {
     fn new() -> Self {
-        Self::with(&["public", "dev"])
-    }
-
-    fn with(namespaces: &[&str]) -> Self {
         let now = Now { tick: Tick(0), wall: EPOCH };
         let mut node = Node::new(NodeSettings::DEFAULT, Membership::alone(NodeId(1), "n1:8848"), now, 0);
         node.handle(now, Input::CeilingStored(EPOCH + 10_000)).expect("never refused");
         let settings = DnsSettings {
             port: 0,
-            namespaces: namespaces.iter().map(|name| (*name).into()).collect(),
+            namespaces: vec!["public".into(), "dev".into()],
             zone: ZoneName::default(),
             ttl: 1,
             queries_per_ip: None,

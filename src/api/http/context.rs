@@ -30,7 +30,7 @@ use crate::{
     auth::{AuthError, AuthMode, Authorized, Credentials, Principal},
     engine::{
         acl::{AccessTarget, Need, OperationId, Protected},
-        node::{Input, Reader, Reply},
+        node::{Reader, Reply},
     },
     model::Proposal,
     runtime::connection::{Connection, Reservation},
@@ -150,14 +150,8 @@ impl Context {
         Ok(self.api.reader(&self.authorize(AccessTarget::Server)?))
     }
 
-    /// Changes what a client publishes, if the sender may.
-    pub(crate) async fn write(&self, input: Input) -> Result<Reply, AuthError> {
-        Ok(self.api.write(self.authorize(input)?).await?)
-    }
-
-    /// Proposes a change to the Raft group if the sender may make it, and waits until it is applied.
-    pub(crate) async fn propose(&self, proposal: Proposal) -> Result<Reply, AuthError> {
-        let proposal = self.authorize(proposal)?;
+    /// Proposes a change to the Raft group, and waits until it is applied.
+    pub(crate) async fn propose(&self, proposal: Authorized<Proposal>) -> Result<Reply, AuthError> {
         // Clients deregister their own instances all the time, but only people and tools remove persistent ones.
         if self.operation == OperationId::DeregisterInstance {
             self.audit(&*proposal);

@@ -127,7 +127,7 @@ impl Api {
 
     /// Whether the node can take clients: it runs, has loaded, has caught up with the Raft group, and has an admin.
     pub(super) fn is_ready(&self) -> bool {
-        self.process.is_running()
+        !self.process.stopping.is_cancelled()
             && self.cluster().phase == Phase::Serving
             && self.group.is_recovered()
             && self.authorizer.is_ready()

@@ -22,6 +22,7 @@ use crate::{
     },
     cluster::raft,
     engine::{acl::OperationId, membership::Cluster, node::Stats},
+    runtime::metrics::render_as_nacos,
 };
 
 /// This page is only served at the root. The others are also served below the context path.
@@ -46,7 +47,7 @@ fn metrics(api: &Api, _: &Request) -> Response {
 fn metrics_as_nacos(api: &Api, _: &Request) -> Response {
     let (stats, group) = (api.connections.runtime().stats(), api.group.status());
     let leads = group.member.as_ref().is_some_and(|member| member.role == "leader");
-    let as_nacos = api.metrics.render_as_nacos(&stats, api.connections.len(), leads);
+    let as_nacos = render_as_nacos(&api.metrics, &stats, api.connections.len(), leads);
     prometheus_text(own_metrics(api, &stats, &group) + &as_nacos)
 }
 

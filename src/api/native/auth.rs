@@ -15,8 +15,7 @@ use crate::{
 /// `GET /roster/v1/access/refusals`: lists which requests were refused lately, the newest first. With `auth = observe`, these are
 /// the requests that would have been refused.
 pub(crate) async fn refusals(context: &Context) -> ApiResult {
-    let Context { api, .. } = context;
-    let refusals = api.authorizer.refusals().into_iter().map(|refusal| {
+    let refusals = context.api.authorizer.refusals().into_iter().map(|refusal| {
         json!({
             "why": refusal.why.to_string(),
             "operation": refusal.operation.name(),
@@ -77,7 +76,7 @@ pub(crate) async fn change_key(context: &Context) -> ApiResult {
     {
         return Err(bad_request("this key is in use; to revoke its tokens, set another one"));
     }
-    context.propose(Proposal::Access(api.authorizer.new_key(key, asked.revoke))).await?;
+    context.propose(context.authorize(Proposal::Access(api.authorizer.new_key(key, asked.revoke)))?).await?;
     Ok(json_response(&json!({"changed": true})))
 }
 
@@ -105,7 +104,7 @@ pub(crate) async fn set_password(context: &Context) -> ApiResult {
         })?;
     }
     let user = api.authorizer.user_with(&user, &password, principal).await.map_err(AuthError::from)?;
-    context.propose(Proposal::Access(AccessOperation::SetPassword(user))).await?;
+    context.propose(context.authorize(Proposal::Access(AccessOperation::SetPassword(user)))?).await?;
     Ok(json_response(&json!({"changed": true})))
 }
 
@@ -114,6 +113,6 @@ pub(crate) async fn log_out(context: &Context) -> ApiResult {
     let Some(Session { user, token: Some((token, _)), .. }) = context.principal.session() else {
         return Err(ApiError(StatusCode::CONFLICT, "this request was not authorized by a token".into()));
     };
-    context.propose(Proposal::Access(AccessOperation::LogOut(user.clone(), *token))).await?;
+    context.propose(context.authorize(Proposal::Access(AccessOperation::LogOut(user.clone(), *token)))?).await?;
     Ok(json_response(&json!({"loggedOut": true})))
 }

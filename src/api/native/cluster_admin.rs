@@ -26,10 +26,9 @@ fn address(text: &str) -> Result<String, ApiError> {
 
 /// `POST /roster/v1/cluster/members` with `{"address": "host:port"}`: adds the new node at this address to the cluster.
 pub(crate) async fn join(context: &Context) -> ApiResult {
-    let Context { api, .. } = context;
     let named: AddressBody = context.body()?;
     let joining = address(&named.address.unwrap_or_default())?;
-    change(api, MemberChange::Join(joining)).await
+    change(&context.api, MemberChange::Join(joining)).await
 }
 
 /// `DELETE /roster/v1/cluster/members?address=host:port`: removes a node from the cluster.
@@ -40,10 +39,9 @@ pub(crate) async fn remove(context: &Context) -> ApiResult {
 
 /// `POST /roster/v1/cluster/leader` with `{"address": "host:port"}`, or `{}` for any node: makes another node the Raft leader.
 pub(crate) async fn transfer(context: &Context) -> ApiResult {
-    let Context { api, .. } = context;
     let named: AddressBody = context.body()?;
     let to = named.address.as_deref().map(address).transpose()?;
-    change(api, MemberChange::Transfer(to)).await
+    change(&context.api, MemberChange::Transfer(to)).await
 }
 
 async fn change(api: &Api, change: MemberChange) -> ApiResult {
@@ -59,16 +57,14 @@ async fn change(api: &Api, change: MemberChange) -> ApiResult {
 
 /// `POST /roster/v1/cluster/snapshot`: writes a Raft snapshot on this node.
 pub(crate) async fn snapshot(context: &Context) -> ApiResult {
-    let Context { api, .. } = context;
-    api.group.snapshot().await?;
+    context.api.group.snapshot().await?;
     Ok(json_response(&json!({"begun": true})))
 }
 
 /// `GET /roster/v1/cluster/backup`: returns the applied Raft state of this node as a snapshot file.
 pub(crate) async fn backup(context: &Context) -> ApiResult {
-    let Context { api, .. } = context;
     let failed = |error: std::io::Error| ApiError(StatusCode::INTERNAL_SERVER_ERROR, error.to_string());
-    let file = tokio::fs::File::from_std(api.group.backup().await.map_err(no_backup)?);
+    let file = tokio::fs::File::from_std(context.api.group.backup().await.map_err(no_backup)?);
     let length = file.metadata().await.map_err(failed)?.len();
     let headers =
         [(header::CONTENT_TYPE, "application/octet-stream".to_owned()), (header::CONTENT_LENGTH, length.to_string())];

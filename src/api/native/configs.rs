@@ -59,9 +59,8 @@ pub(crate) async fn get(context: &Context) -> ApiResult {
 
 /// `GET /roster/v1/configs/versions?namespace=&group=&dataId=`: lists the versions of a config, the newest first.
 pub(crate) async fn history(context: &Context) -> ApiResult {
-    let Context { api, .. } = context;
     let key = context.config()?;
-    let all = api.versions(&key)?;
+    let all = context.api.versions(&key)?;
     let shown = all.iter().map(|FormerConfig { config, ended, removed }| {
         let mut shown = version(config);
         if *removed {
@@ -91,9 +90,9 @@ pub(crate) async fn publish(context: &Context) -> ApiResult {
     let content =
         change.content.filter(|content| !content.is_empty()).ok_or_else(|| bad_request("content is missing"))?;
     let config = Box::new(Config::new(ConfigKey::clone(&key), &change.format, content, context.principal.author()));
-    let md5 = config.md5.clone();
-    context.propose(Proposal::Config(ConfigOperation::Publish { config, expected: change.expected_md5 })).await?;
-    Ok(json_response(&json!({"published": key.to_string(), "md5": md5})))
+    let (published, expected) = (json!({"published": key.to_string(), "md5": config.md5}), change.expected_md5);
+    context.propose(key.map(|_| Proposal::Config(ConfigOperation::Publish { config, expected }))).await?;
+    Ok(json_response(&published))
 }
 
 /// `POST /roster/v1/configs/restore`: gives a config the content that it had at `revision`. It may be removed meanwhile.
@@ -104,17 +103,15 @@ pub(crate) async fn restore(context: &Context) -> ApiResult {
     let revision = change.revision.ok_or_else(|| bad_request("revision is missing"))?;
     let former = find(api, &key, Some(revision))?;
     let config = Box::new(Config { changed: context.principal.author(), ..former });
-    context.propose(Proposal::Config(ConfigOperation::Publish { config, expected: None })).await?;
-    Ok(json_response(&json!({"restored": key.to_string(), "revision": revision})))
+    let restored = json!({"restored": key.to_string(), "revision": revision});
+    context.propose(key.map(|_| Proposal::Config(ConfigOperation::Publish { config, expected: None }))).await?;
+    Ok(json_response(&restored))
 }
 
 /// `DELETE /roster/v1/configs/content?namespace=&group=&dataId=`: removes a config. Its versions stay.
 pub(crate) async fn remove(context: &Context) -> ApiResult {
-    let Context { api, .. } = context;
     let key = context.config()?;
-    let existed = api.config(&key)?.is_some();
-    context
-        .propose(Proposal::Config(ConfigOperation::Remove { key: key.into_inner(), by: context.principal.author() }))
-        .await?;
+    let (existed, by) = (context.api.config(&key)?.is_some(), context.principal.author());
+    context.propose(key.map(|key| Proposal::Config(ConfigOperation::Remove { key, by }))).await?;
     Ok(json_response(&json!({"removed": existed})))
 }

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::{
     api::http::{ApiResult, bad_request, context::Context, json_response},
-    model::Millis,
+    model::{Millis, Proposal},
     ops::drain::DrainTarget,
     proto::operator::Waiting,
 };
@@ -42,7 +42,8 @@ pub(crate) async fn drain(context: &Context) -> ApiResult {
     if grace > MAX_GRACE {
         return Err(bad_request(format!("the grace period must be at most {} seconds", MAX_GRACE.as_secs())));
     }
-    let propose = |proposal| context.propose(proposal).boxed();
+    // A drain may take minutes, so each proposal needs the permission of its own moment.
+    let propose = |proposal: Proposal| async move { context.propose(context.authorize(proposal)?).await }.boxed();
     if undo {
         let instances = context.api.undrain(&target, &propose).await?;
         return Ok(json_response(&json!({"drained": false, "instances": instances})));

@@ -83,15 +83,10 @@ impl Context {
         if names[2].trim().is_empty() { Err(bad_request(format!("Param '{name}' is blank"))) } else { Ok(names) }
     }
 
-    /// The service of a write. [`Context::write`] and [`Context::propose`] authorize it.
-    pub(super) fn service_key(&self) -> Result<ServiceKey, ApiError> {
-        let [namespace, group, name] = self.names("service")?;
-        ServiceKey::new(namespace, group, name).map_err(bad_request)
-    }
-
-    /// The service of a read.
+    /// The service that the request is for.
     pub(super) fn service(&self) -> Result<Authorized<ServiceKey>, ApiError> {
-        Ok(self.authorize(self.service_key()?)?)
+        let [namespace, group, name] = self.names("service")?;
+        Ok(self.authorize(ServiceKey::new(namespace, group, name).map_err(bad_request)?)?)
     }
 
     /// The config that the request is for.

@@ -72,7 +72,7 @@ struct RegistrationBody {
 
 /// `POST /roster/v1/instances`: registers an instance.
 pub(crate) async fn register(context: &Context) -> ApiResult {
-    let service = context.service_key()?;
+    let service = context.service()?;
     let RegistrationBody { ip, port, cluster, weight, healthy, enabled, ephemeral, metadata } = context.body()?;
     if ip.trim().is_empty() {
         return Err(bad_request("Param 'ip' is blank"));
@@ -89,9 +89,11 @@ pub(crate) async fn register(context: &Context) -> ApiResult {
     instance.check_legal().map_err(bad_request)?;
     if ephemeral != Some(false) {
         let client = ClientId::address(&instance.ip, instance.port);
-        context.write(Input::write(client, service, WriteOperation::Register(Published::One(*instance)))).await?;
+        let register = WriteOperation::Register(Published::One(*instance));
+        context.api.write(service.map(|service| Input::write(client, service, register))).await?;
     } else {
-        context.propose(Proposal::Instance(PersistentOperation::Register { service, instance })).await?;
+        let register = |service| Proposal::Instance(PersistentOperation::Register { service, instance });
+        context.propose(service.map(register)).await?;
     }
     Ok(json_response(&json!({"registered": true})))
 }
@@ -99,17 +101,17 @@ pub(crate) async fn register(context: &Context) -> ApiResult {
 /// `DELETE /roster/v1/instances?service=&group=&namespace=&ip=&port=&ephemeral=`: deregisters an instance that was registered
 /// with this API, or any persistent instance. The instances of connected clients cannot be deregistered here.
 pub(crate) async fn deregister(context: &Context) -> ApiResult {
-    let Context { params, .. } = context;
-    let service = context.service_key()?;
+    let (params, service) = (&context.params, context.service()?);
     let ip = params.required("ip")?;
     check_param(ParamName::Ip, ip).map_err(bad_request)?;
     let port = params.required("port")?.parse().map_err(|_| bad_request("port must be a number"))?;
     let port = check_port(port).map_err(bad_request)?;
     let reply = if params.flag("ephemeral", true)? {
         let by = context.principal.requester();
-        context.write(Input::deregister(ClientId::address(ip, port), service, by)).await?
+        context.api.write(service.map(|service| Input::deregister(ClientId::address(ip, port), service, by))).await?
     } else {
-        context.propose(Proposal::Instance(PersistentOperation::Deregister { service, ip: ip.into(), port })).await?
+        let deregister = |service| Proposal::Instance(PersistentOperation::Deregister { service, ip: ip.into(), port });
+        context.propose(service.map(deregister)).await?
     };
     Ok(json_response(&json!({"deregistered": matches!(reply, Reply::Deregistered(true))})))
 }
@@ -122,12 +124,13 @@ struct ProtectionBody {
 
 /// `POST /roster/v1/services/protection`: sets the protection threshold of a service, or removes it if the threshold is null.
 pub(crate) async fn protect(context: &Context) -> ApiResult {
-    let asked: ProtectionBody = context.body()?;
-    let service = context.service_key()?;
-    if asked.threshold.is_some_and(|threshold| !(0.0..=1.0).contains(&threshold)) {
+    let service = context.service()?;
+    let ProtectionBody { threshold } = context.body()?;
+    if threshold.is_some_and(|threshold| !(0.0..=1.0).contains(&threshold)) {
         return Err(bad_request("threshold must be between 0 and 1"));
     }
-    let operation = MetadataOperation::Protect { service, threshold: asked.threshold };
-    context.propose(Proposal::Metadata(operation)).await?;
-    Ok(json_response(&json!({"protected": asked.threshold.is_some()})))
+    context
+        .propose(service.map(|service| Proposal::Metadata(MetadataOperation::Protect { service, threshold })))
+        .await?;
+    Ok(json_response(&json!({"protected": threshold.is_some()})))
 }

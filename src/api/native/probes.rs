@@ -51,8 +51,8 @@ pub(crate) async fn show(context: &Context) -> ApiResult {
 
 /// `POST /roster/v1/services/check`: replaces the health check of a cluster. What is left out gets its default.
 pub(crate) async fn change(context: &Context) -> ApiResult {
+    let service = context.service()?;
     let asked: HealthCheckBody = context.body()?;
-    let service = context.service_key()?;
     let cluster = cluster_name(asked.cluster.as_deref().unwrap_or_default())?;
     let known = ["TCP", "HTTP", "MYSQL", "NONE"];
     if !asked.checker["type"].as_str().is_some_and(|kind| known.contains(&kind)) {
@@ -77,7 +77,8 @@ pub(crate) async fn change(context: &Context) -> ApiResult {
         use_instance_port: port.is_none(),
         ..ClusterMetadata::default()
     };
-    context.propose(Proposal::Metadata(MetadataOperation::HealthCheck { service, cluster, metadata })).await?;
+    let change = |service| Proposal::Metadata(MetadataOperation::HealthCheck { service, cluster, metadata });
+    context.propose(service.map(change)).await?;
     Ok(json_response(&json!({"changed": true})))
 }
 

@@ -18,7 +18,7 @@ use crate::{
     },
     auth::Principal,
     model::{HybridTime, ServiceKey},
-    proto::google::protobuf::Any,
+    proto::{google::protobuf::Any, xds::ErrorDetail},
     runtime::connection::{DiscoveryReader, KeyWatch},
 };
 
@@ -161,11 +161,15 @@ impl XdsClient {
         None
     }
 
-    /// The client answered a response without an error.
-    pub(super) fn acked(&mut self, kind: ResourceType, nonce: &str) {
-        if let (ResourceType::Endpoints, Ok(number)) = (kind, nonce.parse()) {
+    /// Handles the ack or the refusal (NACK) in a request. Returns its kind, if Roster has that kind.
+    pub(super) fn acked(&mut self, type_url: &str, nonce: &str, error: Option<ErrorDetail>) -> Option<ResourceType> {
+        let kind = ResourceType::of(type_url);
+        if let Some(ErrorDetail { message: error, .. }) = error {
+            tracing::warn!(kind = type_url, error, "an xDS client refused resources; it keeps the old ones");
+        } else if let (Some(ResourceType::Endpoints), Ok(number)) = (kind, nonce.parse()) {
             self.reader.acked(number);
         }
+        kind
     }
 
     /// The service behind a name of endpoints, and its revision.

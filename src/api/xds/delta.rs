@@ -1,12 +1,7 @@
 //! The "delta" variant, which Envoy uses. A request adds and removes names, and a response has what changed.
 
 use crate::{
-    api::xds::{
-        client::XdsClient,
-        resource::ResourceType,
-        stream::{XdsVariant, log_nack},
-        subscription::TooManyNamesError,
-    },
+    api::xds::{client::XdsClient, resource::ResourceType, stream::XdsVariant, subscription::TooManyNamesError},
     proto::{
         xds,
         xds::{DeltaDiscoveryRequest, DeltaDiscoveryResponse},
@@ -24,11 +19,8 @@ impl XdsVariant for DeltaState {
     }
 
     fn take(&mut self, request: DeltaDiscoveryRequest) -> Result<(), TooManyNamesError> {
-        log_nack(&request.type_url, request.error_detail.as_ref().map(|error| error.message.as_str()));
-        let Some(kind) = ResourceType::of(&request.type_url) else { return Ok(()) };
-        if request.error_detail.is_none() {
-            self.0.acked(kind, &request.response_nonce);
-        }
+        let kind = self.0.acked(&request.type_url, &request.response_nonce, request.error_detail);
+        let Some(kind) = kind else { return Ok(()) };
         let asked = self.0.asked(kind);
         let is_first = asked.last == 0 && request.response_nonce.is_empty();
         let names_nothing =

@@ -22,7 +22,6 @@ use std::{collections::BTreeMap, sync::Arc};
 pub use resource::{ResourceType, assignment, cluster, listener};
 pub use subscription::{TooManyNamesError, XdsSubscription};
 
-use ::metrics::gauge;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tonic::{Request, Response, Status, Streaming, async_trait};
@@ -40,12 +39,13 @@ use crate::{
     auth::Authorizer,
     cluster::raft::Consensus,
     model::{HybridTime, ServiceKey, limits},
+    ops::watch::StreamGuard,
     proto::xds::{
         DeltaDiscoveryRequest, DeltaDiscoveryResponse, DiscoveryRequest, DiscoveryResponse,
         aggregated_discovery_service_server::{AggregatedDiscoveryService, AggregatedDiscoveryServiceServer},
     },
     runtime::{
-        Quota, Share,
+        Quota,
         connection::{Connection, Connections},
         metrics::names,
     },
@@ -117,26 +117,6 @@ pub(crate) struct Xds {
     streams: Arc<Quota>,
 }
 
-/// Held as long as a stream is open.
-struct StreamGuard {
-    _permit: Share,
-    /// While this exists, the node says which services change.
-    _changes: Arc<()>,
-}
-
-impl StreamGuard {
-    fn new(permit: Share, changes: Arc<()>) -> Self {
-        gauge!(names::XDS_STREAMS).increment(1.0);
-        Self { _permit: permit, _changes: changes }
-    }
-}
-
-impl Drop for StreamGuard {
-    fn drop(&mut self) {
-        gauge!(names::XDS_STREAMS).decrement(1.0);
-    }
-}
-
 impl Xds {
     /// The service for [`served_path`].
     pub(crate) fn service(
@@ -162,7 +142,7 @@ impl Xds {
             authorization::watcher(&self.source.authorizer, request.metadata().as_ref(), request.extensions())?;
         let permit = self.streams.take(principal.party(), 1);
         let permit = permit.ok_or_else(|| Status::resource_exhausted("this caller has too many streams for xDS"))?;
-        let open = StreamGuard::new(permit, runtime.reader().watch_services());
+        let open = StreamGuard::new(names::XDS_STREAMS, permit, runtime);
         connection.set_discovery();
         let reader = self.source.connections.discovery_readers().begin(connection.id().as_str());
         Ok((XdsClient::new(self.source.clone(), principal, reader), open))

@@ -9,7 +9,7 @@ use crate::{
     api::xds::{
         client::{VersionedResource, XdsClient},
         resource::ResourceType,
-        stream::{XdsVariant, log_nack},
+        stream::XdsVariant,
         subscription::TooManyNamesError,
     },
     proto::xds::{DiscoveryRequest, DiscoveryResponse},
@@ -33,12 +33,9 @@ impl XdsVariant for SotwState {
 
     fn take(&mut self, request: DiscoveryRequest) -> Result<(), TooManyNamesError> {
         self.forgets_slowly |= request.node.is_some_and(|node| node.user_agent_name == "gRPC Java");
-        log_nack(&request.type_url, request.error_detail.as_ref().map(|error| error.message.as_str()));
+        let kind = self.client.acked(&request.type_url, &request.response_nonce, request.error_detail);
         // Clients also ask for kinds that Roster does not have. Nobody waits for an answer.
-        let Some(kind) = ResourceType::of(&request.type_url) else { return Ok(()) };
-        if request.error_detail.is_none() {
-            self.client.acked(kind, &request.response_nonce);
-        }
+        let Some(kind) = kind else { return Ok(()) };
         self.client.asked(kind).set(kind, &request.response_nonce, request.resource_names)?;
         self.client.follow(kind)
     }

@@ -6,7 +6,10 @@ use futures_core::Stream;
 use futures_util::stream;
 use tonic::{Status, Streaming};
 
-use crate::api::xds::{StreamGuard, client::XdsClient, subscription::TooManyNamesError};
+use crate::{
+    api::xds::{client::XdsClient, subscription::TooManyNamesError},
+    ops::watch::StreamGuard,
+};
 
 /// A variant of the protocol, with the subscriptions of its client.
 pub(super) trait XdsVariant: Send + 'static {
@@ -61,12 +64,5 @@ async fn next<F: XdsVariant>(
             },
             () = variant.client().changed() => {}
         }
-    }
-}
-
-/// Logs that a client rejected a response (NACK).
-pub(super) fn log_nack(type_url: &str, error: Option<&str>) {
-    if let Some(error) = error {
-        tracing::warn!(kind = type_url, error, "an xDS client refused resources; it keeps the old ones");
     }
 }

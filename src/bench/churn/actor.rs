@@ -14,13 +14,15 @@ use parking_lot::Mutex;
 use tokio::time;
 
 use crate::{
-    bench::report::{Latencies, latencies, record},
+    bench::{
+        churn::ChurnWorkload,
+        report::{Latencies, latencies, record},
+        session::BenchSession,
+    },
     chaos::{
         client::{
-            NacosClient, ServerEndpoint,
-            message::{ClientInstance, ListedInstance, ListedService},
-            stream::PushCallback,
-            tally::{CallCounters, CallError},
+            CallCounters, CallError, ClientInstance, ListedInstance, ListedService, NacosClient, PushCallback,
+            ServerEndpoint,
         },
         random::SeededRng,
     },
@@ -92,14 +94,6 @@ impl ActorViews {
     }
 }
 
-/// What all clients of a run share.
-pub(crate) struct ChurnState {
-    pub address: ServerEndpoint,
-    pub tally: Arc<CallCounters>,
-    pub names: Arc<Vec<String>>,
-    pub reconnects: usize,
-}
-
 pub(crate) struct ChurnActor {
     pub number: usize,
     pub client: NacosClient,
@@ -110,18 +104,22 @@ pub(crate) struct ChurnActor {
     pub unknown: BTreeSet<usize>,
     pub latencies: Latencies,
     pub reconnections: u64,
-    shared: ChurnState,
+    address: ServerEndpoint,
+    tally: Arc<CallCounters>,
+    names: Arc<Vec<String>>,
+    reconnects: usize,
     chance: SeededRng,
     version: u64,
 }
 
 impl ChurnActor {
     pub(crate) fn new(
+        session: &BenchSession,
+        args: &ChurnWorkload,
         number: usize,
+        names: &Arc<Vec<String>>,
         client: NacosClient,
         views: Arc<ActorViews>,
-        shared: ChurnState,
-        seed: u64,
     ) -> Self {
         Self {
             number,
@@ -132,23 +130,26 @@ impl ChurnActor {
             unknown: BTreeSet::new(),
             latencies: latencies(),
             reconnections: 0,
-            shared,
-            chance: SeededRng::new(seed, number as u64),
+            address: session.target.node(number).address.clone(),
+            tally: Arc::clone(&session.tally),
+            names: Arc::clone(names),
+            reconnects: args.reconnects.into(),
+            chance: SeededRng::new(args.seed, number as u64),
             version: 0,
         }
     }
 
     pub(crate) async fn act(mut self, until: Instant, pause: Duration) -> Self {
         while Instant::now() < until {
-            if self.chance.below(1000) < self.shared.reconnects {
+            if self.chance.below(1000) < self.reconnects {
                 self.reconnect().await;
             }
-            let service = self.chance.below(self.shared.names.len());
+            let service = self.chance.below(self.names.len());
             let started = Instant::now();
             match self.step(service).await {
                 Ok(()) => record(&mut self.latencies, started.elapsed()),
                 Err(error) => {
-                    self.shared.tally.failure(&error);
+                    self.tally.failure(&error);
                     self.unknown.insert(service);
                     time::sleep(PAUSE_AFTER_FAULT).await;
                 }
@@ -161,7 +162,7 @@ impl ChurnActor {
     }
 
     async fn step(&mut self, service: usize) -> Result<(), CallError> {
-        let name = self.shared.names[service].clone();
+        let name = self.names[service].clone();
         self.version += 1;
         match self.chance.below(100) {
             0..40 => {
@@ -199,8 +200,8 @@ impl ChurnActor {
     async fn reconnect(&mut self) {
         // The old stream may still get pushes, so the new one gets its own views.
         let views = Arc::new(ActorViews::after(&self.views));
-        let on_push = views.push_handler(&self.shared.tally);
-        match NacosClient::connect(&self.shared.address, Arc::clone(&self.shared.tally), on_push).await {
+        let on_push = views.push_handler(&self.tally);
+        match NacosClient::connect(&self.address, Arc::clone(&self.tally), on_push).await {
             Ok(client) => {
                 self.client = client;
                 self.views = views;
@@ -208,7 +209,7 @@ impl ChurnActor {
                 self.subscribed.clear();
                 self.reconnections += 1;
             }
-            Err(error) => self.shared.tally.failure(&error),
+            Err(error) => self.tally.failure(&error),
         }
     }
 

@@ -7,7 +7,7 @@
 mod actor;
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -15,16 +15,16 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use tokio::{task::JoinSet, time};
 
-use self::actor::{ActorViews, ChurnActor, ChurnState};
+use self::actor::{ActorViews, ChurnActor};
 use super::{
     report::{RunResult, latencies},
     session::BenchSession,
 };
-use crate::chaos::client::message::ListedInstance;
+use crate::chaos::client::ListedInstance;
 
 const COMPARE_EVERY: Duration = Duration::from_millis(50);
 
-#[derive(Clone, Debug, clap::Args)]
+#[derive(clap::Args)]
 pub struct ChurnWorkload {
     /// Number of connections
     #[arg(long, default_value_t = 32)]
@@ -49,12 +49,12 @@ pub struct ChurnWorkload {
     seed: u64,
 }
 
-/// The instances that each service must have, sorted like `ListedService::sorted_hosts`. A service that is absent must be empty.
+/// The instances that each service must have, sorted like `ListedService::sorted_hosts`. Services with a failed change are absent.
 type PublishedLists = BTreeMap<usize, Vec<ListedInstance>>;
 
 pub async fn run(session: &BenchSession, args: &ChurnWorkload) -> Result<RunResult> {
     ensure!(args.connections > 0 && args.services > 0, "--connections and --services must be at least 1");
-    let names: Arc<Vec<String>> = Arc::new((0..args.services).map(|number| session.service(number)).collect());
+    let names = session.services(args.services);
     let views: Vec<Arc<ActorViews>> = (0..args.connections).map(|_| Arc::default()).collect();
     let clients = session.connect_all(args.connections, |index| views[index].push_handler(&session.tally)).await?;
     session.phase("acting", 0);
@@ -63,53 +63,40 @@ pub async fn run(session: &BenchSession, args: &ChurnWorkload) -> Result<RunResu
     let until = Instant::now() + args.duration;
     let mut acting = JoinSet::new();
     for (number, (client, views)) in clients.into_iter().zip(views).enumerate() {
-        let shared = ChurnState {
-            address: session.target.node(number).address.clone(),
-            tally: Arc::clone(&session.tally),
-            names: Arc::clone(&names),
-            reconnects: args.reconnects.into(),
-        };
-        acting.spawn(ChurnActor::new(number, client, views, shared, args.seed).act(until, args.pause));
+        acting.spawn(ChurnActor::new(session, args, number, &names, client, views).act(until, args.pause));
     }
-    let mut actors = Vec::with_capacity(args.connections);
-    let mut all = latencies();
-    while let Some(actor) = acting.join_next().await {
-        let actor = actor.context("a client task panicked")?;
-        all.add(&actor.latencies).context("latencies of one range cannot fail to add up")?;
-        actors.push(actor);
-    }
+    let actors = acting.join_all().await;
+    let all = actors.iter().fold(latencies(), |all, actor| all + &actor.latencies);
     let usage = meter.read();
     let stopped = Instant::now();
-    let unknown: BTreeSet<usize> = actors.iter().flat_map(|actor| actor.unknown.iter().copied()).collect();
-    let truth = truth(&actors);
-    let (compared, late) = converge(session, args, &actors, &names, &truth, &unknown).await;
+    let truth = truth(&actors, names.len());
+    let (compared, late) = converge(session, args, &actors, &names, &truth).await;
     let converged = stopped.elapsed();
-    verify(session, &actors, &names, &truth, &unknown, stopped + args.wait).await?;
+    verify(session, &actors, &names, &truth, stopped + args.wait).await?;
     let counts = session.tally.counts().since(before);
-    let mut run =
-        RunResult::new(&session.target.name, all.len(), &usage, &session.tally).with_rate().with_latencies(&all);
+    let mut run = session.result(all.len(), &usage).with_rate().with_latencies(&all);
     run.count("pushes", counts.pushes);
     run.count("pushed_bytes", counts.push_bytes);
     run.count("reconnections", actors.iter().map(|actor| actor.reconnections).sum());
     run.count("pushes_not_newer", actors.iter().map(|actor| actor.views.not_newer()).sum());
     run.count("subscriptions_compared", compared);
     run.count("mismatched_views", late);
-    run.count("services_unknown_after_faults", unknown.len() as u64);
+    run.count("services_unknown_after_faults", (names.len() - truth.len()) as u64);
     if late == 0 {
         run.figure("converged_us", converged.as_secs_f64() * 1e6);
     }
-    Ok(session.finish(run))
+    Ok(run)
 }
 
-fn truth(actors: &[ChurnActor]) -> PublishedLists {
-    let mut truth = PublishedLists::new();
-    for (service, hosts) in actors.iter().flat_map(|actor| &actor.published) {
-        truth.entry(*service).or_default().extend(hosts.iter().cloned());
-    }
-    for hosts in truth.values_mut() {
+fn truth(actors: &[ChurnActor], services: usize) -> PublishedLists {
+    let known = (0..services).filter(|service| actors.iter().all(|actor| !actor.unknown.contains(service)));
+    let hosts = |service: usize| {
+        let mut hosts: Vec<_> =
+            actors.iter().filter_map(|actor| actor.published.get(&service)).flatten().cloned().collect();
         hosts.sort_unstable();
-    }
-    truth
+        (service, hosts)
+    };
+    known.map(hosts).collect()
 }
 
 /// Waits until every subscription shows the published instances, and counts each one that never does as a lost push.
@@ -120,28 +107,24 @@ async fn converge(
     actors: &[ChurnActor],
     names: &[String],
     truth: &PublishedLists,
-    unknown: &BTreeSet<usize>,
 ) -> (u64, u64) {
     let mut open: Vec<(&ChurnActor, usize)> = actors
         .iter()
         .flat_map(|actor| actor.subscribed.iter().map(move |service| (actor, *service)))
-        .filter(|(_, service)| !unknown.contains(service))
+        .filter(|(_, service)| truth.contains_key(service))
         .collect();
     let compared = open.len() as u64;
     session.phase("comparing", compared);
     let until = Instant::now() + args.wait;
     loop {
-        open.retain(|(actor, service)| {
-            let expected = truth.get(service).map_or(&[][..], Vec::as_slice);
-            actor.views.hosts(&names[*service]).as_deref() != Some(expected)
-        });
+        open.retain(|(actor, service)| actor.views.hosts(&names[*service]).as_ref() != Some(&truth[service]));
         if open.is_empty() || Instant::now() >= until {
             break;
         }
         time::sleep(COMPARE_EVERY).await;
     }
     for (actor, service) in &open {
-        let expected = truth.get(service).map_or(0, Vec::len);
+        let expected = truth[service].len();
         let shown = actor.views.hosts(&names[*service]).map_or(0, |hosts| hosts.len());
         session.tally.lost(&format!(
             "{}: client {} has a wrong list in the end ({shown} instances, {expected} published)",
@@ -158,17 +141,16 @@ async fn verify(
     actors: &[ChurnActor],
     names: &[String],
     truth: &PublishedLists,
-    unknown: &BTreeSet<usize>,
     until: Instant,
 ) -> Result<()> {
     let client = &actors.first().context("no client is left to ask")?.client;
-    let mut pending: Vec<usize> = (0..names.len()).filter(|service| !unknown.contains(service)).collect();
+    let mut pending: Vec<usize> = truth.keys().copied().collect();
     session.phase("asking", pending.len() as u64);
     loop {
         let last = Instant::now() >= until;
         let mut again = Vec::new();
         for service in pending {
-            let expected = truth.get(&service).map_or(&[][..], Vec::as_slice);
+            let expected = truth[&service].as_slice();
             match client.query(&names[service]).await {
                 Ok(view) if view.sorted_hosts() == expected => session.progress.inc(1),
                 Ok(_) if !last => again.push(service),

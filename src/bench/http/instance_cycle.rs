@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use crate::{bench::http::message::HttpInstance, chaos::client::message::ClientInstance};
+use crate::{bench::http::message::HttpInstance, chaos::client::ClientInstance};
 
 const PORT: u16 = 8080;
 

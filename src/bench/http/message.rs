@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use crate::{
     api::http::ContextPath,
     chaos::client::{
-        message::{ClientInstance, GROUP, InstanceMetadata, NAMESPACE},
-        tally::CallError,
+        CallError, ClientInstance,
+        message::{GROUP, InstanceMetadata, NAMESPACE},
     },
 };
 
@@ -22,7 +22,6 @@ const OWN: [&str; 2] = ["/roster/", METRICS];
 const METRICS: &str = "/metrics";
 
 /// A request.
-#[derive(Clone, Debug)]
 pub struct HttpRequest {
     pub method: Method,
     /// Path and query without the context path. Roster's own paths never have one.
@@ -32,7 +31,6 @@ pub struct HttpRequest {
 }
 
 /// An instance and its service.
-#[derive(Clone, Debug)]
 pub(crate) struct HttpInstance {
     pub service: String,
     pub instance: ClientInstance,
@@ -164,22 +162,18 @@ pub fn token(body: &[u8]) -> Result<String, CallError> {
     login.map(|login| login.access_token).map_err(|error| CallError::Wrong(format!("cannot parse a login: {error}")))
 }
 
-/// Checks the answer of API v2 to a write.
-pub(crate) fn check_done(body: &[u8]) -> Result<(), CallError> {
+/// Checks the code in the answer to a request. `what` names the request.
+pub(crate) fn check_code(body: &[u8], expected: u32, what: &str) -> Result<(), CallError> {
     match serde_json::from_slice(body) {
-        Ok(CodeResponse { code: 0 }) => Ok(()),
-        Ok(CodeResponse { code }) => Err(CallError::Wrong(format!("a write was answered with code {code}"))),
-        Err(error) => Err(CallError::Wrong(format!("cannot parse the answer to a write: {error}"))),
+        Ok(CodeResponse { code }) if code == expected => Ok(()),
+        Ok(CodeResponse { code }) => Err(CallError::Wrong(format!("{what} was answered with code {code}"))),
+        Err(error) => Err(CallError::Wrong(format!("cannot parse the answer to {what}: {error}"))),
     }
 }
 
 /// Checks the answer to a beat. If the server does not know the instance, the answer is wrong.
 pub(crate) fn check_beat(body: &[u8]) -> Result<(), CallError> {
-    match serde_json::from_slice(body) {
-        Ok(CodeResponse { code: BEAT_OK }) => Ok(()),
-        Ok(CodeResponse { code }) => Err(CallError::Wrong(format!("a beat was answered with code {code}"))),
-        Err(error) => Err(CallError::Wrong(format!("cannot parse the answer to a beat: {error}"))),
-    }
+    check_code(body, BEAT_OK, "a beat")
 }
 
 /// The service name with its group, as this API returns it.

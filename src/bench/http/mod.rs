@@ -6,7 +6,7 @@
 pub(crate) mod instance_cycle;
 pub(crate) mod message;
 
-use std::{future::Future, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
@@ -22,15 +22,12 @@ use tokio::{net::TcpStream, task::JoinSet, time};
 use super::{closed_loop::RunLength, session::BenchSession};
 use crate::{
     api::http::ContextPath,
-    chaos::client::{
-        chain,
-        tally::{CallCounters, CallError},
-    },
+    chaos::client::{CallCounters, CallError, chain},
 };
 use message::{HttpInstance, HttpRequest};
 
 /// The number of callers, and when the measurement ends.
-#[derive(Clone, Debug, clap::Args)]
+#[derive(clap::Args)]
 pub(crate) struct HttpLoad {
     /// Number of connections. Each makes one call at a time
     #[arg(long, default_value_t = 32)]
@@ -73,6 +70,11 @@ impl HttpCaller {
         }
     }
 
+    /// Creates one caller for each node.
+    pub fn of_all(session: &BenchSession) -> Vec<Self> {
+        (0..session.target.size()).map(|number| Self::new(session, number)).collect()
+    }
+
     /// Sends the request and returns the body of the response.
     pub async fn call(&mut self, ask: HttpRequest) -> Result<Bytes, CallError> {
         let (method, timeout) = (ask.method.clone(), self.timeout);
@@ -87,7 +89,7 @@ impl HttpCaller {
             None => self.connect().await?,
         };
         let (method, request) = (ask.method.clone(), self.request(ask)?);
-        let failed = |error: hyper::Error| CallError::Failed(format!("{method}: {}", chain(&error)));
+        let failed = |error: hyper::Error| CallError::Failed(format!("{method}: {}", chain(error)));
         sender.ready().await.map_err(failed)?;
         let answer = sender.send_request(request).await.map_err(failed)?;
         let status = answer.status();
@@ -101,11 +103,10 @@ impl HttpCaller {
     }
 
     async fn connect(&self) -> Result<SendRequest<Full<Bytes>>, CallError> {
-        let failed =
-            |error: &dyn std::error::Error| CallError::Failed(format!("connect to {}: {}", self.address, chain(error)));
-        let socket = TcpStream::connect(&self.address).await.map_err(|error| failed(&error))?;
-        socket.set_nodelay(true).map_err(|error| failed(&error))?;
-        let (sender, connection) = handshake(TokioIo::new(socket)).await.map_err(|error| failed(&error))?;
+        let failed = |error: anyhow::Error| CallError::Failed(format!("connect to {}: {}", self.address, chain(error)));
+        let socket = TcpStream::connect(&self.address).await.map_err(|error| failed(error.into()))?;
+        socket.set_nodelay(true).map_err(|error| failed(error.into()))?;
+        let (sender, connection) = handshake(TokioIo::new(socket)).await.map_err(|error| failed(error.into()))?;
         // This task ends when the sender is dropped. Errors appear at the sender.
         tokio::spawn(connection);
         Ok(sender)

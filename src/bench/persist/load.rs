@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 use clap::ValueEnum;
 
 /// How many writers there are, what they write, and which nodes they use.
-#[derive(Clone, Debug, clap::Args)]
+#[derive(clap::Args)]
 pub struct PersistLoad {
     /// Number of writers. Each number is measured on its own
     #[arg(long, value_delimiter = ',', default_value = "1,16,256")]

@@ -8,32 +8,32 @@ mod load;
 mod raft_status;
 mod temporary_cluster;
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
 use super::{
-    closed_loop,
-    closed_loop::{LoopWorker, RunLength},
-    http::{HttpCaller, instance_cycle::InstanceCycle, message::check_done},
+    closed_loop::{self, LoopWorker, RunLength},
+    http::{HttpCaller, instance_cycle::InstanceCycle, message::check_code},
     report::{RunResult, per},
     session::BenchSession,
 };
 use crate::{
     api::http::ContextPath,
-    chaos::{client::tally::CallError, process_stats::ProcessStats},
+    chaos::{client::CallError, process_stats::ProcessStats},
 };
 pub use fdatasync::DiskSpeed;
 pub use load::{PersistLoad, WriteTarget};
-use raft_status::{RaftStatus, SnapshotCounter};
-pub(crate) use temporary_cluster::TemporaryCluster;
+use raft_status::RaftStatus;
+pub(crate) use temporary_cluster::{TemporaryCluster, this_program};
+use tokio_util::sync::CancellationToken;
 
 /// Pause before memory is measured.
 const SETTLE: Duration = Duration::from_secs(1);
 /// The size of a temporary cluster.
 const NODES: usize = 3;
 
-#[derive(Clone, Debug, clap::Args)]
+#[derive(clap::Args)]
 pub struct PersistWorkload {
     #[command(flatten)]
     load: PersistLoad,
@@ -52,8 +52,7 @@ impl PersistWorkload {
         if let Some(entries) = self.snapshot_entries {
             more.extend(["--snapshot-entries".to_owned(), entries.to_string()]);
         }
-        let this = std::env::current_exe().context("cannot find the file of this program")?;
-        TemporaryCluster::start(&this, NODES, &self.load.dir(), &more)
+        TemporaryCluster::start(&this_program()?, NODES, &self.load.dir(), &more)
     }
 }
 
@@ -74,15 +73,17 @@ async fn one(session: &BenchSession, load: &PersistLoad, duration: Duration, wri
     session.phase("fdatasync", 0);
     let disk = tokio::task::spawn_blocking(move || DiskSpeed::measure(&dir)).await.context("measuring the disk")??;
     let asked = asked(&raft_status::of_all(session).await?, load.at)?;
-    let names: Arc<Vec<String>> = Arc::new((0..load.services).map(|number| session.service(number)).collect());
+    let names = session.services(load.services);
     let writing = |first: usize| WriteWorker {
         caller: HttpCaller::new(session, asked[first % asked.len()]),
         cycle: InstanceCycle::new(&names, first, writers, load.instances),
     };
-    let watch = SnapshotCounter::start(session);
+    let counted = CancellationToken::new();
+    let counting = tokio::spawn(raft_status::count_snapshots(HttpCaller::of_all(session), counted.clone()));
     let length = RunLength { duration, count: None };
     let mut run = closed_loop::measure(session, &length, (0..writers).map(writing).collect()).await?;
-    let (snapshots, purges) = watch.end().await?;
+    counted.cancel();
+    let (snapshots, purges) = counting.await.context("the task that counts snapshots panicked")??;
     run.count("writers", writers as u64);
     run.count("snapshots", snapshots);
     run.count("purges", purges);
@@ -96,7 +97,7 @@ async fn one(session: &BenchSession, load: &PersistLoad, duration: Duration, wri
         run.count(&format!("node{}_rss_bytes_after", number + 1), after);
     }
     let plural = if writers == 1 { "writer" } else { "writers" };
-    Ok(session.finish(run.headed(format!("{writers} {plural}"))))
+    Ok(run.headed(format!("{writers} {plural}")))
 }
 
 /// The indices of the nodes to write to.
@@ -119,6 +120,6 @@ impl LoopWorker for WriteWorker {
     async fn step(&mut self) -> Result<(), CallError> {
         // The metadata must change, because a write that changes nothing is not proposed.
         let ask = self.cycle.next(true).persist();
-        check_done(&self.caller.call(ask).await?)
+        check_code(&self.caller.call(ask).await?, 0, "a write")
     }
 }

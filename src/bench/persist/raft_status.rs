@@ -4,18 +4,15 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
-use tokio::{
-    sync::oneshot,
-    task::JoinHandle,
-    time::{sleep, timeout},
-};
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
 
 use crate::{
     bench::{
         http::{HttpCaller, message},
         session::BenchSession,
     },
-    chaos::client::tally::CallError,
+    chaos::client::CallError,
 };
 
 /// Longest wait for a cluster to have a leader that all nodes know.
@@ -24,7 +21,7 @@ const POLL: Duration = Duration::from_millis(100);
 /// Pause between two reads during a measurement. It is longer, because each read costs the nodes a little.
 const LOOK: Duration = Duration::from_millis(200);
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone)]
 pub(crate) struct RaftStatus {
     pub leads: bool,
     knows_leader: bool,
@@ -49,8 +46,8 @@ impl RaftStatus {
 
 pub(crate) async fn of_all(session: &BenchSession) -> Result<Vec<RaftStatus>> {
     let mut all = Vec::new();
-    for number in 0..session.target.size() {
-        all.push(RaftStatus::of(&mut HttpCaller::new(session, number)).await?);
+    for mut caller in HttpCaller::of_all(session) {
+        all.push(RaftStatus::of(&mut caller).await?);
     }
     Ok(all)
 }
@@ -77,39 +74,22 @@ pub(crate) async fn settled(session: &BenchSession) -> Result<()> {
 }
 
 async fn all_ready(session: &BenchSession) -> bool {
-    for number in 0..session.target.size() {
-        if HttpCaller::new(session, number).call(message::ready()).await.is_err() {
+    for mut caller in HttpCaller::of_all(session) {
+        if caller.call(message::ready()).await.is_err() {
             return false;
         }
     }
     true
 }
 
-/// Counts snapshots and purges of all nodes until `end` is called. Several between two reads count as one.
-pub(crate) struct SnapshotCounter {
-    end: oneshot::Sender<()>,
-    task: JoinHandle<Result<(u64, u64), CallError>>,
-}
-
-impl SnapshotCounter {
-    pub(crate) fn start(session: &BenchSession) -> Self {
-        let callers = (0..session.target.size()).map(|number| HttpCaller::new(session, number)).collect();
-        let (end, ended) = oneshot::channel();
-        Self { end, task: tokio::spawn(count(callers, ended)) }
-    }
-
-    /// Stops and returns the numbers of snapshots and purges.
-    pub(crate) async fn end(self) -> Result<(u64, u64)> {
-        // If the task has failed already, the next line returns its error.
-        let _ = self.end.send(());
-        Ok(self.task.await.context("the task that counts snapshots panicked")??)
-    }
-}
-
-async fn count(mut callers: Vec<HttpCaller>, mut ended: oneshot::Receiver<()>) -> Result<(u64, u64), CallError> {
+/// Counts snapshots and purges of all nodes until `end`. Several between two reads count as one.
+pub(crate) async fn count_snapshots(
+    mut callers: Vec<HttpCaller>,
+    end: CancellationToken,
+) -> Result<(u64, u64), CallError> {
     let (mut known, mut snapshots, mut purges) = (vec![None::<RaftStatus>; callers.len()], 0, 0);
     loop {
-        let last = timeout(LOOK, &mut ended).await.is_ok();
+        let last = timeout(LOOK, end.cancelled()).await.is_ok();
         for (caller, known) in callers.iter_mut().zip(&mut known) {
             let now = RaftStatus::of(caller).await?;
             if let Some(before) = known.as_ref() {

@@ -10,14 +10,27 @@ use std::{
 
 use anyhow::{Context, Result};
 
-use crate::{chaos::free_ports, runtime::terminal::say};
+use crate::{
+    chaos::{ChildProcess, free_ports},
+    runtime::terminal::say,
+};
 
 pub(crate) struct TemporaryCluster {
     dir: PathBuf,
-    nodes: Vec<(u16, Child)>,
+    nodes: Vec<(u16, ChildProcess)>,
+}
+
+/// The file of this program.
+pub(crate) fn this_program() -> Result<PathBuf> {
+    std::env::current_exe().context("cannot find the file of this program")
 }
 
 impl TemporaryCluster {
+    /// Starts one node of this program.
+    pub(crate) fn single(more: &[String]) -> Result<Self> {
+        Self::start(&this_program()?, 1, &std::env::temp_dir(), more)
+    }
+
     /// Starts the nodes. `more` are additional arguments of each node. Settings can also be given as ROSTER_NAME in the
     /// environment.
     pub(crate) fn start(binary: &Path, count: usize, below: &Path, more: &[String]) -> Result<Self> {
@@ -29,7 +42,7 @@ impl TemporaryCluster {
         for port in ports {
             let child =
                 own.spawn(binary, port, &peers, more).with_context(|| format!("cannot start a node on port {port}"))?;
-            own.nodes.push((port, child));
+            own.nodes.push((port, ChildProcess(child)));
         }
         Ok(own)
     }
@@ -48,17 +61,13 @@ impl TemporaryCluster {
     }
 
     pub(crate) fn pids(&self) -> Vec<u32> {
-        self.nodes.iter().map(|(_, child)| child.id()).collect()
+        self.nodes.iter().map(|(_, child)| child.0.id()).collect()
     }
 }
 
 impl Drop for TemporaryCluster {
     fn drop(&mut self) {
-        for (_, node) in &mut self.nodes {
-            // This fails if the node has ended already.
-            let _ = node.kill();
-            let _ = node.wait();
-        }
+        self.nodes.clear();
         if let Err(error) = fs::remove_dir_all(&self.dir) {
             say(format_args!("cannot remove {}: {error}", self.dir.display()));
         }

@@ -65,14 +65,8 @@ impl ClientInstance {
     }
 }
 
-/// A request of a client. `service` is the name without the group.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct ClientRequest<'a> {
-    pub service: &'a str,
-    pub action: ClientAction<'a>,
-}
-
-#[derive(Clone, Copy, Debug)]
+/// What a client asks about a service.
+#[derive(Clone, Copy)]
 pub(crate) enum ClientAction<'a> {
     Register(&'a ClientInstance),
     Deregister(&'a ClientInstance),
@@ -105,10 +99,10 @@ enum ClientRequestFields<'a> {
     Subscribe { subscribe: bool, clusters: &'static str },
 }
 
-impl ClientRequest<'_> {
+impl ClientAction<'_> {
     /// The types of the request and of its response.
-    pub(crate) fn types(&self) -> (&'static str, &'static str) {
-        match self.action {
+    pub(crate) fn types(self) -> (&'static str, &'static str) {
+        match self {
             ClientAction::Register(_) | ClientAction::Deregister(_) => ("InstanceRequest", "InstanceResponse"),
             ClientAction::Batch(_) => ("BatchInstanceRequest", "BatchInstanceResponse"),
             ClientAction::Query => ("ServiceQueryRequest", "QueryServiceResponse"),
@@ -116,8 +110,9 @@ impl ClientRequest<'_> {
         }
     }
 
-    pub(crate) fn body(&self) -> serde_json::Result<Vec<u8>> {
-        let fields = match self.action {
+    /// `service` is the name without the group.
+    pub(crate) fn body(self, service: &str) -> serde_json::Result<Vec<u8>> {
+        let fields = match self {
             ClientAction::Register(instance) => ClientRequestFields::One { r#type: "registerInstance", instance },
             ClientAction::Deregister(instance) => ClientRequestFields::One { r#type: "deregisterInstance", instance },
             ClientAction::Batch(instances) => ClientRequestFields::Batch { r#type: "batchRegisterInstance", instances },
@@ -127,7 +122,7 @@ impl ClientRequest<'_> {
         serde_json::to_vec(&ClientRequestBody {
             headers: EmptyHeaders {},
             namespace: NAMESPACE,
-            service_name: self.service,
+            service_name: service,
             group_name: GROUP,
             fields,
             module: "naming",
@@ -207,7 +202,7 @@ mod tests {
     #[test]
     fn a_registration_has_the_shape_of_the_java_client() {
         let instance = ClientInstance::new(258, 8080, 7);
-        let body = ClientRequest { service: "orders", action: ClientAction::Register(&instance) }.body().unwrap();
+        let body = ClientAction::Register(&instance).body("orders").unwrap();
         let json: serde_json::Value = serde_json::from_slice(&body).unwrap();
         assert_eq!(json["type"], "registerInstance");
         assert_eq!(json["serviceName"], "orders");
@@ -219,7 +214,7 @@ mod tests {
 
     #[test]
     fn each_action_fills_its_own_fields() {
-        let text = |action| String::from_utf8(ClientRequest { service: "s", action }.body().unwrap()).unwrap();
+        let text = |action: ClientAction<'_>| String::from_utf8(action.body("s").unwrap()).unwrap();
         assert!(text(ClientAction::Query).contains(r#""healthyOnly":false"#));
         assert!(text(ClientAction::Subscribe(true)).contains(r#""subscribe":true,"clusters":"""#));
         assert!(text(ClientAction::Batch(&[])).contains(r#""type":"batchRegisterInstance","instances":[]"#));

@@ -4,10 +4,10 @@
 //! The client acknowledges every push and sends the same health checks as the SDKs. It never reconnects, because a new
 //! connection is another client for the server. It never retries, because that would hide errors.
 
-pub(crate) mod envelope;
+pub mod envelope;
 pub(crate) mod message;
-pub(crate) mod stream;
-pub(crate) mod tally;
+mod stream;
+mod tally;
 
 use std::{
     sync::{
@@ -22,10 +22,13 @@ use serde_json::json;
 use tokio::{task::JoinHandle, time};
 use tonic::transport::{Channel, Endpoint};
 
-use super::client::{
+use self::{
     envelope::{MESSAGE_LIMIT, open, payload},
-    message::{ClientAction, ClientInstance, ClientRequest, GROUP, ListedService, ServerResponse},
-    stream::PushCallback,
+    message::{ClientAction, GROUP, ServerResponse},
+};
+pub(crate) use self::{
+    message::{ClientInstance, ListedInstance, ListedService},
+    stream::{PushCallback, ReceivedPush, ignore_pushes},
     tally::{CallCounters, CallError},
 };
 use crate::proto::request_client::RequestClient;
@@ -44,13 +47,11 @@ pub struct ServerEndpoint {
 }
 
 /// A client that is connected and set up. The server removes its instances and subscriptions when it is dropped.
-#[derive(Debug)]
 pub struct NacosClient {
     calls: Arc<UnaryCalls>,
     tasks: [JoinHandle<()>; 2],
 }
 
-#[derive(Debug)]
 struct UnaryCalls {
     grpc: RequestClient<Channel>,
     timeout: Duration,
@@ -71,7 +72,7 @@ impl NacosClient {
             .map_err(|error| CallError::Failed(format!("{}: {error}", address.uri)))?;
         let channel = endpoint.connect_timeout(address.timeout).connect().await;
         let channel =
-            channel.map_err(|error| CallError::Failed(format!("connect to {}: {}", address.uri, chain(&error))))?;
+            channel.map_err(|error| CallError::Failed(format!("connect to {}: {}", address.uri, chain(error))))?;
         let deadline = time::Instant::now() + address.timeout;
         let calls = Arc::new(UnaryCalls {
             grpc: RequestClient::new(channel.clone()).max_decoding_message_size(MESSAGE_LIMIT),
@@ -106,29 +107,37 @@ impl NacosClient {
     }
 
     pub async fn register(&self, service: &str, instance: &ClientInstance) -> Result<(), CallError> {
-        self.send(ClientRequest { service, action: ClientAction::Register(instance) }).await.map(drop)
+        self.send(service, ClientAction::Register(instance)).await.map(drop)
     }
 
     pub async fn deregister(&self, service: &str, instance: &ClientInstance) -> Result<(), CallError> {
-        self.send(ClientRequest { service, action: ClientAction::Deregister(instance) }).await.map(drop)
+        self.send(service, ClientAction::Deregister(instance)).await.map(drop)
     }
 
     pub async fn batch(&self, service: &str, instances: &[ClientInstance]) -> Result<(), CallError> {
-        self.send(ClientRequest { service, action: ClientAction::Batch(instances) }).await.map(drop)
+        self.send(service, ClientAction::Batch(instances)).await.map(drop)
+    }
+
+    /// Registers a single instance as such, and several as a batch.
+    pub async fn publish(&self, service: &str, instances: &[ClientInstance]) -> Result<(), CallError> {
+        match instances {
+            [one] => self.register(service, one).await,
+            several => self.batch(service, several).await,
+        }
     }
 
     pub async fn query(&self, service: &str) -> Result<ListedService, CallError> {
-        let reply = self.send(ClientRequest { service, action: ClientAction::Query }).await?;
+        let reply = self.send(service, ClientAction::Query).await?;
         view(reply, service)
     }
 
     pub async fn subscribe(&self, service: &str) -> Result<ListedService, CallError> {
-        let reply = self.send(ClientRequest { service, action: ClientAction::Subscribe(true) }).await?;
+        let reply = self.send(service, ClientAction::Subscribe(true)).await?;
         view(reply, service)
     }
 
     pub async fn unsubscribe(&self, service: &str) -> Result<(), CallError> {
-        self.send(ClientRequest { service, action: ClientAction::Subscribe(false) }).await.map(drop)
+        self.send(service, ClientAction::Subscribe(false)).await.map(drop)
     }
 
     /// Publishes a config.
@@ -146,9 +155,10 @@ impl NacosClient {
         self.calls.call("ConfigBatchListenRequest", "ConfigChangeBatchListenResponse", body.to_string()).await.map(drop)
     }
 
-    async fn send(&self, request: ClientRequest<'_>) -> Result<ServerResponse, CallError> {
-        let (kind, reply_kind) = request.types();
-        let body = request.body().map_err(|error| CallError::Failed(format!("{kind} cannot be written: {error}")))?;
+    async fn send(&self, service: &str, action: ClientAction<'_>) -> Result<ServerResponse, CallError> {
+        let (kind, reply_kind) = action.types();
+        let body =
+            action.body(service).map_err(|error| CallError::Failed(format!("{kind} cannot be written: {error}")))?;
         self.calls.call(kind, reply_kind, body).await
     }
 }
@@ -235,14 +245,8 @@ fn elapsed_ms(since: Instant) -> u64 {
 }
 
 /// The error with all its causes. tonic itself says only "transport error".
-pub(crate) fn chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(next) = cause {
-        text = format!("{text}: {next}");
-        cause = next.source();
-    }
-    text
+pub(crate) fn chain(error: impl Into<anyhow::Error>) -> String {
+    format!("{:#}", error.into())
 }
 
 #[cfg(test)]

@@ -5,15 +5,14 @@
 //! while its client still exists counts as an error.
 
 use std::{
-    pin::Pin,
     sync::Arc,
-    task::{Context, Poll},
     time::{Duration, Instant},
 };
 
 use bytes::Bytes;
 use prost::Message;
 use tokio::{sync::mpsc, time};
+use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 
 use super::{
@@ -66,7 +65,7 @@ pub(crate) async fn listen(channel: Channel, tally: Arc<CallCounters>, on_push: 
     let mut grpc = BiRequestStreamClient::new(channel).max_decoding_message_size(MESSAGE_LIMIT);
     // The Java server sends the response headers only with its first push, so this may wait for the whole life of the stream.
     // The health checks notice if the server is gone.
-    let mut incoming = match grpc.request_bi_stream(AckStream(outgoing)).await {
+    let mut incoming = match grpc.request_bi_stream(ReceiverStream::new(outgoing)).await {
         Ok(response) => response.into_inner(),
         Err(status) => {
             return tally.error(&format!("the server refused the stream: {:?}: {}", status.code(), status.message()));
@@ -114,14 +113,4 @@ async fn receive(
         on_push(ReceivedPush { arrived, kind, body });
     }
     Ok(())
-}
-
-struct AckStream(mpsc::Receiver<Payload>);
-
-impl futures_core::Stream for AckStream {
-    type Item = Payload;
-
-    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Payload>> {
-        self.0.poll_recv(context)
-    }
 }

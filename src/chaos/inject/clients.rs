@@ -14,7 +14,7 @@ use tonic::transport::Endpoint;
 
 use super::{Injection, Injector, name};
 use crate::{
-    chaos::client::{NacosClient, ServerEndpoint, envelope::payload, message::ClientInstance, stream::ignore_pushes},
+    chaos::client::{ClientInstance, NacosClient, ServerEndpoint, envelope::payload, ignore_pushes},
     proto::request_client::RequestClient,
     server::settings::{GRPC_OFFSET, PEER_OFFSET},
 };

@@ -75,6 +75,7 @@ impl Injector {
     }
 
     async fn do_it(&mut self, TargetedFault { kind, node, jump }: TargetedFault) -> Result<Injection> {
+        let around = |from, to| from == node || to == node;
         match kind {
             FaultKind::KillFollower | FaultKind::KillLeader => self.kill(&[node], Duration::from_secs(1)).await,
             FaultKind::SlowRestart => self.kill(&[node], Duration::from_secs(12)).await,
@@ -86,12 +87,12 @@ impl Injector {
             FaultKind::ClockJump => self.jump(node, jump).await,
             FaultKind::FullDisk => self.break_disk(node, ShimFault::Full).await,
             FaultKind::FailingSync => self.break_disk(node, ShimFault::Sync).await,
-            FaultKind::CutOff | FaultKind::CutOffLeader => self.cut_off(node).await,
-            FaultKind::Halves => self.halves(node).await,
-            FaultKind::OneWay => self.one_way(node).await,
-            FaultKind::Delay => self.late().await,
-            FaultKind::Loss => self.lossy().await,
-            FaultKind::SlowLink => self.slow(node).await,
+            FaultKind::CutOff | FaultKind::CutOffLeader => Ok(self.degrade(name(node), &around, network::CUT).await),
+            FaultKind::Halves => Ok(self.halves(node).await),
+            FaultKind::OneWay => Ok(self.degrade(name(node), &|from, _| from == node, network::CUT).await),
+            FaultKind::Delay => Ok(self.degrade("all".into(), &|_, _| true, network::DELAY).await),
+            FaultKind::Loss => Ok(self.degrade("all".into(), &|_, _| true, network::LOSS).await),
+            FaultKind::SlowLink => Ok(self.degrade(name(node), &around, network::SLOW).await),
             FaultKind::ConnectionStorm => self.storm(node).await,
             FaultKind::SlowSubscriber => self.slow_subscriber(node).await,
             FaultKind::HostileClient => self.hostile(node).await,

@@ -103,10 +103,7 @@ impl Injector {
         }
         sleep(BROKEN).await;
         self.shim(node)?.set(ShimFault::Nothing)?;
-        let status = self.nodes.all[node].terminate().await?;
-        self.nodes.launch(node)?;
-        self.nodes.ready(node).await?;
-        ensure!(status.success(), "{} exited with {status}", name(node));
+        self.terminate(node).await?;
         Ok(Injection { target: name(node), evidence: noticed.map(|why| format!("it reported: {why}")) })
     }
 

@@ -111,7 +111,7 @@ fn dns_port(number: usize) -> Option<u16> {
 pub(super) async fn becomes_ready(address: &str) -> bool {
     let until = Instant::now() + READY_TIMEOUT;
     while Instant::now() < until {
-        if client::is_ready(&NodeAddress::plain(address)).await {
+        if client::probe(&NodeAddress::plain(address), "readiness").await.is_ok_and(|ready| ready) {
             return true;
         }
         tokio::time::sleep(READY_POLL).await;

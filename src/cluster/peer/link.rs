@@ -20,7 +20,7 @@ use crate::{
     cluster::peer::{
         Core, HandshakeError, KEEPALIVE, KEEPALIVE_PATIENCE, STREAM_WINDOW, TRANSPORT_WINDOW, is_refused,
         logged_once::LoggedOnce,
-        outgoing::{OutgoingStream, Queue, queue},
+        outgoing::{Queue, queue},
     },
     engine::node::Input,
     model::{Incarnation, NodeId},
@@ -84,7 +84,8 @@ impl From<Status> for LinkError {
 pub(super) struct PeerLink {
     /// Main address of the member.
     pub(super) address: CompactString,
-    endpoint: Endpoint,
+    /// Where to dial if there is no override.
+    pub(super) endpoint: Endpoint,
     /// The node that last answered there.
     known: Mutex<Option<Incarnation>>,
     up: Mutex<Option<OpenStream>>,
@@ -157,11 +158,6 @@ impl PeerLink {
         }
     }
 
-    /// Where to dial if there is no override.
-    pub(super) fn endpoint(&self) -> &Endpoint {
-        &self.endpoint
-    }
-
     /// Connects and keeps the stream. Never returns. If the future is dropped, the node is not told that the stream ended.
     pub(super) async fn run<D, F>(&self, core: &dyn Core, dial: D)
     where
@@ -195,7 +191,7 @@ impl PeerLink {
     /// Keeps a stream until it ends. Returns why.
     async fn hold(&self, core: &dyn Core, peer: Incarnation, mut client: PeerChannelClient) -> LinkError {
         let cut = CancellationToken::new();
-        let (queue, outgoing): (Queue, OutgoingStream) = queue(cut.clone());
+        let (queue, outgoing) = queue(cut.clone());
         *self.known.lock() = Some(peer);
         // Before `Input::Linked`, because the node may answer it with messages.
         *self.up.lock() = Some(OpenStream { peer, queue, client: client.clone() });

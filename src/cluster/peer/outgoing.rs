@@ -143,14 +143,12 @@ fn weight_of_state(state: &PublicationState) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use tokio_stream::StreamExt;
+
     use super::*;
 
     fn taken(number: u64) -> Message {
         Message::SyncTaken { number }
-    }
-
-    async fn next(outgoing: &mut OutgoingStream) -> Option<proto::Frame> {
-        std::future::poll_fn(|context| Pin::new(&mut *outgoing).poll_next(context)).await
     }
 
     #[tokio::test]
@@ -160,11 +158,11 @@ mod tests {
         for number in 0..MESSAGES as u64 {
             assert_eq!(queue.offer(taken(number)), Ok(()));
         }
-        assert_eq!(next(&mut outgoing).await, Some(encode(&taken(0))));
+        assert_eq!(outgoing.next().await, Some(encode(&taken(0))));
         assert_eq!(queue.offer(taken(64)), Ok(()), "there is room again");
         assert_eq!(queue.offer(taken(65)), Err(DropReason::Full));
         assert!(cut.is_cancelled());
-        assert_eq!(next(&mut outgoing).await, None, "nothing is sent behind a gap");
+        assert_eq!(outgoing.next().await, None, "nothing is sent behind a gap");
         assert_eq!(queue.offer(taken(66)), Err(DropReason::Ended));
     }
 
@@ -174,7 +172,7 @@ mod tests {
         let (queue, mut outgoing) = queue(CancellationToken::new());
         assert_eq!(queue.offer(huge.clone()), Ok(()));
         assert_eq!(queue.offer(taken(1)), Err(DropReason::Full));
-        assert_eq!(next(&mut outgoing).await, None);
+        assert_eq!(outgoing.next().await, None);
     }
 
     #[tokio::test]
@@ -182,8 +180,8 @@ mod tests {
         let (queue, mut outgoing) = queue(CancellationToken::new());
         queue.offer(Message::Compared { number: 1, differ: vec![0; MESSAGE_BYTES] }).expect("waits");
         queue.offer(taken(1)).expect("waits");
-        assert_eq!(next(&mut outgoing).await, Some(encode(&taken(1))));
+        assert_eq!(outgoing.next().await, Some(encode(&taken(1))));
         drop(queue);
-        assert_eq!(next(&mut outgoing).await, None);
+        assert_eq!(outgoing.next().await, None);
     }
 }

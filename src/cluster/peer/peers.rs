@@ -214,10 +214,6 @@ impl Peers {
         self.links().iter().filter(|link| link.is_to(address, life.node)).for_each(|link| link.called());
     }
 
-    pub(super) fn core(&self) -> &Arc<dyn Core> {
-        &self.core
-    }
-
     /// Checks that a node is a member now.
     pub(super) fn check_member(&self, other: &RemoteNode) -> Result<(), HandshakeError> {
         let id = other.life.node;
@@ -236,7 +232,7 @@ impl Peers {
         let own_address = known.and_then(|node| cluster.peer(node)).map(|peer| &peer.address);
         let moved = own_address.filter(|address| **address != link.address);
         let moved = moved.and_then(|address| endpoint(&cluster_port(address, self.offset).ok()?).ok());
-        let endpoint = by_id.or(moved).unwrap_or_else(|| link.endpoint().clone());
+        let endpoint = by_id.or(moved).unwrap_or_else(|| link.endpoint.clone());
         let (socket, answering) = connect(&self.credentials, tcp(), endpoint.uri().clone()).await?;
         let peer = answering.life;
         // The channel never reconnects, because another node may answer then.

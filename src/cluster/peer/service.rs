@@ -34,7 +34,7 @@ use crate::{
         peer::peer_server::{Peer, PeerServer},
     },
     runtime::metrics::names,
-    wire::peer::decode,
+    wire::peer::{MessageError, decode},
 };
 
 /// The most calls at the same time on one connection: the stream and forwarded writes.
@@ -110,6 +110,12 @@ impl Interceptor for MemberGate {
     }
 }
 
+impl From<MessageError> for Status {
+    fn from(error: MessageError) -> Self {
+        Self::invalid_argument(error.to_string())
+    }
+}
+
 /// Implements the gRPC service.
 struct PeerService {
     peers: Arc<Peers>,
@@ -154,8 +160,8 @@ impl Peer for PeerService {
     async fn forward(&self, request: Request<proto::ForwardRequest>) -> Result<Response<proto::ForwardAnswer>, Status> {
         let request = request.into_inner();
         let valid = SteadyTime(request.received)..SteadyTime(request.expires);
-        let write = decode_write(request).map_err(|illegal| Status::invalid_argument(illegal.to_string()))?;
-        let core = self.peers.core();
+        let write = decode_write(request)?;
+        let core = &self.peers.core;
         let id = PublicationId { client: write.client.clone(), service: Arc::new(write.service.clone()) };
         let result = core.handle(Input::Forwarded { valid, write });
         if matches!(result, Err(NodeError::Late)) {
@@ -186,7 +192,7 @@ impl PeerService {
             }
         };
         let input = Input::Peer { address: caller.address.clone(), from: caller.life, message };
-        if let Err(rejection) = self.peers.core().handle(input) {
+        if let Err(rejection) = self.peers.core.handle(input) {
             tracing::error!(peer = %caller.address, %rejection, "the node refused a message of a member");
         }
     }

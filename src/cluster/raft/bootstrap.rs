@@ -64,8 +64,8 @@ enum BootstrapStep {
     Wait(String),
     /// Ask the node at this address to let this one join.
     Join(CompactString),
-    /// Found a group of these members.
-    Found(BTreeMap<u64, RaftMember>),
+    /// Bootstrap a group of these members.
+    Bootstrap(BTreeMap<u64, RaftMember>),
 }
 
 impl Group {
@@ -98,7 +98,7 @@ impl Group {
                     }
                 }
                 BootstrapStep::Join(at) => self.ask_to_join(&at).await,
-                BootstrapStep::Found(members) => self.bootstrap_group(running.as_deref(), members).await,
+                BootstrapStep::Bootstrap(members) => self.bootstrap_group(running.as_deref(), members).await,
             }
             sleep(pause.mul_f64(self.jitter())).await;
             pause = LONGEST_PAUSE.min(pause * 2);
@@ -152,7 +152,7 @@ impl Group {
         let others = answers.into_iter().map(|other| RaftMember { address: other.address, node: other.disk_id });
         let mut members: Vec<RaftMember> = others.chain([this]).collect();
         members.sort_by(|a, b| a.address.cmp(&b.address));
-        BootstrapStep::Found((1..).zip(members).collect())
+        BootstrapStep::Bootstrap((1..).zip(members).collect())
     }
 
     /// The disk id of the node at an address, and whether it has data of a group.

@@ -271,8 +271,7 @@ impl Group {
         match self.part() {
             Participation::Running(running) => Ok(running),
             Participation::Starting => Err(STARTING.into()),
-            Participation::Waiting(why) => Err(why),
-            Participation::Broken(why) => Err(why),
+            Participation::Waiting(why) | Participation::Broken(why) => Err(why),
             Participation::Removed => Err("this node was removed from the group".into()),
         }
     }
@@ -321,10 +320,5 @@ impl RunningRaft {
         let metrics = self.metrics();
         let committed = &metrics.committed_membership_config;
         (committed.log_id().map_or(0, |at| at.index), committed.nodes().map(|(id, _)| *id).collect())
-    }
-
-    /// Returns when this node has applied the log entry with this index.
-    pub(super) async fn applied(&self, index: u64) {
-        self.shared.wait_applied(index).await;
     }
 }

@@ -19,12 +19,10 @@ use crate::{
         group::{Group, Participation, Raft, RaftSettings, RunningRaft},
         identity::MemberIdentity,
         network::Network,
-        state_machine::ChangeListener,
         store::Store,
         types::RaftMember,
     },
     engine::node::Input,
-    model::CommittedChange,
     runtime::Runtime,
 };
 
@@ -178,7 +176,8 @@ impl Group {
         self.show(&shared);
         let network = Network { calls: self.calls.clone(), identity };
         let config = Arc::new(config(&self.settings, identity).validate().map_err(|error| error.to_string())?);
-        let machine = store.state_machine(Arc::new(RegistryListener(self.runtime.clone())));
+        let runtime = self.runtime.clone();
+        let machine = store.state_machine(Arc::new(move |changes| runtime.committed(changes)));
         let raft = Raft::new(identity.id, config, network, store.log(), machine).await;
         let raft = raft.map_err(|error| error.to_string())?;
         if is_only_voter(&shared, identity.id) {
@@ -300,15 +299,6 @@ fn emptied(dir: &Path) -> String {
 pub(super) fn feed_node(runtime: &Runtime, input: Input) {
     let answer = runtime.handle(input);
     debug_assert!(answer.is_ok(), "the node refused {answer:?}");
-}
-
-/// Gives applied changes to the registry.
-struct RegistryListener(Arc<Runtime>);
-
-impl ChangeListener for RegistryListener {
-    fn committed(&self, changes: Vec<CommittedChange>) {
-        self.0.committed(changes);
-    }
 }
 
 fn config(settings: &RaftSettings, identity: MemberIdentity) -> Config {

@@ -18,10 +18,7 @@ use crate::{
         group::{Group, RunningRaft},
         types::{RaftMember, RaftMetrics, TypeConfig},
     },
-    proto::{
-        raft as proto,
-        raft::{change_answer::Result as Answer, change_request::Change},
-    },
+    proto::{raft as proto, raft::change_request::Change},
     wire::peer::MemberState,
 };
 
@@ -51,21 +48,21 @@ impl Group {
         let deadline = Instant::now() + OPERATION_TIMEOUT;
         loop {
             let running = self.running().map_err(GroupError::Unavailable)?;
-            let last = match running.leader() {
-                Some((id, _)) if id == running.identity.id => match self.change_here(change.clone(), deadline).await {
-                    Answer::Done(id) => return Ok(id),
-                    Answer::Refused(why) => return Err(GroupError::Unavailable(why)),
-                    Answer::Unknown(why) => return Err(GroupError::Unknown(why)),
-                    Answer::NotLeader(_) => "another member became the leader".to_owned(),
-                },
-                Some((_, leader)) => match self.request_change(&leader.address, change.clone(), deadline).await {
-                    Ok(id) => return Ok(id),
-                    Err(MemberChangeError::NotLeader) => format!("{} does not lead", leader.address),
-                    Err(MemberChangeError::Refused(why)) => return Err(GroupError::Unavailable(why)),
-                    Err(MemberChangeError::Unknown(why)) => return Err(GroupError::Unknown(why)),
-                },
-                None => "there is no leader that a majority follows".to_owned(),
+            let (result, last) = match running.leader() {
+                Some((id, _)) if id == running.identity.id => {
+                    (self.change_here(change.clone(), deadline).await, "another member became the leader".to_owned())
+                }
+                Some((_, RaftMember { address, .. })) => {
+                    (self.request_change(&address, change.clone(), deadline).await, format!("{address} does not lead"))
+                }
+                None => (Err(MemberChangeError::NotLeader), "there is no leader that a majority follows".to_owned()),
             };
+            match result {
+                Ok(id) => return Ok(id),
+                Err(MemberChangeError::NotLeader) => {}
+                Err(MemberChangeError::Refused(why)) => return Err(GroupError::Unavailable(why)),
+                Err(MemberChangeError::Unknown(why)) => return Err(GroupError::Unknown(why)),
+            }
             if Instant::now() + PAUSE >= deadline {
                 return Err(GroupError::Unavailable(last));
             }
@@ -81,26 +78,21 @@ impl Group {
         }
         let to_any = Change::Transfer(proto::TransferTo { address: String::new() });
         match timeout(HAND_OVER_TIMEOUT, self.change_here(to_any, Instant::now() + HAND_OVER_TIMEOUT)).await {
-            Ok(Answer::Done(to)) => tracing::info!(to, "another member leads now"),
-            Ok(Answer::Refused(why) | Answer::Unknown(why)) => tracing::debug!(why, "leadership was not handed over"),
-            Ok(Answer::NotLeader(_)) => {}
+            Ok(Ok(to)) => tracing::info!(to, "another member leads now"),
+            Ok(Err(MemberChangeError::NotLeader)) => {}
+            Ok(Err(why)) => tracing::debug!(why = why.to_string(), "leadership was not handed over"),
             Err(_) => tracing::warn!("no other member took over the leadership in time; there will be an election"),
         }
     }
 
     /// Changes the members if this node leads. May take a few seconds longer than `deadline` if that is near.
-    pub(super) async fn change_here(&self, change: Change, deadline: Instant) -> Answer {
-        let running = match self.running() {
-            Ok(running) => running,
-            Err(why) => return Answer::Refused(why),
-        };
-        let leader = running.leader().map(|(id, _)| id);
-        if leader != Some(running.identity.id) {
-            return Answer::NotLeader(proto::NotLeader { leader });
+    pub(super) async fn change_here(&self, change: Change, deadline: Instant) -> Result<u64, MemberChangeError> {
+        let running = self.running()?;
+        if running.leader().is_none_or(|(id, _)| id != running.identity.id) {
+            return Err(MemberChangeError::NotLeader);
         }
-        let Ok(lock) = timeout(BUSY_TIMEOUT, self.changing_members.clone().lock_owned()).await else {
-            return Answer::Refused("the members are being changed already".into());
-        };
+        let lock = timeout(BUSY_TIMEOUT, self.changing_members.clone().lock_owned()).await;
+        let lock = lock.map_err(|_| MemberChangeError::refused("the members are being changed already"))?;
         // A task of its own finishes the change even if the caller stops waiting. A joining node stops waiting as soon as it gets
         // its identity.
         let group = self.arc();
@@ -112,13 +104,7 @@ impl Group {
                 Change::Transfer(to) => group.transfer(&running, &to.address).await,
             }
         });
-        match done.await {
-            Ok(Ok(id)) => Answer::Done(id),
-            Ok(Err(MemberChangeError::NotLeader)) => Answer::NotLeader(proto::NotLeader { leader: None }),
-            Ok(Err(MemberChangeError::Refused(why))) => Answer::Refused(why),
-            Ok(Err(MemberChangeError::Unknown(why))) => Answer::Unknown(why),
-            Err(panic) => Answer::Unknown(panic.to_string()),
-        }
+        done.await.map_err(|panic| MemberChangeError::Unknown(panic.to_string()))?
     }
 
     /// Finishes changes of voters that were left half done, whenever this node leads. Never returns.

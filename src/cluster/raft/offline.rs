@@ -3,7 +3,10 @@
 //! Each makes a *new* group with the stopped node as its only member. Nodes of the old group refuse members of the new one, so
 //! there are never two halves of one group.
 
-use std::path::{Path, PathBuf};
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use compact_str::CompactString;
 use openraft::{
@@ -16,11 +19,10 @@ use thiserror::Error;
 use crate::{
     cluster::raft::{
         identity::{IdentityFile, MemberIdentity, MemberIdentityError},
-        state_machine::ChangeListener,
         store::{Store, StoreError, read_snapshot},
         types::{Entry, LeaderId, LogId, RaftMember, SnapshotMeta, TypeConfig, Vote},
     },
-    model::{CommittedChange, NodeId},
+    model::NodeId,
     runtime::{DataDir, DataDirError, draw_bits, durable},
 };
 
@@ -51,13 +53,6 @@ pub(crate) enum OfflineError {
     /// Openraft refuses the new membership.
     #[error("cannot make a group of one member: {0}")]
     Membership(String),
-}
-
-/// Ignores all changes: a stopped node has no registry.
-struct NoListener;
-
-impl ChangeListener for NoListener {
-    fn committed(&self, _: Vec<CommittedChange>) {}
 }
 
 /// Fills an empty data directory from a backup. Its node becomes the only member of a new group. Returns the number of restored
@@ -97,7 +92,8 @@ async fn fill(dir: &Path, backup: &Path, address: &str) -> Result<usize, Offline
     let meta = SnapshotMeta { last_log_id: Some(last), last_membership: StoredMembership::new(Some(last), members) };
     let things = state.count();
     let (meta, snapshot) = store.snapshots().write(state, meta).await?;
-    store.state_machine(std::sync::Arc::new(NoListener)).install_snapshot(&meta, snapshot).await?;
+    // A stopped node has no registry that needs the changes.
+    store.state_machine(Arc::new(drop)).install_snapshot(&meta, snapshot).await?;
     let mut log = store.log();
     log.purge(last).await?;
     log.save_vote(&Vote::new(1, identity.id)).await?;

@@ -152,7 +152,7 @@ impl Group {
         let Some(last) = attempts.iter().filter_map(index).max() else { return };
         if let Ok(running) = self.running() {
             // After a timeout each caller checks for itself.
-            let _ = timeout_at(deadline, running.applied(last)).await;
+            let _ = timeout_at(deadline, running.shared.wait_applied(last)).await;
         }
     }
 

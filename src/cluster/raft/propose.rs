@@ -128,7 +128,7 @@ impl Consensus for Group {
         let mut pause = FIRST_PAUSE;
         loop {
             let failed = match timeout_at(deadline, self.read_index()).await {
-                Ok(Ok((running, index))) => match timeout_at(deadline, running.applied(index)).await {
+                Ok(Ok((running, index))) => match timeout_at(deadline, running.shared.wait_applied(index)).await {
                     Ok(()) => return Ok(()),
                     Err(_) => Attempt::Refused(BEHIND.into()),
                 },
@@ -204,7 +204,7 @@ impl Group {
     /// Once a write is answered, reads on this node must show it.
     async fn wait_until_applied(&self, index: u64, deadline: Instant) -> Result<(), GroupError> {
         let running = self.running().map_err(GroupError::Unknown)?;
-        timeout_at(deadline, running.applied(index))
+        timeout_at(deadline, running.shared.wait_applied(index))
             .await
             .map_err(|_| GroupError::Unknown("the change is committed, but this node has not applied it yet".into()))
     }

@@ -68,7 +68,7 @@ impl Group {
             }
             let caught_up = async {
                 match (committed, self.running()) {
-                    (Some(index), Ok(running)) => running.applied(index).await,
+                    (Some(index), Ok(running)) => running.shared.wait_applied(index).await,
                     _ => std::future::pending().await,
                 }
             };

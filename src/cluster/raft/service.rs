@@ -19,7 +19,7 @@ use crate::{
             codec::{decode_entry, decode_log_id, decode_meta, decode_vote, encode_log_id, encode_vote},
             group::{Group, Participation, RunningRaft, STARTING},
             identity::MemberIdentity,
-            membership::OPERATION_TIMEOUT,
+            membership::{MemberChangeError, OPERATION_TIMEOUT},
             outbox::encode_answer,
             propose::Attempt,
             types::{Snapshot, TypeConfig},
@@ -51,21 +51,13 @@ pub(super) struct RaftService(Arc<Group>);
 impl RaftService {
     /// The running raft, if `target` is this member.
     fn raft_of(&self, target: Option<proto::Identity>) -> Result<Arc<RunningRaft>, Status> {
-        let target = decoded(MemberIdentity::decode(target))?;
+        let target = MemberIdentity::decode(target)?;
         let running = self.0.running().map_err(Status::failed_precondition)?;
         if running.identity != target {
             return Err(Status::failed_precondition("this node is another member, or belongs to another group"));
         }
         Ok(running)
     }
-}
-
-fn illegal(illegal: &MessageError) -> Status {
-    Status::invalid_argument(illegal.to_string())
-}
-
-fn decoded<T>(result: Result<T, MessageError>) -> Result<T, Status> {
-    result.map_err(|error| illegal(&error))
 }
 
 fn internal(error: impl std::fmt::Display) -> Status {
@@ -99,8 +91,8 @@ impl Raft for RaftService {
 
     async fn assign(&self, request: Request<proto::AssignRequest>) -> Result<Response<proto::AssignAnswer>, Status> {
         let request = request.into_inner();
-        let identity = decoded(MemberIdentity::decode(request.identity))?;
-        let node: NodeId = decode_node(request.node.ok_or_else(|| illegal(&MessageError::Missing("a node")))?);
+        let identity = MemberIdentity::decode(request.identity)?;
+        let node: NodeId = decode_node(request.node.ok_or(MessageError::Missing("a node"))?);
         let refused = self.0.accept_identity(node, identity).await.err().unwrap_or_default();
         Ok(Response::new(proto::AssignAnswer { refused }))
     }
@@ -110,9 +102,9 @@ impl Raft for RaftService {
         let request = request.into_inner();
         let running = self.raft_of(request.target)?;
         let rpc = AppendEntriesRequest::<TypeConfig> {
-            vote: decoded(decode_vote(request.vote))?,
+            vote: decode_vote(request.vote)?,
             prev_log_id: request.previous.map(decode_log_id),
-            entries: decoded(request.entries.into_iter().map(decode_entry).collect())?,
+            entries: request.entries.into_iter().map(decode_entry).collect::<Result<_, _>>()?,
             leader_commit: request.committed.map(decode_log_id),
         };
         let result = running.raft.append_entries(rpc).await.map_err(internal)?;
@@ -133,7 +125,7 @@ impl Raft for RaftService {
     async fn vote(&self, request: Request<proto::VoteRequest>) -> Result<Response<proto::VoteAnswer>, Status> {
         let request = request.into_inner();
         let running = self.raft_of(request.target)?;
-        let vote = decoded(decode_vote(request.vote))?;
+        let vote = decode_vote(request.vote)?;
         let mut rpc = VoteRequest::<TypeConfig>::new(vote, request.last.map(decode_log_id));
         rpc.leadership_transfer = request.transfer;
         let answer = match request.pre {
@@ -154,16 +146,16 @@ impl Raft for RaftService {
     ) -> Result<Response<proto::SnapshotAnswer>, Status> {
         let mut pieces = request.into_inner();
         let Some(Piece::Head(head)) = pieces.message().await?.and_then(|piece| piece.piece) else {
-            return Err(illegal(&MessageError::Missing("the head of a snapshot")));
+            return Err(MessageError::Missing("the head of a snapshot").into());
         };
         let running = self.raft_of(head.target)?;
-        let vote = decoded(decode_vote(head.vote))?;
-        let meta = decoded(decode_meta(head.meta))?;
+        let vote = decode_vote(head.vote)?;
+        let meta = decode_meta(head.meta)?;
         let snapshots = running.snapshots.clone();
         let mut receiving = off_thread(move || snapshots.receive()).await.map_err(internal)?.map_err(internal)?;
         while let Some(piece) = pieces.message().await? {
             let Some(Piece::Bytes(bytes)) = piece.piece else {
-                return Err(illegal(&MessageError::Missing("the bytes of a snapshot")));
+                return Err(MessageError::Missing("the bytes of a snapshot").into());
             };
             let written = off_thread(move || receiving.write(&bytes).map(|()| receiving)).await;
             receiving = written.map_err(internal)?.map_err(internal)?;
@@ -180,7 +172,7 @@ impl Raft for RaftService {
         use transfer_answer::Refusal;
         let request = request.into_inner();
         let running = self.raft_of(request.target)?;
-        let from = decoded(decode_vote(request.from))?;
+        let from = decode_vote(request.from)?;
         let rpc = TransferLeaderRequest::new(from, request.to, request.last.map(decode_log_id));
         let refusal = match running.raft.handle_transfer_leader(rpc).await.map_err(internal)? {
             Ok(()) => None,
@@ -215,10 +207,16 @@ impl Raft for RaftService {
     }
 
     async fn change(&self, request: Request<proto::ChangeRequest>) -> Result<Response<proto::ChangeAnswer>, Status> {
+        use proto::change_answer::Result as Answer;
         let proto::ChangeRequest { change, patience } = request.into_inner();
-        let change = change.ok_or_else(|| illegal(&MessageError::Missing("a change")))?;
+        let change = change.ok_or(MessageError::Missing("a change"))?;
         let deadline = Instant::now() + OPERATION_TIMEOUT.min(Duration::from_millis(patience));
-        let result = self.0.change_here(change, deadline).await;
+        let result = match self.0.change_here(change, deadline).await {
+            Ok(id) => Answer::Done(id),
+            Err(MemberChangeError::NotLeader) => Answer::NotLeader(proto::NotLeader::default()),
+            Err(MemberChangeError::Refused(why)) => Answer::Refused(why),
+            Err(MemberChangeError::Unknown(why)) => Answer::Unknown(why),
+        };
         Ok(Response::new(proto::ChangeAnswer { result: Some(result) }))
     }
 }

@@ -29,32 +29,20 @@ use crate::{
 /// The most entries that are applied at once. 512 take a few milliseconds.
 const BATCH: usize = 512;
 
-/// Is told of all changes that are applied. The server gives them to the registry.
-pub trait ChangeListener: Send + Sync {
-    /// The changes, in their order. When this returns, readers must see them.
-    fn committed(&self, changes: Vec<CommittedChange>);
-}
+/// Gets all changes that are applied, in their order. When it returns, readers must see them. The server gives them to the
+/// registry.
+pub type ChangeListener = Arc<dyn Fn(Vec<CommittedChange>) + Send + Sync>;
 
 /// The state machine that openraft uses.
 pub struct StateMachine {
-    log: LogStore,
-    applied: Arc<AppliedStore>,
-    snapshots: Snapshots,
-    shared: Arc<SharedAppliedState>,
-    listener: Arc<dyn ChangeListener>,
+    pub(super) log: LogStore,
+    pub(super) applied: Arc<AppliedStore>,
+    pub(super) snapshots: Snapshots,
+    pub(super) shared: Arc<SharedAppliedState>,
+    pub(super) listener: ChangeListener,
 }
 
 impl StateMachine {
-    pub(super) fn new(
-        log: LogStore,
-        applied: Arc<AppliedStore>,
-        snapshots: Snapshots,
-        shared: Arc<SharedAppliedState>,
-        listener: Arc<dyn ChangeListener>,
-    ) -> Self {
-        Self { log, applied, snapshots, shared, listener }
-    }
-
     async fn apply_batch(&self, entries: Vec<EntryResponder<TypeConfig>>) -> Result<(), io::Error> {
         let Some((last, _)) = entries.last() else { return Ok(()) };
         self.log.durable(last.log_id.index).await?;
@@ -75,7 +63,7 @@ impl StateMachine {
 
     fn show(&self, changes: Vec<CommittedChange>) {
         if !changes.is_empty() {
-            self.listener.committed(changes);
+            (self.listener)(changes);
         }
     }
 }
@@ -143,7 +131,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let replaced = off_thread(move || {
             applied.replace(new.meta.last_log_id)?;
             let changes = old.state.differences(&new.state);
-            shared.replace(new, || listener.committed(changes));
+            shared.replace(new, || listener(changes));
             Ok::<_, StoreError>(())
         });
         Ok(replaced.await??)

@@ -315,12 +315,6 @@ impl Distro {
         self.tombstones.get(self.records.find(id)?)?.cause.as_ref()
     }
 
-    /// Whether the lease of a publication ran out, and its client is not known to have moved.
-    pub(crate) fn has_expired(&self, id: &PublicationId) -> bool {
-        let tombstone = self.records.find(id).and_then(|number| self.tombstones.get(number));
-        matches!(tombstone, Some(Tombstone { cause: Some(Cause::LeaseOver(_)), successor: None }))
-    }
-
     /// Replaces a publication with a tombstone, which stays until all members know it.
     fn add_tombstone(
         &mut self,

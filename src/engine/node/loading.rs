@@ -6,7 +6,7 @@ use crate::{
         membership::Member,
         node::{Node, Output},
     },
-    model::{Millis, Now, PublicationState, SteadyTime, Tick, limits},
+    model::{Cause, Millis, Now, PublicationState, SteadyTime, Tick, limits},
     wire::peer::{JournalTime, Phase},
 };
 
@@ -74,13 +74,24 @@ impl Node {
                 left => state.lease = Some(left.min(lease)),
             }
         }
-        match self.distro.compare_state(&state, was_connected && self.distro.has_expired(&state.id), &self.registry) {
+        let has_expired_elsewhere = matches!(self.distro.ended(&state.id), Some(Cause::LeaseOver(_)));
+        let is_still_due = was_connected && has_expired_elsewhere && !self.has_moved(&state);
+        match self.distro.compare_state(&state, is_still_due, &self.registry) {
             StateComparison::Newer => self.learn(now, &state),
             StateComparison::Known if was_connected => self.distro.renew_lease(now.tick, &state),
             _ => {}
         }
         // Also what a member has told this node. That member may not have told another one that starts now.
         self.send_state(now.tick, &state.id, |_| true);
+    }
+
+    /// Whether the same program publishes these addresses over a later connection.
+    fn has_moved(&self, state: &PublicationState) -> bool {
+        let Some((service, old)) = self.registry.find(&state.id.service).zip(state.publication.as_ref()) else {
+            return false;
+        };
+        let others = self.registry.overlapping(service, &state.id.client, old.content.instances());
+        others.iter().any(|other| other.client.attributes == state.attributes && other.publication.rank > old.rank)
     }
 
     /// Whether the whole journal was replayed.

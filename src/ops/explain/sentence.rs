@@ -1,7 +1,5 @@
 //! Describes events in plain sentences.
 
-use std::time::{Duration, UNIX_EPOCH};
-
 use compact_str::CompactString;
 
 use crate::{
@@ -17,8 +15,7 @@ const LATE: Millis = 2_000;
 
 /// A time in milliseconds since 1970, for people.
 pub(super) fn time(at: Millis) -> String {
-    let text = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(at)).to_string();
-    text.replace('T', " ").replace('Z', " UTC")
+    crate::ops::moment(at).replace('T', " ").replace('Z', " UTC")
 }
 
 pub(super) fn span(language: Language, millis: Millis) -> String {

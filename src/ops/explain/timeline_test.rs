@@ -14,6 +14,10 @@ fn of_instance(at: Millis, kind: EventKind) -> Event {
     Event { at: HybridTime::at(at), ahead: 0, service: Some(service()), address: Some(address), kind }
 }
 
+fn of_node(at: Millis, kind: EventKind) -> Event {
+    Event { at: HybridTime::at(at), ahead: 0, service: None, address: None, kind }
+}
+
 fn registered(at: Millis, client: &str, published: Millis, cause: Cause) -> Event {
     let (client, published) = (client.into(), HybridTime::at(published));
     of_instance(at, EventKind::Registered { client, agent: "Nacos-Java-Client:v2.5.1".into(), published, cause })
@@ -113,10 +117,7 @@ fn the_same_twice_at_one_node_is_told_twice() {
 
 #[test]
 fn what_happened_to_nodes_is_told_only_meanwhile() {
-    let down = |at| {
-        let kind = EventKind::Member("n3:1".into(), MemberEvent::Down);
-        Event { at: HybridTime::at(at), ahead: 0, service: None, address: None, kind }
-    };
+    let down = |at| of_node(at, EventKind::Member("n3:1".into(), MemberEvent::Down));
     let mut timeline = timeline([
         vec![down(1), registered(100_000, CLIENT, 100_000, Cause::Client), down(200_000)],
         vec![down(200_100)],
@@ -148,8 +149,7 @@ fn the_answer_begins_with_what_is_missing() {
 
 #[test]
 fn an_instance_is_missing_when_its_node_forgot_it() {
-    let started =
-        |at| Event { at: HybridTime::at(at), ahead: 0, service: None, address: None, kind: EventKind::Started };
+    let started = |at| of_node(at, EventKind::Started);
     let place = || (service(), of_instance(0, EventKind::Configured).address.expect("an address"));
     let timeline =
         timeline([vec![started(1), registered(2, CLIENT, 2, Cause::Client), started(60_000)], vec![started(3)]]);

@@ -93,11 +93,6 @@ impl Connection {
         self.last_active.store(now.0, Ordering::Relaxed);
     }
 
-    /// Records that the client opened a stream.
-    fn stream_opened(&self) {
-        self.stream_seen.store(true, Ordering::Relaxed);
-    }
-
     /// Records that the client uses the transport for plain HTTP.
     pub(crate) fn set_plain_http(&self) {
         self.plain_http.store(true, Ordering::Relaxed);

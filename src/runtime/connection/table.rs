@@ -234,7 +234,7 @@ impl Connections {
 
     /// The sending half of a new stream.
     pub(crate) fn outbound(&self, connection: &Connection) -> Arc<Outbound> {
-        connection.stream_opened();
+        connection.stream_seen.store(true, Ordering::Relaxed);
         Outbound::new(connection.local.ip(), self.settings.push_budget)
     }
 
@@ -334,12 +334,7 @@ impl Connections {
 
     /// The ids of all connections, with the version that each client sent.
     pub fn list(&self) -> Vec<(ClientId, String)> {
-        let all = self.all();
-        let version = |connection: &Connection| match &*connection.phase.lock() {
-            ConnectionPhase::Registered { client, .. } => client.agent.to_string(),
-            ConnectionPhase::New | ConnectionPhase::Closed(_) => String::new(),
-        };
-        all.iter().map(|connection| (connection.id.clone(), version(connection))).collect()
+        self.all().iter().map(|connection| (connection.id.clone(), connection.agent().into())).collect()
     }
 
     /// All connections that are set up.
@@ -358,9 +353,8 @@ impl Connections {
 
     /// Checks all connections once. Returns the earliest tick at which a detection request times out.
     fn scan(&self, now: Tick) -> Option<Tick> {
-        let all = self.all();
         let mut next: Option<Tick> = None;
-        for connection in all {
+        for connection in self.all() {
             let last_active = Tick(connection.last_active.load(Ordering::Relaxed));
             let detected =
                 Some(Tick(connection.detected.load(Ordering::Relaxed))).filter(|detected| *detected > Tick(0));
@@ -398,7 +392,7 @@ impl Connections {
     /// Closes all connections in `slices` groups, with a pause after each group, so that the clients do not all reconnect to
     /// other nodes at the same moment.
     pub async fn reset_gradually(&self, slices: usize, pause: Duration) {
-        let all: Vec<Arc<Connection>> = self.table.read().connections.values().cloned().collect();
+        let all = self.all();
         for slice in all.chunks(all.len().div_ceil(slices.max(1)).max(1)) {
             for connection in slice {
                 self.close(connection, CloseReason::ShuttingDown);

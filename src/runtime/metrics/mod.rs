@@ -20,6 +20,7 @@ use tokio::time::Instant;
 pub(crate) use http::UNKNOWN;
 pub use http::{HttpCounter, RequestGuard};
 pub(crate) use machine::MachineUsage;
+pub(crate) use nacos::render as render_as_nacos;
 
 use crate::{
     engine::{membership::Cluster, node::Stats, registry::Change},
@@ -80,8 +81,8 @@ const TYPES: [RequestType; 12] = [
 impl Metrics {
     /// Installs the recorder of this process. Later calls return the same one, for tests that start several nodes.
     pub fn install() -> Result<Arc<Self>, BuildError> {
-        static INSTALLED: std::sync::Mutex<Option<PrometheusHandle>> = std::sync::Mutex::new(None);
-        let mut installed = INSTALLED.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        static INSTALLED: Mutex<Option<PrometheusHandle>> = Mutex::new(None);
+        let mut installed = INSTALLED.lock();
         let prometheus = match &*installed {
             Some(handle) => handle.clone(),
             None => {
@@ -152,11 +153,6 @@ impl Metrics {
             Some((users, Duration::try_from_secs_f64(value).ok()?))
         };
         ["clients", "nodes"].into_iter().filter_map(expiry).collect()
-    }
-
-    /// Metrics with the names of a Nacos server. `leads` says whether this node is the Raft leader.
-    pub(crate) fn render_as_nacos(&self, stats: &Stats, connections: usize, leads: bool) -> String {
-        nacos::render(self, stats, connections, leads)
     }
 
     /// Call this every few seconds. Otherwise the recorded histograms use more and more memory.

@@ -46,7 +46,7 @@ impl PrometheusText {
 }
 
 /// Renders all metrics. `leads` says whether this node is the Raft leader.
-pub(super) fn render(metrics: &Metrics, stats: &Stats, connections: usize, leads: bool) -> String {
+pub(crate) fn render(metrics: &Metrics, stats: &Stats, connections: usize, leads: bool) -> String {
     let mut page = PrometheusText(String::new());
     page.metric("nacos_monitor", "gauge", "Numbers by module and name");
     for (module, name, value) in monitor(metrics, stats, connections, leads) {

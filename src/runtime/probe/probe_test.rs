@@ -19,16 +19,24 @@ fn probe(ip: &str, port: u16, checker: HealthChecker) -> Probe {
     Probe { ip: ip.into(), port, checker, timeout: 10_000 }
 }
 
+async fn listen() -> (TcpListener, u16) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let port = listener.local_addr().expect("bound").port();
+    (listener, port)
+}
+
+async fn outcome(probe: Probe) -> ProbeResult {
+    run(&probe, ProbeTargets::All, Arc::new(Semaphore::new(1))).await
+}
+
 async fn check(port: u16, checker: HealthChecker) -> ProbeResult {
-    run(&probe("127.0.0.1", port, checker), ProbeTargets::All, Arc::new(Semaphore::new(1))).await
+    outcome(probe("127.0.0.1", port, checker)).await
 }
 
 /// Checks a port where nobody answers.
 async fn check_silent(checker: HealthChecker) -> ProbeResult {
-    let silent = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-    let port = silent.local_addr().expect("bound").port();
-    let probe = Probe { timeout: 100, ..probe("127.0.0.1", port, checker) };
-    run(&probe, ProbeTargets::All, Arc::new(Semaphore::new(1))).await
+    let (_silent, port) = listen().await;
+    outcome(Probe { timeout: 100, ..probe("127.0.0.1", port, checker) }).await
 }
 
 fn failed(certain: bool, reason: &str) -> ProbeResult {
@@ -37,8 +45,7 @@ fn failed(certain: bool, reason: &str) -> ProbeResult {
 
 /// A server that answers each connection with these bytes, after it read something. Returns what it read.
 async fn server(answer: &'static [u8]) -> (u16, JoinHandle<String>) {
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-    let port = listener.local_addr().expect("bound").port();
+    let (listener, port) = listen().await;
     let served = tokio::spawn(async move {
         let (mut socket, _) = listener.accept().await.expect("a connection");
         let mut read = vec![0; 1_024];
@@ -53,16 +60,11 @@ async fn server(answer: &'static [u8]) -> (u16, JoinHandle<String>) {
 
 #[tokio::test]
 async fn a_tcp_check_needs_somebody_who_listens() {
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-    let port = listener.local_addr().expect("bound").port();
-    let lookups = || Arc::new(Semaphore::new(1));
+    let (listener, port) = listen().await;
     for _ in 0..20 {
         assert_eq!(check(port, HealthChecker::Tcp).await, ProbeResult::Passed);
     }
-    assert_eq!(
-        run(&probe("localhost", port, HealthChecker::Tcp), ProbeTargets::All, lookups()).await,
-        ProbeResult::Passed
-    );
+    assert_eq!(outcome(probe("localhost", port, HealthChecker::Tcp)).await, ProbeResult::Passed);
     #[cfg(target_os = "linux")]
     {
         let listener = listener.into_std().expect("a socket");
@@ -73,8 +75,7 @@ async fn a_tcp_check_needs_somebody_who_listens() {
     assert_eq!(check(port, HealthChecker::Tcp).await, failed(true, "connect: refused"));
     // No DNS query can contain an empty label, so the lookup fails on this machine.
     let unknown = Probe { timeout: 500, ..probe("no-such-host..invalid", 80, HealthChecker::Tcp) };
-    let unknown = run(&unknown, ProbeTargets::All, lookups()).await;
-    assert_ne!(unknown, ProbeResult::Passed);
+    assert_ne!(outcome(unknown).await, ProbeResult::Passed);
     assert_eq!(
         run(&probe("a", 80, HealthChecker::Tcp), ProbeTargets::All, Arc::new(Semaphore::new(0))).await,
         ProbeResult::Unknown
@@ -125,8 +126,7 @@ async fn receive(socket: &mut TcpStream) -> Vec<u8> {
 
 /// A MySQL server for one connection. `read_only` is the answer to the query.
 async fn mysql_server(password_is_right: bool, read_only: &'static [u8]) -> u16 {
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-    let port = listener.local_addr().expect("bound").port();
+    let (listener, port) = listen().await;
     tokio::spawn(async move {
         let (mut socket, _) = listener.accept().await.expect("a connection");
         let flags = CapabilityFlags::CLIENT_PROTOCOL_41
@@ -178,8 +178,7 @@ async fn a_mysql_check_logs_in_and_asks() {
 
 #[tokio::test]
 async fn a_node_for_other_machines_does_not_check_its_own() {
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-    let port = listener.local_addr().expect("bound").port();
+    let (_listener, port) = listen().await;
     let targets = ProbeTargets::default_for([0, 0, 0, 0].into());
     for host in ["127.0.0.1", "localhost", "2130706433", "127.1", "0.0.0.0", "::", "[::1]", "::ffff:127.0.0.1"] {
         let result = run(&probe(host, port, HealthChecker::Tcp), targets, Arc::new(Semaphore::new(1))).await;

@@ -81,7 +81,9 @@ macro_rules! settings {
         impl CompleteSettings {
             /// Flags have priority over `given`, and `given` over the defaults.
             fn merge(flags: RawSettings, given: &mut SettingSources) -> Result<Self, SettingsError> {
-                let all = Self { $($($name: given.read(stringify!($name), flags.$name)?.unwrap_or_else(|| $default),)*)* };
+                // With a `?` in each field of one expression, the code that drops the earlier fields would be quadratic.
+                let mut all = Self { $($($name: $default,)*)* };
+                $($(if let Some(value) = given.read(stringify!($name), flags.$name)? { all.$name = value; })*)*
                 $($($(given.check(stringify!($name), &all.$name, &$range)?;)?)*)*
                 Ok(all)
             }
@@ -280,11 +282,12 @@ fn millis(span: DurationSetting) -> Millis {
     span.0.as_millis() as Millis
 }
 
+fn refuse(wrong: bool, setting: &'static str, problem: &str) -> Result<(), (&'static str, String)> {
+    if wrong { Err((setting, problem.to_owned())) } else { Ok(()) }
+}
+
 impl CompleteSettings {
     fn check_relations(&self) -> Result<(), (&'static str, String)> {
-        let refuse = |wrong: bool, setting, problem: &str| {
-            if wrong { Err((setting, problem.to_owned())) } else { Ok(()) }
-        };
         refuse(
             self.port > u16::MAX - PEER_OFFSET,
             "port",
@@ -309,9 +312,6 @@ impl CompleteSettings {
     fn check_cluster(&self) -> Result<(), (&'static str, String)> {
         check_addresses(&self.peers.0).map_err(|problem| ("peers", problem))?;
         check_addresses(self.advertise.0.as_slice()).map_err(|problem| ("advertise", problem))?;
-        let refuse = |wrong: bool, setting, problem: &str| {
-            if wrong { Err((setting, problem.to_owned())) } else { Ok(()) }
-        };
         refuse(
             self.port == 0 && !self.peers.0.is_empty(),
             "port",

@@ -69,19 +69,13 @@ impl Problem {
             Self::Incompatible => "it has no version of TLS in common with this node, which needs TLS 1.2 or 1.3",
         }
     }
-}
 
-/// The problems that were logged lately.
-#[derive(Default)]
-pub(super) struct Failures(LogLimit);
-
-impl Failures {
     /// Logs the problem of a client, unless it was logged lately.
-    pub(super) fn report(&self, peer: SocketAddr, problem: Problem, error: Option<&io::Error>) {
+    pub(super) fn report(self, logged: &LogLimit, peer: SocketAddr, error: Option<&io::Error>) {
         let client = peer.ip().to_canonical();
-        if self.0.allows(client.into(), (client, problem)) {
+        if logged.allows(client.into(), (client, self)) {
             let error = error.map(|error| format!(" ({error})")).unwrap_or_default();
-            tracing::warn!(%client, "a client cannot connect: {}{error}", problem.advice());
+            tracing::warn!(%client, "a client cannot connect: {}{error}", self.advice());
         }
     }
 }

@@ -18,15 +18,12 @@ use tokio_util::either::Either;
 
 use crate::{
     runtime::{
-        FairLimit, Runtime,
+        FairLimit, LogLimit, Runtime,
         tls::{TlsCredentials, TlsError},
     },
     server::{
         settings::{ServerSettings, TlsSettings},
-        tls::{
-            failures::{Failures, Problem},
-            renewal::Port,
-        },
+        tls::{failures::Problem, renewal::Port},
     },
 };
 
@@ -57,7 +54,8 @@ pub(super) struct ClientTls {
     /// For new connections. It is replaced when the certificate was renewed.
     current: RwLock<TlsAcceptor>,
     handshakes: FairLimit,
-    failures: Failures,
+    /// The problems that were logged lately.
+    failures: LogLimit,
 }
 
 impl ClientTls {
@@ -74,7 +72,7 @@ impl ClientTls {
             silence: settings.connection.setup_deadline,
             current: RwLock::new(acceptor(tls, &credentials)?),
             handshakes: FairLimit::new(HANDSHAKES),
-            failures: Failures::default(),
+            failures: LogLimit::default(),
         });
         let port = Port::Clients { tls: tls.clone(), address: address.clone() };
         let watch = CertificateWatch::new(port, renewal, &credentials, runtime.clone());
@@ -112,7 +110,7 @@ impl ClientTls {
             Ok(stream) => Some(Box::new(stream)),
             Err(error) => {
                 match error.get_ref().and_then(|error| Problem::of(error.downcast_ref()?)) {
-                    Some(problem) => self.failures.report(peer, problem, Some(&error)),
+                    Some(problem) => problem.report(&self.failures, peer, Some(&error)),
                     None => tracing::debug!(%peer, %error, "a TLS handshake failed"),
                 }
                 None
@@ -124,10 +122,10 @@ impl ClientTls {
         let mut start = [0; 4];
         stream.read_exact(&mut start).await?;
         if &start == b"PRI " {
-            self.failures.report(peer, Problem::PlainGrpc, None);
+            Problem::PlainGrpc.report(&self.failures, peer, None);
             return Ok(());
         }
-        self.failures.report(peer, Problem::PlainHttp, None);
+        Problem::PlainHttp.report(&self.failures, peer, None);
         let head = "HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\nContent-Length: ";
         stream.write_all(format!("{head}{}\r\n\r\n{USE_HTTPS}", USE_HTTPS.len()).as_bytes()).await?;
         stream.shutdown().await?;

@@ -25,7 +25,7 @@ use crate::support::roster;
 /// It does not occur by chance.
 const SECRET: &str = "2mnhw0xYyNnA1cU5lN5Q";
 
-/// Two members that talk through proxies. The second recording is of the connections to the second member.
+/// Two members that have talked through proxies. The second recording is of the connections to the second member.
 async fn recorded_pair(tls: Option<Arc<PeerTls>>) -> ([Member; 2], [Recording; 2]) {
     let ((one, at_one), (two, at_two)) = (bind().await, bind().await);
     let ((to_one, before_one), (to_two, before_two)) = (bind().await, bind().await);
@@ -37,6 +37,8 @@ async fn recorded_pair(tls: Option<Arc<PeerTls>>) -> ([Member; 2], [Recording; 2
     for member in &mut both {
         member.linked().await;
     }
+    both[0].peers.deliver(both[1].life().node, numbered(1));
+    assert_eq!(both[1].said().await.2, numbered(1));
     (both, recordings)
 }
 
@@ -46,11 +48,7 @@ fn contains(bytes: &[u8], part: &[u8]) -> bool {
 
 #[tokio::test]
 async fn neither_the_secret_nor_a_hash_of_it_is_sent() {
-    let (mut both, recordings) = recorded_pair(None).await;
-    let receiver = both[1].life().node;
-    both[0].peers.deliver(receiver, numbered(1));
-    assert_eq!(both[1].said().await.2, numbered(1));
-
+    let (_both, recordings) = recorded_pair(None).await;
     let mut known = vec![SECRET.as_bytes().to_vec()];
     let algorithms = [&digest::SHA1_FOR_LEGACY_USE_ONLY, &digest::SHA256, &digest::SHA384, &digest::SHA512];
     known.extend(algorithms.map(|algorithm| digest::digest(algorithm, SECRET.as_bytes()).as_ref().to_vec()));
@@ -77,10 +75,7 @@ async fn with_certificates_nothing_can_be_read() {
     let (credentials, _) = TlsFiles { certificate, key, client_ca: Some(ca) }.load().expect("usable");
     let tls = Arc::new(PeerTls::new(&credentials).expect("a certificate for a node"));
 
-    let (mut both, recordings) = recorded_pair(Some(tls)).await;
-    let receiver = both[1].life().node;
-    both[0].peers.deliver(receiver, numbered(1));
-    assert_eq!(both[1].said().await.2, numbered(1));
+    let (_both, recordings) = recorded_pair(Some(tls)).await;
     for Recording { to_target, from_target } in recordings {
         for bytes in [to_target.lock(), from_target.lock()] {
             assert_eq!(bytes.first(), Some(&0x16), "TLS from the first byte on");
@@ -160,7 +155,7 @@ async fn silent_connections_do_not_keep_members_out() {
 
 #[tokio::test]
 async fn idle_connections_do_not_delay_the_next_handshake() {
-    let member = Member::start(MemberSetup::new(1, &[]), bind().await.0);
+    let member = Member::first(&[]).await;
     let (mut callers, accepted): (Vec<_>, Vec<_>) = (0..3_000).map(|_| tokio::io::duplex(4_096)).unzip();
     let accepted = tokio_stream::iter(accepted.into_iter().map(|socket| Ok((socket, Some(NOBODY)))));
     tokio::time::pause();

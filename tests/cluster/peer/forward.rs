@@ -6,14 +6,14 @@ use roster::{
     cluster::peer::{FORWARD_DEADLINE, ForwardError},
     engine::node::{Beat, Input, NodeError, Reply, Write, WriteOperation},
     model::{
-        Attributes, ClientId, CommittedChange, CommittedValue, HybridTime, Instance, NodeId, PublicationId,
-        PublicationState, RegistryError, ServiceKey, ServiceMetadata, SteadyTime, Version,
+        ClientId, CommittedChange, CommittedValue, Incarnation, Instance, NodeId, RegistryError, ServiceKey,
+        ServiceMetadata,
     },
 };
 
 use super::{
     raw::{Identity, SilentMember},
-    support::{DEADLINE, Member, MemberSetup, bind, pair},
+    support::{DEADLINE, Member, MemberSetup, bind, empty_state, pair},
 };
 
 fn service() -> ServiceKey {
@@ -55,20 +55,7 @@ async fn the_responsible_node_does_the_write_and_answers() {
 #[tokio::test]
 async fn the_answer_contains_the_new_publication() {
     let ((listener, address), (other, at_other)) = (bind().await, bind().await);
-    let version = Version { time: SteadyTime(7), heard: HybridTime(7), node: NodeId(2) };
-    let owner = roster::model::Incarnation { node: NodeId(2), since: 3 };
-    let attributes = Attributes::default();
-    let id = PublicationId { client: client(), service: Arc::new(service()) };
-    let state = PublicationState {
-        id,
-        version,
-        owner,
-        lease: None,
-        attributes,
-        publication: None,
-        ended: None,
-        successor: None,
-    };
+    let state = empty_state(client(), Incarnation { node: NodeId(2), since: 3 }, 7);
     let mut one = Member::start(MemberSetup::new(1, &[(2, at_other)]), listener);
     let setup = MemberSetup { state: Some(Arc::new(state.clone())), ..MemberSetup::new(2, &[(1, address)]) };
     let _two = Member::start(setup, other);
@@ -91,8 +78,7 @@ async fn an_error_is_the_same_as_on_the_responsible_node() {
 #[tokio::test]
 async fn a_forwarded_write_has_a_timeout() {
     let silent = SilentMember::start(Identity::new(2)).await;
-    let (listener, _) = bind().await;
-    let mut node = Member::start(MemberSetup::new(1, &[(2, silent)]), listener);
+    let mut node = Member::first(&[(2, silent)]).await;
     node.linked().await;
     let deadline = Duration::from_millis(30);
     let late = node.peers.forward(NodeId(2), &register(), deadline).await.expect_err("late");

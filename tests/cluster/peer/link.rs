@@ -3,9 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use roster::{
-    model::{
-        Attributes, ClientId, HybridTime, NodeId, PublicationId, PublicationState, ServiceKey, SteadyTime, Version,
-    },
+    model::NodeId,
     proto::peer as proto,
     wire::peer::{Message, encode},
 };
@@ -18,7 +16,7 @@ use tonic_prost::ProstCodec;
 
 use super::{
     raw::{self, Identity, SilentMember},
-    support::{DEADLINE, Member, MemberSetup, NOBODY, bind, main_address, numbered, pair},
+    support::{DEADLINE, Member, MemberSetup, NOBODY, bind, empty_state, main_address, numbered, pair},
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -40,19 +38,9 @@ async fn messages_arrive_in_order_in_both_directions() {
 async fn a_very_large_message_arrives() {
     let [one, mut two] = pair().await;
     let state = |number: u32| {
-        Arc::new(PublicationState {
-            id: PublicationId {
-                client: ClientId::from(format!("10.0.0.1:{number}#true").as_str()),
-                service: Arc::new(ServiceKey::new("", "", "orders").expect("legal")),
-            },
-            version: Version { time: SteadyTime(number.into()), heard: HybridTime(number.into()), node: NodeId(1) },
-            owner: one.life(),
-            lease: None,
-            attributes: Attributes { agent: "a".repeat(20_000).into(), app: "".into(), ..Attributes::default() },
-            publication: None,
-            ended: None,
-            successor: None,
-        })
+        let mut state = empty_state(format!("10.0.0.1:{number}#true").as_str().into(), one.life(), number.into());
+        state.attributes.agent = "a".repeat(20_000).into();
+        Arc::new(state)
     };
     let sync = Message::Sync { number: 1, states: (0..512).map(state).collect() };
     one.peers.deliver(two.life().node, sync.clone());
@@ -88,8 +76,7 @@ async fn a_refused_connection_is_reported_differently_from_a_missing_answer() {
 
 #[tokio::test]
 async fn a_new_stream_ends_the_old_one() {
-    let (listener, _) = bind().await;
-    let mut node = Member::start(MemberSetup::new(1, &[(2, NOBODY)]), listener);
+    let mut node = Member::first(&[(2, NOBODY)]).await;
     let member = Identity::new(2);
     let (older, ended) = raw::link(node.address, &member).await;
     older.send(encode(&numbered(1))).await.expect("open");
@@ -111,8 +98,7 @@ async fn a_new_stream_ends_the_old_one() {
 
 #[tokio::test]
 async fn a_stopping_node_tells_the_others() {
-    let (listener, _) = bind().await;
-    let mut node = Member::start(MemberSetup::new(1, &[(2, NOBODY)]), listener);
+    let mut node = Member::first(&[(2, NOBODY)]).await;
     let (frames, ended) = raw::link(node.address, &Identity::new(2)).await;
     frames.send(encode(&numbered(1))).await.expect("open");
     node.said().await;
@@ -124,13 +110,9 @@ async fn a_stopping_node_tells_the_others() {
 #[tokio::test]
 async fn the_stream_to_a_member_that_does_not_read_is_closed() {
     let silent = SilentMember::start(Identity::new(2)).await;
-    let (listener, _) = bind().await;
-    let mut node = Member::start(MemberSetup::new(1, &[(2, silent)]), listener);
+    let mut node = Member::first(&[(2, silent)]).await;
     assert_eq!(node.linked().await.1.node, NodeId(2));
-    // More than the queue and the stream can hold.
-    for number in 0..200 {
-        node.peers.deliver(NodeId(2), Message::Compared { number, differ: vec![0; 100_000] });
-    }
+    node.flood(NodeId(2));
     assert_eq!(node.unlinked().await, main_address(2));
     assert_eq!(node.linked().await.1.node, NodeId(2), "the node connects again");
 }
@@ -140,20 +122,16 @@ async fn a_known_member_can_have_its_own_route() {
     let there = Identity::new(2);
     let elsewhere = Identity::of_run(2, 9);
     let (at_first, later) = (SilentMember::start(there).await, SilentMember::start(elsewhere).await);
-    let (listener, _) = bind().await;
     let setup = MemberSetup { by_id: vec![(2, later)], ..MemberSetup::new(1, &[(2, at_first)]) };
-    let mut node = Member::start(setup, listener);
+    let mut node = Member::start(setup, bind().await.0);
     assert_eq!(node.linked().await.1.since, 1);
-    for number in 0..200 {
-        node.peers.deliver(NodeId(2), Message::Compared { number, differ: vec![0; 100_000] });
-    }
+    node.flood(NodeId(2));
     assert_eq!(node.linked().await.1.since, 9);
 }
 
 #[tokio::test]
 async fn invalid_messages_do_not_disturb_a_node() {
-    let (listener, _) = bind().await;
-    let mut node = Member::start(MemberSetup::new(1, &[(2, NOBODY)]), listener);
+    let mut node = Member::first(&[(2, NOBODY)]).await;
     let member = Identity::new(2);
     let (frames, _ended) = raw::link(node.address, &member).await;
     let short = proto::Digest { number: 1, buckets: vec![0; 11].into() };

@@ -69,8 +69,7 @@ async fn only_current_members_have_streams() {
 
 #[tokio::test]
 async fn an_incoming_stream_ends_when_its_sender_is_removed() {
-    let (listener, _) = bind().await;
-    let mut node = Member::start(MemberSetup::new(1, &[(2, NOBODY), (3, NOBODY)]), listener);
+    let mut node = Member::first(&[(2, NOBODY), (3, NOBODY)]).await;
     let (removed, ended) = raw::link(node.address, &Identity::new(2)).await;
     let (stays, _open) = raw::link(node.address, &Identity::new(3)).await;
     removed.send(encode(&numbered(1))).await.expect("open");
@@ -126,13 +125,10 @@ async fn after_fast_changes_the_last_member_list_counts() {
 async fn an_added_member_can_have_its_own_route() {
     let elsewhere = Identity::of_run(2, 9);
     let (at_first, later) = (SilentMember::start(Identity::new(2)).await, SilentMember::start(elsewhere).await);
-    let (listener, _) = bind().await;
     let setup = MemberSetup { strangers: vec![(2, at_first)], by_id: vec![(2, later)], ..MemberSetup::new(1, &[]) };
-    let mut node = Member::start(setup, listener);
+    let mut node = Member::start(setup, bind().await.0);
     node.set_members(&[2]);
     assert_eq!(node.linked().await.1.since, 1);
-    for number in 0..200 {
-        node.peers.deliver(NodeId(2), Message::Compared { number, differ: vec![0; 100_000] });
-    }
+    node.flood(NodeId(2));
     assert_eq!(node.linked().await.1.since, 9);
 }

@@ -3,10 +3,7 @@
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 
 use roster::{
-    cluster::{
-        peer,
-        peer::{Core, PeerDialer, PeerSettings, Peers},
-    },
+    cluster::peer::{self, Core, PeerDialer, PeerSettings, Peers},
     engine::{
         membership::Cluster,
         node::{Input, NodeError, Reply},

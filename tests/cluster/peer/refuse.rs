@@ -12,14 +12,9 @@ use super::{
     support::{Member, MemberSetup, NOBODY, bind, main_address, pair},
 };
 
-async fn node() -> Member {
-    let (listener, _) = bind().await;
-    Member::start(MemberSetup::new(1, &[(2, NOBODY)]), listener)
-}
-
 #[tokio::test]
 async fn nodes_that_do_not_belong_are_refused_with_the_reason() {
-    let node = node().await;
+    let node = Member::first(&[(2, NOBODY)]).await;
     let member = Identity::new(2);
     let other_secret = "the secret of the cluster (peer_secret) differs from that of this node";
     let cases = [
@@ -60,8 +55,7 @@ async fn nodes_that_do_not_belong_are_refused_with_the_reason() {
 async fn a_member_is_recognized_by_its_id_under_another_address() {
     let elsewhere = Identity { address: "elsewhere:8848".into(), ..Identity::new(2) };
     let silent = SilentMember::start(elsewhere.clone()).await;
-    let (listener, _) = bind().await;
-    let mut node = Member::start(MemberSetup::new(1, &[(2, silent)]), listener);
+    let mut node = Member::first(&[(2, silent)]).await;
     assert_eq!(node.linked().await.0, main_address(2), "reported with the configured address");
     raw::ask(node.address, &elsewhere).await.expect("accepted under another address");
 }
@@ -77,8 +71,7 @@ async fn nodes_that_do_not_belong_are_not_called() {
     ];
     for identity in answering {
         let silent = SilentMember::start(identity).await;
-        let (listener, _) = bind().await;
-        let mut node = Member::start(MemberSetup::new(1, &[(2, silent)]), listener);
+        let mut node = Member::first(&[(2, silent)]).await;
         // `unlinked` panics if there is a stream.
         assert_eq!(node.unlinked().await, main_address(2));
         assert_eq!(node.unlinked().await, main_address(2));

@@ -8,16 +8,15 @@ use std::{
 };
 
 use roster::{
-    cluster::{
-        peer,
-        peer::{Core, PeerSettings, PeerTls, Peers},
-    },
+    cluster::peer::{self, Core, PeerSettings, PeerTls, Peers},
     engine::{
         membership::Cluster,
-        node,
-        node::{Input, Membership, NodeError, Reply},
+        node::{self, Input, Membership, NodeError, Reply},
     },
-    model::{Incarnation, NodeId, PublicationState, SteadyTime},
+    model::{
+        Attributes, ClientId, HybridTime, Incarnation, NodeId, PublicationId, PublicationState, ServiceKey, SteadyTime,
+        Version,
+    },
     runtime::{DataDir, Runtime},
     wire::peer::Message,
 };
@@ -79,7 +78,6 @@ pub struct Member {
 /// The settings that differ between tests.
 pub struct MemberSetup {
     pub id: u128,
-    pub cluster: &'static str,
     pub secret: &'static str,
     pub tls: Option<Arc<PeerTls>>,
     /// The ids and addresses of the other members.
@@ -94,7 +92,7 @@ pub struct MemberSetup {
 impl MemberSetup {
     pub fn new(id: u128, others: &[(u128, SocketAddr)]) -> Self {
         let (others, strangers, by_id) = (others.to_vec(), Vec::new(), Vec::new());
-        Self { id, cluster: "test", secret: SECRET, tls: None, others, strangers, by_id, state: None }
+        Self { id, secret: SECRET, tls: None, others, strangers, by_id, state: None }
     }
 }
 
@@ -110,6 +108,11 @@ pub async fn bind() -> (TcpListener, SocketAddr) {
 }
 
 impl Member {
+    /// Starts node 1 on a free port. These are the other members.
+    pub async fn first(others: &[(u128, SocketAddr)]) -> Self {
+        Self::start(MemberSetup::new(1, others), bind().await.0)
+    }
+
     pub fn start(setup: MemberSetup, listener: TcpListener) -> Self {
         let directory = tempfile::tempdir().expect("a directory");
         let data = DataDir::open(directory.path()).expect("usable");
@@ -123,7 +126,7 @@ impl Member {
         let by_id = setup.by_id.iter().map(|(id, at)| (NodeId(*id).to_string(), at.to_string()));
         let routes: BTreeMap<String, String> = by_address.chain(by_id).collect();
         let settings = PeerSettings {
-            cluster: setup.cluster.into(),
+            cluster: "test".into(),
             secret: setup.secret.into(),
             tls: setup.tls,
             unprotected: false,
@@ -166,6 +169,13 @@ impl Member {
     pub fn set_members(&self, ids: &[u128]) {
         let members: Vec<_> = ids.iter().map(|id| main_address(*id).into()).collect();
         self.peers.set_members(&members).expect("legal addresses");
+    }
+
+    /// Sends a member more than its queue and its stream can hold.
+    pub fn flood(&self, to: NodeId) {
+        for number in 0..200 {
+            self.peers.deliver(to, Message::Compared { number, differ: vec![0; 100_000] });
+        }
     }
 
     pub fn life(&self) -> Incarnation {
@@ -225,4 +235,18 @@ pub async fn pair() -> [Member; 2] {
 
 pub fn numbered(number: u64) -> Message {
     Message::SyncTaken { number }
+}
+
+/// The state of a client that publishes nothing for the service `orders`.
+pub fn empty_state(client: ClientId, owner: Incarnation, time: u64) -> PublicationState {
+    PublicationState {
+        id: PublicationId { client, service: Arc::new(ServiceKey::new("", "", "orders").expect("legal")) },
+        version: Version { time: SteadyTime(time), heard: HybridTime(time), node: owner.node },
+        owner,
+        lease: None,
+        attributes: Attributes::default(),
+        publication: None,
+        ended: None,
+        successor: None,
+    }
 }

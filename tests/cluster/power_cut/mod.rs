@@ -4,7 +4,7 @@
 //! order. The test then creates the files as a power cut at a random moment would leave them, opens the store, and compares it
 //! with what was acknowledged.
 //!
-//! `ROSTER_POWER_CUTS` sets the number of cuts, and `ROSTER_POWER_CUT_SEED` the seed. The same seed repeats the operations and
+//! `POWER_CUTS` sets the number of cuts, and `POWER_CUT_SEED` the seed. The same seed repeats the operations and
 //! the cuts, but not the timing of threads.
 
 #[path = "../../sim/chance.rs"]
@@ -22,8 +22,8 @@ use trace::Files;
 
 const SHIM: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/power_cut/shim.rs");
 const ROOT: &str = "SHIM_ROOT";
-const SEED: &str = "ROSTER_POWER_CUT_SEED";
-const CUTS: &str = "ROSTER_POWER_CUTS";
+const SEED: &str = "POWER_CUT_SEED";
+const CUTS: &str = "POWER_CUTS";
 
 fn number(name: &str, otherwise: u64) -> u64 {
     env::var(name).map_or(otherwise, |text| text.parse().expect("a number"))

@@ -12,8 +12,6 @@ use roster::{
     wire::raft::decode_command,
 };
 
-use super::writer::Nobody;
-
 /// The log after some operations: the term of each entry, the last purged entry, and the term of the vote.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Log {
@@ -91,7 +89,7 @@ fn told(notes: &str) -> Told {
 pub async fn check(image: &Path, notes: &str) -> Result<(), String> {
     let told = told(notes);
     let store = Store::open(&image.join("raft")).map_err(|error| error.to_string())?;
-    let (mut log, mut machine) = (store.log(), store.state_machine(Arc::new(Nobody)));
+    let (mut log, mut machine) = (store.log(), store.state_machine(Arc::new(drop)));
     let state = log.get_log_state().await.map_err(|error| error.to_string())?;
     let entries = log.try_get_log_entries(0..).await.map_err(|error| error.to_string())?;
     let found = Log {

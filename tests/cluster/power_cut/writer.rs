@@ -21,13 +21,11 @@ use openraft::{
 use parking_lot::Mutex;
 use roster::{
     cluster::raft::{
-        store::{ChangeListener, LogStore, StateMachine, Store},
+        store::{LogStore, StateMachine, Store},
         types::{Entry, LeaderId, LogId, RaftCommand, SnapshotMeta, TypeConfig, Vote},
     },
     engine::state_machine::State,
-    model::{
-        CommittedChange, Instance, Namespace, NamespaceOperation, PersistentOperation, Proposal, ProposalId, ServiceKey,
-    },
+    model::{Instance, Namespace, NamespaceOperation, PersistentOperation, Proposal, ProposalId, ServiceKey},
     wire::raft::{decode_command, encode_command},
 };
 use tokio::task::JoinHandle;
@@ -36,12 +34,6 @@ use super::chance::Chance;
 
 const LIVES: u64 = 3;
 const TURNS: u64 = 70;
-
-pub struct Nobody;
-
-impl ChangeListener for Nobody {
-    fn committed(&self, _: Vec<CommittedChange>) {}
-}
 
 fn proposal(number: u64, chance: &mut Chance) -> (ProposalId, Proposal) {
     // Some proposals are removed again, and so are some origins.
@@ -76,6 +68,13 @@ struct Writer {
     log: LogStore,
     machine: StateMachine,
     store: Store,
+    under_way: Vec<JoinHandle<()>>,
+    progress: Progress,
+}
+
+/// What the writer remembers when it opens the store again.
+#[derive(Default)]
+struct Progress {
     /// The expected applied state.
     state: State,
     operations: u64,
@@ -83,7 +82,6 @@ struct Writer {
     next: u64,
     applied: Option<LogId>,
     snapshot: Option<u64>,
-    under_way: Vec<JoinHandle<()>>,
 }
 
 fn note(notes: &Mutex<File>, line: &str) {
@@ -92,15 +90,15 @@ fn note(notes: &Mutex<File>, line: &str) {
 
 impl Writer {
     fn begin(&mut self, what: &str) -> u64 {
-        self.operations += 1;
-        note(&self.notes, &format!("op {} {what}", self.operations));
-        self.operations
+        self.progress.operations += 1;
+        note(&self.notes, &format!("op {} {what}", self.progress.operations));
+        self.progress.operations
     }
 
     async fn vote(&mut self) {
-        self.term += 1;
-        let number = self.begin(&format!("vote {}", self.term));
-        let vote = Vote { leader_id: LeaderId::new(self.term, 1), committed: self.chance.percent(50) };
+        self.progress.term += 1;
+        let number = self.begin(&format!("vote {}", self.progress.term));
+        let vote = Vote { leader_id: LeaderId::new(self.progress.term, 1), committed: self.chance.percent(50) };
         self.log.save_vote(&vote).await.expect("votes");
         note(&self.notes, &format!("ack {number}"));
     }
@@ -113,12 +111,12 @@ impl Writer {
             let payload = if blank { EntryPayload::Blank } else { EntryPayload::Normal(command) };
             Entry { log_id: log_id(term, index), payload }
         };
-        let (first, term) = (self.next, self.term);
+        let (first, term) = (self.progress.next, self.progress.term);
         let entries: Vec<Entry> = (first..first + count).map(|index| entry(index, &mut self.chance, term)).collect();
         let number = self.begin(&format!("append {first} {count} {term}"));
         let (told, hears) = TypeConfig::oneshot();
         self.log.append(entries, IOFlushed::signal(told)).await.expect("appends");
-        self.next += count;
+        self.progress.next += count;
         let notes = self.notes.clone();
         self.under_way.push(tokio::spawn(async move {
             hears.await.expect("is told").expect("is durable");
@@ -128,7 +126,7 @@ impl Writer {
 
     /// Applies the entries up to `last`, which need not be durable yet.
     async fn apply(&mut self, last: u64) {
-        let first = self.applied.map_or(0, |applied| applied.index + 1);
+        let first = self.progress.applied.map_or(0, |applied| applied.index + 1);
         if last < first {
             return;
         }
@@ -137,21 +135,21 @@ impl Writer {
         for entry in &entries {
             if let EntryPayload::Normal(command) = &entry.payload {
                 let (id, proposal) = decode_command(&command.0).expect("is legal");
-                self.state.apply(&id, proposal);
+                self.progress.state.apply(&id, proposal);
             }
-            note(&self.notes, &format!("state {} {}", entry.log_id.index, self.state.hash()));
+            note(&self.notes, &format!("state {} {}", entry.log_id.index, self.progress.state.hash()));
         }
-        self.applied = entries.last().map(|entry| entry.log_id);
-        self.log.save_committed(self.applied).await.expect("is kept");
+        self.progress.applied = entries.last().map(|entry| entry.log_id);
+        self.log.save_committed(self.progress.applied).await.expect("is kept");
         let entries = tokio_stream::iter(entries.into_iter().map(|entry| Ok((entry, None))));
         self.machine.apply(entries).await.expect("applies");
         note(&self.notes, &format!("shown {last}"));
-        assert_eq!(self.store.shared().current().state.hash(), self.state.hash());
+        assert_eq!(self.store.shared().current().state.hash(), self.progress.state.hash());
     }
 
     async fn cut(&mut self) {
-        let end = self.applied.map_or(0, |applied| applied.index + 1);
-        let (count, term) = (self.next - end, self.term);
+        let end = self.progress.applied.map_or(0, |applied| applied.index + 1);
+        let (count, term) = (self.progress.next - end, self.progress.term);
         if count == 0 || count > 200 {
             return;
         }
@@ -166,17 +164,20 @@ impl Writer {
         }
         self.begin(&format!("cut {end}"));
         self.log.truncate_after(kept).await.expect("cuts");
-        self.next = end;
-        assert_eq!(term, self.term);
+        self.progress.next = end;
+        assert_eq!(term, self.progress.term);
         self.vote().await;
     }
 
     async fn snapshot(&mut self) {
-        let Some(applied) = self.applied.filter(|applied| self.snapshot != Some(applied.index)) else { return };
+        let Some(applied) = self.progress.applied.filter(|applied| self.progress.snapshot != Some(applied.index))
+        else {
+            return;
+        };
         let mut builder = self.machine.try_create_snapshot_builder(true).await.expect("builds");
         builder.build_snapshot().await.expect("is written");
         note(&self.notes, &format!("snapshot {}", applied.index));
-        self.snapshot = Some(applied.index);
+        self.progress.snapshot = Some(applied.index);
         let upto = applied.index.saturating_sub(self.chance.below(30));
         let found = self.log.try_get_log_entries(upto..=upto).await.expect("reads");
         if let Some(entry) = found.first() {
@@ -187,9 +188,9 @@ impl Writer {
 
     /// Installs a snapshot that is ahead of the log, as a leader would send it.
     async fn install(&mut self) {
-        let (last, mut state) = (log_id(self.term, self.next + 50), State::default());
+        let (last, mut state) = (log_id(self.progress.term, self.progress.next + 50), State::default());
         for number in 0..300 {
-            let (id, proposal) = proposal(self.next + number, &mut self.chance);
+            let (id, proposal) = proposal(self.progress.next + number, &mut self.chance);
             state.apply(&id, proposal);
         }
         let meta = SnapshotMeta { last_log_id: Some(last), ..SnapshotMeta::default() };
@@ -200,10 +201,10 @@ impl Writer {
         note(&self.notes, &format!("state {} {}", last.index, state.hash()));
         self.machine.install_snapshot(&meta, receiving.finish()).await.expect("installs");
         note(&self.notes, &format!("shown {}\nsnapshot {}", last.index, last.index));
-        (self.state, self.applied, self.snapshot) = (state, Some(last), Some(last.index));
+        (self.progress.state, self.progress.applied, self.progress.snapshot) = (state, Some(last), Some(last.index));
         self.begin(&format!("purge {} {}", last.index, last.leader_id.term));
         self.log.purge(last).await.expect("purges");
-        self.next = last.index + 1;
+        self.progress.next = last.index + 1;
     }
 
     async fn turn(&mut self) {
@@ -215,16 +216,21 @@ impl Writer {
                 let name = format!("note{}", self.chance.below(3));
                 self.store.put_value(&name, Bytes::from(vec![1; 9_000])).await.expect("is kept");
             }
-            4..7 if self.next > 0 => self.apply(self.next - 1).await,
+            4..7 if self.progress.next > 0 => self.apply(self.progress.next - 1).await,
             _ => {
                 let count = [1, 1, 8, 8, 40][self.chance.index(5)];
                 self.append(count).await;
             }
         }
         if self.chance.percent(33) {
-            for waits in std::mem::take(&mut self.under_way) {
-                waits.await.expect("is acknowledged");
-            }
+            self.settle().await;
+        }
+    }
+
+    /// Waits until all appended entries are acknowledged.
+    async fn settle(&mut self) {
+        for waits in std::mem::take(&mut self.under_way) {
+            waits.await.expect("is acknowledged");
         }
     }
 }
@@ -232,46 +238,14 @@ impl Writer {
 /// Works with a store below `root`.
 pub async fn work(root: &Path, seed: u64) {
     let notes = Arc::new(Mutex::new(File::create(root.join("notes")).expect("is made")));
-    let (mut left, mut chance) = (None, Chance::new(seed, 0));
+    let (mut progress, mut chance) = (Progress::default(), Chance::new(seed, 0));
     for life in 0..LIVES {
         let store = Store::open(&root.join("raft")).expect("opens");
-        let (log, machine) = (store.log(), store.state_machine(Arc::new(Nobody)));
-        let (notes, seed) = (notes.clone(), chance.next());
-        let mut writer = match left.take() {
-            None => Writer {
-                chance: Chance::new(seed, 0),
-                notes,
-                log,
-                machine,
-                store,
-                state: State::default(),
-                operations: 0,
-                term: 0,
-                next: 0,
-                applied: None,
-                snapshot: None,
-                under_way: Vec::new(),
-            },
-            Some((state, operations, term, next, applied, snapshot)) => {
-                let (chance, under_way) = (Chance::new(seed, 0), Vec::new());
-                let seen = (store.shared().current().meta.last_log_id, store.shared().current().state.hash());
-                assert_eq!(seen, (applied, State::hash(&state)), "the store opens without a power cut");
-                Writer {
-                    chance,
-                    notes,
-                    log,
-                    machine,
-                    store,
-                    state,
-                    operations,
-                    term,
-                    next,
-                    applied,
-                    snapshot,
-                    under_way,
-                }
-            }
-        };
+        let (log, machine) = (store.log(), store.state_machine(Arc::new(drop)));
+        let seen = (store.shared().current().meta.last_log_id, store.shared().current().state.hash());
+        assert_eq!(seen, (progress.applied, progress.state.hash()), "the store opens without a power cut");
+        let (chance, notes) = (Chance::new(chance.next(), 0), notes.clone());
+        let mut writer = Writer { chance, notes, log, machine, store, under_way: Vec::new(), progress };
         if life == 0 {
             writer.vote().await;
         }
@@ -281,10 +255,7 @@ pub async fn work(root: &Path, seed: u64) {
             }
             writer.turn().await;
         }
-        for waits in std::mem::take(&mut writer.under_way) {
-            waits.await.expect("is acknowledged");
-        }
-        let Writer { state, operations, term, next, applied, snapshot, .. } = writer;
-        left = Some((state, operations, term, next, applied, snapshot));
+        writer.settle().await;
+        progress = writer.progress;
     }
 }

@@ -15,13 +15,13 @@ mod service_watch;
 use std::{collections::BTreeSet, time::Duration};
 
 pub use http::{call, call_within, metric, shown};
-pub use nodes::{Cluster, Launch, Node};
-pub use persistent::{WriteOutcome, delete, group, leader, put, read, same_state};
+pub use nodes::{Cluster, Launch, Node, PATIENT};
+pub use persistent::{WriteOutcome, delete, group, leader, put, put_done, read, same_state, voters};
 pub use poller::Poller;
 pub use raw::RawClient;
 pub use roster_command::roster;
-pub use running_node::RunningNode;
-pub use sdk::{client, connect_to_all, instance, register, register_all, subscribe};
+pub use running_node::{RunningNode, send_lines};
+pub use sdk::{client, connect_to_all, instance, register, register_all, subscribe, subscribe_to_all};
 use serde_json::Value;
 pub use service_watch::Watch;
 use tokio::{
@@ -53,6 +53,11 @@ pub async fn until<T>(what: &str, within: Duration, mut look: impl AsyncFnMut() 
         assert!(Instant::now() < end, "not within {within:?}: {what}");
         sleep(POLL_PAUSE).await;
     }
+}
+
+/// Waits until a condition holds, for at most [`DEADLINE`].
+pub async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
+    until(what, DEADLINE, async || holds().await.then_some(())).await;
 }
 
 /// Waits until all these nodes show exactly these instances of a service.

@@ -4,26 +4,30 @@ use std::{
     fs::{self, File},
     net::{Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
-    process::{Child, Command, ExitStatus, Stdio},
+    process::{ExitStatus, Stdio},
     sync::Arc,
 };
 
 use roster::{
     chaos::{
-        free_ports,
+        ChildProcess, free_ports,
         proxy::ProxyLinks,
         shim::{Shim, ShimFault},
     },
     server::settings::PEER_OFFSET,
 };
+use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::time::Instant;
 
-use super::{DEADLINE, Ports, call, metric, roster, shown, until};
+use super::{DEADLINE, Ports, RawClient, call, eventually, metric, roster, shown, until};
 
 /// The number of log lines that are printed when a test fails.
 const SHOWN_LINES: usize = 40;
+
+/// Settings with which a slow machine does not make writes fail.
+pub const PATIENT: &[&str] = &["--write-deadline", "10s"];
 
 /// How a node is started.
 #[derive(Clone, Debug, Default)]
@@ -40,7 +44,7 @@ pub struct Node {
     pub address: String,
     pub launch: Launch,
     shim: Option<Shim>,
-    child: Child,
+    child: ChildProcess,
 }
 
 impl Node {
@@ -51,34 +55,58 @@ impl Node {
         Self { address: format!("127.0.0.1:{}", launch.port), launch, shim, child }
     }
 
+    /// Starts a node with its data in `data`. It joins the cluster of these members, or bootstraps one alone.
+    pub fn start_in(data: PathBuf, members: Option<&str>) -> Self {
+        let port = free_ports(1).expect("a free port")[0];
+        let address = format!("127.0.0.1:{port}");
+        let more = members.into_iter().flat_map(|members| ["--join", members, "--advertise", &address]);
+        Self::start(Launch { port, data, more: more.map(str::to_owned).collect(), ..Launch::default() })
+    }
+
     /// Starts the process again with the same settings and data.
     pub fn start_again(&mut self) {
         self.child = spawn(&self.launch, self.shim.as_ref());
     }
 
     pub fn pid(&self) -> u32 {
-        self.child.id()
+        self.child.0.id()
     }
 
-    pub fn signal(&self, signal: &str) {
-        let sent = Command::new("kill").args([signal, &self.pid().to_string()]).status();
-        assert!(sent.expect("kill runs").success(), "{signal} to {}", self.address);
+    pub fn signal(&self, signal: Signal) {
+        self.child.signal(signal).expect("a process");
     }
 
     pub fn kill(&mut self) {
-        self.child.kill().expect("a process");
-        self.child.wait().expect("a process");
+        self.child.0.kill().expect("a process");
+        self.child.0.wait().expect("a process");
     }
 
     /// Sends SIGTERM and waits until the process has stopped.
     pub async fn stop(&mut self) {
-        self.signal("-TERM");
+        self.signal(Signal::TERM);
         let status = until("it stops", DEADLINE, async || self.has_ended()).await;
         assert!(status.success(), "{status}");
     }
 
     pub fn has_ended(&mut self) -> Option<ExitStatus> {
-        self.child.try_wait().expect("a process")
+        self.child.0.try_wait().expect("a process")
+    }
+
+    /// Sends a request that must be answered. Returns the status and the body.
+    pub async fn call(&self, method: &str, target: &str, body: &str) -> (u16, String) {
+        call(&self.address, method, target, body).await.expect("answered")
+    }
+
+    /// Sends a request that must succeed. Returns the body.
+    pub async fn ok(&self, method: &str, target: &str, body: &str) -> String {
+        let (status, body) = self.call(method, target, body).await;
+        assert_eq!(status, 200, "{method} {target} at {}: {body}", self.address);
+        body
+    }
+
+    /// Connects a gRPC client with the name and version of an SDK.
+    pub async fn connect(&self, agent: &str) -> RawClient {
+        RawClient::connect(self.launch.port, agent).await.expect("connects")
     }
 
     pub async fn get(&self, target: &str) -> Option<Value> {
@@ -87,7 +115,7 @@ impl Node {
     }
 
     pub async fn metrics(&self) -> String {
-        call(&self.address, "GET", "/metrics", "").await.expect("metrics").1
+        self.call("GET", "/metrics", "").await.1
     }
 
     /// The number of connected gRPC clients.
@@ -105,7 +133,7 @@ impl Node {
     }
 
     pub async fn wait_until_ready(&self) {
-        until(&format!("{} is ready", self.address), DEADLINE, async || self.is_ready().await.then_some(())).await;
+        eventually(&format!("{} is ready", self.address), async || self.is_ready().await).await;
     }
 
     /// The ports of the instances of a service. `None` if the node does not answer.
@@ -135,7 +163,7 @@ fn log_file(data: &Path) -> PathBuf {
     data.with_extension("log")
 }
 
-fn spawn(launch: &Launch, shim: Option<&Shim>) -> Child {
+fn spawn(launch: &Launch, shim: Option<&Shim>) -> ChildProcess {
     let log = File::options().create(true).append(true).open(log_file(&launch.data)).expect("a file");
     let mut command = roster();
     command.args(["server", "--port", &launch.port.to_string(), "--peers", &launch.peers, "--data"]);
@@ -143,13 +171,11 @@ fn spawn(launch: &Launch, shim: Option<&Shim>) -> Child {
     if let Some(shim) = shim {
         shim.preload_into(&mut command);
     }
-    command.spawn().expect("starts")
+    ChildProcess(command.spawn().expect("starts"))
 }
 
 impl Drop for Node {
     fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
         if std::thread::panicking() {
             let log = self.log();
             let from = log.lines().count().saturating_sub(SHOWN_LINES);
@@ -258,7 +284,7 @@ impl Cluster {
     }
 
     pub async fn wait_until_whole(&self) {
-        until("the cluster is whole", DEADLINE, async || self.is_whole().await.then_some(())).await;
+        eventually("the cluster is whole", async || self.is_whole().await).await;
     }
 
     pub fn all(&self) -> Vec<&Node> {

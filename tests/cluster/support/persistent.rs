@@ -30,6 +30,11 @@ pub async fn put(node: &str, service: &str, port: u16, version: u64) -> WriteOut
     outcome(call(node, "POST", &format!("/nacos/v2/ns/instance?{query}"), "").await)
 }
 
+/// The same for a write that must succeed.
+pub async fn put_done(node: &Node, service: &str, port: u16, version: u64) {
+    assert_eq!(put(&node.address, service, port, version).await, WriteOutcome::Done, "at {}", node.address);
+}
+
 /// Deregisters an instance.
 pub async fn delete(node: &str, service: &str, port: u16) -> WriteOutcome {
     let target = format!("/nacos/v2/ns/instance?serviceName={service}&ip={IP}&port={port}&ephemeral=false");
@@ -63,6 +68,11 @@ pub async fn read(node: &str, service: &str, port: u16) -> Result<Option<u64>, S
 /// The state of the Raft group, as a node sees it.
 pub async fn group(node: &Node) -> Option<Value> {
     Some(node.cluster().await?["raft"].clone())
+}
+
+/// The number of voters, as a node sees it.
+pub async fn voters(node: &Node) -> Option<usize> {
+    Some(group(node).await?["voters"].as_array()?.iter().filter(|voter| voter["votes"] == true).count())
 }
 
 /// Waits for a leader, and returns its index in `nodes`.

@@ -1,11 +1,8 @@
 //! Queries all nodes again and again, and records which instances were missing in their responses.
 
-use std::{
-    fmt,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{fmt, sync::Arc, time::Duration};
 
+use parking_lot::Mutex;
 use tokio::{
     task::JoinSet,
     time::{Instant, sleep},
@@ -45,66 +42,39 @@ impl Poller {
         let mut tasks = JoinSet::new();
         for node in &cluster.nodes {
             let target = format!("/roster/v1/instances?service={service}");
-            let node_poller = NodePoller { node: node.address.clone(), target, expected: expected.clone() };
-            tasks.spawn(node_poller.run(Arc::clone(&gaps), Arc::clone(&queries)));
+            tasks.spawn(poll(node.address.clone(), target, expected.clone(), Arc::clone(&gaps), Arc::clone(&queries)));
         }
         Self { gaps, queries, _tasks: tasks }
     }
 
     pub fn gaps(&self) -> Vec<Gap> {
-        self.gaps.lock().expect("no panic under it").clone()
+        self.gaps.lock().clone()
     }
 
     /// Panics if an instance was ever missing.
     pub fn never_lost(&self) {
         let gaps = self.gaps();
         assert!(gaps.is_empty(), "missing: {:?}", gaps.iter().map(ToString::to_string).collect::<Vec<_>>());
-        assert!(*self.queries.lock().expect("no panic under it") > 20, "there were enough queries");
+        assert!(*self.queries.lock() > 20, "there were enough queries");
     }
 }
 
-struct NodePoller {
-    node: String,
-    target: String,
-    expected: Ports,
-}
-
-impl NodePoller {
-    async fn run(self, gaps: Arc<Mutex<Vec<Gap>>>, queries: Arc<Mutex<usize>>) {
-        let began = Instant::now();
-        let mut open: Option<(Instant, Ports)> = None;
-        loop {
-            if let Ok((200, body)) = call(&self.node, "GET", &self.target, "").await {
-                *queries.lock().expect("no panic under it") += 1;
-                let list = shown(&serde_json::from_str(&body).expect("JSON"));
-                let missing: Ports = self.expected.difference(&list).copied().collect();
-                open = self.note(began, open, missing, &gaps);
+async fn poll(node: String, target: String, expected: Ports, gaps: Arc<Mutex<Vec<Gap>>>, queries: Arc<Mutex<usize>>) {
+    // What the last response lacked.
+    let (began, mut before) = (Instant::now(), Ports::new());
+    loop {
+        if let Ok((200, body)) = call(&node, "GET", &target, "").await {
+            *queries.lock() += 1;
+            let missing = &expected - &shown(&serde_json::from_str(&body).expect("JSON"));
+            let (mut gaps, now) = (gaps.lock(), began.elapsed());
+            if let Some(open) = gaps.iter_mut().rfind(|gap| gap.node == node).filter(|_| !before.is_empty()) {
+                open.lasted = now - open.since;
             }
-            sleep(PAUSE).await;
-        }
-    }
-
-    /// Starts, extends or ends the gap of this node.
-    fn note(
-        &self,
-        began: Instant,
-        open: Option<(Instant, Ports)>,
-        missing: Ports,
-        gaps: &Mutex<Vec<Gap>>,
-    ) -> Option<(Instant, Ports)> {
-        let mut gaps = gaps.lock().expect("no panic under it");
-        let of_this = gaps.iter_mut().rfind(|gap| gap.node == self.node);
-        if let (Some((since, _)), Some(gap)) = (&open, of_this) {
-            gap.lasted = since.elapsed();
-        }
-        match open {
-            Some((since, same)) if same == missing => Some((since, same)),
-            _ if missing.is_empty() => None,
-            _ => {
-                let since = began.elapsed();
-                gaps.push(Gap { node: self.node.clone(), missing: missing.clone(), since, lasted: Duration::ZERO });
-                Some((Instant::now(), missing))
+            if missing != before && !missing.is_empty() {
+                gaps.push(Gap { node: node.clone(), missing: missing.clone(), since: now, lasted: Duration::ZERO });
             }
+            before = missing;
         }
+        sleep(PAUSE).await;
     }
 }

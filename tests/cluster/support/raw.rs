@@ -1,13 +1,14 @@
 //! A gRPC client that can use the name of any SDK, and never reconnects.
 
 use std::sync::{
-    Arc, Mutex,
+    Arc,
     atomic::{AtomicBool, Ordering::Relaxed},
 };
 
-use roster::proto::{
-    Metadata, Payload, bi_request_stream_client::BiRequestStreamClient, google::protobuf::Any,
-    request_client::RequestClient,
+use parking_lot::Mutex;
+use roster::{
+    chaos::envelope,
+    proto::{Payload, bi_request_stream_client::BiRequestStreamClient, request_client::RequestClient},
 };
 use serde_json::{Value, json};
 use tokio::{sync::mpsc, task::JoinHandle};
@@ -17,20 +18,14 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 
-use super::{DEADLINE, Ports, shown, until};
+use super::{DEADLINE, Ports, eventually, shown};
 
 /// Acks that may wait to be sent.
 const QUEUE: usize = 256;
 
-fn payload(kind: &str, body: &Value) -> Payload {
-    let metadata = Metadata { r#type: kind.to_owned(), client_ip: String::new(), headers: Default::default() };
-    let body = Any { type_url: String::new(), value: body.to_string().into() };
-    Payload { metadata: Some(metadata), body: Some(body) }
-}
-
 fn open(payload: Payload) -> (String, Value) {
-    let kind = payload.metadata.unwrap_or_default().r#type;
-    (kind, serde_json::from_slice(&payload.body.unwrap_or_default().value).unwrap_or(Value::Null))
+    let (kind, body) = envelope::open(payload);
+    (kind, serde_json::from_slice(&body).unwrap_or(Value::Null))
 }
 
 /// One connection. It ends when dropped.
@@ -57,47 +52,42 @@ impl RawClient {
         let setup = json!({"clientVersion": agent, "labels": {"source": "sdk", "module": "naming"}});
         let stream = tokio::spawn(listen(
             channel.clone(),
-            payload("ConnectionSetupRequest", &setup),
+            envelope::payload("ConnectionSetupRequest", setup.to_string()),
             Arc::clone(&pushed),
             Arc::clone(&redirected),
         ));
         let raw = Self { calls: RequestClient::new(channel), pushed, redirected, stream };
         raw.call("ServerCheckRequest", json!({})).await?;
-        until("the connection is set up", DEADLINE, async || {
-            let checked = raw.call("HealthCheckRequest", json!({})).await;
-            checked.is_ok_and(|answer| answer["resultCode"] == 200).then_some(())
-        })
-        .await;
+        let is_set_up =
+            async || raw.call("HealthCheckRequest", json!({})).await.is_ok_and(|it| it["resultCode"] == 200);
+        eventually("the connection is set up", is_set_up).await;
         Ok(raw)
     }
 
     pub async fn call(&self, kind: &str, body: Value) -> Result<Value, Status> {
-        let answer = self.calls.clone().request(payload(kind, &body)).await?;
+        let answer = self.calls.clone().request(envelope::payload(kind, body.to_string())).await?;
         Ok(open(answer.into_inner()).1)
+    }
+
+    /// Sends a request about a service, which must succeed.
+    async fn ask(&self, kind: &str, service: &str, mut body: Value) -> Value {
+        for (name, value) in [("namespace", ""), ("groupName", "DEFAULT_GROUP"), ("serviceName", service)] {
+            body[name] = value.into();
+        }
+        let answer = self.call(kind, body).await.expect("answered");
+        assert_eq!(answer["resultCode"], 200, "{answer}");
+        answer
     }
 
     pub async fn register(&self, service: &str, port: u16) {
         let instance = json!({"ip": "10.0.0.1", "port": port, "weight": 1.0, "healthy": true, "enabled": true,
             "ephemeral": true, "clusterName": "DEFAULT", "serviceName": service, "metadata": {}});
-        let answer = self.call(
-            "InstanceRequest",
-            json!({"namespace": "", "serviceName": service,
-            "groupName": "DEFAULT_GROUP", "type": "registerInstance", "instance": instance}),
-        );
-        let answer = answer.await.expect("answered");
-        assert_eq!(answer["resultCode"], 200, "{answer}");
+        self.ask("InstanceRequest", service, json!({"type": "registerInstance", "instance": instance})).await;
     }
 
     /// Subscribes and returns the first list. [`RawClient::lists`] has the later ones.
     pub async fn subscribe(&self, service: &str) -> Ports {
-        let answer = self.call(
-            "SubscribeServiceRequest",
-            json!({"namespace": "", "serviceName": service,
-            "groupName": "DEFAULT_GROUP", "clusters": "", "subscribe": true}),
-        );
-        let answer = answer.await.expect("answered");
-        assert_eq!(answer["resultCode"], 200, "{answer}");
-        shown(&answer)
+        shown(&self.ask("SubscribeServiceRequest", service, json!({"clusters": "", "subscribe": true})).await)
     }
 
     /// Whether the node pushed this client to connect to another node.
@@ -107,7 +97,7 @@ impl RawClient {
 
     /// All pushed lists, the oldest first.
     pub fn lists(&self) -> Vec<Ports> {
-        self.pushed.lock().expect("no panic under it").clone()
+        self.pushed.lock().clone()
     }
 }
 
@@ -121,7 +111,7 @@ async fn listen(channel: Channel, setup: Payload, pushed: Arc<Mutex<Vec<Ports>>>
     while let Ok(Some(message)) = stream.message().await {
         let (kind, body) = open(message);
         if kind == "NotifySubscriberRequest" {
-            pushed.lock().expect("no panic under it").push(shown(&body));
+            pushed.lock().push(shown(&body));
         }
         if kind == "ConnectResetRequest" {
             redirected.store(true, Relaxed);
@@ -129,7 +119,7 @@ async fn listen(channel: Channel, setup: Payload, pushed: Arc<Mutex<Vec<Ports>>>
         if body["requestId"].is_string() {
             let ack = json!({"resultCode": 200, "errorCode": 0, "success": true, "requestId": body["requestId"]});
             // This fails if the stream has ended.
-            let _ = acks.send(payload(&kind.replace("Request", "Response"), &ack)).await;
+            let _ = acks.send(envelope::payload(&kind.replace("Request", "Response"), ack.to_string())).await;
         }
     }
 }

@@ -4,19 +4,23 @@ use std::{
     io::{BufRead, BufReader, Read, Write},
     net::TcpStream,
     path::Path,
-    process::{Child, Stdio},
-    sync::mpsc::{Receiver, sync_channel},
-    time::Duration,
+    process::Stdio,
+    sync::mpsc::{Receiver, SyncSender, sync_channel},
 };
 
-use super::roster;
+use roster::chaos::ChildProcess;
 
-/// How long anything may take. It usually takes milliseconds.
-const DEADLINE: Duration = Duration::from_secs(30);
+use super::{DEADLINE, roster};
+
+/// Sends the lines of a process's output to a channel.
+pub fn send_lines(from: impl Read + Send + 'static, into: SyncSender<String>) {
+    let lines = BufReader::new(from).lines();
+    std::thread::spawn(move || lines.map_while(Result::ok).try_for_each(|line| into.send(line)));
+}
 
 /// A node that is killed when dropped.
 pub struct RunningNode {
-    pub child: Child,
+    pub child: ChildProcess,
     pub log: Receiver<String>,
     pub address: String,
 }
@@ -27,10 +31,9 @@ impl RunningNode {
         let mut command = roster();
         command.args(["server", "--port", "0", "--data"]).arg(data).args(settings);
         let mut child = command.stderr(Stdio::piped()).spawn().expect("starts");
-        let stderr = BufReader::new(child.stderr.take().expect("piped"));
         let (send, log) = sync_channel(1_000);
-        std::thread::spawn(move || stderr.lines().map_while(Result::ok).try_for_each(|line| send.send(line)));
-        let mut node = Self { child, log, address: String::new() };
+        send_lines(child.stderr.take().expect("piped"), send);
+        let mut node = Self { child: ChildProcess(child), log, address: String::new() };
         let ready = node.wait_for_log("is ready: ");
         let address = ready.split("is ready: ").nth(1).and_then(|rest| rest.split(' ').next());
         node.address = address.expect("an address").to_owned();
@@ -59,12 +62,5 @@ impl RunningNode {
         socket.read_to_string(&mut answer).expect("answered");
         let (head, body) = answer.split_once("\r\n\r\n").expect("a head");
         (head.split(' ').nth(1).expect("a status").to_owned(), body.to_owned())
-    }
-}
-
-impl Drop for RunningNode {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }

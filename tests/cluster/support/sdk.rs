@@ -1,16 +1,14 @@
 //! The official Rust client.
 
-use std::{
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use nacos_sdk::api::{
     naming::{NamingChangeEvent, NamingEventListener, NamingService, NamingServiceBuilder, ServiceInstance},
     props::ClientProps,
 };
+use parking_lot::Mutex;
 
-use super::{Cluster, DEADLINE, Ports, metric, until};
+use super::{Cluster, DEADLINE, Ports, until};
 
 /// Connects to one of these addresses at random. They are separated by commas.
 pub async fn client(addresses: &str) -> NamingService {
@@ -27,7 +25,7 @@ pub async fn connect_to_all(cluster: &Cluster, each: usize) -> Vec<Vec<NamingSer
     let connections = async || {
         let mut all = Vec::new();
         for node in &cluster.nodes {
-            all.push(metric(&node.metrics().await, "roster_connections", ""));
+            all.push(node.connections().await);
         }
         all
     };
@@ -76,13 +74,13 @@ impl NamingEventListener for Listener {
     fn event(&self, event: Arc<NamingChangeEvent>) {
         let told = event.instances.as_deref().unwrap_or_default();
         let ports = told.iter().filter_map(|instance| instance.port.try_into().ok()).collect();
-        self.lists.lock().expect("no panic under it").push(ports);
+        self.lists.lock().push(ports);
     }
 }
 
 impl Listener {
     pub fn lists(&self) -> Vec<Ports> {
-        self.lists.lock().expect("no panic under it").clone()
+        self.lists.lock().clone()
     }
 
     /// Waits for a list with at least these instances.
@@ -105,4 +103,15 @@ pub async fn subscribe(client: &NamingService, service: &str) -> Arc<Listener> {
     let listener = Arc::new(Listener::default());
     client.subscribe(service.to_owned(), None, Vec::new(), listener.clone()).await.expect("subscribes");
     listener
+}
+
+/// Subscribes the first client of each node, and waits until each has these instances.
+pub async fn subscribe_to_all(clients: &[Vec<NamingService>], service: &str, ports: &Ports) -> Vec<Arc<Listener>> {
+    let mut listeners = Vec::new();
+    for clients in clients {
+        let listener = subscribe(&clients[0], service).await;
+        listener.wait_for(ports, DEADLINE).await;
+        listeners.push(listener);
+    }
+    listeners
 }

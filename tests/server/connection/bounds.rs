@@ -3,8 +3,8 @@
 use serde_json::json;
 use tonic::Code;
 
-use super::{count, instance, named, register};
-use crate::support::{Node, Session, payload};
+use super::count;
+use crate::support::{Node, Session, instance, named, payload};
 
 const LIMIT: usize = 10 * 1024 * 1024;
 
@@ -22,7 +22,7 @@ fn sized(size: usize) -> roster::proto::Payload {
 
 #[tokio::test]
 async fn messages_of_up_to_10_mib_are_accepted() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let session = Session::connect(&node).await;
     let refused = session.client.unary(sized(LIMIT + 1)).await.expect_err("too large");
     assert_eq!(refused.code(), Code::ResourceExhausted);
@@ -35,7 +35,7 @@ async fn messages_of_up_to_10_mib_are_accepted() {
 
 #[tokio::test]
 async fn invalid_requests_change_nothing() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let session = Session::connect(&node).await;
     let deep = format!("{}1{}", "[".repeat(100_000), "]".repeat(100_000));
     let bodies = [
@@ -62,7 +62,7 @@ async fn invalid_requests_change_nothing() {
     }
     let invalid = payload("InstanceRequest", b"{\"namespace\":\"\xff\xfe\"}".to_vec());
     assert_eq!(session.client.unary(invalid).await.expect("an answer").body["resultCode"], 500);
-    assert_eq!(node.server().connections().runtime().stats().size.services, 0);
-    assert_eq!(register(&session.client, "strange", instance(1)).await["resultCode"], 200, "the connection stays open");
+    assert_eq!(node.stats().size.services, 0);
+    assert_eq!(session.client.register("strange", instance(1)).await["resultCode"], 200, "the connection stays open");
     node.stop().await;
 }

@@ -3,20 +3,20 @@
 use serde_json::json;
 use tonic::Code;
 
-use super::{count, instance, register, subscribe, wait_for_push};
-use crate::support::{DEADLINE, Node, RawClient, Session};
+use super::{count, wait_for_push};
+use crate::support::{DEADLINE, Node, SETUP, Session, instance};
 
 async fn publisher(node: &Node, observer: &Session, service: &str) -> Session {
     let publisher = Session::connect(node).await;
-    register(&publisher.client, service, instance(1)).await;
-    subscribe(&observer.client, service).await;
+    publisher.client.register(service, instance(1)).await;
+    observer.client.subscribe(service, "").await;
     wait_for_push(observer, service, 1).await;
     publisher
 }
 
 #[tokio::test]
 async fn the_instances_of_a_killed_client_are_removed() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let observer = Session::connect(&node).await;
     drop(publisher(&node, &observer, "dies").await);
     wait_for_push(&observer, "dies", 0).await;
@@ -25,7 +25,7 @@ async fn the_instances_of_a_killed_client_are_removed() {
 
 #[tokio::test]
 async fn the_end_of_the_stream_removes_a_client_whose_transport_is_open() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let observer = Session::connect(&node).await;
     let mut leaving = publisher(&node, &observer, "leaves").await;
     leaving.stream.half_close();
@@ -42,14 +42,9 @@ async fn only_clients_that_do_not_answer_probes_are_disconnected() {
     })
     .await;
     let observer = Session::connect(&node).await;
-    let client = RawClient::open(node.grpc_port()).await;
-    let stream = client.stream_acking(|_| None).await;
-    stream.send(
-        "ConnectionSetupRequest",
-        r#"{"clientVersion":"Mute","labels":{"source":"sdk","module":"naming"},"abilityTable":{}}"#,
-    );
-    register(&client, "mute", instance(1)).await;
-    subscribe(&observer.client, "mute").await;
+    let Session { client, stream } = Session::open_acking(&node, |_| None).await.set_up(SETUP).await;
+    client.register("mute", instance(1)).await;
+    observer.client.subscribe("mute", "").await;
     wait_for_push(&observer, "mute", 1).await;
     wait_for_push(&observer, "mute", 0).await;
     assert_eq!(stream.wait_end().await, Some(Code::Unavailable));
@@ -64,10 +59,9 @@ async fn only_clients_that_do_not_answer_probes_are_disconnected() {
 
 #[tokio::test]
 async fn an_operator_can_send_a_client_to_another_node() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let session = Session::connect(&node).await;
-    let answer = session.client.call("ServerCheckRequest", "{}").await.expect("answered");
-    let id = answer.body["connectionId"].as_str().expect("an id").to_owned();
+    let id = session.client.id().await;
 
     let path = format!("/nacos/v2/core/loader/reloadClient?connectionId={id}&redirectAddress=10.1.1.1:8848");
     assert_eq!(node.http("GET", &path).await, (200, "success".to_owned()));
@@ -83,17 +77,15 @@ async fn an_operator_can_send_a_client_to_another_node() {
     let target = |n: usize| (resets[n].body["serverIp"].clone(), resets[n].body["serverPort"].clone());
     assert_eq!(target(0), (json!("10.1.1.1"), json!("8848")));
     assert_ne!(target(1).0, json!("10.1.1.1"), "anywhere");
-    assert_eq!(node.http("GET", "/nacos/v2/core/loader/reloadClient?connectionId=none").await.0, 200);
+    node.ok("GET", "/nacos/v2/core/loader/reloadClient?connectionId=none").await;
     node.stop().await;
 }
 
 #[tokio::test]
 async fn a_stopping_node_ends_streams_with_an_error_so_that_sdks_reconnect() {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let java = Session::connect(&node).await;
-    let setup = r#"{"clientVersion":"Nacos-CSharp-Client:v1","labels":{"source":"sdk","module":"naming"},
-        "abilityTable":{}}"#;
-    let csharp = Session::connect_as(&node, setup).await;
+    let csharp = Session::of_sdk(&node, "Nacos-CSharp-Client:v1").await;
     let stopped = tokio::time::timeout(DEADLINE, node.stop());
     let (java, csharp, stopped) = tokio::join!(java.stream.wait_end(), csharp.stream.wait_end(), stopped);
     assert_eq!((java, csharp), (Some(Code::Unavailable), Some(Code::Ok)));

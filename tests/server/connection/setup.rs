@@ -3,16 +3,13 @@
 use serde_json::json;
 use tonic::Code;
 
-use super::{instance, register};
-use crate::support::{Node, RawClient, Session};
-
-const SETUP: &str = r#"{"clientVersion":"Raw","labels":{"source":"sdk","module":"naming"},"abilityTable":{}}"#;
+use crate::support::{Node, RawClient, SETUP, Session, instance};
 
 #[tokio::test]
 async fn a_request_that_arrives_before_the_setup_waits_for_it() {
     let node = Node::start_with(|settings| settings.setup_hold = Some("8s".parse().expect("a span"))).await;
     let client = RawClient::open(node.grpc_port()).await;
-    let (answer, stream) = tokio::join!(register(&client, "raced", instance(1)), async {
+    let (answer, stream) = tokio::join!(client.register("raced", instance(1)), async {
         let stream = client.stream().await;
         stream.send("ConnectionSetupRequest", SETUP);
         stream
@@ -26,17 +23,16 @@ async fn a_request_that_arrives_before_the_setup_waits_for_it() {
 async fn a_request_without_a_setup_is_refused_after_a_while() {
     let node = Node::start_with(|settings| settings.setup_hold = Some("30ms".parse().expect("a span"))).await;
     let client = RawClient::open(node.grpc_port()).await;
-    let answer = register(&client, "early", instance(1)).await;
+    let answer = client.register("early", instance(1)).await;
     assert_eq!((&answer["resultCode"], &answer["errorCode"]), (&json!(500), &json!(301)));
-    assert_eq!(node.server().connections().runtime().stats().size.services, 0, "nothing was changed");
+    assert_eq!(node.stats().size.services, 0, "nothing was changed");
     node.stop().await;
 }
 
 #[tokio::test]
 async fn a_connection_without_a_setup_is_closed() {
     let node = Node::start_with(|settings| settings.setup_deadline = Some("50ms".parse().expect("a span"))).await;
-    let client = RawClient::open(node.grpc_port()).await;
-    let stream = client.stream().await;
+    let Session { client, stream } = Session::open(&node).await;
     assert!(stream.wait_end().await.is_some(), "closed");
     client.call("ServerCheckRequest", "{}").await.expect_err("there is no transport any more");
     node.stop().await;
@@ -51,8 +47,7 @@ async fn a_full_node_refuses_new_connections_until_one_ends() {
         })
         .await;
         let mut held = vec![Session::connect(&node).await, Session::connect(&node).await];
-        let refused = RawClient::open(node.grpc_port()).await;
-        let stream = refused.stream().await;
+        let Session { client: _refused, stream } = Session::open(&node).await;
         stream.send("ConnectionSetupRequest", SETUP);
         assert_eq!(stream.wait_end().await, Some(Code::Ok), "the stream ends without an error, as with Nacos");
         assert_eq!(stream.count(), 0, "no ack");

@@ -4,10 +4,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use serde_json::{Value, json};
 
-use super::{instance, named, register, subscribe, wait_for_push};
-use crate::support::{Message, Node, RawClient, Session, acknowledge, payload};
-
-const SETUP: &str = r#"{"clientVersion":"Raw","labels":{"source":"sdk","module":"naming"},"abilityTable":{}}"#;
+use super::wait_for_push;
+use crate::support::{Message, Node, RawClient, SETUP, Session, acknowledge, instance, named, payload};
 
 async fn quick_to_retry() -> Node {
     Node::start_with(|settings| {
@@ -21,20 +19,16 @@ async fn quick_to_retry() -> Node {
 /// A push is repeated until the client acknowledges it. `answer` is its answer to the first two attempts.
 async fn pushed_until_acknowledged(answer: fn(&Message) -> Option<roster::proto::Payload>) {
     let node = quick_to_retry().await;
-    let client = RawClient::open(node.grpc_port()).await;
     let refused = AtomicUsize::new(0);
-    let stream = client
-        .stream_acking(move |message| {
-            let push = message.kind == "NotifySubscriberRequest";
-            if push && refused.fetch_add(1, Ordering::Relaxed) < 2 { answer(message) } else { acknowledge(message) }
-        })
-        .await;
-    stream.send("ConnectionSetupRequest", SETUP);
-    let session = Session { client, stream };
-    subscribe(&session.client, "stubborn").await;
+    let ack = move |message: &Message| {
+        let push = message.kind == "NotifySubscriberRequest";
+        if push && refused.fetch_add(1, Ordering::Relaxed) < 2 { answer(message) } else { acknowledge(message) }
+    };
+    let session = Session::open_acking(&node, ack).await.set_up(SETUP).await;
+    session.client.subscribe("stubborn", "").await;
     let pushes = |all: &[Message]| all.iter().filter(|it| it.kind == "NotifySubscriberRequest").count();
     session.stream.wait(|all| (pushes(all) == 3).then_some(())).await.expect("two retries");
-    node.until(|node| node.server().connections().runtime().stats().pushes.acked == 1).await;
+    node.until(|node| node.stats().pushes.acked == 1).await;
     assert_eq!(pushes(&session.stream.received()), 3, "no further retries");
     let ids: Vec<Value> = session.stream.received().iter().map(|push| push.body["requestId"].clone()).collect();
     assert_eq!(ids.len(), ids.iter().map(Value::to_string).collect::<std::collections::BTreeSet<_>>().len());
@@ -70,25 +64,19 @@ async fn a_client_that_does_not_read_is_disconnected_without_an_effect_on_others
     // Each list has a few KiB. The transport buffers some tens of KiB before the node has to store anything.
     let services: Vec<String> = (0..64).map(|n| format!("wide{n}")).collect();
     for service in &services {
-        subscribe(&stuck, service).await;
+        stuck.subscribe(service, "").await;
     }
     for service in &services {
-        let wide = json!({"ip": "10.7.7.7", "port": 1, "metadata": {"text": "x".repeat(1_000)}});
-        let all: Vec<Value> = (1..5)
-            .map(|port| {
-                let mut it = wide.clone();
-                it["port"] = port.into();
-                it
-            })
-            .collect();
+        let wide = |port| json!({"ip": "10.7.7.7", "port": port, "metadata": {"text": "x".repeat(1_000)}});
+        let all: Vec<Value> = (1..5).map(wide).collect();
         let body = named(service, json!({"type": "batchRegisterInstance", "instances": all}));
         publisher.client.call("BatchInstanceRequest", body).await.expect("answered");
     }
     node.until(|node| node.server().connections().len() == 2).await;
     let last = services.last().expect("many");
-    subscribe(&observer.client, last).await;
+    observer.client.subscribe(last, "").await;
     wait_for_push(&observer, last, 4).await;
-    register(&publisher.client, last, instance(9)).await;
+    publisher.client.register(last, instance(9)).await;
     wait_for_push(&observer, last, 1).await;
     drop(unread);
     node.stop().await;

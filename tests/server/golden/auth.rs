@@ -10,7 +10,7 @@ use super::{
     compare::{Differences, our_head, recorded_head},
     deviations::Deviation,
     errors::{Case, cases},
-    fixture::{body_text, text},
+    fixture::{body_text, headers, text},
     setup::{our_end, recorded_end},
     verdict,
 };
@@ -83,24 +83,19 @@ fn with_token(case: &Case, token: &str) -> Value {
     serde_json::from_str(&case.line["request"].to_string().replace("<token>", &token)).expect("still JSON")
 }
 
-fn headers(request: &Value) -> impl Iterator<Item = (String, String)> {
-    let headers = request["headers"].as_object().into_iter().flatten();
-    headers.map(|(name, value)| (name.clone(), value.as_str().unwrap_or_default().to_owned()))
-}
-
 async fn over_http(node: &Node, request: &Value, case: &Case, differences: &mut Differences) {
     let form = ("Content-Type".to_owned(), "application/x-www-form-urlencoded".to_owned());
     let sent = HttpRequest {
         method: text(request, "/method").to_owned(),
         target: text(request, "/target").to_owned(),
-        headers: headers(request).chain([form]).collect(),
+        headers: headers(&request["headers"]).chain([form]).collect(),
         body: request["body"].as_str().map(|body| body.as_bytes().to_vec()),
     };
-    let ours = sent.send(node.http_port()).await.expect("answered");
+    let ours = sent.to(node).await;
     let recorded = &case.line["response"];
     differences.check("status", recorded["status"].to_string(), ours.status.to_string());
     if ours.status == 200 && recorded["status"] == 200 {
-        let body = String::from_utf8(ours.body).expect("text");
+        let body = ours.text();
         match &recorded["body"] {
             Value::String(text) => differences.check("body", text, body),
             json => differences.keys("body", json, &serde_json::from_str(&body).expect("JSON"), true),
@@ -115,7 +110,7 @@ async fn over_grpc(session: &Session, request: &Value, case: &Case, differences:
         return differences.check("stream", recorded_end(&recorded["streamEnd"]), our_end(session.stream.end()));
     };
     let mut sent = payload(case.kind(), body_text(body));
-    sent.metadata.as_mut().expect("metadata").headers = headers(request).collect();
+    sent.metadata.as_mut().expect("metadata").headers = headers(&request["headers"]).collect();
     let ours = session.client.unary(sent).await;
     differences.check("answer", recorded_head(recorded, false), our_head(&ours, false));
     if let Ok(answer) = ours {

@@ -4,8 +4,8 @@ use std::{collections::BTreeSet, fmt::Write as _};
 
 use serde_json::Value;
 
-use super::fixture::text;
-use crate::support::{Message, Outcome};
+use super::{errors::Case, fixture::text};
+use crate::support::{Message, Outcome, RawClient};
 
 /// The differences between the responses to one case.
 #[derive(Default)]
@@ -59,6 +59,11 @@ impl Differences {
         if body.get("serviceNames").is_some() && our_body.get("serviceNames").is_some() {
             self.check(&format!("{what} names"), names(body), names(our_body));
         }
+    }
+
+    /// Sends a health check, and compares its response with the one that was recorded after the case.
+    pub async fn health_check(&mut self, case: &Case, client: &RawClient) {
+        self.answer("health check", &case.line["thenHealthCheck"], &client.call("HealthCheckRequest", "{}").await);
     }
 
     /// Compares the member names of two bodies. Roster may only have additional members that are known.

@@ -42,6 +42,16 @@ const PATTERNS: &str =
     "Each client may watch 100 patterns. In Nacos all clients share 20, so one client can lock out the others.";
 const UNUSED: &str = "An operation only checks the members that it uses.";
 
+// Responses of Roster that several cases have.
+const REGISTERED: &str = "answer: InstanceResponse 200/0";
+const BATCH_REGISTERED: &str = "answer: BatchInstanceResponse 200/0";
+const SUBSCRIBED: &str = "answer: SubscribeServiceResponse 200/0 success";
+const FOUR_HOSTS: &str = r#"answer list: DEFAULT_GROUP@@qN [] ["10.9.9.9:1@c1 w1.0 {}", "10.9.9.9:2@c2 w1.0 {}", "10.9.9.9:3@c2 w1.0 {} sick", "10.9.9.9:5@DEFAULT w0.0 {}"]"#;
+const TWO_HOSTS: &str =
+    r#"answer list: DEFAULT_GROUP@@qN [] ["10.9.9.9:1@c1 w2.0 {}", "10.9.9.9:2@c2 w1.0 {}"]; pushes: "#;
+const FIVE_NAMES: &str = r#"answer names: 5 ["s1", "s2", "s3", "s4", "s5"]"#;
+const FIVE_PUSHED: &str = "pushes: INIT lstN>>DEFAULT_GROUP>>s* s1+ s2+ s3+ s4+ s5+, FINISH lstN>>DEFAULT_GROUP>>s*";
+
 pub const DEVIATIONS: &[Deviation] = &[
     Deviation {
         id: "set-up / labels null",
@@ -77,10 +87,10 @@ pub const DEVIATIONS: &[Deviation] = &[
         ours: "answer: InstanceResponse 200/0; query: QueryServiceResponse 200/0",
         why: NAMESPACE,
     },
-    Deviation { id: "InstanceRequest / namespace null", ours: "answer: InstanceResponse 200/0", why: NAMESPACE },
-    Deviation { id: "InstanceRequest / groupName missing", ours: "answer: InstanceResponse 200/0", why: GROUP },
-    Deviation { id: "InstanceRequest / groupName null", ours: "answer: InstanceResponse 200/0", why: GROUP },
-    Deviation { id: r#"InstanceRequest / groupName """#, ours: "answer: InstanceResponse 200/0", why: GROUP },
+    Deviation { id: "InstanceRequest / namespace null", ours: REGISTERED, why: NAMESPACE },
+    Deviation { id: "InstanceRequest / groupName missing", ours: REGISTERED, why: GROUP },
+    Deviation { id: "InstanceRequest / groupName null", ours: REGISTERED, why: GROUP },
+    Deviation { id: r#"InstanceRequest / groupName """#, ours: REGISTERED, why: GROUP },
     Deviation {
         id: r#"InstanceRequest / weight string "Infinity""#,
         ours: r#"query list: DEFAULT_GROUP@@errN-73 [] ["10.9.9.9:8080@DEFAULT w1.0 {}"]"#,
@@ -96,11 +106,7 @@ pub const DEVIATIONS: &[Deviation] = &[
         ours: "query at once: []",
         why: "The next query does not return a deregistered instance. In Nacos this takes a while.",
     },
-    Deviation {
-        id: "InstanceRequest / deregister, namespace missing",
-        ours: "answer: InstanceResponse 200/0",
-        why: NAMESPACE,
-    },
+    Deviation { id: "InstanceRequest / deregister, namespace missing", ours: REGISTERED, why: NAMESPACE },
     Deviation {
         id: "InstanceRequest / two connections publish the same address, query",
         ours: r#"answer list: DEFAULT_GROUP@@ownN [] ["10.9.9.9:8080@DEFAULT w3.0 {}"]"#,
@@ -116,36 +122,12 @@ pub const DEVIATIONS: &[Deviation] = &[
         ours: r#"query list: DEFAULT_GROUP@@batN-150 [] ["10.9.9.9:1@DEFAULT w2.0 {}"]"#,
         why: ADDRESS,
     },
-    Deviation {
-        id: "BatchInstanceRequest / namespace missing",
-        ours: "answer: BatchInstanceResponse 200/0",
-        why: NAMESPACE,
-    },
-    Deviation {
-        id: "PersistentInstanceRequest / namespace missing",
-        ours: "answer: InstanceResponse 200/0",
-        why: NAMESPACE,
-    },
-    Deviation {
-        id: r#"ServiceQueryRequest / groupName """#,
-        ours: r#"answer list: DEFAULT_GROUP@@qN [] ["10.9.9.9:1@c1 w1.0 {}", "10.9.9.9:2@c2 w1.0 {}", "10.9.9.9:3@c2 w1.0 {} sick", "10.9.9.9:5@DEFAULT w0.0 {}"]"#,
-        why: GROUP,
-    },
-    Deviation {
-        id: "ServiceQueryRequest / groupName missing",
-        ours: r#"answer list: DEFAULT_GROUP@@qN [] ["10.9.9.9:1@c1 w1.0 {}", "10.9.9.9:2@c2 w1.0 {}", "10.9.9.9:3@c2 w1.0 {} sick", "10.9.9.9:5@DEFAULT w0.0 {}"]"#,
-        why: GROUP,
-    },
-    Deviation {
-        id: r#"ServiceQueryRequest / namespace """#,
-        ours: r#"answer list: DEFAULT_GROUP@@qN [] ["10.9.9.9:1@c1 w1.0 {}", "10.9.9.9:2@c2 w1.0 {}", "10.9.9.9:3@c2 w1.0 {} sick", "10.9.9.9:5@DEFAULT w0.0 {}"]"#,
-        why: NAMESPACE,
-    },
-    Deviation {
-        id: "ServiceQueryRequest / namespace missing",
-        ours: r#"answer list: DEFAULT_GROUP@@qN [] ["10.9.9.9:1@c1 w1.0 {}", "10.9.9.9:2@c2 w1.0 {}", "10.9.9.9:3@c2 w1.0 {} sick", "10.9.9.9:5@DEFAULT w0.0 {}"]"#,
-        why: NAMESPACE,
-    },
+    Deviation { id: "BatchInstanceRequest / namespace missing", ours: BATCH_REGISTERED, why: NAMESPACE },
+    Deviation { id: "PersistentInstanceRequest / namespace missing", ours: REGISTERED, why: NAMESPACE },
+    Deviation { id: r#"ServiceQueryRequest / groupName """#, ours: FOUR_HOSTS, why: GROUP },
+    Deviation { id: "ServiceQueryRequest / groupName missing", ours: FOUR_HOSTS, why: GROUP },
+    Deviation { id: r#"ServiceQueryRequest / namespace """#, ours: FOUR_HOSTS, why: NAMESPACE },
+    Deviation { id: "ServiceQueryRequest / namespace missing", ours: FOUR_HOSTS, why: NAMESPACE },
     Deviation {
         id: "SubscribeServiceRequest / identical re-register: pushes",
         ours: "pushes: ",
@@ -156,31 +138,11 @@ pub const DEVIATIONS: &[Deviation] = &[
         ours: r#"answer: SubscribeServiceResponse 200/0 success; pushes: NotifySubscriberRequest DEFAULT_GROUP@@qN [] ["10.9.9.9:1@c1 w2.0 {}", "10.9.9.9:2@c2 w1.0 {}"]"#,
         why: GROUP,
     },
-    Deviation {
-        id: "SubscribeServiceRequest / groupName missing",
-        ours: "answer: SubscribeServiceResponse 200/0 success",
-        why: GROUP,
-    },
-    Deviation {
-        id: "SubscribeServiceRequest / namespace missing",
-        ours: r#"answer list: DEFAULT_GROUP@@qN [] ["10.9.9.9:1@c1 w2.0 {}", "10.9.9.9:2@c2 w1.0 {}"]; pushes: "#,
-        why: NAMESPACE,
-    },
-    Deviation {
-        id: r#"SubscribeServiceRequest / namespace """#,
-        ours: r#"answer list: DEFAULT_GROUP@@qN [] ["10.9.9.9:1@c1 w2.0 {}", "10.9.9.9:2@c2 w1.0 {}"]; pushes: "#,
-        why: NAMESPACE,
-    },
-    Deviation {
-        id: r#"ServiceListRequest / groupName """#,
-        ours: r#"answer names: 5 ["s1", "s2", "s3", "s4", "s5"]"#,
-        why: GROUP,
-    },
-    Deviation {
-        id: "ServiceListRequest / groupName missing",
-        ours: r#"answer names: 5 ["s1", "s2", "s3", "s4", "s5"]"#,
-        why: GROUP,
-    },
+    Deviation { id: "SubscribeServiceRequest / groupName missing", ours: SUBSCRIBED, why: GROUP },
+    Deviation { id: "SubscribeServiceRequest / namespace missing", ours: TWO_HOSTS, why: NAMESPACE },
+    Deviation { id: r#"SubscribeServiceRequest / namespace """#, ours: TWO_HOSTS, why: NAMESPACE },
+    Deviation { id: r#"ServiceListRequest / groupName """#, ours: FIVE_NAMES, why: GROUP },
+    Deviation { id: "ServiceListRequest / groupName missing", ours: FIVE_NAMES, why: GROUP },
     Deviation {
         id: "ServiceListRequest / namespace missing",
         ours: "answer: ServiceListResponse 200/0",
@@ -192,41 +154,17 @@ pub const DEVIATIONS: &[Deviation] = &[
         ours: r#"answer: LockOperationResponse 500/501 LockOperationRequest is not supported by this server; answer keys: without [".result"]"#,
         why: MODULE,
     },
-    Deviation {
-        id: "connection without naming label / InstanceRequest register",
-        ours: "answer: InstanceResponse 200/0",
-        why: NAMING,
-    },
-    Deviation {
-        id: "connection without naming label / InstanceRequest deregister",
-        ours: "answer: InstanceResponse 200/0",
-        why: NAMING,
-    },
-    Deviation {
-        id: "connection without naming label / BatchInstanceRequest",
-        ours: "answer: BatchInstanceResponse 200/0",
-        why: NAMING,
-    },
-    Deviation {
-        id: "connection without naming label / SubscribeServiceRequest",
-        ours: "answer: SubscribeServiceResponse 200/0 success",
-        why: NAMING,
-    },
-    Deviation {
-        id: "connection without naming label / unsubscribe",
-        ours: "answer: SubscribeServiceResponse 200/0 success",
-        why: NAMING,
-    },
+    Deviation { id: "connection without naming label / InstanceRequest register", ours: REGISTERED, why: NAMING },
+    Deviation { id: "connection without naming label / InstanceRequest deregister", ours: REGISTERED, why: NAMING },
+    Deviation { id: "connection without naming label / BatchInstanceRequest", ours: BATCH_REGISTERED, why: NAMING },
+    Deviation { id: "connection without naming label / SubscribeServiceRequest", ours: SUBSCRIBED, why: NAMING },
+    Deviation { id: "connection without naming label / unsubscribe", ours: SUBSCRIBED, why: NAMING },
     Deviation {
         id: "connection without naming label / ServiceQueryRequest",
         ours: r#"answer list: DEFAULT_GROUP@@cfgN [] ["1.1.1.1:1@DEFAULT w1.0 {}"]"#,
         why: NAMING,
     },
-    Deviation {
-        id: "InstanceRequest / deregister, illegal cluster",
-        ours: "answer: InstanceResponse 200/0",
-        why: UNUSED,
-    },
+    Deviation { id: "InstanceRequest / deregister, illegal cluster", ours: REGISTERED, why: UNUSED },
     Deviation { id: "ServiceQueryRequest / udpPort 70000", ours: "answer: QueryServiceResponse 200/0", why: UNUSED },
     Deviation {
         id: "ServiceListRequest / page 2147483647",
@@ -263,16 +201,8 @@ pub const DEVIATIONS: &[Deviation] = &[
         ours: "pushes: DIFF lstN>>DEFAULT_GROUP>>s* s4+ s5+, CHANGED s9-",
         why: "The Java SDK only removes a name after a message about a change. In the message of Nacos it ignores the removal.",
     },
-    Deviation {
-        id: "NamingFuzzyWatchRequest / receivedGroupKeys null",
-        ours: "pushes: INIT lstN>>DEFAULT_GROUP>>s* s1+ s2+ s3+ s4+ s5+, FINISH lstN>>DEFAULT_GROUP>>s*",
-        why: KNOWN,
-    },
-    Deviation {
-        id: "NamingFuzzyWatchRequest / receivedGroupKeys missing",
-        ours: "pushes: INIT lstN>>DEFAULT_GROUP>>s* s1+ s2+ s3+ s4+ s5+, FINISH lstN>>DEFAULT_GROUP>>s*",
-        why: KNOWN,
-    },
+    Deviation { id: "NamingFuzzyWatchRequest / receivedGroupKeys null", ours: FIVE_PUSHED, why: KNOWN },
+    Deviation { id: "NamingFuzzyWatchRequest / receivedGroupKeys missing", ours: FIVE_PUSHED, why: KNOWN },
     Deviation {
         id: r#"NamingFuzzyWatchRequest / pattern "lstN>>DEFAULT_GROUP>>s*>>t""#,
         ours: "pushes: INIT lstN>>DEFAULT_GROUP>>s*>>t s1+ s2+ s3+ s4+ s5+ s8+, FINISH lstN>>DEFAULT_GROUP>>s*>>t",

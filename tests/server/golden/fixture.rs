@@ -44,3 +44,9 @@ pub fn body_text(body: &Value) -> String {
         json => json.to_string(),
     }
 }
+
+/// Recorded headers as pairs.
+pub fn headers(recorded: &Value) -> impl Iterator<Item = (String, String)> {
+    let members = recorded.as_object().into_iter().flatten();
+    members.map(|(name, value)| (name.clone(), value.as_str().unwrap_or_default().to_owned()))
+}

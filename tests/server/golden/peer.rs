@@ -10,13 +10,12 @@ use serde_json::{Value, json};
 
 use super::{
     compare::{Differences, list},
-    fixture::{body_text, text},
+    fixture::{body_text, headers, text},
 };
 use crate::support::{BiStream, Message, Node, Outcome, RawClient, payload};
 
 pub fn send_of(line: &Value) -> Payload {
-    let headers = line["headers"].as_object().into_iter().flatten();
-    let headers = headers.map(|(key, value)| (key.clone(), value.as_str().unwrap_or_default().to_owned())).collect();
+    let headers = headers(&line["headers"]).collect();
     let (kind, client_ip) = (text(line, "/type").to_owned(), text(line, "/clientIp").to_owned());
     let (type_url, value) = (text(line, "/typeUrl").to_owned(), body_text(&line["body"]).into());
     Payload { metadata: Some(Metadata { r#type: kind, client_ip, headers }), body: Some(Any { type_url, value }) }
@@ -36,12 +35,13 @@ pub struct Peer {
     pub id: ClientId,
     /// The subscriptions by grouped service name.
     pub lists: BTreeMap<String, List>,
-    stream: Option<BiStream>,
+    pub stream: Option<BiStream>,
     /// The recorded acks.
     acks: Vec<Value>,
     /// The number of messages of each type that were compared.
     heard: BTreeMap<&'static str, usize>,
-    over: bool,
+    /// Whether the recorded stream has ended.
+    pub over: bool,
 }
 
 impl Peer {
@@ -52,16 +52,6 @@ impl Peer {
         let is_ack = |line: &&Value| line["dir"] == "c2s" && text(line, "/type").ends_with("Response");
         let acks = lines.iter().filter(is_ack).filter(|line| line["conn"] == connection).cloned().collect();
         Self { client, id, lists: BTreeMap::new(), stream: None, acks, heard: BTreeMap::new(), over: false }
-    }
-
-    /// Whether the recorded stream has ended.
-    pub fn is_over(&self) -> bool {
-        self.over
-    }
-
-    /// Whether the connection has or had a stream.
-    pub fn has_stream(&self) -> bool {
-        self.stream.is_some()
     }
 
     /// Sends the recorded setup.

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::{
     compare::{Differences, hosts},
     errors::{Case, Connections, found, query, register},
-    fixture::text,
+    fixture::{headers, text},
     names,
     setup::{our_end, without_markers},
 };
@@ -52,11 +52,7 @@ pub async fn drive(connections: &mut Connections, case: &Case) -> Differences {
 
 async fn send(connections: &mut Connections, case: &Case) -> Outcome {
     let mut payload = crate::support::payload(case.kind(), case.body().expect("a body"));
-    if let Some(headers) = case.line.pointer("/request/headers").and_then(Value::as_object) {
-        let metadata = payload.metadata.as_mut().expect("metadata");
-        metadata.headers =
-            headers.iter().map(|(key, value)| (key.clone(), value.as_str().unwrap_or_default().to_owned())).collect();
-    }
+    payload.metadata.as_mut().expect("metadata").headers = headers(&case.line["request"]["headers"]).collect();
     if case.name.starts_with("another connection ") {
         return connections.other().await.client.unary(payload).await;
     }
@@ -138,7 +134,7 @@ fn recorded_service(case: &Case) -> &str {
     name
 }
 
-fn answered(case: &Case, ours: &Outcome) -> Differences {
+pub fn answered(case: &Case, ours: &Outcome) -> Differences {
     let mut differences = Differences::default();
     differences.answer("answer", &case.line["response"], ours);
     differences

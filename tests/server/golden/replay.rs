@@ -11,7 +11,7 @@ use serde_json::Value;
 use super::{
     compare::{Differences, our_head, recorded_head},
     fields::Fields,
-    fixture::{lines, recordings, text},
+    fixture::{headers, lines, recordings, text},
     names::step,
     peer::{Peer, send_of},
     setup::alive,
@@ -105,12 +105,12 @@ impl<'a> Replay<'a> {
     async fn ask(&mut self, line: &Value) {
         self.compare_lists(line).await;
         self.changed = line["t_ms"].as_u64().expect("a time");
-        let headers = line["reqHeaders"].as_object().into_iter().flatten();
+
         let body = text(line, "/reqBody");
         let request = HttpRequest {
             method: text(line, "/method").to_owned(),
             target: text(line, "/target").to_owned(),
-            headers: headers.map(|(name, value)| (name.clone(), value.as_str().unwrap_or_default().into())).collect(),
+            headers: headers(&line["reqHeaders"]).collect(),
             body: (!body.is_empty()).then(|| body.as_bytes().to_vec()),
         };
         let answer = request.send(self.node.http_port()).await.expect("an answer");
@@ -130,7 +130,7 @@ impl<'a> Replay<'a> {
         // The connection ended before the response.
         let Some(mut recorded) = recorded else { return };
         peer.note_answer(line, &recorded, &ours);
-        let over = peer.is_over();
+        let over = peer.over;
         self.answers += 1;
         if let Ok(answer) = &ours {
             self.compare_fields(&answer.kind, &answer.body);
@@ -148,7 +148,7 @@ impl<'a> Replay<'a> {
 
     /// A message of the client on its stream, except acks. Acks are sent when a push arrives.
     async fn say(&mut self, connection: u64, line: &Value) {
-        if line["type"] == "ConnectionSetupRequest" && !self.peer(connection).await.has_stream() {
+        if line["type"] == "ConnectionSetupRequest" && self.peer(connection).await.stream.is_none() {
             let peer = self.peer(connection).await;
             peer.set_up(line).await;
             let id = peer.id.clone();

@@ -1,14 +1,14 @@
 //! Cases with their own connections: before, during and after the setup.
 
 use roster::{proto::Payload, wire::decode_setup};
-use serde_json::Value;
+use serde_json::{Value, json};
 use tonic::Code;
 
 use super::{
     compare::{Differences, hosts, our_head, recorded_head},
     errors::{Case, Connections, found, register},
 };
-use crate::support::{Message, Node, Outcome, RawClient, Session, payload};
+use crate::support::{Message, Node, Outcome, RawClient, SETUP, Session, named, payload};
 
 /// Sends a request on a new connection, without a setup.
 pub async fn before(connections: &Connections, case: &Case) -> Differences {
@@ -67,8 +67,7 @@ pub fn our_end(end: Option<Code>) -> String {
 }
 
 async fn set_up(connections: &mut Connections, case: &Case, body: String) -> Differences {
-    let client = RawClient::open(connections.node.grpc_port()).await;
-    let session = Session { stream: client.stream().await, client };
+    let session = Session::open(&connections.node).await;
     let reads = decode_setup(body.as_bytes()).is_some();
     session.stream.send("ConnectionSetupRequest", body);
     if reads {
@@ -90,11 +89,9 @@ async fn set_up(connections: &mut Connections, case: &Case, body: String) -> Dif
 }
 
 async fn no_set_up(connections: &Connections, case: &Case) -> Differences {
-    let client = RawClient::open(connections.node.grpc_port()).await;
-    let stream = client.stream().await;
+    let Session { client, stream } = Session::open(&connections.node).await;
     let mut differences = Differences::default();
-    let health = client.call("HealthCheckRequest", "{}").await;
-    differences.answer("health check", &case.line["thenHealthCheck"], &health);
+    differences.health_check(case, &client).await;
     differences.check("stream", recorded_end(&case.line["streamEnd"]), our_end(stream.end()));
     differences
 }
@@ -108,15 +105,11 @@ fn noise(session: &Session) {
     session.stream.send("HealthCheckResponse", "{");
 }
 
-const SETUP: &str = r#"{"clientVersion":"x","labels":{"source":"sdk","module":"naming"},"abilityTable":{}}"#;
-
 async fn noise_before(connections: &mut Connections, case: &Case) -> Differences {
-    let client = RawClient::open(connections.node.grpc_port()).await;
-    let session = Session { stream: client.stream().await, client };
+    let session = Session::open(&connections.node).await;
     noise(&session);
     let mut differences = Differences::default();
-    let health = session.client.call("HealthCheckRequest", "{}").await;
-    differences.answer("health check", &case.line["thenHealthCheck"], &health);
+    differences.health_check(case, &session.client).await;
     session.stream.send("ConnectionSetupRequest", SETUP);
     connections.node.wait_for(&session.client.id().await, true).await;
     let health = session.client.call("HealthCheckRequest", "{}").await;
@@ -134,29 +127,27 @@ async fn noise_after(connections: &mut Connections, case: &Case) -> Differences 
     session.stream.send("NotifySubscriberResponse", r#"{"requestId":"424242","resultCode":200}"#);
     session.stream.send_payload(Payload::default());
     let mut differences = Differences::default();
-    let health = session.client.call("HealthCheckRequest", "{}").await;
-    differences.answer("health check", &case.line["thenHealthCheck"], &health);
+    differences.health_check(case, &session.client).await;
     connections.settle(&session).await;
     differences.pushes("pushes", &case.line["pushes"], &without_markers(&session.stream.received()[before..]));
     differences.check("stream", recorded_end(&case.line["streamEnd"]), our_end(session.stream.end()));
     differences
 }
 
-fn subscribe(service: &str) -> String {
-    serde_json::json!({"namespace": "public", "serviceName": service, "groupName": "DEFAULT_GROUP",
-        "subscribe": true, "clusters": ""})
-    .to_string()
+async fn subscribe(connections: &mut Connections, session: &Session, case: &Case) -> Differences {
+    let body = named(&format!("twice{}", connections.run), json!({"subscribe": true, "clusters": ""}));
+    let subscribed = session.client.call("SubscribeServiceRequest", body).await;
+    connections.settle(session).await;
+    let mut differences = Differences::default();
+    differences.answer("subscription", &case.line["thenSubscribe"], &subscribed);
+    differences
 }
 
 async fn twice(connections: &mut Connections, case: &Case) -> Differences {
     let session = Session::connect(&connections.node).await;
     session.stream.send("ConnectionSetupRequest", SETUP);
     session.stream.wait(|all| (all.len() > 1).then_some(())).await.expect("a second ack");
-    let subscribed =
-        session.client.call("SubscribeServiceRequest", subscribe(&format!("twice{}", connections.run))).await;
-    connections.settle(&session).await;
-    let mut differences = Differences::default();
-    differences.answer("subscription", &case.line["thenSubscribe"], &subscribed);
+    let mut differences = subscribe(connections, &session, case).await;
     let kinds: Vec<Message> = without_lists(&session.stream.received());
     differences.pushes("pushes", &case.line["pushes"], &kinds);
     differences.check("stream", recorded_end(&case.line["streamEnd"]), our_end(session.stream.end()));
@@ -168,11 +159,7 @@ async fn second_stream(connections: &mut Connections, case: &Case) -> Difference
     let second = session.client.stream().await;
     second.send("ConnectionSetupRequest", SETUP);
     second.wait(|all| (!all.is_empty()).then_some(())).await.expect("an ack on the second stream");
-    let subscribed =
-        session.client.call("SubscribeServiceRequest", subscribe(&format!("twice{}", connections.run))).await;
-    connections.settle(&session).await;
-    let mut differences = Differences::default();
-    differences.answer("subscription", &case.line["thenSubscribe"], &subscribed);
+    let mut differences = subscribe(connections, &session, case).await;
     for (number, stream) in [&session.stream, &second].into_iter().enumerate() {
         let recorded = case.line["pushes"].as_array().expect("pushes");
         let recorded: Value = recorded.iter().filter(|push| push[0] == number).cloned().collect();
@@ -190,8 +177,7 @@ async fn second_stream_ends(connections: &mut Connections, case: &Case) -> Diffe
     streams[1].half_close();
     streams[1].wait_end().await;
     let mut differences = Differences::default();
-    let health = client.call("HealthCheckRequest", "{}").await;
-    differences.answer("health check", &case.line["thenHealthCheck"], &health);
+    differences.health_check(case, &client).await;
     for (number, stream) in streams.iter().enumerate() {
         let end = recorded_end(&case.line["streamEnds"][number]);
         differences.check(&format!("stream {number}"), end, our_end(stream.end()));
@@ -262,8 +248,7 @@ async fn race(case: &Case) -> Differences {
     let node = Node::start_with(|settings| settings.setup_hold = Some("10s".parse().expect("a span"))).await;
     let mut codes = Vec::new();
     for _ in 0..10 {
-        let client = RawClient::open(node.grpc_port()).await;
-        let stream = client.stream().await;
+        let Session { client, stream } = Session::open(&node).await;
         stream.send("ConnectionSetupRequest", SETUP);
         let health = client.call("HealthCheckRequest", "{}").await.expect("a health check is answered");
         codes.push(health.body["errorCode"].clone());

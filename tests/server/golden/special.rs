@@ -6,6 +6,7 @@ use roster::proto::Payload;
 use super::{
     compare::Differences,
     errors::{Case, Connections},
+    registered::answered,
 };
 use crate::support::{Session, payload};
 
@@ -13,10 +14,8 @@ use crate::support::{Session, payload};
 pub async fn size(connections: &Connections, case: &Case) -> Differences {
     let number = case.name.split_whitespace().find_map(|word| word.parse().ok());
     let ours = connections.main.client.unary(health_check_of(number.expect("a size"))).await;
-    let mut differences = Differences::default();
-    differences.answer("answer", &case.line["response"], &ours);
-    let health = connections.main.client.call("HealthCheckRequest", "{}").await;
-    differences.answer("health check", &case.line["thenHealthCheck"], &health);
+    let mut differences = answered(case, &ours);
+    differences.health_check(case, &connections.main.client).await;
     differences
 }
 
@@ -39,7 +38,5 @@ pub async fn labelless(connections: &mut Connections, case: &Case) -> Difference
     }
     let session = connections.labelless.as_ref().expect("just made");
     let ours = session.client.call(case.kind(), case.body().expect("a body")).await;
-    let mut differences = Differences::default();
-    differences.answer("answer", &case.line["response"], &ours);
-    differences
+    answered(case, &ours)
 }

@@ -13,7 +13,7 @@ use super::{
     errors::{Case, Connections, register},
     setup::{alive, our_end, recorded_end},
 };
-use crate::support::{BiStream, Message, Node, RawClient, Session, payload};
+use crate::support::{BiStream, Message, Node, Session, payload};
 
 const LONG: &str = "60s";
 
@@ -57,20 +57,16 @@ fn ack(push: &Message, kind: &str, mut body: Value) -> Payload {
     payload(kind, body.to_string())
 }
 
-async fn set_up(client: RawClient, stream: BiStream) -> Session {
-    stream.send("ConnectionSetupRequest", SETUP);
-    let health = client.call("HealthCheckRequest", "{}").await;
-    assert_eq!(alive(&health), "registered");
-    Session { client, stream }
+/// Sends a setup that gets no ack.
+async fn set_up(session: Session) -> Session {
+    session.stream.send("ConnectionSetupRequest", SETUP);
+    assert_eq!(alive(&session.client.call("HealthCheckRequest", "{}").await), "registered");
+    session
 }
 
 async fn subscribed(node: &Node, answer: impl Fn(&Message) -> Option<Payload> + Send + 'static) -> Session {
-    let client = RawClient::open(node.grpc_port()).await;
-    let stream = client.stream_acking(answer).await;
-    let session = set_up(client, stream).await;
-    let body = json!({"serviceName": "golden", "groupName": "DEFAULT_GROUP", "namespace": "public",
-        "subscribe": true, "clusters": ""});
-    session.client.call("SubscribeServiceRequest", body.to_string()).await.expect("subscribes");
+    let session = set_up(Session::open_acking(node, answer).await).await;
+    session.client.subscribe("golden", "").await;
     session
 }
 
@@ -96,7 +92,7 @@ async fn retried(case: &Case, answer: impl Fn(&Message) -> Option<Payload> + Sen
 async fn acked(case: &Case) -> Differences {
     let node = quick(LONG, LONG).await;
     let session = subscribed(&node, |push| Some(ack(push, "HealthCheckResponse", json!({})))).await;
-    let counts = |node: &Node| node.server().connections().runtime().stats().pushes;
+    let counts = |node: &Node| node.stats().pushes;
     node.until(|node| counts(node).acked + counts(node).refused + counts(node).timed_out > 0).await;
     let mut differences = Differences::default();
     let recorded = case.line["pushes"].as_array().expect("pushes").len();
@@ -115,9 +111,7 @@ fn kinds(stream: &BiStream) -> String {
 /// A client that does not answer a probe is disconnected.
 async fn silent(case: &Case) -> Differences {
     let node = quick(LONG, "300ms").await;
-    let client = RawClient::open(node.grpc_port()).await;
-    let stream = client.stream_acking(|_| None).await;
-    let session = set_up(client, stream).await;
+    let session = set_up(Session::open_acking(&node, |_| None).await).await;
     session.stream.wait_end().await;
     let health = session.client.call("HealthCheckRequest", "{}").await;
     let mut differences = Differences::default();
@@ -136,9 +130,8 @@ fn probes(all: &[Message]) -> usize {
 /// A client that answers its probes stays connected.
 async fn answering(case: &Case) -> Differences {
     let node = quick(LONG, LONG).await;
-    let client = RawClient::open(node.grpc_port()).await;
-    let stream = client.stream().await;
-    let session = set_up(client, stream).await;
+
+    let session = set_up(Session::open(&node).await).await;
     session.stream.wait(|all| (probes(all) >= 3).then_some(())).await;
     let mut differences = Differences::default();
     let recorded = &case.line;
@@ -148,8 +141,7 @@ async fn answering(case: &Case) -> Differences {
         "3 or more",
         if probes(&session.stream.received()) >= 3 { "3 or more" } else { "less" },
     );
-    let health = session.client.call("HealthCheckRequest", "{}").await;
-    differences.answer("health check", &recorded["thenHealthCheck"], &health);
+    differences.health_check(case, &session.client).await;
     differences.check("stream", recorded_end(&recorded["streamEnd"]), our_end(session.stream.end()));
     node.stop().await;
     differences
@@ -160,9 +152,7 @@ async fn six(case: &Case) -> Differences {
     let node = quick(LONG, LONG).await;
     let mut sessions = Vec::new();
     for _ in 0..6 {
-        let client = RawClient::open(node.grpc_port()).await;
-        let stream = client.stream().await;
-        sessions.push(set_up(client, stream).await);
+        sessions.push(set_up(Session::open(&node).await).await);
     }
     for session in &sessions {
         session.stream.wait(|all| (probes(all) >= 3).then_some(())).await;
@@ -179,17 +169,14 @@ async fn six(case: &Case) -> Differences {
 /// Probes are only for connections with a setup. A connection without one stays open.
 async fn never_set_up(case: &Case) -> Differences {
     let node = quick(LONG, "1s").await;
-    let bare = RawClient::open(node.grpc_port()).await;
-    let bare_stream = bare.stream().await;
-    let client = RawClient::open(node.grpc_port()).await;
+    let Session { client: bare, stream: bare_stream } = Session::open(&node).await;
     let answering = Arc::new(AtomicBool::new(true));
     let answers = answering.clone();
     let until_silenced = move |push: &Message| {
         let alive = answers.load(Ordering::Relaxed);
         alive.then(|| ack(push, "ClientDetectionResponse", json!({"resultCode": 200})))
     };
-    let stream = client.stream_acking(until_silenced).await;
-    let session = set_up(client, stream).await;
+    let session = set_up(Session::open_acking(&node, until_silenced).await).await;
     session.stream.wait(|all| (probes(all) >= 2).then_some(())).await.expect("is probed");
     answering.store(false, Ordering::Relaxed);
     session.stream.wait_end().await.expect("is expelled");

@@ -72,7 +72,7 @@ async fn replay(target: Target, exchanges: Vec<Exchange>) -> BTreeMap<u64, Strin
         let headers = req_headers.into_iter().collect();
         let request = HttpRequest { method: method.clone(), target: path.clone(), headers, body };
         let answer = target.send(&request).await.expect("an answer");
-        let text = String::from_utf8(answer.body).expect("text");
+        let text = answer.text();
         let ours = serde_json::from_str(&text).unwrap_or(Value::String(text));
         if answer.status != status || !holds(&steady(&ours), &steady(&resp_body)) {
             let ours = format!("{} {ours}", answer.status);

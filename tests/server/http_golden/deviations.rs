@@ -26,7 +26,7 @@ const LONG_NAME: &str = "Names may be as long as the check allows";
 const ONE_SERVER: &str = "One server serves all versions and the console, with and without the context path";
 const SERVED: &str = "The older versions are always served";
 const NAMING_ONLY: &str = "The server reports that it only has the naming module";
-const NO_CONFIGURATIONS: &str = "Roster has no configuration management";
+const CONFIG_TOOLS: &str = "Roster does not have all operations for managing configs";
 const PAGE: &str = "Roster has its own page for browsers";
 const NO_SUCH_PATH: &str = "An unknown path is answered with 404";
 const REPORT: &str = "Nodes do not report to each other over HTTP";
@@ -157,7 +157,7 @@ pub const DEVIATIONS: &[Deviation] = &[
     Deviation { id: "v3-client-instance/register-metadata-json-numbers-and-null", why: LABEL },
     Deviation { id: "root-misc/path-get", why: PAGE },
     Deviation { id: "root-misc/path-post-nacos-v3-auth-user-login", why: ONE_SERVER },
-    Deviation { id: "root-misc/path-get-nacos-v1-cs-configs", why: NO_CONFIGURATIONS },
+    Deviation { id: "root-misc/path-get-nacos-v1-cs-configs", why: CONFIG_TOOLS },
     Deviation { id: "v1-console-state/state-server-state", why: NAMING_ONLY },
     Deviation { id: "v1-console-state/health-v1-post-liveness", why: METHOD },
     Deviation { id: "v1-console-state/health-v1-post-readiness", why: METHOD },
@@ -209,7 +209,7 @@ pub const DEVIATIONS: &[Deviation] = &[
     Deviation { id: "v3-admin-ops/switch-set-pushcachemillis=500", why: CALLER },
     Deviation { id: "v3-admin-ops/switch-set-limitedurlmap=broken", why: CALLER },
     Deviation { id: "v3-console-state/state-state", why: NAMING_ONLY },
-    Deviation { id: "v3-console-state/state-config-list-refused-or-not", why: NO_CONFIGURATIONS },
+    Deviation { id: "v3-console-state/state-config-list-refused-or-not", why: CONFIG_TOOLS },
     Deviation { id: "v3-console-state/path-get-next", why: NO_SUCH_PATH },
     Deviation { id: "v3-console-state/path-get-v3-console-zzz", why: NO_SUCH_PATH },
     Deviation { id: "v3-console-state/path-get-v1-auth-login", why: NO_SUCH_PATH },

@@ -28,10 +28,8 @@ impl Consensus for FailingGroup {
 
 /// The status and the text of a response by a node with such a group.
 async fn ask(target: &Target, method: &str, path: &str) -> (u16, String) {
-    let (method, path) = (method.to_owned(), path.to_owned());
-    let request = HttpRequest { method, target: path, headers: Vec::new(), body: None };
-    let answer = target.send(&request).await.expect("an answer");
-    (answer.status, String::from_utf8(answer.body).expect("text"))
+    let answer = target.send(&HttpRequest::new(method, path)).await.expect("an answer");
+    (answer.status, answer.text())
 }
 
 #[test]

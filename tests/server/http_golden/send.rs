@@ -59,7 +59,7 @@ fn wire(request: &Request, values: &Placeholders) -> HttpRequest {
     let mut target = quoted(&values.fill(&request.path));
     match (&request.rawquery, &request.query) {
         (Some(raw), _) => target += &format!("?{}", values.fill(raw)),
-        (None, Some(pairs)) if !pairs.is_empty() => target += &format!("?{}", encoded(pairs, values)),
+        (None, Some(pairs)) if pairs.iter().next().is_some() => target += &format!("?{}", encoded(pairs, values)),
         _ => {}
     }
     let mut headers = vec![("User-Agent".to_owned(), "conformance/1.0".to_owned()), ("Accept".into(), "*/*".into())];
@@ -81,10 +81,6 @@ fn wire(request: &Request, values: &Placeholders) -> HttpRequest {
 }
 
 impl Pairs {
-    fn is_empty(&self) -> bool {
-        self.iter().next().is_none()
-    }
-
     fn iter(&self) -> Box<dyn Iterator<Item = (&str, &str)> + '_> {
         match self {
             Self::Members(members) => Box::new(members.iter().map(|(name, value)| (&**name, of(value)))),

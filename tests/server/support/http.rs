@@ -1,4 +1,4 @@
-//! HTTP/1.1 requests, each with its own connection. Some of them are unusual.
+//! HTTP/1.1 requests. Some of them are unusual.
 
 use std::io;
 
@@ -18,22 +18,27 @@ use tokio::{
 
 use tower::ServiceExt;
 
-use super::DEADLINE;
+use super::{DEADLINE, Node};
 
-/// Returns the status and the body of the response.
-pub(super) async fn ask(port: u16, method: &str, path: &str) -> (u16, String) {
-    let asking = async {
+/// A connection that stays open between requests.
+pub struct HttpConnection(http1::SendRequest<Empty<Bytes>>);
+
+impl HttpConnection {
+    pub async fn open(port: u16) -> Self {
         let socket = TcpStream::connect(("127.0.0.1", port)).await.expect("the node accepts");
-        let (mut send, connection) = http1::handshake(TokioIo::new(socket)).await.expect("the node speaks HTTP/1.1");
+        let (send, connection) = http1::handshake(TokioIo::new(socket)).await.expect("the node speaks HTTP/1.1");
         tokio::spawn(connection);
+        Self(send)
+    }
+
+    /// Returns the status and the body of the response.
+    pub async fn ask(&mut self, method: &str, path: &str) -> (u16, String) {
         let request = Request::builder().method(method).uri(path).header("host", "127.0.0.1");
-        let answer = send.send_request(request.body(Empty::<Bytes>::new()).expect("a request")).await;
-        let answer = answer.expect("answered");
+        let answer = self.0.send_request(request.body(Empty::new()).expect("a request")).await.expect("answered");
         let status = answer.status().as_u16();
         let body = answer.into_body().collect().await.expect("a body").to_bytes();
         (status, String::from_utf8(body.to_vec()).expect("a text"))
-    };
-    tokio::time::timeout(DEADLINE, asking).await.expect("in time")
+    }
 }
 
 /// A request with any content. hyper refuses some requests that clients of Nacos send.
@@ -54,6 +59,32 @@ pub struct HttpAnswer {
 }
 
 impl HttpRequest {
+    pub fn new(method: &str, target: &str) -> Self {
+        Self { method: method.to_uppercase(), target: target.into(), headers: Vec::new(), body: None }
+    }
+
+    pub fn headers(mut self, headers: &[(&str, &str)]) -> Self {
+        self.headers.extend(headers.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())));
+        self
+    }
+
+    pub fn body(self, content_type: &str, body: &[u8]) -> Self {
+        Self { body: Some(body.to_vec()), ..self.headers(&[("Content-Type", content_type)]) }
+    }
+
+    pub fn form(self, body: &str) -> Self {
+        self.body("application/x-www-form-urlencoded", body.as_bytes())
+    }
+
+    pub fn json(self, body: &serde_json::Value) -> Self {
+        self.body("application/json", body.to_string().as_bytes())
+    }
+
+    /// Sends the request to the main port of a node.
+    pub async fn to(&self, node: &Node) -> HttpAnswer {
+        self.send(node.http_port()).await.expect("answered")
+    }
+
     /// Sends the request over a new connection.
     pub async fn send(&self, port: u16) -> io::Result<HttpAnswer> {
         let asking = async {
@@ -114,6 +145,10 @@ impl HttpAnswer {
         let body = &bytes[end + 4..];
         let body = if chunked { joined(body)? } else { body.to_vec() };
         Some(Self { status, headers, body })
+    }
+
+    pub fn text(&self) -> String {
+        String::from_utf8(self.body.clone()).expect("a text")
     }
 
     pub fn header(&self, name: &str) -> Option<&str> {

@@ -10,8 +10,13 @@ mod stream;
 mod transport;
 mod udp;
 
+use std::time::Duration;
+
+use roster::proto::Payload;
+use serde_json::{Value, json};
+
 pub use certificates::Certificates;
-pub use http::{HttpAnswer, HttpRequest};
+pub use http::{HttpAnswer, HttpConnection, HttpRequest};
 pub use node::Node;
 pub use raw::{Outcome, RawClient, payload};
 pub use service_watch::Watch;
@@ -19,13 +24,47 @@ pub use stream::{BiStream, Message, acknowledge};
 pub use udp::{Datagram, JAVA, Subscriber, member_order};
 
 /// How long anything may take. Only failing tests wait that long.
-pub const DEADLINE: std::time::Duration = std::time::Duration::from_secs(10);
+pub const DEADLINE: Duration = Duration::from_secs(10);
 
 /// The set-up of an unknown SDK.
 pub const SETUP: &str =
     r#"{"clientVersion":"Raw-Client:v1","labels":{"source":"sdk","module":"naming"},"abilityTable":{}}"#;
 
-/// A client with a connection that is set up.
+/// Repeats `find` until it finds something.
+pub async fn eventually<T>(mut find: impl AsyncFnMut() -> Option<T>) -> T {
+    let finding = async {
+        loop {
+            match find().await {
+                Some(found) => return found,
+                None => tokio::time::sleep(Duration::from_millis(2)).await,
+            }
+        }
+    };
+    tokio::time::timeout(DEADLINE, finding).await.expect("comes true in time")
+}
+
+pub fn parsed(body: &str) -> Value {
+    serde_json::from_str(body).unwrap_or_else(|error| panic!("{error}: {body}"))
+}
+
+/// Encodes parameters for a form or a query.
+pub fn encoded(pairs: &[(&str, &str)]) -> String {
+    form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish()
+}
+
+/// The body of a gRPC request for a service in the default namespace and group.
+pub fn named(service: &str, mut request: Value) -> String {
+    request["namespace"] = "public".into();
+    request["serviceName"] = service.into();
+    request["groupName"] = "DEFAULT_GROUP".into();
+    request.to_string()
+}
+
+pub fn instance(port: u16) -> Value {
+    json!({"ip": "10.7.7.7", "port": port})
+}
+
+/// A client with a connection and its stream.
 pub struct Session {
     pub client: RawClient,
     /// The stream with pushes.
@@ -40,16 +79,38 @@ impl Session {
 
     /// Connects with this setup, and waits for its ack. The setup must contain `abilityTable`.
     pub async fn connect_as(node: &Node, setup: &str) -> Self {
-        Self::set_up(RawClient::open(node.grpc_port()).await, setup).await
+        Self::open(node).await.set_up(setup).await
     }
 
-    /// Sets up a connection, and waits for the ack.
-    pub async fn set_up(client: RawClient, setup: &str) -> Self {
-        let stream = client.stream().await;
+    /// Connects like the SDK with this name and version.
+    pub async fn of_sdk(node: &Node, version: &str) -> Self {
+        Self::connect_as(node, &SETUP.replace("Raw-Client:v1", version)).await
+    }
+
+    /// Connects as `quiet:v1`, a client that acknowledges no list.
+    pub async fn quiet(node: &Node) -> Self {
+        let ack = |message: &Message| acknowledge(message).filter(|_| message.kind != "NotifySubscriberRequest");
+        Self::open_acking(node, ack).await.set_up(&SETUP.replace("Raw-Client", "quiet")).await
+    }
+
+    /// Opens a connection and its stream, without a setup.
+    pub async fn open(node: &Node) -> Self {
+        Self::open_acking(node, acknowledge).await
+    }
+
+    /// The same, where `ack` creates the answer to each message.
+    pub async fn open_acking(node: &Node, ack: impl Fn(&Message) -> Option<Payload> + Send + 'static) -> Self {
+        let client = RawClient::open(node.grpc_port()).await;
+        Self { stream: client.stream_acking(ack).await, client }
+    }
+
+    /// Sends a setup, and waits for its ack.
+    pub async fn set_up(self, setup: &str) -> Self {
+        let stream = &self.stream;
         stream.send("ConnectionSetupRequest", setup);
         let acked =
             stream.wait(|messages| messages.iter().any(|message| message.kind == "SetupAckRequest").then_some(()));
         acked.await.expect("the set-up is acknowledged");
-        Self { client, stream }
+        self
     }
 }

@@ -2,18 +2,17 @@
 
 use roster::{
     api::dns::DnsSettings,
+    engine::node::Stats,
     model::ClientId,
     server::{
         Server,
         settings::{RawSettings, ServerSettings},
     },
 };
+use serde_json::Value;
 use tempfile::TempDir;
 
-use super::{DEADLINE, http};
-
-/// Pause between two checks of a condition.
-const POLL: std::time::Duration = std::time::Duration::from_millis(2);
+use super::{DEADLINE, HttpConnection, eventually, parsed};
 
 pub struct Node {
     server: Server,
@@ -22,16 +21,21 @@ pub struct Node {
 }
 
 impl Node {
+    /// Starts a node with default settings.
+    pub async fn start() -> Self {
+        Self::start_with(|_| {}).await
+    }
+
     /// Starts a node with default settings, changed by `change`.
     pub async fn start_with(change: impl FnOnce(&mut RawSettings)) -> Self {
-        Self::start(change, |_| {}).await
+        Self::launch(change, |_| {}).await
     }
 
     /// Starts a node with a DNS server on a free port.
     pub async fn start_with_dns(change: impl FnOnce(&mut DnsSettings)) -> Self {
         // The setting cannot choose a free port, because 0 turns DNS off.
         let on = |settings: &mut RawSettings| settings.dns = Some(1);
-        Self::start(on, |settings| {
+        Self::launch(on, |settings| {
             let dns = settings.dns.as_mut().expect("DNS is on");
             dns.port = 0;
             change(dns);
@@ -39,7 +43,7 @@ impl Node {
         .await
     }
 
-    async fn start(change: impl FnOnce(&mut RawSettings), amend: impl FnOnce(&mut ServerSettings)) -> Self {
+    async fn launch(change: impl FnOnce(&mut RawSettings), amend: impl FnOnce(&mut ServerSettings)) -> Self {
         // A setting in the environment would change the tests.
         let leak = std::env::vars_os().map(|(name, _)| name).find(|name| name.to_string_lossy().starts_with("ROSTER_"));
         assert_eq!(leak, None, "tests need an environment without settings of the server");
@@ -69,17 +73,35 @@ impl Node {
 
     /// The same with another port.
     pub async fn http_at(&self, port: u16, method: &str, path: &str) -> (u16, String) {
-        http::ask(port, method, path).await
+        let asking = async { HttpConnection::open(port).await.ask(method, path).await };
+        tokio::time::timeout(DEADLINE, asking).await.expect("in time")
+    }
+
+    /// Sends a request that must get status 200. Returns the body.
+    pub async fn ok(&self, method: &str, path: &str) -> String {
+        let (status, body) = self.http(method, path).await;
+        assert_eq!(status, 200, "{method} {path}: {body}");
+        body
+    }
+
+    /// The JSON of a successful GET request.
+    pub async fn get(&self, path: &str) -> Value {
+        parsed(&self.ok("GET", path).await)
+    }
+
+    /// Registers, changes or deregisters an instance with the v1 API.
+    pub async fn instance(&self, method: &str, service: &str, port: u16, more: &str) {
+        let path = format!("/nacos/v1/ns/instance?serviceName={service}&ip=10.0.0.1&port={port}{more}");
+        assert_eq!(self.ok(method, &path).await, "ok", "{method} {path}");
+    }
+
+    pub fn stats(&self) -> Stats {
+        self.server.connections().runtime().stats()
     }
 
     /// Waits until `holds` returns true.
     pub async fn until(&self, holds: impl Fn(&Self) -> bool) {
-        let waiting = async {
-            while !holds(self) {
-                tokio::time::sleep(POLL).await;
-            }
-        };
-        tokio::time::timeout(DEADLINE, waiting).await.expect("comes true in time");
+        eventually(async || holds(self).then_some(())).await;
     }
 
     pub fn server(&self) -> &Server {

@@ -11,10 +11,11 @@ use roster::{
         request_client::RequestClient,
     },
 };
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
-    task::AbortHandle,
+    net::TcpStream,
+    task::JoinSet,
 };
 use tokio_stream::StreamExt;
 use tonic::{
@@ -26,8 +27,8 @@ use tonic::{
 use tower::Service;
 
 use super::{
-    BiStream, DEADLINE,
-    transport::{self, Held, Transport},
+    BiStream, DEADLINE, named,
+    transport::{self, Transport},
 };
 
 /// The result of a unary call.
@@ -60,34 +61,26 @@ pub fn payload(kind: &str, body: impl Into<Bytes>) -> Payload {
 /// One connection to a node. To the node it is one client.
 pub struct RawClient {
     transport: Transport,
-    _held: Held,
+    _driver: JoinSet<hyper::Result<()>>,
 }
 
 /// Above the limits of all SDKs, because the tests check that the node respects these limits.
 const LONGEST: usize = 64 * 1024 * 1024;
-
-/// A unary call that never ends. Dropping it cancels it.
-pub struct UnfinishedCall(AbortHandle);
-
-impl Drop for UnfinishedCall {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
-}
 
 const ORIGIN: &str = "http://127.0.0.1";
 
 impl RawClient {
     /// Connects to the gRPC port.
     pub async fn open(port: u16) -> Self {
-        let (transport, held) = transport::open(port).await;
-        Self { transport, _held: held }
+        let socket = TcpStream::connect(("127.0.0.1", port)).await.expect("the node accepts");
+        socket.set_nodelay(true).expect("a TCP socket");
+        Self::over(socket).await.expect("the node speaks HTTP/2")
     }
 
     /// Uses an open connection, for example one with TLS.
     pub async fn over(socket: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> hyper::Result<Self> {
-        let (transport, held) = transport::over(socket).await?;
-        Ok(Self { transport, _held: held })
+        let (transport, driver) = transport::over(socket).await?;
+        Ok(Self { transport, _driver: driver })
     }
 
     /// The connection id that the node assigned.
@@ -98,6 +91,18 @@ impl RawClient {
 
     pub async fn call(&self, kind: &str, body: impl Into<String>) -> Outcome {
         self.unary(payload(kind, body.into())).await
+    }
+
+    /// Registers an instance. Returns the body of the response.
+    pub async fn register(&self, service: &str, instance: Value) -> Value {
+        let body = named(service, json!({"type": "registerInstance", "instance": instance}));
+        self.call("InstanceRequest", body).await.expect("answered").body
+    }
+
+    pub async fn subscribe(&self, service: &str, clusters: &str) {
+        let body = named(service, json!({"subscribe": true, "clusters": clusters}));
+        let answer = self.call("SubscribeServiceRequest", body).await.expect("answered");
+        assert_eq!(answer.body["resultCode"], 200, "{}", answer.body);
     }
 
     pub async fn unary(&self, payload: Payload) -> Outcome {
@@ -124,8 +129,8 @@ impl RawClient {
         Ok(Answer::read(Payload::decode(answer.into_inner()).expect("an answer is a payload")))
     }
 
-    /// Sends only the first `sent` bytes of a message, and never reads the response.
-    pub fn start_call(&self, payload: &Payload, sent: usize) -> UnfinishedCall {
+    /// Sends only the first `sent` bytes of a message, and never reads the response. Dropping the task cancels the call.
+    pub fn start_call(&self, payload: &Payload, sent: usize) -> JoinSet<()> {
         let message = payload.encode_to_vec();
         let whole = [&[0], &(message.len() as u32).to_be_bytes()[..], &message].concat();
         let (sent, whole) = (sent.min(whole.len()), Bytes::from(whole));
@@ -142,7 +147,7 @@ impl RawClient {
             let _unread = call.await;
             std::future::pending::<()>().await;
         };
-        UnfinishedCall(tokio::spawn(holding).abort_handle())
+        JoinSet::from_iter([holding])
     }
 
     /// Opens a stream that acknowledges each push.

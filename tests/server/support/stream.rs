@@ -1,16 +1,14 @@
 //! The bidirectional stream of a client.
 
-use std::sync::{Arc, Mutex};
-
 use bytes::Bytes;
 use roster::proto::{Payload, bi_request_stream_client::BiRequestStreamClient};
 use serde_json::{Value, json};
 use tokio::{
     sync::{
-        Notify,
         mpsc::{self, error::TrySendError},
+        watch,
     },
-    task::AbortHandle,
+    task::JoinSet,
 };
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Streaming};
@@ -23,23 +21,14 @@ pub struct Message {
     pub body: Value,
 }
 
-#[derive(Default)]
-struct Inbox {
-    received: Mutex<(Vec<Message>, Option<Code>)>,
-    changed: Notify,
-}
+/// The received messages, and how the stream ended.
+type Inbox = (Vec<Message>, Option<Code>);
 
 /// An open stream. Dropping it cancels it.
 pub struct BiStream {
+    _reader: JoinSet<()>,
     send: Option<mpsc::Sender<Payload>>,
-    inbox: Arc<Inbox>,
-    reader: AbortHandle,
-}
-
-impl Drop for BiStream {
-    fn drop(&mut self) {
-        self.reader.abort();
-    }
+    inbox: watch::Receiver<Inbox>,
 }
 
 /// More messages than any test sends at a time.
@@ -69,7 +58,7 @@ impl BiStream {
         let opening = client.request_bi_stream(ReceiverStream::new(outgoing));
         let opened = tokio::time::timeout(DEADLINE, opening).await.expect("a stream opens in time");
         let incoming = opened.expect("a stream opens").into_inner();
-        let inbox = Arc::new(Inbox::default());
+        let (received, inbox) = watch::channel(Inbox::default());
         // A weak reference, so that dropping the client's half ends the stream.
         let acks = send.downgrade();
         let answer = move |message: &Message| {
@@ -77,8 +66,7 @@ impl BiStream {
                 put(&send, answer);
             }
         };
-        let reader = tokio::spawn(read(incoming, inbox.clone(), answer)).abort_handle();
-        Self { send: Some(send), inbox, reader }
+        Self { _reader: JoinSet::from_iter([read(incoming, received, answer)]), send: Some(send), inbox }
     }
 
     pub fn send(&self, kind: &str, body: impl Into<String>) {
@@ -97,36 +85,28 @@ impl BiStream {
 
     /// All received messages.
     pub fn received(&self) -> Vec<Message> {
-        self.inbox.received.lock().expect("no panic under it").0.clone()
+        self.inbox.borrow().0.clone()
     }
 
     /// The number of received messages.
     pub fn count(&self) -> usize {
-        self.inbox.received.lock().expect("no panic under it").0.len()
+        self.inbox.borrow().0.len()
     }
 
     /// How the server ended the stream, if it did.
     pub fn end(&self) -> Option<Code> {
-        self.inbox.received.lock().expect("no panic under it").1
+        self.inbox.borrow().1
     }
 
     /// Waits until `find` finds something in the received messages. `None` if the stream ends or after the deadline.
     pub async fn wait<T>(&self, mut find: impl FnMut(&[Message]) -> Option<T>) -> Option<T> {
-        let waiting = async {
-            loop {
-                let changed = self.inbox.changed.notified();
-                {
-                    let received = self.inbox.received.lock().expect("no panic under it");
-                    match (find(&received.0), received.1) {
-                        (Some(found), _) => return Some(found),
-                        (None, Some(_)) => return None,
-                        (None, None) => {}
-                    }
-                }
-                changed.await;
-            }
-        };
-        tokio::time::timeout(DEADLINE, waiting).await.ok().flatten()
+        let (mut inbox, mut found) = (self.inbox.clone(), None);
+        let waiting = inbox.wait_for(|(messages, end)| {
+            found = find(messages);
+            found.is_some() || end.is_some()
+        });
+        drop(tokio::time::timeout(DEADLINE, waiting).await);
+        found
     }
 
     /// Waits for the end of the stream. `None` after the deadline.
@@ -136,21 +116,19 @@ impl BiStream {
     }
 }
 
-async fn read(mut incoming: Streaming<Payload>, inbox: Arc<Inbox>, answer: impl Fn(&Message)) {
+async fn read(mut incoming: Streaming<Payload>, inbox: watch::Sender<Inbox>, answer: impl Fn(&Message)) {
     let end = loop {
         match incoming.message().await {
             Ok(Some(payload)) => {
                 let message = message(payload);
                 answer(&message);
-                inbox.received.lock().expect("no panic under it").0.push(message);
-                inbox.changed.notify_waiters();
+                inbox.send_modify(|inbox| inbox.0.push(message));
             }
             Ok(None) => break Code::Ok,
             Err(status) => break status.code(),
         }
     };
-    inbox.received.lock().expect("no panic under it").1 = Some(end);
-    inbox.changed.notify_waiters();
+    inbox.send_modify(|inbox| inbox.1 = Some(end));
 }
 
 fn message(payload: Payload) -> Message {

@@ -6,8 +6,7 @@ use hyper::{Request, Response, body::Incoming, client::conn::http2};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
-    net::TcpStream,
-    task::AbortHandle,
+    task::JoinSet,
 };
 use tonic::body::Body;
 use tower::Service;
@@ -18,35 +17,15 @@ pub(super) struct Transport {
     send: http2::SendRequest<Body>,
 }
 
-/// Keeps the connection open. Dropping it closes the socket without a message, as if the client had died.
-pub(super) struct Held(AbortHandle);
-
-impl Drop for Held {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
-}
-
-/// Connects to `port` on this machine.
-pub(super) async fn open(port: u16) -> (Transport, Held) {
-    let socket = TcpStream::connect(("127.0.0.1", port)).await.expect("the node accepts");
-    socket.set_nodelay(true).expect("a TCP socket");
-    over(socket).await.expect("the node speaks HTTP/2")
-}
-
-/// Begins HTTP/2 over an open connection.
+/// Begins HTTP/2 over an open connection. Dropping the task closes the socket without a message, as if the client had died.
 pub(super) async fn over(
     socket: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-) -> hyper::Result<(Transport, Held)> {
+) -> hyper::Result<(Transport, JoinSet<hyper::Result<()>>)> {
     let mut builder = http2::Builder::new(TokioExecutor::new());
     // The default of most gRPC clients. The node soon notices a client that does not read.
     builder.timer(TokioTimer::new()).initial_stream_window_size(64 * 1024);
     let (send, connection) = builder.handshake(TokioIo::new(socket)).await?;
-    let driver = tokio::spawn(async move {
-        // Errors of the connection are also returned by its calls.
-        let _ = connection.await;
-    });
-    Ok((Transport { send }, Held(driver.abort_handle())))
+    Ok((Transport { send }, JoinSet::from_iter([connection])))
 }
 
 impl Service<Request<Body>> for Transport {

@@ -3,7 +3,7 @@
 use std::{fmt, io::Read, net::SocketAddr};
 
 use flate2::read::GzDecoder;
-use serde::de::{Deserialize, Deserializer, IgnoredAny, MapAccess, Visitor};
+use serde::de::{Deserializer as _, IgnoredAny, MapAccess, Visitor};
 use serde_json::Value;
 use tokio::net::UdpSocket;
 
@@ -76,10 +76,8 @@ impl Subscriber {
     /// Polls with this address and port for pushes. Returns the status and the text of the response.
     pub async fn poll(&self, node: &Node, path_and_query: &str, agent: (&str, &str)) -> (u16, String) {
         let target = path_and_query.replace("UDP_PORT", &self.port().to_string());
-        let headers = vec![(agent.0.to_owned(), agent.1.to_owned())];
-        let request = HttpRequest { method: "GET".to_owned(), target, headers, body: None };
-        let answer = request.send(node.http_port()).await.expect("answered");
-        (answer.status, String::from_utf8(answer.body).expect("a text"))
+        let answer = HttpRequest::new("GET", &target).headers(&[agent]).to(node).await;
+        (answer.status, answer.text())
     }
 
     pub async fn receive(&self) -> Datagram {
@@ -104,30 +102,23 @@ impl Subscriber {
 
 /// The member names of an object in their order.
 pub fn member_order(object: &str) -> Vec<String> {
-    struct Members(Vec<String>);
     struct InOrder;
 
     impl<'de> Visitor<'de> for InOrder {
-        type Value = Members;
+        type Value = Vec<String>;
 
         fn expecting(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
             out.write_str("an object")
         }
 
-        fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Members, A::Error> {
+        fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Vec<String>, A::Error> {
             let mut names = Vec::new();
             while let Some((name, IgnoredAny)) = map.next_entry()? {
                 names.push(name);
             }
-            Ok(Members(names))
+            Ok(names)
         }
     }
 
-    impl<'de> Deserialize<'de> for Members {
-        fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-            from.deserialize_map(InOrder)
-        }
-    }
-
-    serde_json::from_str::<Members>(object).expect("an object").0
+    serde_json::Deserializer::from_str(object).deserialize_map(InOrder).expect("an object")
 }

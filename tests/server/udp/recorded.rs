@@ -8,7 +8,6 @@ use std::{collections::BTreeMap, fs, path::PathBuf};
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::acked;
 use crate::support::{Datagram, HttpRequest, Node, Subscriber, member_order};
 
 /// The rest of the recordings is about missing heartbeats and timeouts.
@@ -86,7 +85,7 @@ async fn send(step: &Step, node: &Node, udp_port: u16) {
     let target = format!("{}?{}", step.request.path, query.collect::<Vec<_>>().join("&"));
     let headers = step.request.headers.clone().into_iter().collect();
     let request = HttpRequest { method: step.request.method.clone(), target, headers, body: None };
-    assert_eq!(request.send(node.http_port()).await.expect("answered").status, 200, "{}", step.request.path);
+    assert_eq!(request.to(node).await.status, 200, "{}", step.request.path);
 }
 
 /// Waits for the push of a recorded list, and answers each push as recorded. Earlier lists may be skipped.
@@ -115,7 +114,7 @@ fn compare(push: &Datagram, recorded: &Recorded, id: &str) {
 }
 
 async fn replay(case: &Case) -> usize {
-    let node = Node::start_with(|_| {}).await;
+    let node = Node::start().await;
     let subscriber = Subscriber::new().await;
     let mut datagrams = case.datagrams.iter().filter(|datagram| datagram.at_ms < END_MILLIS).peekable();
     let (mut last, mut compared, mut answered) = (None, 0, 0);
@@ -135,8 +134,8 @@ async fn replay(case: &Case) -> usize {
         }
     }
     // The acks of skipped pushes may count too.
-    node.until(|node| acked(node) >= answered).await;
-    assert_eq!(super::subscribers(&node), usize::from(!case.datagrams.is_empty()), "{}", case.id);
+    node.until(|node| node.stats().pushes.acked >= answered).await;
+    assert_eq!(node.stats().size.subscribers, usize::from(!case.datagrams.is_empty()), "{}", case.id);
     node.stop().await;
     compared
 }

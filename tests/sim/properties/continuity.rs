@@ -11,7 +11,10 @@ use crate::{
     forwarding::address_id,
     host::{DUTY_PERIOD, Entry, Host, Session},
     plan::Theme,
-    properties::presence::{SLACK, shows},
+    properties::{
+        last_news,
+        presence::{SLACK, shows},
+    },
     world::World,
 };
 
@@ -118,18 +121,8 @@ fn is_of(world: &World, client: usize, entry: &Entry) -> bool {
 
 /// One lease after the last moment at which the host could know that the client lives. `None` for a former connection.
 fn lease_end(world: &World, (host, service, client): (usize, u8, usize), entry: &Entry) -> Option<Micros> {
-    let (publisher, oracle, now) = (&world.clients[client], &world.oracle, world.now);
-    let last_heard = |other: usize, by: usize| {
-        let removed = [other, by].into_iter().filter_map(|one| oracle.removed_at(one, now));
-        removed.fold(now - oracle.trouble(other, by, now).unwrap_or(0), Micros::min)
-    };
-    // A process that has not reached the other host yet only has the leases that the rest told it.
-    let in_touch = |other: usize| {
-        let is_second_hand = oracle.reachable_since(other, host) > oracle.began[host];
-        let is_new = last_heard(other, host) < oracle.began[host];
-        let tells = |by: &usize| is_new && is_second_hand && world.hosts[*by].serves();
-        (0..world.hosts.len()).filter(tells).chain([host]).map(|by| last_heard(other, by)).fold(now, Micros::min)
-    };
+    let publisher = &world.clients[client];
+    let in_touch = |other| last_news(world, other, host);
     if publisher.kind.beats() {
         let beaten = publisher.publishes.get(&service)?.beaten?;
         return Some((0..world.hosts.len()).map(in_touch).fold(beaten, Micros::min) + BEAT_LEASE);

@@ -99,6 +99,21 @@ pub fn settles(world: &World) -> Micros {
     if world.plan.wild { 30 * SECOND } else { 12 * SECOND }
 }
 
+/// The last moment at which `host` could know that `other` lives and is a member. A process that has not reached it yet only has
+/// the leases that the rest told it.
+fn last_news(world: &World, other: usize, host: usize) -> Micros {
+    let (oracle, now) = (&world.oracle, world.now);
+    let heard_by = |by: usize| {
+        let removed = [other, by].into_iter().filter_map(|one| oracle.removed_at(one, now));
+        removed.fold(now - oracle.trouble(other, by, now).unwrap_or(0), Micros::min)
+    };
+    let (own, began) = (heard_by(host), oracle.began[host]);
+    if own >= began || oracle.reachable_since(other, host) <= began {
+        return own;
+    }
+    (0..world.hosts.len()).filter(|by| world.hosts[*by].serves()).map(heard_by).fold(own, Micros::min)
+}
+
 /// Whether the clocks of all hosts are so close that they follow the fastest one.
 fn follow_one_clock(world: &World) -> bool {
     let skews = || world.hosts.iter().map(|host| host.skew);

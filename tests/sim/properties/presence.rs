@@ -9,7 +9,7 @@ use crate::{
     client::{Client, Content, Held, Link, entries},
     event::{List, MILLI, Micros, SECOND},
     host::Entry,
-    properties::{Views, settles},
+    properties::{Views, last_news, settles},
     publication,
     world::World,
 };
@@ -67,10 +67,8 @@ fn stands(world: &World, client: usize, service: u8, host: usize, shown: &Shown)
     let unchanged = publisher.alive && wanted.is_some_and(|wanted| wanted.revision == shown.revision);
     let lease = publisher.kind.lease();
     // Nodes count whole milliseconds.
-    let cut_off = world.oracle.trouble(shown.owner, host, world.now).is_some_and(|trouble| trouble + MILLI >= lease);
-    // The removal takes effect when the first host knows it.
-    let removed = world.oracle.removed_at(shown.owner, world.now).is_some_and(|at| world.now >= at + lease);
-    if !unchanged || cut_off || removed || world.hosts[host].life != shown.life {
+    let is_given_up = world.now + MILLI >= last_news(world, shown.owner, host) + lease;
+    if !unchanged || is_given_up || world.hosts[host].life != shown.life {
         return false;
     }
     let held =

@@ -1,7 +1,7 @@
 //! Requests that read, publish, remove and listen to configs.
 
 use crate::{
-    api::nacos::grpc::request::UnaryService,
+    api::nacos::grpc::request::{UnaryService, failed},
     auth::Principal,
     cluster::raft::GroupError,
     engine::{
@@ -50,9 +50,7 @@ impl UnaryService {
         let changed = self.propose(principal, Proposal::Config(operation)).await;
         changed.map_err(|failure| match failure {
             GroupError::Rejected(rejection) => refused(&rejection),
-            GroupError::Unavailable(_) | GroupError::Unknown(_) | GroupError::Busy => {
-                RequestError::typed(500, failure.to_string())
-            }
+            other => failed(other),
         })?;
         Ok(wire::done())
     }

@@ -60,8 +60,9 @@ impl Grpc {
         let watch =
             ServiceWatchServer::new(ServiceWatch { watches }).max_decoding_message_size(limits::STREAM_MESSAGE_BYTES);
         let discovery = Xds::service(connections.clone(), group.clone(), authorizer.clone());
-        let unary = request::UnaryService::new(connections.clone(), metrics.clone(), group, authorizer.clone());
-        let streams = stream::BiStreamService::new(connections.clone(), metrics);
+        let streams = stream::BiStreamService { connections: connections.clone(), metrics: metrics.clone() };
+        let unary =
+            request::UnaryService { connections: connections.clone(), metrics, group, authorizer: authorizer.clone() };
         Self {
             connections,
             authorizer,

@@ -42,10 +42,10 @@ const CATCHING_UP: Duration = Duration::from_secs(2);
 
 /// The gRPC service `Request`.
 pub(crate) struct UnaryService {
-    connections: Arc<Connections>,
-    metrics: Arc<Metrics>,
-    group: Arc<dyn Consensus>,
-    authorizer: Arc<Authorizer>,
+    pub(super) connections: Arc<Connections>,
+    pub(super) metrics: Arc<Metrics>,
+    pub(super) group: Arc<dyn Consensus>,
+    pub(super) authorizer: Arc<Authorizer>,
 }
 
 #[async_trait]
@@ -84,15 +84,6 @@ impl request_server::Request for UnaryService {
 }
 
 impl UnaryService {
-    pub(crate) fn new(
-        connections: Arc<Connections>,
-        metrics: Arc<Metrics>,
-        group: Arc<dyn Consensus>,
-        authorizer: Arc<Authorizer>,
-    ) -> Self {
-        Self { connections, metrics, group, authorizer }
-    }
-
     pub(crate) fn runtime(&self) -> &Runtime {
         self.connections.runtime()
     }
@@ -143,20 +134,13 @@ impl UnaryService {
         connection.touch(now);
         if reads(&request) {
             let asked = headers.and_then(|headers| headers.get(CONSISTENCY)).map_or("", String::as_str);
-            let consistency =
-                asked.parse().map_err(|unknown: ConsistencyError| RequestError::typed(400, unknown.to_string()))?;
-            self.catch_up(consistency).await?;
+            match asked.parse().map_err(|unknown: ConsistencyError| RequestError::typed(400, unknown.to_string()))? {
+                Consistency::Local => {}
+                Consistency::Strong => self.group.catch_up().await.map_err(failed)?,
+            }
         }
         let app = headers.and_then(|headers| headers.get(APP)).map_or("", String::as_str);
         self.perform(request, connection, principal, app).await
-    }
-
-    /// Waits until this node may answer a read with the requested consistency.
-    async fn catch_up(&self, consistency: Consistency) -> Result<(), RequestError> {
-        match consistency {
-            Consistency::Local => Ok(()),
-            Consistency::Strong => self.group.catch_up().await.map_err(failed),
-        }
     }
 
     /// Proposes a change. It gets into the audit trail even if the client does not wait for the result.
@@ -330,7 +314,7 @@ pub(crate) fn refusal(rejection: &NodeError) -> RequestError {
 
 /// The error when a proposal failed. It has the response type of the request, because SDKs retry other types, and the change may
 /// have been made. The caller has to check that.
-fn failed(failure: GroupError) -> RequestError {
+pub(super) fn failed(failure: GroupError) -> RequestError {
     match failure {
         GroupError::Rejected(rejection) => refusal(&rejection),
         GroupError::Unavailable(_) | GroupError::Unknown(_) | GroupError::Busy => {

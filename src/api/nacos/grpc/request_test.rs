@@ -83,7 +83,12 @@ impl TestClient {
         let (runtime, own) = (connections.runtime().clone(), group.clone());
         let authorizer = Authorizer::new(AuthMode::Off, runtime, own, directory.path()).expect("random numbers");
         let metrics = Metrics::install().expect("metrics");
-        let unary = UnaryService::new(connections.clone(), metrics, group.clone(), Arc::new(authorizer));
+        let unary = UnaryService {
+            connections: connections.clone(),
+            metrics,
+            group: group.clone(),
+            authorizer: Arc::new(authorizer),
+        };
         Self { unary, connections, group, transport, _data: directory }
     }
 

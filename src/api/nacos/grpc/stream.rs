@@ -18,8 +18,8 @@ use crate::{
 
 /// The gRPC service `BiRequestStream`.
 pub(crate) struct BiStreamService {
-    connections: Arc<Connections>,
-    metrics: Arc<Metrics>,
+    pub(super) connections: Arc<Connections>,
+    pub(super) metrics: Arc<Metrics>,
 }
 
 #[async_trait]
@@ -48,12 +48,6 @@ impl bi_request_stream_server::BiRequestStream for BiStreamService {
         // The response must start before the client sends a message: some SDKs wait for its headers.
         tokio::spawn(reader.run(request.into_inner()));
         Ok(Response::new(OutboundStream(outbound)))
-    }
-}
-
-impl BiStreamService {
-    pub(crate) fn new(connections: Arc<Connections>, metrics: Arc<Metrics>) -> Self {
-        Self { connections, metrics }
     }
 }
 

@@ -4,27 +4,15 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 
+use super::{page::PagedList, prelude::*};
 use crate::{
-    api::nacos::http::{
-        ApiVersion,
-        ApiVersion::{V1, V3},
-        NacosAnswer, NacosCall, NacosError, NextStep, Route,
-        operation::{
-            Method::{Delete, Get, Post, Put},
-            Operation, Param,
-        },
-        page::PagedList,
-    },
     auth::{ANNOUNCED_LIFETIME, AuthError, Authorizer, PasswordError},
     cluster::raft::GroupError,
     engine::{
-        acl::{AccessRules, AccessTarget, OperationId},
+        acl::{AccessRules, AccessTarget},
         node::NodeError,
     },
-    model::{
-        AccessError, AccessOperation, Action, ActionError, Permission, Proposal, RegistryError, ResourceError,
-        RoleMember, limits,
-    },
+    model::{AccessError, AccessOperation, Permission, Proposal, RegistryError, RoleMember, limits},
     wire::MASK,
 };
 
@@ -107,12 +95,12 @@ const ROLE_NAMES: Operation = Operation::new(OperationId::ListRoles, |call| name
     .params(&[ROLE.required()])
     .faults(&[403]);
 const ADD_PERMISSION: Operation = Operation::new(OperationId::AddPermission, |call| {
-    change_permission(call, AccessOperation::AddPermission, "add permission ok!")
+    Ok(propose(call, AccessOperation::AddPermission(permission(call)?), "add permission ok!"))
 })
 .params(&[ROLE.required(), RESOURCE.required(), ACTION.required()])
 .faults(CHANGE);
 const REMOVE_PERMISSION: Operation = Operation::new(OperationId::RemovePermission, |call| {
-    change_permission(call, AccessOperation::RemovePermission, "delete permission ok!")
+    Ok(propose(call, AccessOperation::RemovePermission(permission(call)?), "delete permission ok!"))
 })
 .params(&[ROLE.required(), RESOURCE.required(), ACTION.required()])
 .faults(CHANGE);
@@ -147,7 +135,7 @@ impl NacosCall<'_> {
 /// The response to a change. The v1 API has its own wrapper.
 fn done(version: ApiVersion, text: &str) -> NacosAnswer {
     match version {
-        V1 => NacosAnswer::bare(&json!({"code": 200, "message": null, "data": text})),
+        V1 => NacosAnswer::bare(&super::answer::rest(&text.into())),
         _ => NacosAnswer::of(&text),
     }
 }
@@ -243,17 +231,9 @@ fn remove_role(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
 fn permission(call: &NacosCall<'_>) -> Result<Permission, NacosError> {
     Ok(Permission {
         role: call.name("role")?.into(),
-        resource: call.single("resource", "String")?.parse()?,
-        action: call.single("action", "String")?.parse::<Action>()?,
+        resource: call.single("resource", "String")?.parse().map_err(NacosError::validation)?,
+        action: call.single("action", "String")?.parse().map_err(NacosError::validation)?,
     })
-}
-
-fn change_permission(
-    call: &NacosCall<'_>,
-    operation: fn(Permission) -> AccessOperation,
-    text: &str,
-) -> Result<NextStep, NacosError> {
-    Ok(propose(call, operation(permission(call)?), text))
 }
 
 fn has_permission(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
@@ -327,17 +307,5 @@ impl From<PasswordError> for NacosError {
             PasswordError::Length | PasswordError::Short => Self::validation(error.to_string()),
             PasswordError::Busy | PasswordError::System(_) => Self::unavailable(error.to_string()),
         }
-    }
-}
-
-impl From<ResourceError> for NacosError {
-    fn from(error: ResourceError) -> Self {
-        Self::validation(error.to_string())
-    }
-}
-
-impl From<ActionError> for NacosError {
-    fn from(error: ActionError) -> Self {
-        Self::validation(error.to_string())
     }
 }

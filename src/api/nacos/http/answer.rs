@@ -53,6 +53,11 @@ impl NacosAnswer {
         Self::bare(&rest(data)).into()
     }
 
+    /// Data that the v1 API wraps in a `RestResult`, and the others as usual.
+    pub(super) fn wrapped(version: ApiVersion, data: &Value) -> NextStep {
+        if version == ApiVersion::V1 { Self::rest(data) } else { Self::json(data) }
+    }
+
     /// The response in this version of the API.
     pub(super) fn render(self, version: ApiVersion) -> Response {
         match (self, version) {

@@ -2,20 +2,13 @@
 
 use serde::Serialize;
 
+use super::{
+    instance,
+    param::{CLUSTER, ENABLED, EPHEMERAL, GROUP, HEALTHY, IP, METADATA, NAMESPACE, PORT, SERVICE, WEIGHT},
+    prelude::*,
+};
 use crate::{
-    api::nacos::http::{
-        ApiVersion::{V1, V2},
-        NacosAnswer, NacosCall, NacosError, NextStep, Route, instance,
-        operation::{
-            Method::Put,
-            Operation, Param,
-            param::{CLUSTER, ENABLED, EPHEMERAL, GROUP, HEALTHY, IP, METADATA, NAMESPACE, PORT, SERVICE, WEIGHT},
-        },
-    },
-    engine::{
-        acl::OperationId,
-        node::{Beat, Input, Reply, WriteOperation},
-    },
+    engine::node::{Beat, Input, Reply, WriteOperation},
     model::{ClientId, Switches},
     wire,
     wire::FullBeat,

@@ -8,25 +8,17 @@ use std::{collections::BTreeMap, sync::Arc};
 use serde::Serialize;
 use serde_json::json;
 
+use super::{
+    instance,
+    instance::{ONE_CLUSTER, PublishedInstance},
+    page::{PageRange, PagedList},
+    param::{CLUSTER, GROUP, HEALTHY_ONLY, NAMESPACE, PAGE, PAGE_SIZE, SERVICE, STRONG},
+    prelude::*,
+};
 use crate::{
-    api::nacos::http::{
-        ApiVersion::{V1, V2, V3},
-        NacosAnswer, NacosCall, NacosError, NextStep, Route, instance,
-        instance::{ONE_CLUSTER, PublishedInstance},
-        operation::{
-            Method::{Any, Get},
-            Operation, Param,
-            param::{CLUSTER, GROUP, HEALTHY_ONLY, NAMESPACE, PAGE, PAGE_SIZE, SERVICE, STRONG},
-        },
-        page::{PageRange, PagedList},
-    },
-    engine::{
-        acl::OperationId,
-        registry::{Service, ServiceDetail, ServiceSummary, ServiceView},
-    },
+    engine::registry::{Service, ServiceDetail, ServiceSummary, ServiceView},
     model::{ClusterMetadata, Instance, ServiceKey},
-    ops::name_patterns::NamePatterns,
-    ops::reads::AllServices,
+    ops::{name_patterns::NamePatterns, reads::AllServices},
     wire,
     wire::{MetadataJson, SelectorJson},
 };
@@ -261,7 +253,7 @@ fn service(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         return Err(NacosError::absent("service @@ is not found!"));
     }
     let service = call.service()?;
-    let detail = call.detail(&service)?.ok_or_else(|| absent(&service))?;
+    let detail = call.detail(&service)?.ok_or_else(|| NacosError::absent_service(&service))?;
     let cluster = |(name, settings): (&compact_str::CompactString, &ClusterMetadata)| {
         json!({
             "serviceName": service.grouped().to_string(),
@@ -283,10 +275,6 @@ fn service(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         },
         "clusters": detail.clusters.iter().map(cluster).collect::<Vec<_>>(),
     })))
-}
-
-fn absent(service: &ServiceKey) -> NacosError {
-    NacosError::absent(format!("service {} is not found!", service.grouped()))
 }
 
 fn instances(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {

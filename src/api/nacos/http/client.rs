@@ -2,17 +2,12 @@
 
 use serde_json::{Value, json};
 
+use super::{
+    param::{EPHEMERAL, GROUP, IP, NAMESPACE, PORT, SERVICE},
+    prelude::*,
+};
 use crate::{
-    api::nacos::http::{
-        ApiVersion::{V1, V2, V3},
-        NacosAnswer, NacosCall, NacosError, NextStep, Route,
-        operation::{
-            Method::Get,
-            Operation, Param,
-            param::{EPHEMERAL, GROUP, IP, NAMESPACE, PORT, SERVICE},
-        },
-    },
-    engine::{acl::OperationId, registry::ClientDetail},
+    engine::registry::ClientDetail,
     model::{Attributes, ClientId, Instance, Millis, ServiceKey},
     ops::reads::AllServices,
 };
@@ -73,14 +68,9 @@ fn clients(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
 
 /// The client that the request is for: its id, its details, and when it last changed.
 fn found(call: &NacosCall<'_>) -> Result<(ClientId, ClientDetail, Millis), NacosError> {
-    let given =
-        call.params.get(CLIENT_ID.name).ok_or(NacosError::MissingSingle { name: CLIENT_ID.name, kind: "String" })?;
-    let id = ClientId::from(given);
-    match call
-        .api
-        .reader(&call.authorize(AllServices(None))?)
-        .client(call.api.connections.runtime().clock().now(), &id)?
-    {
+    let id = ClientId::from(call.single(CLIENT_ID.name, "String")?);
+    let now = call.api.connections.runtime().clock().now();
+    match call.api.reader(&call.authorize(AllServices(None))?).client(now, &id)? {
         Some((detail, updated)) => Ok((id, detail, updated)),
         None => Err(NacosError::not_found(format!("clientId [ {id} ] not exist"))),
     }

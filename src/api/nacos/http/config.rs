@@ -6,19 +6,12 @@ use compact_str::CompactString;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep_until};
 
+use super::{
+    page::{PageRange, PagedList},
+    prelude::*,
+};
 use crate::{
-    api::nacos::http::{
-        ApiVersion,
-        ApiVersion::{V1, V2, V3},
-        NacosAnswer, NacosCall, NacosError, NextStep, Route,
-        operation::{
-            Method::{Delete, Get, Post},
-            Operation, Param, param,
-        },
-        page::{PageRange, PagedList},
-    },
     auth::{Authorized, Principal, TokenError},
-    engine::acl::OperationId,
     model::{Config, ConfigKey, ConfigOperation, Proposal, limits},
     ops::reads::ConfigSearch,
 };

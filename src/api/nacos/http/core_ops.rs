@@ -2,22 +2,8 @@
 
 use serde_json::{Value, json};
 
-use crate::{
-    api::nacos::http::{
-        ApiVersion::{V1, V2, V3},
-        NacosAnswer, NacosCall, NacosError, NextStep, Route,
-        answer::rest,
-        json_body,
-        members::rest_fault,
-        operation::{
-            Method::{Get, Post, Put},
-            Operation, Param,
-        },
-    },
-    cluster::raft::MemberChange,
-    engine::acl::OperationId,
-    model::HostPort,
-};
+use super::{answer::rest, json_body, members::rest_fault, prelude::*};
+use crate::{cluster::raft::MemberChange, model::HostPort};
 
 pub(super) const ROUTES: &[Route] = &[
     Route::nacos(Post, "/v1/core/ops/raft", V1, &RAFT),
@@ -65,12 +51,6 @@ pub(super) const GROUPS: [&str; 4] = [
 /// Raft commands of Nacos that are not supported.
 const DISABLED: [&str; 3] = ["resetRaftCluster", "removePeers", "changePeers"];
 
-/// A supported Raft command.
-enum RaftOperation {
-    Snapshot,
-    Change(MemberChange),
-}
-
 fn raft(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let body = json_body::read(call)?;
     let text = |name| json_body::text(call, body.as_ref(), name);
@@ -95,10 +75,13 @@ fn raft(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         return refused(format!("not this raft group : {group}"));
     }
     let member = || -> Result<String, NacosError> {
-        let given: HostPort = text("value").unwrap_or_default().trim().parse().map_err(illegal_member)?;
+        let given = text("value").unwrap_or_default().trim().parse::<HostPort>();
+        let given =
+            given.map_err(|why| NacosError::validation(format!("value is to be the main address of a node: {why}")))?;
         Ok(given.to_string())
     };
-    let command = match command {
+    // A snapshot changes no member.
+    let change = match command {
         "doSnapshot" => {
             let this = call.api.cluster().address.clone();
             if text("value").is_some_and(|value| !value.trim().is_empty()) {
@@ -107,10 +90,10 @@ fn raft(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
                     return refused(format!("{this} makes no snapshot on {asked}; send the command to {asked} itself"));
                 }
             }
-            RaftOperation::Snapshot
+            None
         }
-        "transferLeader" => RaftOperation::Change(MemberChange::Transfer(Some(member()?))),
-        "removePeer" => RaftOperation::Change(MemberChange::Remove(member()?)),
+        "transferLeader" => Some(MemberChange::Transfer(Some(member()?))),
+        "removePeer" => Some(MemberChange::Remove(member()?)),
         disabled if DISABLED.contains(&disabled) => {
             let text = format!("{disabled} is not supported; use `roster cluster join` and `roster cluster remove`");
             return Err(NacosError::disabled(&text));
@@ -119,18 +102,12 @@ fn raft(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     };
     let (consensus, version) = (call.api.group.clone(), call.version);
     Ok(NextStep::wait(async move {
-        match command {
-            RaftOperation::Snapshot => consensus.snapshot().await?,
-            RaftOperation::Change(change) => {
-                consensus.change_members(change).await?;
-            }
+        match change {
+            None => consensus.snapshot().await?,
+            Some(change) => consensus.change_members(change).await.map(drop)?,
         }
         Ok(if version == V3 { NacosAnswer::of(&Value::Null) } else { NacosAnswer::bare(&rest(&Value::Null)) })
     }))
-}
-
-fn illegal_member(fault: impl std::fmt::Display) -> NacosError {
-    NacosError::validation(format!("value is to be the main address of a node: {fault}"))
 }
 
 fn ids(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {

@@ -15,9 +15,7 @@ use crate::{
     auth::AuthError,
     cluster::raft::GroupError,
     engine::node::NodeError,
-    model::{
-        ConfigError, ConsistencyError, DEFAULT_NAMESPACE, IdGeneratorError, InstanceError, ParamError, RegistryError,
-    },
+    model::{ConfigError, DEFAULT_NAMESPACE, IdGeneratorError, InstanceError, ParamError, RegistryError, ServiceKey},
 };
 
 /// Why an operation failed.
@@ -60,8 +58,8 @@ pub(super) enum NacosError {
 
 impl NacosError {
     /// A parameter cannot be read or has an invalid value.
-    pub(super) fn validation(text: impl Into<String>) -> Self {
-        Self::Refused(StatusCode::BAD_REQUEST, 20_002, "parameter validate error", text.into())
+    pub(super) fn validation(text: impl std::fmt::Display) -> Self {
+        Self::Refused(StatusCode::BAD_REQUEST, 20_002, "parameter validate error", text.to_string())
     }
 
     /// Parses a number.
@@ -129,6 +127,11 @@ impl NacosError {
     /// The requested service or cluster does not exist, in operations for operators.
     pub(super) fn absent(text: impl Into<String>) -> Self {
         Self::Refused(StatusCode::NOT_FOUND, 30_000, "server error", text.into())
+    }
+
+    /// The service does not exist, in operations for operators.
+    pub(super) fn absent_service(service: &ServiceKey) -> Self {
+        Self::absent(format!("service {} is not found!", service.grouped()))
     }
 
     /// The namespace does not exist.
@@ -208,16 +211,9 @@ impl From<InstanceError> for NacosError {
     }
 }
 
-impl From<ConsistencyError> for NacosError {
-    fn from(unknown: ConsistencyError) -> Self {
-        Self::validation(unknown.to_string())
-    }
-}
-
 impl From<IdGeneratorError> for NacosError {
     fn from(unknown: IdGeneratorError) -> Self {
-        let text = format!("caused: {unknown};");
-        Self::Refused(StatusCode::INTERNAL_SERVER_ERROR, 30_000, "server error", text)
+        Self::server_error(format!("caused: {unknown};"))
     }
 }
 

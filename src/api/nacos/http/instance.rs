@@ -5,22 +5,16 @@
 
 use serde_json::{Value, json};
 
-use crate::{
-    api::nacos::http::{
-        ApiVersion,
-        ApiVersion::{V1, V2, V3},
-        NacosAnswer, NacosCall, NacosError, NextStep, Route, beat,
-        operation::{
-            Method::{Delete, Get, Post},
-            Operation, Param,
-            param::{
-                CLUSTER, ENABLED, EPHEMERAL, GROUP, HEALTHY, HEALTHY_ONLY, IP, METADATA, NAMESPACE, PORT, SERVICE,
-                STRONG, WEIGHT,
-            },
-        },
+use super::{
+    beat,
+    param::{
+        CLUSTER, ENABLED, EPHEMERAL, GROUP, HEALTHY, HEALTHY_ONLY, IP, METADATA, NAMESPACE, PORT, SERVICE, STRONG,
+        WEIGHT,
     },
+    prelude::*,
+};
+use crate::{
     engine::{
-        acl::OperationId,
         node::{Input, Poll, WriteOperation},
         registry::{Selection, ServiceView},
     },
@@ -167,7 +161,7 @@ pub(super) fn listed(call: &NacosCall<'_>) -> Result<(ServiceKey, Vec<PublishedI
     let cluster = call.given_cluster()?;
     let healthy_only = call.read_flag("healthyOnly")?;
     let all = call.publishers(&service)?;
-    let mut chosen = all.ok_or_else(|| NacosError::absent(format!("service {} is not found!", service.grouped())))?;
+    let mut chosen = all.ok_or_else(|| NacosError::absent_service(&service))?;
     chosen.retain(|it| cluster.is_none_or(|cluster| it.instance.cluster == cluster));
     if let Some(cluster) = cluster.filter(|_| chosen.is_empty()) {
         return Err(NacosError::absent(format!("cluster {cluster} is not found!")));

@@ -3,19 +3,14 @@
 use compact_str::CompactString;
 use serde_json::{Value, json};
 
+use super::{
+    instance::PublishedInstance,
+    param::{CLUSTER, ENABLED, EPHEMERAL, GROUP, IP, METADATA, NAMESPACE, PORT, SERVICE, WEIGHT},
+    prelude::*,
+    service::propose,
+};
 use crate::{
-    api::nacos::http::{
-        ApiVersion::{V1, V2, V3},
-        NacosAnswer, NacosCall, NacosError, NextStep, Route,
-        instance::PublishedInstance,
-        operation::{
-            Method::{Delete, Patch, Put},
-            Operation, Param,
-            param::{CLUSTER, ENABLED, EPHEMERAL, GROUP, IP, METADATA, NAMESPACE, PORT, SERVICE, WEIGHT},
-        },
-        service::propose,
-    },
-    engine::{acl::OperationId, registry::address},
+    engine::registry::address,
     model::{
         Address, Amended, AmendedMetadata, Amendment, DEFAULT_CLUSTER, Instance, Metadata, MetadataOperation, Proposal,
         ServiceKey,
@@ -38,11 +33,12 @@ pub(super) const ROUTES: &[Route] = &[
     Route::nacos(Delete, "/v3/admin/ns/instance/metadata/batch", V3, &REMOVE),
 ];
 
-const REPLACE: Operation = Operation::new(OperationId::UpdateInstance, replace)
+const REPLACE: Operation = Operation::new(OperationId::UpdateInstance, |call| replace(call, true))
     .params(&[SERVICE, IP, PORT, NAMESPACE, GROUP, CLUSTER, WEIGHT, ENABLED, EPHEMERAL, METADATA])
     .faults(&[503, 504]);
 
-const CONSOLE_REPLACE: Operation = Operation { run: console_replace, ..REPLACE };
+/// In the console API instances are persistent by default.
+const CONSOLE_REPLACE: Operation = Operation { run: |call| replace(call, false), ..REPLACE };
 
 const AMEND: Operation = Operation::new(OperationId::AmendInstance, amend)
     .params(&[
@@ -76,22 +72,15 @@ const INSTANCES: Param = Param::json(
 );
 const BATCH: &[Param] = &[SERVICE, METADATA.required(), NAMESPACE, GROUP, CONSISTENCY, INSTANCES];
 
-const MERGE: Operation = Operation::new(OperationId::AddInstancesMetadata, merge).params(BATCH).faults(&[503, 504]);
+const MERGE: Operation = Operation::new(OperationId::AddInstancesMetadata, |call| batch(call, AmendedMetadata::Merge))
+    .params(BATCH)
+    .faults(&[503, 504]);
 
 const REMOVE: Operation =
-    Operation::new(OperationId::RemoveInstancesMetadata, remove).params(BATCH).faults(&[503, 504]);
-
-fn replace(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
-    replace_one(call, true)
-}
-
-/// In the console API instances are persistent by default.
-fn console_replace(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
-    replace_one(call, false)
-}
+    Operation { id: OperationId::RemoveInstancesMetadata, run: |call| batch(call, AmendedMetadata::Remove), ..MERGE };
 
 /// Replaces all that is set on an instance. `ephemeral` is the default kind, which only appears in the error text.
-fn replace_one(call: &NacosCall<'_>, ephemeral: bool) -> Result<NextStep, NacosError> {
+fn replace(call: &NacosCall<'_>, ephemeral: bool) -> Result<NextStep, NacosError> {
     let service = call.service()?;
     let instance = call.settings()?;
     if call.detail(&service)?.is_none() {
@@ -143,14 +132,6 @@ fn amend(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         V2 => NextStep::propose_for(Proposal::Metadata(operation), NacosAnswer::Text("ok".into())),
         _ => propose(operation),
     })
-}
-
-fn merge(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
-    batch(call, AmendedMetadata::Merge)
-}
-
-fn remove(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
-    batch(call, AmendedMetadata::Remove)
 }
 
 /// Changes the metadata of many instances. Instances that do not exist are skipped, also if the whole service does not exist.

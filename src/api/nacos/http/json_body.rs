@@ -12,8 +12,7 @@ pub(super) fn read(call: &NacosCall<'_>) -> Result<Option<Value>, NacosError> {
 /// The JSON body, or else the JSON in the parameter `name`.
 pub(super) fn value(call: &NacosCall<'_>, name: &str) -> Result<Option<Value>, NacosError> {
     let given = || call.params.get(name).map(serde_json::from_str).transpose();
-    read(call)?
-        .map_or_else(|| given().map_err(|fault| NacosError::validation(fault.to_string())), |body| Ok(Some(body)))
+    read(call)?.map_or_else(|| given().map_err(NacosError::validation), |body| Ok(Some(body)))
 }
 
 /// A string from the JSON body, or else from the parameters.

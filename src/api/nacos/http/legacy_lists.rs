@@ -4,16 +4,13 @@ use std::collections::BTreeMap;
 
 use serde_json::json;
 
+use super::{param::NAMESPACE, prelude::*};
 use crate::{
-    api::nacos::http::{
-        ApiVersion::{V1, V2},
-        NacosAnswer, NacosCall, NacosError, NextStep, Route,
-        operation::{Method::Get, Operation, Param, param::NAMESPACE},
-    },
-    engine::acl::OperationId,
     model::ServiceKey,
-    ops::name_patterns::{NamePatterns, matches},
-    ops::reads::AllServices,
+    ops::{
+        name_patterns::{NamePatterns, matches},
+        reads::AllServices,
+    },
 };
 
 pub(super) const ROUTES: &[Route] = &[

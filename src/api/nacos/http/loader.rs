@@ -3,20 +3,8 @@
 use compact_str::CompactString;
 use serde_json::{Map, Value, json};
 
-use crate::{
-    api::nacos::http::{
-        ApiVersion,
-        ApiVersion::{V2, V3},
-        NacosAnswer, NacosCall, NacosError, NextStep, Route,
-        operation::{
-            Method::{Get, Post},
-            Operation, Param,
-        },
-    },
-    engine::acl::OperationId,
-    model::ClientId,
-    proto::operator::ConnectionsAnswer,
-};
+use super::prelude::*;
+use crate::{model::ClientId, proto::operator::ConnectionsAnswer};
 
 pub(super) const ROUTES: &[Route] = &[
     Route::nacos(Get, "/v2/core/loader/current", V2, &CURRENT),
@@ -137,10 +125,7 @@ fn balance(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
 
 /// Host and port of the node that clients shall connect to, if the request names one.
 fn target<'a>(call: &'a NacosCall<'_>) -> Result<Option<(&'a str, &'a str)>, NacosError> {
-    let given = call.params.text("redirectAddress").trim();
-    if given.is_empty() {
-        return Ok(None);
-    }
+    let Some(given) = call.given("redirectAddress") else { return Ok(None) };
     let parts = given.rsplit_once(':').filter(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok());
     let illegal = || NacosError::validation(format!("redirectAddress '{given}' is not host:port"));
     parts.map(Some).ok_or_else(illegal)

@@ -3,20 +3,10 @@
 use compact_str::CompactString;
 use serde_json::{Map, Value, json};
 
+use super::{core_ops::GROUPS, json_body, prelude::*};
 use crate::{
-    api::nacos::http::{
-        ApiVersion,
-        ApiVersion::{V1, V2, V3},
-        NacosAnswer, NacosCall, NacosError, NextStep, Route,
-        core_ops::GROUPS,
-        json_body,
-        operation::{
-            Method::{Delete, Get, Post, Put},
-            Operation, Param,
-        },
-    },
     cluster::raft::Status,
-    engine::{acl::OperationId, membership::Cluster, node::MemberDetail},
+    engine::{membership::Cluster, node::MemberDetail},
     model::Millis,
     wire::peer::{MemberState, Phase},
 };
@@ -171,11 +161,6 @@ fn raft_groups(status: &Status) -> Value {
     GROUPS.iter().map(|name| ((*name).to_owned(), group.clone())).collect::<Map<_, _>>().into()
 }
 
-/// A response about nodes. The v1 API wraps it in a `RestResult`.
-fn answer(call: &NacosCall<'_>, data: &Value) -> NextStep {
-    if call.version == V1 { NacosAnswer::rest(data) } else { NacosAnswer::json(data) }
-}
-
 /// An error in the wrapper of the v1 API, with status 200.
 pub(super) fn rest_fault(code: u16, message: &str) -> NextStep {
     NacosAnswer::bare(&json!({"code": code, "message": message, "data": null})).into()
@@ -183,16 +168,16 @@ pub(super) fn rest_fault(code: u16, message: &str) -> NextStep {
 
 fn this(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let raft = raft_groups(&call.api.group.status());
-    Ok(answer(call, &call.this_member().shown(call.version, &raft)))
+    Ok(NacosAnswer::wrapped(call.version, &call.this_member().shown(call.version, &raft)))
 }
 
 fn health(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
-    Ok(answer(call, &call.this_member().state.into()))
+    Ok(NacosAnswer::wrapped(call.version, &call.this_member().state.into()))
 }
 
 fn addresses(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let all: Value = call.members().iter().map(|member| member.address.as_str()).collect();
-    Ok(answer(call, &all))
+    Ok(NacosAnswer::wrapped(call.version, &all))
 }
 
 fn search(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
@@ -213,7 +198,7 @@ fn list(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
 fn chosen(call: &NacosCall<'_>, is_chosen: impl Fn(&NacosMember) -> bool) -> Result<NextStep, NacosError> {
     let (members, raft) = (call.members(), raft_groups(&call.api.group.status()));
     let shown = members.iter().filter(|member| is_chosen(member)).map(|member| member.shown(call.version, &raft));
-    Ok(answer(call, &shown.collect()))
+    Ok(NacosAnswer::wrapped(call.version, &shown.collect()))
 }
 
 /// Answers whether all given nodes are members. It changes nothing.

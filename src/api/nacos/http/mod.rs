@@ -25,6 +25,7 @@ mod namespace;
 mod naming_ops;
 mod operation;
 mod page;
+mod prelude;
 mod prometheus;
 mod server_state;
 mod service;
@@ -49,7 +50,7 @@ use crate::{
         context::Context,
         json_response,
         params::Params,
-        route::{Route, RouteHandler},
+        route::{Route, RouteHandler, param},
     },
     engine::acl::OperationId,
     model::CONSISTENCY,
@@ -159,7 +160,7 @@ pub(crate) fn read_as_node(api: &Arc<Api>, id: OperationId, params: Params) -> O
 async fn perform(call: NacosCall<'_>, operation: &Operation) -> Result<NacosAnswer, NacosError> {
     let NacosCall { api, context, params, principal, .. } = call;
     if operation.params.iter().any(|param| param.name == CONSISTENCY) {
-        api.catch_up(params.text(CONSISTENCY).parse()?).await?;
+        api.catch_up(params.text(CONSISTENCY).parse().map_err(NacosError::validation)?).await?;
     }
     // A page can have thousands of entries. If many callers ask for such pages at once, other requests get their turn in between.
     let turn = match operation.is_paged() {
@@ -170,8 +171,14 @@ async fn perform(call: NacosCall<'_>, operation: &Operation) -> Result<NacosAnsw
     drop(turn);
     match step {
         NextStep::Answer(answer) => Ok(answer),
-        NextStep::Write(input, then) => then(Box::pin(context.write(*input)).await?),
-        NextStep::Propose(proposal, then) => then(Box::pin(context.propose(*proposal)).await?),
+        NextStep::Write(input, then) => {
+            let write = Box::pin(api.write(context.authorize(*input)?));
+            then(write.await?)
+        }
+        NextStep::Propose(proposal, then) => {
+            let propose = Box::pin(context.propose(context.authorize(*proposal)?));
+            then(propose.await?)
+        }
         NextStep::Wait(answer) => answer.await,
     }
 }

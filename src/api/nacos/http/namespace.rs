@@ -5,16 +5,8 @@
 use serde_json::{Value, json};
 use uuid::Uuid;
 
+use super::prelude::*;
 use crate::{
-    api::nacos::http::{
-        ApiVersion::{V1, V2, V3},
-        NacosAnswer, NacosCall, NacosError, NextStep, Route,
-        operation::{
-            Method::{Delete, Get, Post, Put},
-            Operation, Param,
-        },
-    },
-    engine::acl::OperationId,
     model,
     model::{DEFAULT_NAMESPACE, Namespace, NamespaceOperation, Proposal, check_param, limits},
 };
@@ -106,7 +98,7 @@ fn list(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let all = call.context.reader()?.namespaces()?;
     let default = shown_default(if call.version == V3 { DEFAULT_NAMESPACE } else { "" });
     let all: Value = [default].into_iter().chain(all.values().map(|namespace| to_json(call, namespace))).collect();
-    Ok(if call.version == V1 { NacosAnswer::rest(&all) } else { NacosAnswer::json(&all) })
+    Ok(NacosAnswer::wrapped(call.version, &all))
 }
 
 fn list_or_one(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
@@ -219,7 +211,7 @@ fn to_json(call: &NacosCall<'_>, namespace: &Namespace) -> Value {
     entry(&namespace.id, &namespace.name, namespace.description.as_deref(), kind)
 }
 
-/// A namespace as JSON. Quota and number of configurations are constants, because Roster has no configurations.
+/// A namespace as JSON. Its quota and its number of configs are constants.
 fn entry(id: &str, name: &str, description: Option<&str>, kind: u8) -> Value {
     json!({
         "namespace": id,

@@ -2,18 +2,8 @@
 
 use serde_json::{Value, json};
 
-use crate::{
-    api::nacos::http::{
-        ApiVersion::{V1, V2, V3},
-        NacosAnswer, NacosCall, NacosError, NextStep, Route, guard,
-        operation::{
-            Method::{Get, Put},
-            Operation, Param,
-        },
-    },
-    engine::{acl::OperationId, node::Stats},
-    runtime::metrics::MachineUsage,
-};
+use super::{guard, prelude::*};
+use crate::{engine::node::Stats, runtime::metrics::MachineUsage};
 
 pub(super) const ROUTES: &[Route] = &[
     Route::nacos(Get, "/v1/ns/operator/metrics", V1, &METRICS),

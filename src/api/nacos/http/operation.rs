@@ -2,9 +2,11 @@
 
 use std::pin::Pin;
 
-pub(super) use crate::api::http::route::{Method, Param, param};
 use crate::{
-    api::nacos::http::{NacosAnswer, NacosCall, NacosError},
+    api::{
+        http::route::Param,
+        nacos::http::{NacosAnswer, NacosCall, NacosError},
+    },
     engine::{
         acl::OperationId,
         node::{Input, Reply},

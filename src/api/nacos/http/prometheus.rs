@@ -5,20 +5,13 @@ use std::collections::BTreeMap;
 use compact_str::CompactString;
 use serde::Serialize;
 
+use super::{
+    param::{NAMESPACE, SERVICE},
+    prelude::*,
+};
 use crate::{
-    api::nacos::http::{
-        ApiVersion::V1,
-        NacosAnswer, NacosCall, NacosError, NextStep, Route,
-        operation::{
-            Method::Get,
-            Operation, Param,
-            param::{NAMESPACE, SERVICE},
-        },
-    },
-    engine::acl::OperationId,
     model::{Instance, ServiceKey},
-    ops::name_patterns::NamePatterns,
-    ops::reads::AllServices,
+    ops::{name_patterns::NamePatterns, reads::AllServices},
 };
 
 /// The common prefix of these paths.

@@ -2,17 +2,8 @@
 
 use serde_json::{Value, json};
 
-use crate::{
-    api::nacos::http::{
-        ApiVersion,
-        ApiVersion::{V1, V2, V3},
-        NacosAnswer, NacosCall, NacosError, NextStep, Route,
-        members::host_and_port,
-        operation::{Method::Get, Operation, Param},
-    },
-    auth::AuthMode,
-    engine::acl::OperationId,
-};
+use super::{members::host_and_port, prelude::*};
+use crate::auth::AuthMode;
 
 pub(super) const ROUTES: &[Route] = &[
     Route::nacos(Get, "/v1/console/server/state", V1, &STATE),
@@ -44,16 +35,15 @@ const ANNOUNCEMENT: Operation = Operation::new(OperationId::GetAnnouncement, ann
     "`en-US` or `zh-CN`.",
 )]);
 
-const GUIDE: Operation = Operation::new(OperationId::GetGuide, |call| {
-    Ok(if call.version == V1 { NacosAnswer::rest(&Value::Null) } else { NacosAnswer::json(&Value::Null) })
-});
+const GUIDE: Operation =
+    Operation::new(OperationId::GetGuide, |call| Ok(NacosAnswer::wrapped(call.version, &Value::Null)));
 
 const LIVENESS: Operation = Operation::new(OperationId::IsLive, |call| Ok(healthy_answer(call)));
 
 const READINESS: Operation = Operation::new(OperationId::IsReady, readiness).faults(&[500]);
 
 const LANGUAGES: [&str; 2] = ["zh-CN", "en-US"];
-const TEXT: &str = "Roster serves the naming API of Nacos. There is no configuration management.";
+const TEXT: &str = "Roster serves the naming and config APIs of Nacos.";
 
 impl ApiVersion {
     /// The Nacos version that this API version imitates. Clients and consoles choose their requests by it.

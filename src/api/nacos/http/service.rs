@@ -2,17 +2,12 @@
 
 use serde_json::{Map, Value, json};
 
+use super::{
+    param::{GROUP, METADATA, NAMESPACE, PAGE, PAGE_SIZE, SERVICE},
+    prelude::*,
+};
 use crate::{
-    api::nacos::http::{
-        ApiVersion::{V1, V2, V3},
-        NacosAnswer, NacosCall, NacosError, NextStep, Route,
-        operation::{
-            Method::{Delete, Get, Post, Put},
-            Operation, Param,
-            param::{GROUP, METADATA, NAMESPACE, PAGE, PAGE_SIZE, SERVICE},
-        },
-    },
-    engine::{acl::OperationId, registry::ServiceDetail},
+    engine::registry::ServiceDetail,
     model::{ClusterMetadata, MetadataOperation, Proposal, Selector, ServiceKey, ServiceMetadata},
     wire,
     wire::{CheckerJson, MetadataJson, SelectorError, SelectorJson},
@@ -142,15 +137,12 @@ fn console_detail(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let service = call.service()?;
     match call.detail(&service)? {
         Some(detail) => Ok(shown(call, &service, &detail)),
-        None => Err(NacosError::absent(format!("service {} is not found!", service.grouped()))),
+        None => Err(NacosError::absent_service(&service)),
     }
 }
 
 fn selector_types(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
-    Ok(match call.version {
-        V1 => NacosAnswer::rest(&json!(wire::SELECTOR_TYPES)),
-        _ => NacosAnswer::json(&json!(wire::SELECTOR_TYPES)),
-    })
+    Ok(NacosAnswer::wrapped(call.version, &json!(wire::SELECTOR_TYPES)))
 }
 
 /// A proposal to change the settings of a service, with the response `ok`.

@@ -2,19 +2,13 @@
 
 use serde_json::{Map, Value, json};
 
+use super::{
+    call::port,
+    param::{CLUSTER, GROUP, HEALTHY, IP, METADATA, NAMESPACE, PORT, SERVICE},
+    prelude::*,
+    service::propose,
+};
 use crate::{
-    api::nacos::http::{
-        ApiVersion::{V1, V2, V3},
-        NacosAnswer, NacosCall, NacosError, NextStep, Route,
-        call::port,
-        operation::{
-            Method::{Any, Get, Put},
-            Operation, Param,
-            param::{CLUSTER, GROUP, HEALTHY, IP, METADATA, NAMESPACE, PORT, SERVICE},
-        },
-        service::propose,
-    },
-    engine::acl::OperationId,
     model::{ClusterMetadata, HealthChecker, MetadataOperation, PersistentOperation, ProbePace, Proposal},
     wire,
     wire::CheckerJson,
@@ -63,8 +57,8 @@ fn update(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let check_port = port(call.required("checkPort", "Integer")?)?;
     call.required("useInstancePort4Check", "Boolean")?;
     let use_instance_port = call.flag("useInstancePort4Check", true)?;
-    let (checker, pace) = wire::decode_checker(call.required("healthChecker", "String")?)
-        .map_err(|illegal| NacosError::validation(illegal.to_string()))?;
+    let (checker, pace) =
+        wire::decode_checker(call.required("healthChecker", "String")?).map_err(NacosError::validation)?;
     if call.detail(&service)?.is_none() {
         return Err(match call.version {
             V1 => NacosError::validation(format!("service not found:{}", service.grouped())),

@@ -2,23 +2,14 @@
 
 use serde::Serialize;
 
-use crate::{
-    api::nacos::http::{
-        ApiVersion,
-        ApiVersion::{V1, V3},
-        NacosAnswer, NacosCall, NacosError, NextStep, Route,
-        operation::{
-            Method::Get,
-            Operation, Param,
-            param::{GROUP, NAMESPACE, PAGE, PAGE_SIZE, SERVICE},
-        },
-        page::{PageRange, PagedList},
-    },
-    engine::acl::OperationId,
-    ops::{
-        reads::AllServices,
-        subscribers::{SubscriberQuery, SubscriberSummary},
-    },
+use super::{
+    page::{PageRange, PagedList},
+    param::{GROUP, NAMESPACE, PAGE, PAGE_SIZE, SERVICE},
+    prelude::*,
+};
+use crate::ops::{
+    reads::AllServices,
+    subscribers::{SubscriberQuery, SubscriberSummary},
 };
 
 pub(super) const ROUTES: &[Route] = &[

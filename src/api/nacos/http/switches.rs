@@ -3,17 +3,9 @@
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::prelude::*;
 use crate::{
-    api::nacos::http::{
-        ApiVersion,
-        ApiVersion::{V1, V2, V3},
-        NacosAnswer, NacosCall, NacosError, NextStep, Route,
-        operation::{
-            Method::{Get, Put},
-            Operation, Param,
-        },
-    },
-    engine::{acl::OperationId, node::Input},
+    engine::node::Input,
     model::{Proposal, SWITCHES, ServerStatus, Switch, SwitchKind, Switches, limits},
 };
 

@@ -30,11 +30,7 @@ impl NacosCall<'_> {
             ApiVersion::V2 => ("ip", "port"),
             ApiVersion::V3 => return Ok(None),
         };
-        let given = self.params.text(port).trim();
-        let port: i32 = match given {
-            "" => 0,
-            given => NacosError::parsed(given)?,
-        };
+        let port: i32 = self.given(port).map_or(Ok(0), NacosError::parsed)?;
         let port = u16::try_from(port).ok().filter(|port| *port > 0);
         let ip = match self.params.text(ip).trim() {
             // Nacos does not subscribe the client in this case.

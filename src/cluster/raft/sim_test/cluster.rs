@@ -146,7 +146,7 @@ impl Cluster {
         }
     }
 
-    fn others(&self, node: usize) -> Vec<usize> {
+    pub(super) fn others(&self, node: usize) -> Vec<usize> {
         (0..self.machines.len()).filter(|other| *other != node).collect()
     }
 

@@ -22,73 +22,45 @@ const POWER_CUTS: usize = 2;
 /// How long a node may take to become a voter.
 const JOINED: Duration = Duration::from_secs(40);
 
-/// A kind of fault.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Fault {
-    LeaderKilled,
-    LeaderSilent,
-    PowerCutOfAll,
-    LeaderParted,
-    MinorityParted,
-    OneWay,
-    SlowNetwork,
-    SlowDisk,
-    Held,
-    Transfer,
-    Away,
-    Joins,
-    Removed,
-    Wiped,
-    ClocksJump,
-}
+/// Injects a fault and repairs it. It gets the leader and a random member.
+pub(super) type Fault = fn(&mut Run, usize, usize);
 
-impl Fault {
-    pub(super) const ALL: [Self; 15] = [
-        Self::LeaderKilled,
-        Self::PowerCutOfAll,
-        Self::LeaderParted,
-        Self::Wiped,
-        Self::Transfer,
-        Self::LeaderSilent,
-        Self::Away,
-        Self::Joins,
-        Self::OneWay,
-        Self::SlowDisk,
-        Self::MinorityParted,
-        Self::Removed,
-        Self::Held,
-        Self::SlowNetwork,
-        Self::ClocksJump,
-    ];
-}
+/// All kinds of faults, with their names.
+pub(super) const FAULT_KINDS: [(&str, Fault); 15] = [
+    ("LeaderKilled", |run, leader, _| run.leader_dies(leader, false)),
+    ("PowerCutOfAll", |run, _, _| run.power_cut_of_all()),
+    ("LeaderParted", |run, leader, _| run.parted(leader)),
+    ("Wiped", |run, _, any| run.wiped(any)),
+    ("Transfer", |run, _, any| run.transfer(any)),
+    ("LeaderSilent", |run, leader, _| run.leader_dies(leader, true)),
+    ("Away", |run, _, any| run.away(any)),
+    ("Joins", |run, _, _| run.joins()),
+    ("OneWay", |run, _, any| run.one_way(any)),
+    ("SlowDisk", |run, _, any| run.slow_disk(any)),
+    ("MinorityParted", |run, _, any| run.parted(any)),
+    ("Removed", Run::removed),
+    ("Held", |run, leader, _| run.held(leader)),
+    ("SlowNetwork", |run, _, _| run.slow_network()),
+    ("ClocksJump", |run, leader, _| run.clocks_jump(leader)),
+];
 
 impl Run {
-    pub(super) fn break_by(&mut self, fault: Fault) {
-        self.cluster.trace.note(&format!("fault: {fault:?}"));
+    pub(super) fn break_by(&mut self, (name, fault): (&str, Fault)) {
+        self.cluster.trace.note(&format!("fault: {name}"));
         let (leader, any) = (self.leader(), self.random_member());
-        match fault {
-            Fault::LeaderKilled => self.leader_dies(leader, false),
-            Fault::LeaderSilent => self.leader_dies(leader, true),
-            Fault::PowerCutOfAll => self.power_cut_of_all(),
-            Fault::LeaderParted => self.parted(&[leader]),
-            Fault::MinorityParted => self.parted(&[any]),
-            Fault::OneWay => self.one_way(any),
-            Fault::SlowNetwork => self.slow_network(),
-            Fault::SlowDisk => self.slow_disk(any),
-            Fault::Held => self.held(leader),
-            Fault::Transfer => self.transfer(any),
-            Fault::Away => self.away(any),
-            Fault::Joins => self.joins(),
-            Fault::Removed => self.removed(leader, any),
-            Fault::Wiped => self.wiped(any),
-            Fault::ClocksJump => self.clocks_jump(leader),
-        }
+        fault(self, leader, any);
         let took = self.whole(WHOLE);
         self.cluster.trace.note(&format!("whole after {took:?}"));
     }
 
     fn time(&mut self, low: u64, high: u64) -> Duration {
         Duration::from_millis(self.cluster.chance.within(low, high))
+    }
+
+    /// Lets a random number of milliseconds pass.
+    pub(super) fn pause(&mut self, low: u64, high: u64) {
+        let time = self.time(low, high);
+        self.cluster.pass(time);
     }
 
     fn leader_dies(&mut self, leader: usize, silently: bool) {
@@ -100,8 +72,7 @@ impl Run {
             .cluster
             .until("a write after the leader's death", FAILOVER, |_| callers.first_write_after(died).is_some());
         self.cluster.trace.note(&format!("a write {took:?} after the death of the leader"));
-        let away = self.time(0, 800);
-        self.cluster.pass(away);
+        self.pause(0, 800);
         self.cluster.start(leader);
     }
 
@@ -111,45 +82,39 @@ impl Run {
             // The nodes lose power up to a millisecond apart.
             for node in &all {
                 self.cluster.crash(*node, true, false);
-                let pause = self.time(0, 1);
-                self.cluster.pass(pause);
+                self.pause(0, 1);
             }
             for node in all {
-                let pause = self.time(0, 200);
-                self.cluster.pass(pause);
+                self.pause(0, 200);
                 self.cluster.start(node);
             }
             self.whole(WHOLE);
-            let pause = self.time(50, 300);
-            self.cluster.pass(pause);
+            self.pause(50, 300);
         }
     }
 
-    fn parted(&mut self, these: &[usize]) {
-        let others: Vec<usize> = self.others(these);
-        self.cluster.part(these, &others);
-        let time = self.time(300, 2_500);
-        self.cluster.pass(time);
-        self.cluster.mend(these, &others);
+    fn parted(&mut self, node: usize) {
+        let others = self.cluster.others(node);
+        self.cluster.part(&[node], &others);
+        self.pause(300, 2_500);
+        self.cluster.mend(&[node], &others);
     }
 
     fn one_way(&mut self, node: usize) {
-        let others = self.others(&[node]);
+        let others = self.cluster.others(node);
         if self.cluster.chance.percent(50) {
             self.cluster.part_one_way(&[node], &others);
         } else {
             self.cluster.part_one_way(&others, &[node]);
         }
-        let time = self.time(300, 2_500);
-        self.cluster.pass(time);
+        self.pause(300, 2_500);
         self.cluster.mend(&[node], &others);
     }
 
     fn slow_network(&mut self) {
         let latency = self.time(40, 150);
         self.cluster.slow_network(Some(latency));
-        let time = self.time(800, 1_500);
-        self.cluster.pass(time);
+        self.pause(800, 1_500);
         self.cluster.slow_network(None);
     }
 
@@ -157,8 +122,7 @@ impl Run {
         let slowness = self.time(50, 700);
         let disk = self.cluster.machines[node].lock().disk.clone();
         disk.slow_down(slowness);
-        let time = self.time(600, 1_500);
-        self.cluster.pass(time);
+        self.pause(600, 1_500);
         if self.cluster.chance.percent(50) {
             self.cluster.crash(node, true, false);
             self.cluster.start(node);
@@ -169,10 +133,9 @@ impl Run {
 
     /// Delays all messages of a node. None is lost.
     fn held(&mut self, node: usize) {
-        let others = self.others(&[node]);
+        let others = self.cluster.others(node);
         self.cluster.each_pair(&[node], &others, |a, b| self.cluster.sim.hold(a, b));
-        let time = self.time(200, 1_500);
-        self.cluster.pass(time);
+        self.pause(200, 1_500);
         self.cluster.each_pair(&[node], &others, |a, b| self.cluster.sim.release(a, b));
     }
 
@@ -282,13 +245,6 @@ impl Run {
             }
             assert!(self.cluster.trace.now() - began < WHOLE, "members are being changed for too long");
         }
-    }
-}
-
-/// Choosing nodes.
-impl Run {
-    fn others(&self, these: &[usize]) -> Vec<usize> {
-        (0..self.cluster.machines.len()).filter(|node| !these.contains(node)).collect()
     }
 
     fn random_member(&mut self) -> usize {

@@ -24,17 +24,13 @@ use super::{
 };
 use crate::{
     cluster::{
-        peer,
-        peer::Peers,
+        peer::{self, Peers},
         raft::{
             Bootstrap, Group, RaftSettings,
             store::memory::{InMemory, MemoryDisk},
         },
     },
-    engine::{
-        node,
-        node::{Input, Membership},
-    },
+    engine::node::{self, Input, Membership},
     model::NodeId,
     runtime::{Clock, DataDir, Runtime, durable},
 };

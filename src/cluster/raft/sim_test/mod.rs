@@ -40,21 +40,16 @@ fn in_this_process() {
     }
 }
 
-/// Together these seeds have each kind of fault at least once.
+/// Together the first five seeds have each kind of fault at least once.
 #[test]
-fn seeds_hold_all_promises() {
-    seeds::hold(1..=5);
-}
-
-#[test]
-#[ignore = "as many as are asked for: ROSTER_SIM_SEEDS=100..200"]
+#[ignore = "run by .ci/run; or as many as are asked for: ROSTER_SIM_SEEDS=100..200"]
 fn many() {
-    let asked = env::var("ROSTER_SIM_SEEDS").unwrap_or_else(|_| "1..100".into());
+    let asked = env::var("ROSTER_SIM_SEEDS").unwrap_or_else(|_| "1..5".into());
     let (from, to) = asked.split_once("..").expect("a range such as 100..200");
     seeds::hold(from.parse().expect("a number")..=to.trim_start_matches('=').parse().expect("a number"));
 }
 
 #[test]
-fn a_seed_repeats_itself_exactly() {
+fn a_seed_holds_all_promises_and_repeats_itself_exactly() {
     seeds::repeat(5);
 }

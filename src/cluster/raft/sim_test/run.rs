@@ -1,4 +1,4 @@
-//! One run of the simulation: nodes found a group, callers write and read, faults happen, and at the end all recorded answers
+//! One run of the simulation: nodes bootstrap a group, callers write and read, faults happen, and at the end all recorded answers
 //! are checked.
 
 use std::{
@@ -10,7 +10,7 @@ use super::{
     callers::{CALLERS, Callers, registers},
     chance::Chance,
     cluster::Cluster,
-    faults::{Fault, is_whole},
+    faults::{FAULT_KINDS, is_whole},
     requests::{ANCHOR, Answer, Request},
 };
 
@@ -37,17 +37,16 @@ pub(super) fn run(seed: u64) {
     let cluster = Cluster::new(seed, initial_members);
     let callers = Callers::new(cluster.trace.clone());
     let mut run = Run { cluster, callers, gone: Vec::new() };
-    run.found(seed);
+    run.bootstrap(seed);
     for number in 0..FAULTS {
-        let pause = Duration::from_millis(run.cluster.chance.within(100, 600));
-        run.cluster.pass(pause);
-        run.break_by(Fault::ALL[(seed as usize * FAULTS + number) % Fault::ALL.len()]);
+        run.pause(100, 600);
+        run.break_by(FAULT_KINDS[(seed as usize * FAULTS + number) % FAULT_KINDS.len()]);
     }
     run.end();
 }
 
 impl Run {
-    fn found(&mut self, seed: u64) {
+    fn bootstrap(&mut self, seed: u64) {
         self.whole(BOOTSTRAPPED);
         assert_eq!(self.cluster.ask(0, Request::Put(ANCHOR, 1)), Some(Answer::Done), "there is no fault yet");
         self.callers.set_machines(&self.cluster.machines);

@@ -80,7 +80,7 @@ pub(super) fn hold(seeds: RangeInclusive<u64>) {
     assert!(failed.is_empty(), "of {} seeds these fail: {failed:?}", ran.len());
 }
 
-/// Runs a seed twice and compares all events.
+/// Runs a seed twice. It must hold, with the same events.
 pub(super) fn repeat(seed: u64) {
     let ran = run_all([seed, seed].into_iter());
     let lines = |ran: &Ran| -> Vec<String> {
@@ -88,6 +88,7 @@ pub(super) fn repeat(seed: u64) {
         ran.says.lines().filter(|line| !line.starts_with("test result")).map(str::to_owned).collect()
     };
     let (first, second) = (lines(&ran[0]), lines(&ran[1]));
+    assert!(ran[0].held, "{}", ran[0].says);
     assert!(first.len() > 100, "seed {seed} says what happens");
     let differs = first.iter().zip(&second).find(|(a, b)| a != b);
     assert_eq!((differs, first.len()), (None, second.len()), "seed {seed}");

@@ -51,13 +51,15 @@ pub(super) trait Disk: Send + Sync + 'static {
     fn witnessed(&self) -> Result<Vec<u8>, StoreError>;
 }
 
-/// Returns when everything that was written before is durable.
-pub(super) async fn barrier(disk: &dyn Disk) -> Result<(), StoreError> {
+/// Ends when everything that was written before is durable. The future does not keep the disk open.
+pub(super) fn barrier(disk: &dyn Disk) -> impl Future<Output = Result<(), StoreError>> + Send + use<> {
     let (sender, receiver) = tokio::sync::oneshot::channel();
-    disk.barrier(Box::new(move |result| {
+    let started = disk.barrier(Box::new(move |result| {
         // The caller may have stopped waiting.
         let _ = sender.send(result);
-    }))
-    .await;
-    receiver.await.unwrap_or_else(|_| Err(StoreError::no_flusher()))
+    }));
+    async move {
+        started.await;
+        receiver.await.unwrap_or_else(|_| Err(StoreError::no_flusher()))
+    }
 }

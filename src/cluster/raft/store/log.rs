@@ -29,7 +29,7 @@ use crate::cluster::raft::{
     codec::encode_vote,
     store::{
         StoreError,
-        disk::{Disk, Tree},
+        disk::{Disk, Tree, barrier},
         log_meta::{COMMITTED, LogMeta, PURGED, VOTE, encode_entry_id, encode_witness},
         record, runs,
     },
@@ -159,13 +159,12 @@ impl LogStore {
     async fn flush(&self, end: u64, done: impl FnOnce(Result<(), StoreError>) + Send + 'static) {
         let (inner, truncations) = (self.inner.clone(), self.inner.tail.lock().truncations);
         let flushed = move |result: Result<(), StoreError>| {
-            inner.durable.send_if_modified(|durable| {
+            inner.durable.send_modify(|durable| {
                 if let Err(error) = &result {
                     durable.failed = Some(error.clone());
                 } else if durable.truncations == truncations {
                     durable.end = durable.end.max(end);
                 }
-                true
             });
             done(result);
         };
@@ -244,37 +243,21 @@ impl LogStore {
 
     /// Deletes some purged entries. Returns whether there were any.
     pub(super) fn delete_some_purged(&self) -> Result<bool, StoreError> {
-        delete_some_purged(&self.inner)
+        let end = self.inner.tail.lock().meta.purged.map_or(0, |purged| purged.index + 1);
+        runs::purge(&*self.inner.disk, end)
     }
-}
-
-/// Deletes some purged entries. Returns whether there were any.
-fn delete_some_purged(inner: &LogInner) -> Result<bool, StoreError> {
-    let end = inner.tail.lock().meta.purged.map_or(0, |purged| purged.index + 1);
-    runs::purge(&*inner.disk, end)
 }
 
 /// Deletes purged entries in the background as long as the log is open.
 async fn delete_purged(inner: Weak<LogInner>) {
     // First wait until the purge record is durable: without it the deleted entries would look like a loss. Do not hold `inner`
     // meanwhile, because that would keep the database open.
-    let (sender, receiver) = tokio::sync::oneshot::channel();
-    let asking = inner.upgrade().map(|inner| {
-        inner.disk.barrier(Box::new(move |result| {
-            // The log may have been closed.
-            let _ = sender.send(result.is_ok());
-        }))
-    });
-    match asking {
-        Some(asking) => asking.await,
-        None => return,
-    }
-    let mut more = receiver.await.unwrap_or(false);
+    let Some(durable) = inner.upgrade().map(|inner| barrier(&*inner.disk)) else { return };
+    let mut more = durable.await.is_ok();
     while more {
         let Some(inner) = inner.upgrade() else { return };
         // If this fails the store is broken, and the next write reports it.
-        more = delete_some_purged(&inner).unwrap_or(false);
-        drop(inner);
+        more = LogStore { inner }.delete_some_purged().unwrap_or(false);
         tokio::task::yield_now().await;
     }
 }

@@ -105,9 +105,9 @@ impl Store {
     }
 
     /// The state machine, as openraft uses it. There must be only one at a time.
-    pub fn state_machine(&self, listener: Arc<dyn ChangeListener>) -> StateMachine {
+    pub fn state_machine(&self, listener: ChangeListener) -> StateMachine {
         let (log, applied) = (self.log.clone(), self.applied.clone());
-        StateMachine::new(log, applied, self.snapshots.clone(), self.shared.clone(), listener)
+        StateMachine { log, applied, snapshots: self.snapshots(), shared: self.shared(), listener }
     }
 
     /// The applied state in memory.

@@ -102,7 +102,6 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
     #[test]
     fn a_log_in_runs_contains_the_appended_entries(steps in steps()) {
         let (disk, mut first, mut expected) = (MemoryDisk::default(), 0, Vec::<Entry>::new());

@@ -24,7 +24,7 @@ const LONGEST: u64 = 64 << 20;
 /// Writes a state, the log entry that it ends with, and the members at that point.
 pub(super) fn write(out: &mut impl Write, state: &State, meta: &SnapshotMeta) -> io::Result<()> {
     // The checksum is computed behind the buffer, because that is faster for many short writes.
-    let mut out = io::BufWriter::with_capacity(1 << 16, ChecksumIo { inner: out, crc: crc32fast::Hasher::new() });
+    let mut out = io::BufWriter::with_capacity(1 << 16, ChecksumWriter { inner: out, crc: crc32fast::Hasher::new() });
     out.write_all(&[FORMAT])?;
     let head = proto::SnapshotFile { meta: Some(encode_meta(meta)), hash: state.hash(), pairs: state.len() as u64 };
     out.write_all(&head.encode_length_delimited_to_vec())?;
@@ -34,7 +34,7 @@ pub(super) fn write(out: &mut impl Write, state: &State, meta: &SnapshotMeta) ->
         proto::Pair { key, value }.encode_length_delimited(&mut encoded)?;
         out.write_all(&encoded)?;
     }
-    let ChecksumIo { inner, crc } = out.into_inner()?;
+    let ChecksumWriter { inner, crc } = out.into_inner()?;
     inner.write_all(&crc.finalize().to_be_bytes())
 }
 
@@ -42,10 +42,8 @@ pub(super) fn write(out: &mut impl Write, state: &State, meta: &SnapshotMeta) ->
 pub(super) fn read(from: &str, input: impl Read, size: u64) -> Result<(State, SnapshotMeta), StoreError> {
     let refused = |what: String| StoreError::Snapshot { from: from.to_owned(), what };
     let Some(left) = size.checked_sub(4) else { return Err(refused("it is cut off".into())) };
-    let mut input = FrameReader {
-        inner: ChecksumIo { inner: io::BufReader::with_capacity(1 << 16, input), crc: crc32fast::Hasher::new() },
-        left,
-    };
+    let input = io::BufReader::with_capacity(1 << 16, input);
+    let mut input = FrameReader { input, crc: crc32fast::Hasher::new(), left };
     let format = input.byte().map_err(refused)?;
     if format != FORMAT {
         return Err(refused(format!("it has format {format}, and this version of Roster reads only format {FORMAT}")));
@@ -64,13 +62,13 @@ pub(super) fn read(from: &str, input: impl Read, size: u64) -> Result<(State, Sn
     Ok((state, meta))
 }
 
-/// Computes the checksum of everything that is read or written.
-struct ChecksumIo<T> {
+/// Computes the checksum of everything that is written.
+struct ChecksumWriter<T> {
     inner: T,
     crc: crc32fast::Hasher,
 }
 
-impl<T: Write> Write for ChecksumIo<T> {
+impl<T: Write> Write for ChecksumWriter<T> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let written = self.inner.write(bytes)?;
         self.crc.update(&bytes[..written]);
@@ -82,24 +80,19 @@ impl<T: Write> Write for ChecksumIo<T> {
     }
 }
 
-impl<T: Read> ChecksumIo<T> {
-    fn take(&mut self, bytes: &mut [u8]) -> Result<(), String> {
-        self.inner.read_exact(bytes).map_err(|error| format!("it cannot be read: {error}"))?;
-        self.crc.update(bytes);
-        Ok(())
-    }
-}
-
 /// Reads the messages of a snapshot and the checksum at the end.
 struct FrameReader<T> {
-    inner: ChecksumIo<T>,
+    input: T,
+    crc: crc32fast::Hasher,
     left: u64,
 }
 
 impl<T: Read> FrameReader<T> {
     fn take(&mut self, bytes: &mut [u8]) -> Result<(), String> {
         self.left = self.left.checked_sub(bytes.len() as u64).ok_or("it is cut off")?;
-        self.inner.take(bytes)
+        self.input.read_exact(bytes).map_err(|error| format!("it cannot be read: {error}"))?;
+        self.crc.update(bytes);
+        Ok(())
     }
 
     fn byte(&mut self) -> Result<u8, String> {
@@ -125,13 +118,12 @@ impl<T: Read> FrameReader<T> {
         M::decode(Bytes::from(bytes)).map_err(|error| error.to_string())
     }
 
-    fn finish(self) -> Result<(), String> {
+    fn finish(mut self) -> Result<(), String> {
         if self.left != 0 {
             return Err(format!("there are {} bytes too many", self.left));
         }
-        let ChecksumIo { mut inner, crc } = self.inner;
         let mut sum = [0; 4];
-        inner.read_exact(&mut sum).map_err(|error| format!("it cannot be read: {error}"))?;
-        if u32::from_be_bytes(sum) == crc.finalize() { Ok(()) } else { Err("its checksum is wrong".into()) }
+        self.input.read_exact(&mut sum).map_err(|error| format!("it cannot be read: {error}"))?;
+        if u32::from_be_bytes(sum) == self.crc.finalize() { Ok(()) } else { Err("its checksum is wrong".into()) }
     }
 }

@@ -1,6 +1,6 @@
 //! Runs openraft's test suite for stores on the database and in memory, and tests what the suite does not cover.
 
-use std::{ops::Range, sync::Arc, time::Duration};
+use std::{ops::Range, sync::Arc, thread, time::Duration};
 
 use bytes::Bytes;
 use openraft::{
@@ -16,11 +16,9 @@ use tempfile::TempDir;
 
 use super::{memory::MemoryDisk, *};
 use crate::{
-    cluster::raft::types::{Entry, LeaderId, LogId, RaftCommand, TypeConfig, Vote},
+    cluster::raft::types::{Entry, LeaderId, LogId, RaftCommand, SnapshotMeta, TypeConfig, Vote},
     engine::state_machine::State,
-    model::{
-        CommittedChange, Instance, Namespace, NamespaceOperation, PersistentOperation, Proposal, ProposalId, ServiceKey,
-    },
+    model::{Instance, Namespace, NamespaceOperation, PersistentOperation, Proposal, ProposalId, ServiceKey},
     wire::raft::{decode_command, encode_command},
 };
 
@@ -68,41 +66,17 @@ async fn try_apply(machine: &mut StateMachine, entries: Vec<Entry>) -> std::io::
 }
 
 pub(super) fn machine(store: &Store) -> StateMachine {
-    store.state_machine(Arc::new(Recorder::default()))
+    store.state_machine(Arc::new(drop))
 }
 
-/// Records the changes that it is told of, and the thread of the last ones.
-#[derive(Default)]
-pub(super) struct Recorder(pub(super) Mutex<Vec<CommittedChange>>, Mutex<Option<std::thread::ThreadId>>);
+/// Opens a store in a directory. One type for all disks, so that the suite is compiled only once.
+struct Builder(fn(&Path) -> Result<Store, StoreError>);
 
-impl ChangeListener for Recorder {
-    fn committed(&self, changes: Vec<CommittedChange>) {
-        self.0.lock().extend(changes);
-        *self.1.lock() = Some(std::thread::current().id());
-    }
-}
-
-struct OnDatabase;
-struct InMemory;
-
-fn built(store: Result<Store, StoreError>) -> Result<(LogStore, StateMachine), StorageError<TypeConfig>> {
-    let store = store.expect("opens");
-    Ok((store.log(), store.state_machine(Arc::new(Recorder::default()))))
-}
-
-impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for OnDatabase {
+impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for Builder {
     async fn build(&self) -> Result<(TempDir, LogStore, StateMachine), StorageError<TypeConfig>> {
         let dir = tempfile::tempdir().expect("a directory");
-        let (log, machine) = built(Store::open(&dir.path().join("raft")))?;
-        Ok((dir, log, machine))
-    }
-}
-
-impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for InMemory {
-    async fn build(&self) -> Result<(TempDir, LogStore, StateMachine), StorageError<TypeConfig>> {
-        let dir = tempfile::tempdir().expect("a directory");
-        let (log, machine) = built(Store::in_memory(&MemoryDisk::default(), dir.path()))?;
-        Ok((dir, log, machine))
+        let store = self.0(dir.path()).expect("opens");
+        Ok((dir, store.log(), machine(&store)))
     }
 }
 
@@ -115,12 +89,14 @@ fn in_memory() -> (TempDir, MemoryDisk, Store) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_database_passes_the_suite_of_openraft() {
-    DeterministicRng::<TokioRuntime>::scope(1, Suite::test_all(OnDatabase)).await.expect("passes");
+    let builder = Builder(|dir| Store::open(&dir.join("raft")));
+    DeterministicRng::<TokioRuntime>::scope(1, Suite::test_all(builder)).await.expect("passes");
 }
 
 #[tokio::test]
 async fn memory_passes_the_suite_of_openraft() {
-    DeterministicRng::<TokioRuntime>::scope(1, Suite::test_all(InMemory)).await.expect("passes");
+    let builder = Builder(|dir| Store::in_memory(&MemoryDisk::default(), dir));
+    DeterministicRng::<TokioRuntime>::scope(1, Suite::test_all(builder)).await.expect("passes");
 }
 
 fn ids(entries: &[Entry]) -> Vec<u64> {
@@ -320,14 +296,19 @@ async fn a_received_snapshot_replaces_the_whole_state() {
     // The follower has another state.
     let (disk, path) = (MemoryDisk::default(), dir.path().join("follower"));
     let store = Store::in_memory(&disk, &path).expect("opens");
-    let shown = Arc::new(Recorder::default());
-    let mut follower = store.state_machine(shown.clone());
+    // The number of changes so far, and the thread of the last ones.
+    let shown = Arc::new(Mutex::new((0, thread::current().id())));
+    let seen = shown.clone();
+    let mut follower = store.state_machine(Arc::new(move |changes| {
+        let mut seen = seen.lock();
+        *seen = (seen.0 + changes.len(), thread::current().id());
+    }));
     apply(&mut follower, vec![entry(1, 0, long(0, 10))]).await;
     let mut receiving = store.snapshots().receive().expect("begins");
     receiving.write(&sent.snapshot.read_at(0, usize::MAX).expect("reads")).expect("takes");
     follower.install_snapshot(&sent.meta, receiving.finish()).await.expect("installs");
-    assert_eq!(shown.0.lock().len(), 1 + 1 + 300, "one namespace comes and goes, then instances come");
-    assert_ne!(*shown.1.lock(), Some(std::thread::current().id()), "the thread of Raft stays free");
+    assert_eq!(shown.lock().0, 1 + 1 + 300, "one namespace comes and goes, then instances come");
+    assert_ne!(shown.lock().1, thread::current().id(), "the thread of Raft stays free");
     let hash = store.shared().current().state.hash();
     apply(&mut follower, entries(1, 300..812)).await;
     let hash_after = store.shared().current().state.hash();
@@ -362,12 +343,8 @@ async fn a_snapshot_stays_readable_after_its_file_is_deleted() {
 /// So nobody has to delete it, even if its caller is gone.
 #[test]
 fn a_backup_leaves_no_file_behind() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let store = Store::in_memory(&MemoryDisk::default(), dir.path()).expect("opens");
-    let copy = store
-        .snapshots()
-        .copy(&State::default(), &crate::cluster::raft::types::SnapshotMeta::default())
-        .expect("writes");
+    let (dir, _disk, store) = in_memory();
+    let copy = store.snapshots().copy(&State::default(), &SnapshotMeta::default()).expect("writes");
     assert!(copy.metadata().expect("is there").len() > 0);
     assert_eq!(std::fs::read_dir(dir.path()).expect("a directory").count(), 0);
 }

@@ -1,0 +1,23 @@
+//! Child processes that do not outlive their owner.
+
+use std::{io, process::Child};
+
+use rustix::process::{Pid, Signal, kill_process};
+
+/// A child process that is killed when it is dropped.
+pub struct ChildProcess(pub Child);
+
+impl ChildProcess {
+    /// Sends a signal to the process.
+    pub fn signal(&self, signal: Signal) -> io::Result<()> {
+        Ok(kill_process(Pid::from_child(&self.0), signal)?)
+    }
+}
+
+impl Drop for ChildProcess {
+    fn drop(&mut self) {
+        // This fails if the process has exited already.
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}

@@ -1,0 +1,180 @@
+//! Fair shares for users and addresses: [`Quota`] divides an amount such as memory, and [`FairQueue`] serves them in turn.
+
+use std::{collections::HashMap, hash::Hash, sync::Arc};
+
+use compact_str::CompactString;
+use parking_lot::Mutex;
+use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
+
+use crate::runtime::Source;
+
+/// Who is charged for a resource.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Party {
+    /// A caller at this address that has not logged in, although the node needs logins.
+    Anonymous(Source),
+    /// A caller at this address, where no login is needed.
+    Address(Source),
+    /// A user, at any address.
+    User(CompactString),
+}
+
+/// An amount that parties share. Each may hold three quarters of what the others leave, so there is room for the next one
+/// (dynamic thresholds, Choudhury and Hahne 1998).
+#[derive(Debug)]
+pub(crate) struct Quota {
+    capacity: usize,
+    usage: Mutex<QuotaUsage>,
+}
+
+#[derive(Debug, Default)]
+struct QuotaUsage {
+    total: usize,
+    by_party: HashMap<Party, usize>,
+}
+
+/// A part of a [`Quota`]. Dropping it gives it back.
+#[derive(Debug)]
+pub(crate) struct Share {
+    quota: Arc<Quota>,
+    party: Party,
+    amount: usize,
+}
+
+impl Quota {
+    /// A quota of which nothing is taken.
+    pub(crate) fn new(capacity: usize) -> Arc<Self> {
+        Arc::new(Self { capacity, usage: Mutex::default() })
+    }
+
+    /// The most that a party may hold while the others hold this much.
+    pub(super) fn limit(&self, others: usize) -> usize {
+        let left = self.capacity - others;
+        left - left / 4
+    }
+
+    /// Takes an amount. `None` if the party would hold too much.
+    pub(crate) fn take(self: &Arc<Self>, party: Party, amount: usize) -> Option<Share> {
+        let mut share = Share { quota: self.clone(), party, amount: 0 };
+        share.resize(amount).then_some(share)
+    }
+}
+
+impl Share {
+    /// Changes the amount. Returns false and changes nothing if the party would hold too much.
+    pub(super) fn resize(&mut self, amount: usize) -> bool {
+        let mut usage = self.quota.usage.lock();
+        let before = usage.by_party.get(&self.party).copied().unwrap_or_default();
+        let (others, after) = (usage.total - before, (before - self.amount).saturating_add(amount));
+        if after > before && after > self.quota.limit(others) {
+            return false;
+        }
+        (usage.total, self.amount) = (others + after, amount);
+        match after {
+            0 => usage.by_party.remove(&self.party),
+            _ => usage.by_party.insert(self.party.clone(), after),
+        };
+        true
+    }
+}
+
+impl Drop for Share {
+    fn drop(&mut self) {
+        self.resize(0);
+    }
+}
+
+/// A lock for each key. It takes memory only while somebody holds it or waits for it.
+pub(crate) struct KeyedLock<K>(Mutex<HashMap<K, CountedLock>>);
+
+/// A lock, and the number of its guards.
+type CountedLock = (Arc<AsyncMutex<()>>, usize);
+
+/// Holds the lock of a key, or waits for it.
+pub(crate) struct KeyGuard<'a, K: Eq + Hash> {
+    locks: &'a KeyedLock<K>,
+    key: K,
+    held: Option<OwnedMutexGuard<()>>,
+}
+
+impl<K> Default for KeyedLock<K> {
+    fn default() -> Self {
+        Self(Mutex::default())
+    }
+}
+
+impl<K: Clone + Eq + Hash> KeyedLock<K> {
+    /// Waits until those who came before with this key are done.
+    pub(crate) async fn lock(&self, key: K) -> KeyGuard<'_, K> {
+        let lock = {
+            let mut all = self.0.lock();
+            let (lock, guards) = all.entry(key.clone()).or_default();
+            *guards += 1;
+            lock.clone()
+        };
+        let mut guard = KeyGuard { locks: self, key, held: None };
+        guard.held = Some(lock.lock_owned().await);
+        guard
+    }
+}
+
+impl<K: Eq + Hash> Drop for KeyGuard<'_, K> {
+    fn drop(&mut self) {
+        let mut all = self.locks.0.lock();
+        match all.get_mut(&self.key) {
+            Some((_, guards @ 2..)) => *guards -= 1,
+            _ => drop(all.remove(&self.key)),
+        }
+    }
+}
+
+/// A queue for work that is done one at a time. Parties take turns, however many requests each has.
+#[derive(Default)]
+pub(crate) struct FairQueue {
+    parties: KeyedLock<Party>,
+    turn: Arc<AsyncMutex<()>>,
+}
+
+/// The turn of a party in a [`FairQueue`]. Dropping it ends the turn.
+pub(crate) type Turn = OwnedMutexGuard<()>;
+
+impl FairQueue {
+    /// Waits for a turn.
+    pub(crate) async fn turn(&self, party: Party) -> Turn {
+        let _first_of_its_party = self.parties.lock(party).await;
+        self.turn.clone().lock_owned().await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::future::join_all;
+
+    use super::*;
+
+    fn user(name: &str) -> Party {
+        Party::User(name.into())
+    }
+
+    #[test]
+    fn greedy_parties_leave_room_for_the_next_one() {
+        let quota = Quota::new(1_600);
+        let grab = |name| std::iter::from_fn(|| quota.take(user(name), 1)).collect::<Vec<_>>();
+        assert_eq!(["ann", "bob", "cat"].map(grab).map(|shares| shares.len()), [1_200, 300, 75]);
+        let usage = quota.usage.lock();
+        assert_eq!((usage.total, usage.by_party.len()), (0, 0));
+    }
+
+    #[tokio::test]
+    async fn a_party_does_not_wait_for_all_requests_of_another() {
+        let (queue, order) = (FairQueue::default(), Mutex::new(Vec::new()));
+        let work = async |name| {
+            let _turn = queue.turn(user(name)).await;
+            order.lock().push(name);
+            tokio::task::yield_now().await;
+        };
+        join_all(["ann"; 20].into_iter().chain(["bob"]).map(work)).await;
+        assert_eq!(order.lock().iter().position(|name| *name == "bob"), Some(2));
+        assert!(queue.parties.0.lock().is_empty());
+    }
+}

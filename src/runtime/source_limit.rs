@@ -1,0 +1,170 @@
+//! Limits per source address: [`FairLimit`] for concurrent work, and [`LogLimit`] for log lines.
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet, HashMap, HashSet},
+    hash::{BuildHasher, Hash},
+    net::{IpAddr, Ipv6Addr},
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+/// An IPv4 address or an IPv6 /64 network, because one machine can have all addresses of that. The default is an unknown one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct Source(Option<IpAddr>);
+
+impl From<IpAddr> for Source {
+    fn from(ip: IpAddr) -> Self {
+        Self(Some(match ip.to_canonical() {
+            IpAddr::V6(ip) => Ipv6Addr::from_bits(ip.to_bits() >> 64 << 64).into(),
+            ip => ip,
+        }))
+    }
+}
+
+/// Limits work in progress. New work never waits: the source that has most loses its oldest.
+pub(crate) struct FairLimit {
+    most: usize,
+    running: Mutex<RunningWork>,
+}
+
+/// The work of one source by its number. Dropping a guard cancels the work.
+type Work = BTreeMap<u64, DropGuard>;
+
+#[derive(Default)]
+struct RunningWork {
+    by_source: BTreeMap<Source, Work>,
+    /// How much each source has, and its oldest work. The last one loses next.
+    order: BTreeSet<(usize, Reverse<u64>, Source)>,
+    count: usize,
+    last_number: u64,
+}
+
+impl RunningWork {
+    fn change<T>(&mut self, source: Source, change: impl FnOnce(&mut Work) -> T) {
+        let place = |work: &Work| work.keys().next().map(|oldest| (work.len(), Reverse(*oldest), source));
+        let mut work = self.by_source.remove(&source).unwrap_or_default();
+        if let Some(place) = place(&work) {
+            self.order.remove(&place);
+            self.count -= work.len();
+        }
+        change(&mut work);
+        if let Some(place) = place(&work) {
+            self.order.insert(place);
+            self.count += work.len();
+            self.by_source.insert(source, work);
+        }
+    }
+}
+
+/// Counts until it is dropped.
+struct Permit<'a> {
+    limit: &'a FairLimit,
+    source: Source,
+    number: u64,
+}
+
+impl Drop for Permit<'_> {
+    fn drop(&mut self) {
+        self.limit.running.lock().change(self.source, |work| work.remove(&self.number));
+    }
+}
+
+impl FairLimit {
+    /// Allows `most` at the same time.
+    pub(crate) fn new(most: usize) -> Self {
+        Self { most, running: Mutex::default() }
+    }
+
+    /// Does work for a source. None if it had to make room for other work.
+    pub(crate) async fn run<T>(&self, source: Source, work: impl Future<Output = T>) -> Option<T> {
+        let evicted = CancellationToken::new();
+        let _permit = self.acquire(source, evicted.clone().drop_guard());
+        evicted.run_until_cancelled(work).await
+    }
+
+    fn acquire(&self, source: Source, guard: DropGuard) -> Permit<'_> {
+        let mut running = self.running.lock();
+        running.last_number += 1;
+        let number = running.last_number;
+        running.change(source, |work| work.insert(number, guard));
+        if running.count > self.most
+            && let Some(&(_, _, largest)) = running.order.last()
+        {
+            running.change(largest, Work::pop_first);
+        }
+        Permit { limit: self, source, number }
+    }
+}
+
+/// Each problem of a source is logged once in this time.
+const REPEAT: Duration = Duration::from_secs(3_600);
+/// The most sources whose problems are logged in that time.
+const LOGGED_SOURCES: usize = 1_000;
+/// The most problems of each.
+const LOGGED_PROBLEMS: usize = 16;
+
+/// Limits how often problems of callers are logged.
+#[derive(Default)]
+pub(crate) struct LogLimit(Mutex<LoggedProblems>);
+
+#[derive(Default)]
+struct LoggedProblems {
+    since: Option<Instant>,
+    problems: HashMap<Source, HashSet<u64>>,
+}
+
+impl LogLimit {
+    /// Whether to log a problem now.
+    pub(crate) fn allows(&self, source: Source, problem: impl Hash) -> bool {
+        let LoggedProblems { since, problems } = &mut *self.0.lock();
+        if since.is_none_or(|since| since.elapsed() >= REPEAT) {
+            problems.clear();
+            *since = Some(Instant::now());
+        }
+        if problems.len() >= LOGGED_SOURCES && !problems.contains_key(&source) {
+            return false;
+        }
+        let problem = problems.hasher().hash_one(problem);
+        let logged = problems.entry(source).or_default();
+        logged.len() < LOGGED_PROBLEMS && logged.insert(problem)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    fn source(number: u32) -> Source {
+        IpAddr::from(number.to_be_bytes()).into()
+    }
+
+    #[test]
+    fn the_source_that_has_most_loses_its_oldest_work() {
+        let limit = FairLimit::new(3);
+        let begin = |from| {
+            let mut work = Box::pin(limit.run(source(from), std::future::pending::<()>()));
+            assert_eq!(work.as_mut().now_or_never(), None);
+            work
+        };
+        let ended = [1, 2, 2, 2, 3].map(begin).map(|work| work.now_or_never().is_some());
+        assert_eq!(ended, [false, true, true, false, false]);
+        let running = limit.running.lock();
+        assert_eq!((running.count, running.order.len(), running.by_source.len()), (0, 0, 0));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn each_problem_is_logged_once_an_hour_and_one_source_hides_no_other() {
+        let limit = LogLimit::default();
+        assert_eq!((0..5_000).filter(|problem| limit.allows(source(0), problem)).count(), LOGGED_PROBLEMS);
+        assert_eq!((1..5_000).filter(|from| limit.allows(source(*from), 0)).count(), LOGGED_SOURCES - 1);
+        assert!(!limit.allows(source(1), 0));
+        tokio::time::advance(REPEAT).await;
+        assert!(limit.allows(source(1), 0));
+    }
+}
