@@ -57,6 +57,8 @@ pub struct Host {
     pub members: Option<Vec<usize>>,
     /// When it got that list.
     pub members_at: Micros,
+    /// When it last got members after it had none.
+    pub alone_until: Micros,
     /// Events that wait until it continues.
     pub inbox: Vec<AtHost>,
     /// What the flight recorder has on disk.
@@ -131,6 +133,7 @@ impl Host {
             dismissed: false,
             members: None,
             members_at: 0,
+            alone_until: 0,
             inbox: Vec::new(),
             recorded: Vec::new(),
             wiped: Vec::new(),

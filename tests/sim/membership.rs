@@ -98,6 +98,9 @@ impl World {
             return;
         }
         let members: Vec<CompactString> = others.iter().map(|other| self.hosts[*other].address.clone()).collect();
+        if before.is_empty() {
+            self.hosts[host].alone_until = self.now;
+        }
         self.hosts[host].members = Some(others.clone());
         self.hosts[host].members_at = self.now;
         self.feed(host, Input::Membership { members });

@@ -32,7 +32,6 @@ use std::{
 };
 
 pub use journal::JournalBatch;
-#[cfg(test)]
 pub(crate) use ownership::LONGEST_LEASE_MILLIS;
 pub(crate) use ownership::{LeaseAction, lease};
 

@@ -8,7 +8,7 @@ use crate::{
     engine::{
         distro::{LeaseAction, StateComparison},
         membership::{Cluster, Member},
-        node::{MemberDetail, Node, NodeError, Output, Reply, Write, WriteOperation},
+        node::{MemberDetail, Node, NodeError, Output, Reply, Write, WriteOperation, loading::Loading},
     },
     model::{
         Cause, ClockMerge, HybridClock, HybridTime, Incarnation, Millis, NodeId, Now, PublicationId, PublicationState,
@@ -269,7 +269,8 @@ impl Node {
             return Some(Tick(0));
         }
         let look = self.distro.next_look(&self.members);
-        [self.members.next_due(), self.distro.next_due(), look, self.loading_due()].into_iter().flatten().min()
+        let loading = self.loading.as_ref().map(Loading::next_look);
+        [self.members.next_due(), self.distro.next_due(), look, loading, self.loading_due()].into_iter().flatten().min()
     }
 
     /// The members for operators.

@@ -17,6 +17,8 @@ pub(super) struct Loading {
     pub(super) until: Option<Tick>,
     /// Until when a member that cannot be reached may be about to start as well.
     patience: Tick,
+    /// When the node last ran.
+    looked: Tick,
     /// None once all was taken. Digests wait for that: no member may believe before that it has everything of this node.
     journal: Option<LoadedJournal>,
 }
@@ -33,7 +35,20 @@ struct LoadedJournal {
 
 impl Loading {
     pub(super) fn new(until: Option<Tick>, now: Tick) -> Self {
-        Self { until, patience: now, journal: None }
+        Self { until, patience: now, looked: now, journal: None }
+    }
+
+    /// When the node must run again, to notice a pause.
+    pub(super) fn next_look(&self) -> Tick {
+        self.looked + limits::OVERSLEPT_MILLIS / 2
+    }
+
+    /// The node runs. The time of a pause does not count, because it could not reach the others meanwhile.
+    fn look(&mut self, now: Tick) {
+        let gap = now.since(std::mem::replace(&mut self.looked, now));
+        if gap > limits::OVERSLEPT_MILLIS {
+            self.until = self.until.map(|until| until + gap);
+        }
     }
 }
 
@@ -101,6 +116,7 @@ impl Node {
 
     /// Serves when all members that can be reached have told what they know, or when it took too long.
     pub(super) fn end_loading(&mut self, now: Now) {
+        self.loading.iter_mut().for_each(|loading| loading.look(now.tick));
         let is_due = |node: &Self| node.loading_due().is_some_and(|due| due <= now.tick);
         if is_due(self) || self.may_replay_journal(now.tick) {
             self.replay_journal(now);

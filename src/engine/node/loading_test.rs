@@ -3,7 +3,6 @@
 use super::*;
 use crate::{
     engine::{
-        distro::LONGEST_LEASE_MILLIS,
         membership::ALONE_MILLIS,
         node::nodes_test::{Nodes, SETTINGS, address},
     },
@@ -171,7 +170,10 @@ fn who_asks_is_told_again_after_its_stream_ended() {
 fn a_node_that_is_cut_off_does_not_serve_what_little_it_has() {
     let (mut nodes, _) = served();
     start_without(&mut nodes, &[1, 2]);
-    nodes.pass(SETTINGS.loading_limit - 100);
+    for _ in 0..10 {
+        (1..3).for_each(|index| beat(&mut nodes, index));
+        nodes.pass((SETTINGS.loading_limit - 100) / 10);
+    }
     assert_eq!(nodes.cluster(0).phase, Phase::Loading);
     let (mut cut_off, _) = served();
     start_without(&mut cut_off, &[1, 2]);
@@ -233,4 +235,14 @@ fn one_that_is_reached_after_all_tells_by_itself() {
     assert!(nodes.nodes[0].as_ref().expect("runs").members.lacks().is_empty());
     nodes.miss(0, 1, false);
     assert!(nodes.nodes[0].as_ref().expect("runs").members.lacks().is_empty(), "{} was there", address(1));
+}
+
+#[test]
+fn a_pause_does_not_count_towards_the_limit() {
+    let (mut nodes, _) = served();
+    start_without(&mut nodes, &[1, 2]);
+    nodes.pass(5_000);
+    nodes.tick = nodes.tick + SETTINGS.loading_limit;
+    let took = until_served(&mut nodes);
+    assert!(took.abs_diff(SETTINGS.loading_limit - 5_000) <= limits::OVERSLEPT_MILLIS, "{took}");
 }

@@ -71,7 +71,7 @@ pub use reader::{ListSnapshot, Namespaces, Reader};
 use crate::{
     engine::{
         configs::ConfigLimits,
-        distro::{Distro, DistroCounts},
+        distro::{Distro, DistroCounts, LONGEST_LEASE_MILLIS},
         health::{Beats, HealthCounts, ProbeCounts, ProbeScheduler, StatusSync},
         membership::{MemberSettings, Members},
         node::{loading::Loading, pause::Pause, self_preservation::SelfPreservation},
@@ -117,7 +117,8 @@ impl NodeSettings {
         push: PushSettings::DEFAULT,
         member: MemberSettings::DEFAULT,
         configs: ConfigLimits { one: 100 << 10, all: 256 << 20 },
-        loading_limit: 30_000,
+        // A shorter wait would leave out clients that may still come back.
+        loading_limit: LONGEST_LEASE_MILLIS,
         self_preservation: None,
         trace: false,
     };

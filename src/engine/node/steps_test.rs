@@ -312,7 +312,7 @@ impl Counted {
 fn no_hold_of_the_lock_grows_with_the_registry() {
     let mut node = Counted::new(NodeSettings { self_preservation: Some(50), ..SETTINGS }, EPOCH);
     node.link();
-    node.pass(31_000);
+    node.pass(SETTINGS.loading_limit + 1_000);
     assert_eq!(node.node.cluster().phase, Phase::Serving);
     node.begin("100,000 instances come");
     node.fill();

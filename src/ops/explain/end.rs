@@ -79,7 +79,9 @@ impl Timeline {
                 continue;
             }
             if let InstanceEndReason::Ended(cause) = &why {
-                ended.insert(key, (published, !cause.origin().0.is_replicated()));
+                // A node that lags behind may also end an older registration.
+                let last = ended.entry(key).or_default();
+                *last = (published, !cause.origin().0.is_replicated()).max(*last);
             }
             let published = (why == InstanceEndReason::Unknown).then_some(published);
             let registrations = all.entry(place.clone()).or_default();

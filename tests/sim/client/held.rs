@@ -14,6 +14,8 @@ pub struct Held {
     pub hosts: Bytes,
     /// Address and revision of each instance.
     pub entries: Vec<(String, u16, u32)>,
+    /// Whether the last list that the client ignored for it came from a node that could not follow the clock of this one.
+    pub is_out_of_reach: bool,
 }
 
 #[derive(Deserialize)]
@@ -37,7 +39,7 @@ impl Subscribing {
             Some(held) if held.stamp == list.stamp && held.hosts != list.hosts => Offer::Equal(held.host, held.stamp),
             _ => {
                 let entries = entries(&list.hosts);
-                let held = Held { host, stamp: list.stamp, hosts: list.hosts.clone(), entries };
+                let held = Held { host, stamp: list.stamp, hosts: list.hosts.clone(), entries, is_out_of_reach: false };
                 Offer::Taken(self.held.replace(held))
             }
         }

@@ -338,6 +338,9 @@ impl World {
                 let what = format!("client {client}, host {host}, service {}", list.service);
                 let what = format!("{what}: a list stamped {} does not replace {held}", list.stamp);
                 crate::properties::dropped(self, (from, host), (held, list.stamp), what);
+                let is_out_of_reach = !crate::properties::can_follow(self, held);
+                let kept = self.clients[client].subscribes.get_mut(&list.service).and_then(|one| one.held.as_mut());
+                kept.expect("it ignored the list for this one").is_out_of_reach = is_out_of_reach;
             }
         }
     }

@@ -135,7 +135,9 @@ fn lease_end(world: &World, (host, service, client): (usize, u8, usize), entry: 
 /// A host notices the end of a connection. If the network of the client caused that, the client looks like one that has ended,
 /// unless the host knows that it has registered again. A node without other members takes each closed connection for an end.
 pub fn closing(world: &mut World, host: usize, connection: u64, session: &Session) {
-    if !world.hosts[host].is_alone() && !world.clients[session.client].blipped.contains(&connection) {
+    // It may have got its first member at the end of a pause, before it read its connections.
+    let was_alone = world.hosts[host].is_alone() || world.hosts[host].alone_until == world.now;
+    if !was_alone && !world.clients[session.client].blipped.contains(&connection) {
         return;
     }
     for service in 0..world.plan.services {

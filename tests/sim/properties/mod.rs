@@ -122,7 +122,7 @@ fn follow_one_clock(world: &World) -> bool {
 
 /// Whether the members can follow the clock that gave a stamp. They cannot if their clocks are days apart, or if all that had
 /// heard that clock were removed or have lost their disks.
-fn can_follow(world: &World, stamp: Millis) -> bool {
+pub fn can_follow(world: &World, stamp: Millis) -> bool {
     let has_lost_one = world.hosts.iter().any(|host| host.away > 0 || !host.wiped.is_empty());
     let is_remembered = world.hosts.iter().any(|host| host.away == 0 && host.disk.ceiling >= stamp);
     follow_one_clock(world) && (is_remembered || !has_lost_one)

@@ -72,7 +72,7 @@ impl Pushed {
                 }
                 // It ignores lists of a node that cannot follow the clock of its last one.
                 let is_foreign = held.host != host || !world.hosts[host].wiped.is_empty();
-                if is_foreign && !can_follow(world, held.stamp) {
+                if is_foreign && (held.is_out_of_reach || !can_follow(world, held.stamp)) {
                     continue;
                 }
                 let (number, shown) = (client.number, String::from_utf8_lossy(hosts));

@@ -21,7 +21,11 @@ pub fn dropped(world: &mut World, (from, to): (usize, usize), (held, stamp): (Mi
     // A node follows the clock of another one with the delay of a message. This client has moved faster than that.
     let is_overtaking =
         from != to && stamp < held && (held - stamp) * MILLI < world.network.link(from, to).usual_delay();
+    // With an emptied disk, and nobody to ask, a node starts from its wall clock.
+    let is_alone = (0..world.hosts.len()).all(|other| other == to || world.hosts[other].process.is_none());
+    let has_forgotten = is_alone && !world.hosts[to].wiped.is_empty();
     if knew
+        && !has_forgotten
         && !is_overtaking
         && can_follow(world, held)
         && !missed_restart
