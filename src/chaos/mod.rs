@@ -16,7 +16,6 @@ mod checker;
 mod child;
 #[cfg_attr(not(feature = "load"), allow(unused, reason = "the load generator uses the rest"))]
 pub(crate) mod client;
-mod connection_owner;
 mod explanation;
 mod fault;
 mod http_client;

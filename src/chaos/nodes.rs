@@ -89,7 +89,6 @@ impl ChaosCluster {
     pub(crate) fn launch(&self, number: usize) -> Result<()> {
         let node = &self.all[number];
         let child = node.spawn().with_context(|| format!("cannot start node {}", number + 1))?;
-        self.links.is_now(number, child.id());
         *node.child.lock() = Some(ChildProcess(child));
         Ok(())
     }

@@ -1,10 +1,10 @@
 //! Finds out which faults can be injected on this machine, by trying each mechanism once.
 //!
-//! Faults of clocks and disks need a preloaded library, and faults of the network need the proxy. Both need Linux with `/proc`.
+//! Faults of clocks and disks need a preloaded library, and faults of the network need the proxy. Both need Linux.
 
 use std::{
     fs::File,
-    net::{TcpListener, TcpStream},
+    net::TcpListener,
     path::{Path, PathBuf},
     process::{self, Command, Stdio},
 };
@@ -14,7 +14,6 @@ use clap::ValueEnum;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::{
-    connection_owner::connecting_process,
     fault::{FaultGroup, FaultKind, name},
     process_stats::ProcessStats,
     proxy::ProxyLinks,
@@ -84,13 +83,10 @@ fn test_library(dir: &Path) -> Result<PathBuf> {
     Ok(library)
 }
 
-/// Connects to an address of the proxy, and expects that the connection is traced to this process.
+/// Listens on an address of the proxy.
 fn test_proxy() -> Result<()> {
     let host = ProxyLinks::host(0);
-    let listener = TcpListener::bind((host, 0)).with_context(|| format!("the proxy cannot listen on {host}"))?;
-    let socket = TcpStream::connect(listener.local_addr()?)?;
-    let owner = connecting_process(socket.local_addr()?, listener.local_addr()?, &[process::id()]);
-    owner.map(drop).context("the proxy needs /proc to tell the nodes apart")
+    TcpListener::bind((host, 0)).map(drop).with_context(|| format!("the proxy cannot listen on {host}"))
 }
 
 #[cfg(test)]

@@ -9,21 +9,24 @@ use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr},
     sync::{
         Arc,
-        atomic::{AtomicU32, AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
 };
 
+use prost::Message as _;
 use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
+    io::{AsyncRead, AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream, tcp},
-    sync::{Semaphore, watch},
+    sync::watch,
     time::sleep,
 };
 use tokio_util::sync::CancellationToken;
 
-use super::connection_owner;
-use crate::chaos::random::SeededRng;
+use crate::{
+    chaos::random::SeededRng,
+    proto::peer::{Handshake, Hello, handshake::Step},
+};
 
 const CHUNK: usize = 16 * 1024;
 /// How long data is delayed if it is "lost" and must be sent again.
@@ -51,9 +54,6 @@ struct ProxyLink {
 /// The links between all nodes, by sender and receiver.
 pub struct ProxyLinks {
     lines: Vec<Vec<ProxyLink>>,
-    pids: Vec<AtomicU32>,
-    /// One search for the sender of a connection at a time. With many sockets it is slow, and nodes dial again meanwhile.
-    search: Semaphore,
     stop: CancellationToken,
 }
 
@@ -63,8 +63,6 @@ impl ProxyLinks {
         let line = || ProxyLink { condition: watch::Sender::new(LinkCondition::default()), held: AtomicU64::new(0) };
         Arc::new(Self {
             lines: (0..nodes).map(|_| (0..nodes).map(|_| line()).collect()).collect(),
-            pids: (0..nodes).map(|_| AtomicU32::new(0)).collect(),
-            search: Semaphore::new(1),
             stop: CancellationToken::new(),
         })
     }
@@ -72,11 +70,6 @@ impl ProxyLinks {
     /// The address by which the other nodes know a node.
     pub fn host(node: usize) -> IpAddr {
         Ipv4Addr::new(127, 0, 1, u8::try_from(node + 1).expect("there are fewer than 255 nodes")).into()
-    }
-
-    /// Sets the process id of a node, by which its connections are recognized.
-    pub fn is_now(&self, node: usize, pid: u32) {
-        self.pids[node].store(pid, Relaxed);
     }
 
     /// Sets the condition of some links. Each link is a sender and a receiver.
@@ -103,33 +96,39 @@ impl ProxyLinks {
         let (links, stop) = (Arc::downgrade(self), self.stop.clone());
         tokio::spawn(async move {
             while let Some(accepted) = stop.run_until_cancelled(listener.accept()).await {
-                let (Ok((socket, from)), Some(links)) = (accepted, links.upgrade()) else { continue };
-                tokio::spawn(links.pass(node, socket, from, real));
+                let (Ok((socket, _)), Some(links)) = (accepted, links.upgrade()) else { continue };
+                tokio::spawn(links.pass(node, socket, real));
             }
         });
         Ok(())
     }
 
-    async fn pass(self: Arc<Self>, to: usize, socket: TcpStream, from: SocketAddr, real: SocketAddr) {
-        let Ok(turn) = self.search.acquire().await else { return };
-        let pids: Vec<u32> = self.pids.iter().map(|pid| pid.load(Relaxed)).collect();
-        let Ok(at) = socket.local_addr() else { return };
-        let found = tokio::task::spawn_blocking(move || connection_owner::connecting_process(from, at, &pids)).await;
-        drop(turn);
-        // Connections of unknown processes are closed.
-        let Ok(Some(from)) = found else { return };
+    /// Reads the first step of a handshake. Returns the node that it names as the caller, and its bytes.
+    async fn caller(&self, socket: &mut TcpStream) -> Option<(usize, Vec<u8>)> {
+        let length = socket.read_u16().await.ok()?;
+        let mut step = vec![0; length.into()];
+        socket.read_exact(&mut step).await.ok()?;
+        let Step::Hello(hello) = Handshake::decode(&*step).ok()?.step? else { return None };
+        let address: SocketAddr = Hello::decode(hello).ok()?.address.parse().ok()?;
+        let node = (0..self.lines.len()).find(|node| Self::host(*node) == address.ip())?;
+        Some((node, [&length.to_be_bytes(), &*step].concat()))
+    }
+
+    async fn pass(self: Arc<Self>, to: usize, mut socket: TcpStream, real: SocketAddr) {
+        // Connections of others than nodes are closed.
+        let Some(Some((from, hello))) = self.stop.run_until_cancelled(self.caller(&mut socket)).await else { return };
         let Ok(other) = TcpStream::connect(real).await else { return };
         // Without nodelay, small messages would wait for each other. If it cannot be set, they are only slower.
         let _ = (socket.set_nodelay(true), other.set_nodelay(true));
         let ((near_in, near_out), (far_in, far_out)) = (socket.into_split(), other.into_split());
         tokio::select! {
             () = self.stop.cancelled() => {}
-            () = self.pump(from, to, near_in, far_out) => {}
+            () = self.pump(from, to, hello.as_slice().chain(near_in), far_out) => {}
             () = self.pump(to, from, far_in, near_out) => {}
         }
     }
 
-    async fn pump(&self, from: usize, to: usize, mut read: tcp::OwnedReadHalf, mut write: tcp::OwnedWriteHalf) {
+    async fn pump(&self, from: usize, to: usize, mut read: impl AsyncRead + Unpin, mut write: tcp::OwnedWriteHalf) {
         let line = &self.lines[from][to];
         let mut condition = line.condition.subscribe();
         let mut chance = SeededRng::new(from as u64, to as u64);

@@ -85,7 +85,6 @@ async fn a_subscriber_at_a_cut_off_node_loses_no_living_instance() {
     first.kill();
     update(&providers, "moved", second).await;
     first.start_again();
-    links.is_now(0, first.pid());
     first.wait_until_ready().await;
     // This update ends the registrations that the first node had.
     update(&providers, "updated", first).await;

@@ -76,8 +76,6 @@ impl Server {
 async fn is_answered(port: u16) -> bool {
     let talk = async {
         let mut server = TcpStream::connect(("127.0.0.1", port)).await?;
-        // Thousands of sockets in TIME_WAIT would slow down the proxies of other tests, which search all sockets.
-        server.set_zero_linger()?;
         let mut answer = String::new();
         server.read_to_string(&mut answer).await?;
         std::io::Result::Ok(answer == "ok")

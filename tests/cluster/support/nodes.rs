@@ -247,7 +247,6 @@ impl Cluster {
                 more: vec!["--advertise".to_owned(), known[number].clone()],
                 preloaded: None,
             });
-            links.is_now(number, node.pid());
             nodes.push(node);
         }
         let cluster = Self { nodes, _data: data };
