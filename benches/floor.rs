@@ -14,7 +14,10 @@ mod floor {
     pub mod servers;
 }
 
-use std::{path::PathBuf, process::Command};
+use std::{
+    path::{Path, PathBuf},
+    process::Command,
+};
 
 use anyhow::{Context, Result, ensure};
 use clap::Parser;
@@ -48,6 +51,9 @@ struct Options {
     /// The `roster` binary to measure
     #[arg(long, default_value = env!("CARGO_BIN_EXE_roster"))]
     roster: PathBuf,
+    /// Compares with this build of `roster` instead, also for large services
+    #[arg(long)]
+    baseline: Option<PathBuf>,
     /// Runs the minimal server on this port
     #[arg(long, hide = true)]
     bare_server: Option<u16>,
@@ -71,10 +77,33 @@ const CPU_ROWS: [(&str, &[&str], f64); 7] = [
     ("HTTP beat in full", &["beat", "--full"], HTTP_TARGET),
 ];
 
+/// Name, unit, workload and figure.
+const BASELINE_ROWS: [(&str, &str, &str, &str); 5] = [
+    ("register", "server CPU µs", "register --duration 2s", "/server_cpu_us_per_op"),
+    ("query of 10", "server CPU µs", "query --duration 2s", "/server_cpu_us_per_op"),
+    (PUSH, "server CPU µs per push", "push --rounds 10", "/server_cpu_us_per_op"),
+    (
+        "large: 2,000 instances to 20",
+        "server CPU µs per push",
+        "push --instances 2000 --subscribers 20 --rounds 5 --pause 1100ms",
+        "/server_cpu_us_per_op",
+    ),
+    (
+        "large: 3,000 instances, 110 filters",
+        "µs of the slowest other registration",
+        "push --instances 3000 --subscribers 110 --filters --rounds 3 --pause 1500ms",
+        "/slowest_other_registration_p50_us",
+    ),
+];
+
 fn main() -> Result<()> {
     let options = Options::parse();
     if let Some(port) = options.bare_server {
         return bare_server::run(port);
+    }
+    if let Some(baseline) = &options.baseline {
+        println!("{}", table("baseline", &compare(baseline, &options)?));
+        return Ok(());
     }
     let mut rows = Vec::new();
     {
@@ -93,7 +122,7 @@ fn main() -> Result<()> {
     if options.measures(IDLE) {
         rows.push(idle(&options)?);
     }
-    println!("{}", table(&rows));
+    println!("{}", table("bare", &rows));
     Ok(())
 }
 
@@ -101,6 +130,21 @@ impl Options {
     fn measures(&self, row: &str) -> bool {
         self.only.as_ref().is_none_or(|only| row.starts_with(only))
     }
+}
+
+/// Compares two builds of Roster.
+fn compare(baseline: &Path, options: &Options) -> Result<Vec<Row>> {
+    let mut rows = Vec::new();
+    for (name, unit, workload, figure) in BASELINE_ROWS.into_iter().filter(|(name, ..)| options.measures(name)) {
+        let (old, new) = (Server::roster(baseline, None)?, Server::roster(&options.roster, None)?);
+        let (mut row, workload) = (Row::new(name, unit, None), Vec::from_iter(workload.split(' ')));
+        for round in 1..=options.rounds {
+            eprintln!("{name}: round {round} of {}", options.rounds);
+            row.add([&old, &new], options, &workload, figure)?;
+        }
+        rows.push(row);
+    }
+    Ok(rows)
 }
 
 /// Fills a row with the CPU time per operation of both servers.
@@ -236,10 +280,20 @@ fn median(mut values: Vec<f64>) -> f64 {
     }
 }
 
-fn table(rows: &[Row]) -> Table {
+fn table(left: &str, rows: &[Row]) -> Table {
     let mut table = Table::new();
     table.load_style(presets::NOTHING);
-    table.set_header(["", "median of", "bare", "roster", "ratio", "target", "", "reply B bare", "reply B roster"]);
+    table.set_header([
+        "",
+        "median of",
+        left,
+        "roster",
+        "ratio",
+        "target",
+        "",
+        &format!("reply B {left}"),
+        "reply B roster",
+    ]);
     table.add_rows(rows.iter().map(Row::cells));
     for column in table.column_iter_mut().skip(2) {
         column.set_cell_alignment(CellAlignment::Right);

@@ -36,6 +36,6 @@ pub async fn run(session: &BenchSession, args: &ConvergenceWorkload) -> Result<R
     let others = session.target.size() - 1;
     ensure!(others > 0, "convergence needs several nodes: --servers a,b,c");
     let ConvergenceWorkload { subscribers, instances, rounds, pause, wait } = *args;
-    let args = push::PushWorkload { subscribers: subscribers * others, instances, rounds, pause, wait };
+    let args = push::PushWorkload { subscribers: subscribers * others, instances, filters: false, rounds, pause, wait };
     push::run(session, &args, SubscriberNodes::OtherNodes).await
 }

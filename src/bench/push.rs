@@ -14,13 +14,18 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use parking_lot::Mutex;
-use tokio::{sync::Notify, task::JoinSet, time};
+use tokio::{
+    sync::{Notify, watch},
+    task::JoinSet,
+    time,
+};
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::{
     report::{Latencies, RunResult, latencies, per, record},
     session::BenchSession,
 };
-use crate::chaos::client::{ClientInstance, ListedInstance, NacosClient, PushCallback, ReceivedPush};
+use crate::chaos::client::{ClientInstance, ListedInstance, NacosClient, PushCallback, ReceivedPush, ignore_pushes};
 
 /// How long no push may arrive before the first change, because the server also pushes after a new subscription.
 const QUIET_BEFORE_START: Duration = Duration::from_secs(1);
@@ -34,6 +39,9 @@ pub struct PushWorkload {
     /// Number of instances of the service. One of them changes
     #[arg(long, default_value_t = 10)]
     pub instances: usize,
+    /// Each subscriber has a cluster filter of its own. Also measures the registrations of another service meanwhile
+    #[arg(long)]
+    pub filters: bool,
     /// Number of changes, one after the other
     #[arg(long, default_value_t = 50)]
     pub rounds: u64,
@@ -70,7 +78,8 @@ pub(crate) async fn run(session: &BenchSession, args: &PushWorkload, placing: Su
     session.phase("rounds", args.rounds);
     let before = session.tally.counts();
     let meter = session.meter()?;
-    let mut times = PushLatencies { from_reply: latencies(), from_request: latencies(), last: latencies() };
+    let mut times =
+        PushLatencies { from_reply: latencies(), from_request: latencies(), last: latencies(), bystander: latencies() };
     for round in 1..=args.rounds {
         time::sleep(args.pause).await;
         participants.round(session, args, round, &mut times).await;
@@ -84,6 +93,7 @@ pub(crate) async fn run(session: &BenchSession, args: &PushWorkload, placing: Su
     run.figure("push_bytes", per(counts.push_bytes as f64, counts.pushes as f64));
     run.percentiles("from_request", &times.from_request);
     run.percentiles("last_subscriber", &times.last);
+    run.percentiles("slowest_other_registration", &times.bystander);
     Ok(run)
 }
 
@@ -92,6 +102,8 @@ struct PushLatencies {
     from_request: Latencies,
     /// For each change, the time of the slowest subscriber.
     last: Latencies,
+    /// For each change, the slowest registration of another service until all subscribers had it.
+    bystander: Latencies,
 }
 
 /// The connected publishers and subscribers.
@@ -99,6 +111,7 @@ struct Participants {
     service: String,
     publisher: NacosClient,
     inbox: Arc<Inbox>,
+    bystander: Option<Bystander>,
     // Keeps their connections open.
     _others: Vec<NacosClient>,
 }
@@ -153,13 +166,17 @@ impl Inbox {
 
     /// Takes all pushes, once there are `wanted` or at `until`.
     async fn take(&self, wanted: usize, until: time::Instant) -> Vec<(usize, ReceivedPush)> {
+        self.wait_for(wanted, until).await;
+        std::mem::take(&mut *self.arrived.lock())
+    }
+
+    async fn wait_for(&self, wanted: usize, until: time::Instant) {
         self.wanted.store(wanted, SeqCst);
         while self.arrived.lock().len() < wanted {
             if time::timeout_at(until, self.enough.notified()).await.is_err() {
                 break;
             }
         }
-        std::mem::take(&mut *self.arrived.lock())
     }
 }
 
@@ -187,25 +204,32 @@ impl Participants {
             session.visible(client, &service, args.instances).await?;
         }
         let mut subscribing = JoinSet::new();
-        for client in subscribers {
+        for (number, client) in subscribers.into_iter().enumerate() {
             let service = service.clone();
-            subscribing.spawn(async move { client.subscribe(&service).await.map(|_| client) });
+            let clusters = if args.filters { format!("DEFAULT,c{number}") } else { String::new() };
+            subscribing.spawn(async move { client.subscribe_to_clusters(&service, &clusters).await.map(|_| client) });
         }
         while let Some(client) = subscribing.join_next().await {
             others.push(client.context("a subscribing task panicked")??);
         }
         quiet(session).await?;
-        Ok(Self { service, publisher, inbox, _others: others })
+        let bystander = args.filters.then(|| Bystander::start(session)).transpose()?;
+        Ok(Self { service, publisher, inbox, bystander, _others: others })
     }
 
     async fn round(&self, session: &BenchSession, args: &PushWorkload, round: u64, times: &mut PushLatencies) {
         self.inbox.clear();
+        self.bystander.iter().for_each(Bystander::reset);
         let instance = changed(round);
         let requested = Instant::now();
         if let Err(error) = self.publisher.register(&self.service, &instance).await {
             return session.tally.failure(&error);
         }
         let replied = Instant::now();
+        if let Some(bystander) = &self.bystander {
+            self.inbox.wait_for(args.subscribers, (replied + args.wait).into()).await;
+            record(&mut times.bystander, bystander.slowest(args.wait).await);
+        }
         let is_awaited = |push: &ReceivedPush| shows(session, push, &instance.host(), args.instances);
         let arrivals = self.inbox.arrivals(args.subscribers, replied + args.wait, &is_awaited).await;
         for (subscriber, arrived) in arrivals.iter().enumerate() {
@@ -219,6 +243,49 @@ impl Participants {
         let each = arrivals.into_iter().map(|arrived| arrived.map_or(args.wait, |arrived| arrived - replied));
         record(&mut times.last, each.clone().max().unwrap_or_default());
         each.for_each(|time| record(&mut times.from_reply, time));
+    }
+}
+
+/// Registers an instance of another service again and again. It has its own thread, so that it does not wait for the subscribers.
+struct Bystander {
+    /// The slowest registration since the last reset.
+    slowest: watch::Sender<Duration>,
+    _running: DropGuard,
+}
+
+impl Bystander {
+    fn start(session: &BenchSession) -> Result<Self> {
+        let (address, tally) = (session.target.node(0).address.clone(), session.tally.clone());
+        let (service, slowest, stop) =
+            (session.service(1), watch::Sender::new(Duration::ZERO), CancellationToken::new());
+        let this = Self { slowest: slowest.clone(), _running: stop.clone().drop_guard() };
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        std::thread::spawn(move || {
+            let register = async {
+                let client = NacosClient::connect(&address, tally.clone(), ignore_pushes()).await?;
+                for version in 0.. {
+                    let began = Instant::now();
+                    client.register(&service, &changed(version)).await?;
+                    slowest.send_modify(|slowest| *slowest = began.elapsed().max(*slowest));
+                    time::sleep(Duration::from_millis(1)).await;
+                }
+                Ok(())
+            };
+            if let Some(Err(error)) = runtime.block_on(stop.run_until_cancelled(register)) {
+                tally.failure(&error);
+            }
+        });
+        Ok(this)
+    }
+
+    fn reset(&self) {
+        self.slowest.send_replace(Duration::ZERO);
+    }
+
+    /// Also counts the registration that is on its way, for up to `wait`.
+    async fn slowest(&self, wait: Duration) -> Duration {
+        let mut slowest = self.slowest.subscribe();
+        if time::timeout(wait, slowest.changed()).await.is_ok() { *slowest.borrow() } else { wait }
     }
 }
 

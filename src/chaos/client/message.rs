@@ -72,7 +72,8 @@ pub(crate) enum ClientAction<'a> {
     Deregister(&'a ClientInstance),
     Batch(&'a [ClientInstance]),
     Query,
-    Subscribe(bool),
+    /// With the clusters.
+    Subscribe(bool, &'a str),
 }
 
 #[derive(Serialize)]
@@ -96,7 +97,7 @@ enum ClientRequestFields<'a> {
     One { r#type: &'static str, instance: &'a ClientInstance },
     Batch { r#type: &'static str, instances: &'a [ClientInstance] },
     Query { cluster: &'static str, healthy_only: bool, udp_port: u16 },
-    Subscribe { subscribe: bool, clusters: &'static str },
+    Subscribe { subscribe: bool, clusters: &'a str },
 }
 
 impl ClientAction<'_> {
@@ -106,7 +107,7 @@ impl ClientAction<'_> {
             ClientAction::Register(_) | ClientAction::Deregister(_) => ("InstanceRequest", "InstanceResponse"),
             ClientAction::Batch(_) => ("BatchInstanceRequest", "BatchInstanceResponse"),
             ClientAction::Query => ("ServiceQueryRequest", "QueryServiceResponse"),
-            ClientAction::Subscribe(_) => ("SubscribeServiceRequest", "SubscribeServiceResponse"),
+            ClientAction::Subscribe(..) => ("SubscribeServiceRequest", "SubscribeServiceResponse"),
         }
     }
 
@@ -117,7 +118,7 @@ impl ClientAction<'_> {
             ClientAction::Deregister(instance) => ClientRequestFields::One { r#type: "deregisterInstance", instance },
             ClientAction::Batch(instances) => ClientRequestFields::Batch { r#type: "batchRegisterInstance", instances },
             ClientAction::Query => ClientRequestFields::Query { cluster: "", healthy_only: false, udp_port: 0 },
-            ClientAction::Subscribe(subscribe) => ClientRequestFields::Subscribe { subscribe, clusters: "" },
+            ClientAction::Subscribe(subscribe, clusters) => ClientRequestFields::Subscribe { subscribe, clusters },
         };
         serde_json::to_vec(&ClientRequestBody {
             headers: EmptyHeaders {},
@@ -216,7 +217,7 @@ mod tests {
     fn each_action_fills_its_own_fields() {
         let text = |action: ClientAction<'_>| String::from_utf8(action.body("s").unwrap()).unwrap();
         assert!(text(ClientAction::Query).contains(r#""healthyOnly":false"#));
-        assert!(text(ClientAction::Subscribe(true)).contains(r#""subscribe":true,"clusters":"""#));
+        assert!(text(ClientAction::Subscribe(true, "")).contains(r#""subscribe":true,"clusters":"""#));
         assert!(text(ClientAction::Batch(&[])).contains(r#""type":"batchRegisterInstance","instances":[]"#));
     }
 

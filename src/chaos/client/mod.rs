@@ -132,12 +132,16 @@ impl NacosClient {
     }
 
     pub async fn subscribe(&self, service: &str) -> Result<ListedService, CallError> {
-        let reply = self.send(service, ClientAction::Subscribe(true)).await?;
+        self.subscribe_to_clusters(service, "").await
+    }
+
+    pub async fn subscribe_to_clusters(&self, service: &str, clusters: &str) -> Result<ListedService, CallError> {
+        let reply = self.send(service, ClientAction::Subscribe(true, clusters)).await?;
         view(reply, service)
     }
 
     pub async fn unsubscribe(&self, service: &str) -> Result<(), CallError> {
-        self.send(service, ClientAction::Subscribe(false)).await.map(drop)
+        self.send(service, ClientAction::Subscribe(false, "")).await.map(drop)
     }
 
     /// Publishes a config.
