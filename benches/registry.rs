@@ -228,7 +228,14 @@ fn settle(node: &mut Node) -> u64 {
             return count;
         }
         for output in outputs.drain(..) {
-            let Output::Push(push) = output else { panic!("the lists are small") };
+            let push = match output {
+                Output::Encode(task) => {
+                    handle(node, node.reader().encode(NOW.tick, task));
+                    continue;
+                }
+                Output::Push(push) => push,
+                _ => panic!("the lists are small"),
+            };
             count += 1;
             handle(node, Input::Acked { client: push.client, push: Some(push.number), success: true });
         }

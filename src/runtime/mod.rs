@@ -2,6 +2,7 @@
 //!
 //! - `node_lock.rs`: the node handles one input at a time. Work under the lock is bounded and never waits. A panic under the
 //!   lock ends the process, because a broken node would give wrong answers.
+//! - `encoder.rs` encodes the lists for pushes, outside that lock.
 //! - `connection/`: the connection table, outbound streams, and `idle_ejector.rs`, which expels idle connections.
 //! - `data_dir.rs`, `journal.rs`, `clock_ceiling.rs`, `node_id.rs`: what a node persists outside of Raft.
 //! - `probe/` runs TCP, HTTP and MySQL health checks.
@@ -14,6 +15,7 @@ mod committed;
 pub mod connection;
 mod data_dir;
 pub(crate) mod durable;
+mod encoder;
 mod fair_share;
 mod journal;
 mod log;
@@ -53,7 +55,7 @@ use crate::{
         registry::TraceEntry,
     },
     model::{Millis, SteadyTime, Tick},
-    runtime::node_lock::NodeLock,
+    runtime::{encoder::Encoder, node_lock::NodeLock},
 };
 
 /// The node of this process, for use from all threads.
@@ -200,14 +202,19 @@ impl Runtime {
         Stats { longest_hold, ..*self.stats.lock() }
     }
 
-    /// Calls `deliver` for each output of the node, until `shutdown` completes.
+    /// Calls `deliver` for each output of the node but [`Output::Encode`], until `shutdown` completes.
     pub async fn dispatch(&self, mut deliver: impl FnMut(Output), shutdown: impl Future<Output = ()>) {
         tokio::pin!(shutdown);
-        let mut outputs = Vec::new();
+        let (mut outputs, mut encoder) = (Vec::new(), Encoder::new(self.reader.clone()));
         loop {
-            let deadline = self.poll(&mut outputs);
+            let deadline = self.poll(encoder.results(), &mut outputs);
             let busy = !outputs.is_empty() || deadline.is_some_and(|deadline| deadline <= self.clock.tick());
-            outputs.drain(..).for_each(&mut deliver);
+            for output in outputs.drain(..) {
+                match output {
+                    Output::Encode(task) => encoder.add(self.clock.tick(), task),
+                    other => deliver(other),
+                }
+            }
             if busy {
                 // When there is much to do, requests get their turn between the rounds.
                 tokio::task::yield_now().await;
@@ -215,14 +222,19 @@ impl Runtime {
             tokio::select! {
                 biased;
                 () = &mut shutdown => return,
+                () = encoder.finished() => {}
                 () = self.wake.notified() => {}
                 () = self.clock.sleep_until(deadline) => {}
             }
         }
     }
 
-    fn poll(&self, outputs: &mut Vec<Output>) -> Option<Tick> {
+    fn poll(&self, encoded: impl Iterator<Item = Input>, outputs: &mut Vec<Output>) -> Option<Tick> {
         let mut locked = self.locked.hold(&self.clock);
+        for input in encoded {
+            let reply = locked.node.handle(self.clock.now(), input);
+            debug_assert!(reply.is_ok(), "the node never refuses `Input::Encoded`");
+        }
         locked.node.poll(self.clock.now(), outputs);
         self.publish(&locked.node);
         locked.armed = locked.node.next_deadline();

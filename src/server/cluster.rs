@@ -125,6 +125,7 @@ impl OutputDelivery {
 
     fn deliver(&self, output: Output) {
         match output {
+            Output::Encode(_) => unreachable!("the runtime encodes"),
             Output::Push(push) if push.client.is_address() => self.udp.deliver(push),
             Output::Push(push) => self.connections.deliver(StreamPush::List(push)),
             Output::ConfigPush(push) => self.connections.deliver(StreamPush::Config(push)),

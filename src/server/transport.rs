@@ -157,11 +157,21 @@ impl App {
         mut request: Request<Incoming>,
         shared: &Arc<ConnectionContext>,
     ) -> Response<Body> {
-        let HttpTimeouts { request: usual, idle } = self.timeouts;
         request.extensions_mut().insert(shared.connection.clone());
         if Grpc::is_grpc(&request) {
-            return in_time(usual, self.grpc.call(request)).await;
+            return in_time(self.timeouts.request, self.grpc.call(request)).await;
         }
+        // The future of each call is copied several times, so it should be small.
+        Box::pin(self.answer_plain(request, shared)).await
+    }
+
+    /// Answers a request that is not gRPC.
+    async fn answer_plain(
+        self: &Arc<Self>,
+        mut request: Request<Incoming>,
+        shared: &Arc<ConnectionContext>,
+    ) -> Response<Body> {
+        let idle = self.timeouts.idle;
         let is_plain = request.version() < Version::HTTP_2;
         if is_plain {
             shared.connection.set_plain_http();

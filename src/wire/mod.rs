@@ -36,7 +36,7 @@ pub use request_type::RequestType;
 pub use response::{Body, done, registered, service_view};
 pub(crate) use response::{batch_registered, deregistered, server_check, service_list};
 pub use service_info::{EncodedList, ServiceInfo, encode_host};
-pub(crate) use service_info::{HostJson, room_for_hosts};
+pub(crate) use service_info::{HostJson, append_as_healthy, room_for_hosts};
 pub(crate) use service_metadata::{
     CheckerJson, MASK, MetadataJson, SELECTOR_TYPES, SelectorError, SelectorJson, decode_checker, decode_selector,
 };

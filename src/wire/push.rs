@@ -6,16 +6,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::wire::{Body, ServiceInfo, json, response};
 
-/// A list for a subscriber: `NotifySubscriberRequest` with that `requestId`.
-pub fn notify_subscriber(request_id: u64, info: &ServiceInfo<'_>) -> Body {
-    let mut out = Vec::with_capacity(96 + info.size_hint());
+/// A list for a subscriber: `NotifySubscriberRequest` with that `requestId`. It has three parts. The second one is the hosts,
+/// which all subscribers share.
+pub fn notify_subscriber(request_id: u64, info: &ServiceInfo<'_>) -> [Body; 3] {
+    let mut head = Vec::with_capacity(96 + info.size_hint() - info.list.hosts.len());
     // `headers` must be there: the Rust SDK's push types require it.
-    out.extend_from_slice(br#"{"headers":{},"requestId":""#);
-    out.extend_from_slice(request_id.to_string().as_bytes());
-    out.extend_from_slice(br#"","module":"naming","#);
-    info.write_member(&mut out);
-    out.push(b'}');
-    out.into()
+    head.extend_from_slice(br#"{"headers":{},"requestId":""#);
+    head.extend_from_slice(request_id.to_string().as_bytes());
+    head.extend_from_slice(br#"","module":"naming","serviceInfo":"#);
+    info.write_head(&info.service.name, &mut head);
+    [head.into(), info.list.hosts.clone(), Body::from_static(b"}}")]
 }
 
 /// A probe of a silent client: `ClientDetectionRequest`.

@@ -105,6 +105,13 @@ impl ServiceInfo<'_> {
 
     /// Writes the object.
     fn write(&self, name: impl Serialize, out: &mut Vec<u8>) {
+        self.write_head(name, out);
+        out.extend_from_slice(&self.list.hosts);
+        out.push(b'}');
+    }
+
+    /// Writes the object up to its hosts, which are its last member.
+    pub(super) fn write_head(&self, name: impl Serialize, out: &mut Vec<u8>) {
         let head = ServiceInfoHead {
             name,
             group_name: &self.service.group,
@@ -118,8 +125,6 @@ impl ServiceInfo<'_> {
         };
         write_open(out, &head);
         out.extend_from_slice(br#","hosts":"#);
-        out.extend_from_slice(&self.list.hosts);
-        out.push(b'}');
     }
 
     /// The object alone as datagrams hold it: the grouped name and no group, and members in the order of Nacos, which
@@ -225,6 +230,16 @@ pub fn encode_host(out: &mut Vec<u8>, service: &ServiceKey, instance: &Instance,
         .expect("own types have text keys and finite numbers");
 }
 
+/// Appends an instance that [`encode_host`] encoded as unhealthy, but says that it is healthy.
+pub(crate) fn append_as_healthy(out: &mut Vec<u8>, host: &[u8]) {
+    // Quotes in texts are escaped, so the first match is the member.
+    const UNHEALTHY: &[u8] = br#","healthy":false"#;
+    let at = host.windows(UNHEALTHY.len()).position(|part| part == UNHEALTHY).expect("it is unhealthy");
+    out.extend_from_slice(&host[..at]);
+    out.extend_from_slice(br#","healthy":true"#);
+    out.extend_from_slice(&host[at + UNHEALTHY.len()..]);
+}
+
 #[cfg(test)]
 mod tests {
     use prost::Message;
@@ -241,7 +256,11 @@ mod tests {
         let list = EncodedList { hosts, count: 0, stamp: Millis::MAX, protected: true, cache: Millis::MAX };
         let info = ServiceInfo { service: &service, clusters, list: &list };
         let longest = "1234:1234:1234:1234:1234:1234:123.123.123.123";
-        let push = payload("NotifySubscriberRequest", longest.into(), wire::notify_subscriber(u64::MAX, &info));
+        let push = payload(
+            "NotifySubscriberRequest",
+            longest.into(),
+            wire::notify_subscriber(u64::MAX, &info).concat().into(),
+        );
         let answer = payload("SubscribeServiceResponse", String::new(), wire::service_view(&info, Some("success")));
         for message in [push, answer] {
             assert!((limit - ENVELOPE..=limit).contains(&message.encoded_len()), "{}", message.encoded_len());

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use roster::{
-    engine::{health::ProbeId, push::PushNo},
+    engine::{health::ProbeId, node::Input, push::PushNo},
     model::{Incarnation, Millis, ProbeResult, PublicationState, SteadyTime, Tick},
     wire::peer::Message,
 };
@@ -54,6 +54,11 @@ pub enum AtHost {
     CeilingStored {
         life: u32,
         asked: u64,
+    },
+    /// Lists for pushes are encoded.
+    Encoded {
+        life: u32,
+        input: Box<Input>,
     },
     /// The process gets the signal to stop.
     Terminate {

@@ -54,7 +54,9 @@ impl World {
             AtHost::Probed { life, probe, result } if runs && life == current => {
                 self.feed(host, Input::Probed { probe, result });
             }
+            AtHost::Encoded { life, input } if runs && life == current => drop(self.feed(host, *input)),
             AtHost::Probed { .. }
+            | AtHost::Encoded { .. }
             | AtHost::Alarm { .. }
             | AtHost::Duty { .. }
             | AtHost::CeilingStored { .. }

@@ -9,7 +9,7 @@ use crate::{
     client::Client,
     databases::Databases,
     deliberate_bug::{DeliberateBug, Told},
-    event::{AtClient, AtHost, Event, List, Micros, SECOND},
+    event::{AtClient, AtHost, Event, List, MILLI, Micros, SECOND},
     host::{DUTY_PERIOD, Host},
     network::Network,
     oracle::Oracle,
@@ -255,6 +255,16 @@ impl World {
             self.note(|| format!("host {host} > {output:?}"));
         }
         match output {
+            Output::Encode(task) => {
+                let (life, tick) = (self.hosts[host].life, self.hosts[host].now(self.now).tick);
+                let Some(input) = self.hosts[host].reader().map(|reader| reader.encode(tick, task)) else { return };
+                if self.plan.seed.is_multiple_of(3) {
+                    // As long as for a large service. Results overtake each other.
+                    self.later_at_host(self.now % 23 * MILLI, host, AtHost::Encoded { life, input: Box::new(input) });
+                } else {
+                    self.feed(host, input);
+                }
+            }
             Output::Push(push) => {
                 let list =
                     List { service: service_number(&push.service), stamp: push.list.stamp, hosts: push.list.hosts };

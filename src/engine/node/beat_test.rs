@@ -79,7 +79,7 @@ impl Scene {
 
     fn poll(&mut self) -> Vec<Push> {
         let mut outputs = Vec::new();
-        self.node.poll(self.now, &mut outputs);
+        self.node.poll_and_encode(self.now, &mut outputs);
         self.node.assert_invariants();
         let push = |output| if let Output::Push(push) = output { Some(push) } else { None };
         let pushes: Vec<Push> = outputs.into_iter().filter_map(push).collect();

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::{
-    engine::{push::Push, state_machine::StandaloneMachine},
+    engine::{push::Push, state_machine::StandaloneMachine, task::steps},
     model::{Address, Attributes, Instance, MetadataOperation, PersistentOperation, Proposal, Published, ServiceKey},
 };
 
@@ -79,7 +79,7 @@ impl Scene {
         let mut outputs = Vec::new();
         for _ in 0..30 {
             self.pass(10);
-            self.node.poll(self.now, &mut outputs);
+            self.node.poll_and_encode(self.now, &mut outputs);
         }
         outputs
             .into_iter()
@@ -170,4 +170,23 @@ fn what_is_drained_is_forgotten_when_the_instance_is_gone() {
     assert_eq!(forgettable(&mut scene), 0);
     scene.pass(1_000);
     assert_eq!(forgettable(&mut scene), 1);
+}
+
+#[test]
+fn the_first_drain_of_a_large_service_takes_no_more_steps_than_that_of_a_small_one() {
+    let [small, large] = [10, 40_000].map(|instances| {
+        let mut scene = Scene::new();
+        let what = WriteOperation::Register(Published::Batch((0..instances).map(instance).collect()));
+        scene.handle(Input::Connect("a".into(), Attributes::default()));
+        scene.node.handle(scene.now, Input::write("a".into(), orders(), what)).expect("not refused");
+        let at = Some(HybridTime::at(scene.now.wall + 1));
+        let proposal = Proposal::Metadata(MetadataOperation::Drain { service: orders(), address: address(9), at });
+        let (_, changes) = scene.machine.propose(proposal.clone());
+        steps::take();
+        for input in [Input::Validate(Box::new(proposal)), Input::Committed(changes)] {
+            scene.node.handle(scene.now, input).expect("not refused");
+        }
+        steps::take()
+    });
+    assert!(large <= small, "{large} steps against {small}");
 }

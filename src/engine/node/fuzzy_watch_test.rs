@@ -91,7 +91,7 @@ impl Scene {
         let due = self.node.next_deadline()?;
         self.now.tick = self.now.tick.max(due);
         let mut outputs = Vec::new();
-        self.node.poll(self.now, &mut outputs);
+        self.node.poll_and_encode(self.now, &mut outputs);
         self.node.assert_invariants();
         let push = |output| if let Output::FuzzyPush(push) = output { Some(push) } else { None };
         Some(outputs.into_iter().filter_map(push).collect())

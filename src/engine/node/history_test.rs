@@ -235,7 +235,7 @@ impl World {
 
     fn poll(&mut self) {
         let mut outputs = Vec::new();
-        self.node.poll(self.now, &mut outputs);
+        self.node.poll_and_encode(self.now, &mut outputs);
         self.node.assert_invariants();
         for output in outputs {
             self.trace += &format!("{output:?}\n");

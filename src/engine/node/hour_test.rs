@@ -109,7 +109,7 @@ impl World {
         while let Some(due) = self.node.next_deadline().filter(|due| *due <= Tick(at)) {
             self.jump(due.0.max(self.now.tick.0));
             let mut outputs = std::mem::take(&mut self.outputs);
-            self.node.poll(self.now, &mut outputs);
+            self.node.poll_and_encode(self.now, &mut outputs);
             for output in outputs.drain(..) {
                 if let Output::Push(push) = output {
                     self.pushed += 1;

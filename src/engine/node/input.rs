@@ -9,7 +9,7 @@ use crate::{
         acl::Visibility,
         health::ProbeId,
         node::{Poll, Write},
-        push::PushNo,
+        push::{EncodedPushes, PushNo},
         registry::{ClientNo, ServiceNo},
     },
     model::{
@@ -25,6 +25,8 @@ use crate::{
 pub enum Input {
     /// A client connected.
     Connect(ClientId, Attributes),
+    /// The result of [`Output::Encode`](crate::engine::node::Output::Encode).
+    Encoded(Box<EncodedPushes>),
     /// The connection of a client ended.
     Disconnect(ClientId, CloseReason),
     /// A client answered a detection request, see [`Output::Resumed`](crate::engine::node::Output::Resumed).

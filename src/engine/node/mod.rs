@@ -287,6 +287,10 @@ impl Node {
             Input::ReadJournal { all } => {
                 return Ok(self.journal_batch(now, all).map_or(Reply::Done, Reply::JournalBatch));
             }
+            Input::Encoded(pushes) => {
+                self.push.encoded(now, &pushes, (&self.registry, &self.clock), &mut self.outputs);
+                self.trace_informed(now);
+            }
             Input::Connect(client, attributes) => {
                 self.change(now, Cause::Client, |registry| registry.connect(&client, attributes));
             }

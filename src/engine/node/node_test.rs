@@ -97,7 +97,7 @@ impl Scene {
 
     fn poll(&mut self) -> Vec<Push> {
         let mut outputs = Vec::new();
-        self.node.poll(self.now(), &mut outputs);
+        self.node.poll_and_encode(self.now(), &mut outputs);
         self.node.assert_invariants();
         let push = |output| if let Output::Push(push) = output { Some(push) } else { None };
         outputs.into_iter().filter_map(push).collect()
@@ -382,7 +382,7 @@ fn storm(settings: NodeSettings, spread: Millis, subscribers: u64) -> Cost {
             scene.node.handle(scene.now(), ack).expect("never refused");
         }
         let mut outputs = Vec::new();
-        scene.node.poll(scene.now(), &mut outputs);
+        scene.node.poll_and_encode(scene.now(), &mut outputs);
         for output in outputs {
             let Output::Push(push) = output else { panic!("small lists") };
             if cost.bytes == 0 {
@@ -464,9 +464,9 @@ fn watchers_hear_of_a_service_that_lists_do_not_show_any_more() {
     scene.register("p", "a", &[1]);
     scene.handle(Input::write("p".into(), key("a"), WriteOperation::Deregister));
     let mut outputs = Vec::new();
-    scene.node.poll(scene.now(), &mut outputs);
+    scene.node.poll_and_encode(scene.now(), &mut outputs);
     outputs.clear();
     scene.tick = scene.tick + SETTINGS.registry.empty_service_expiry;
-    scene.node.poll(scene.now(), &mut outputs);
+    scene.node.poll_and_encode(scene.now(), &mut outputs);
     assert!(matches!(&outputs[..], [Output::ServiceChanged(service)] if **service == key("a")), "{outputs:?}");
 }

@@ -215,7 +215,7 @@ impl Nodes {
             return false;
         }
         let (mut out, from) = (Vec::new(), node.cluster().this);
-        node.poll(now, &mut out);
+        node.poll_and_encode(now, &mut out);
         if !self.unchecked {
             node.assert_invariants();
         }

@@ -8,7 +8,7 @@ use crate::{
         health::ScheduledProbe,
         membership::Peer,
         node::ListSnapshot,
-        push::{ConfigPush, FuzzyPush, LargeList, Push},
+        push::{ConfigPush, EncodeTask, FuzzyPush, LargeList, Push},
         registry::{ClientNo, ServiceNo, Subscription},
     },
     model::{CommittedKey, ConfigKey, InstanceHealth, Millis, NodeId, Proposal, PublicationState, ServiceKey, Tick},
@@ -75,6 +75,8 @@ pub enum Beat {
 /// What the runtime must do for a node. If it fails, the node hears of it by an input or not at all.
 #[derive(Clone, Debug)]
 pub enum Output {
+    /// Pass this to [`Reader::encode`](crate::engine::node::Reader::encode) without the lock, and its result to the node.
+    Encode(EncodeTask),
     /// Send this list to a subscriber.
     Push(Push),
     /// Tell a listener that a config changed.
@@ -103,6 +105,12 @@ pub enum Output {
     Loaded,
     /// All members that can be reached know that this node leaves.
     Left,
+}
+
+impl From<EncodeTask> for Output {
+    fn from(task: EncodeTask) -> Self {
+        Self::Encode(task)
+    }
 }
 
 impl From<Push> for Output {

@@ -64,7 +64,7 @@ impl Scene {
         while let Some(due) = self.node.next_deadline().filter(|due| *due <= Tick(at)) {
             self.jump(due.max(self.now.tick));
             let mut outputs = Vec::new();
-            self.node.poll(self.now, &mut outputs);
+            self.node.poll_and_encode(self.now, &mut outputs);
             self.node.assert_invariants();
             for output in outputs {
                 let Output::Push(push) = output else { panic!("small lists") };

@@ -16,7 +16,8 @@ use crate::{
     engine::{
         acl::AccessRules,
         configs::Configs,
-        node::NodeError,
+        node::{Input, NodeError},
+        push::EncodeTask,
         registry::{CaseInsensitiveMatch, ClientDetail, EncodedHosts, Selection, Service, ServiceView, Views},
     },
     model::{ClientId, CommittedChange, Millis, Namespace, Now, ServiceKey, SharedClock, Switches, Tick},
@@ -218,6 +219,11 @@ impl Reader {
         Ok(encoded.stamped(*stamp, self.switches().push_cache()))
     }
 
+    /// Encodes lists for pushes. The node must get the result.
+    pub fn encode(&self, now: Tick, task: EncodeTask) -> Input {
+        Input::Encoded(task.run(now, &self.views))
+    }
+
     /// Removes encoded lists that nobody read lately.
     pub(crate) fn forget_unread(&self, now: Tick) {
         self.views.forget_unread(now);
@@ -232,6 +238,21 @@ impl Reader {
 
 #[cfg(test)]
 impl crate::engine::node::Node {
+    /// Polls once, and encodes at once what the node asks for.
+    pub(crate) fn poll_and_encode(&mut self, now: Now, out: &mut Vec<crate::engine::node::Output>) {
+        let mut outputs = Vec::new();
+        self.poll(now, &mut outputs);
+        for output in outputs {
+            match output {
+                crate::engine::node::Output::Encode(task) => {
+                    self.handle(now, self.reader.encode(now.tick, task)).expect("never refused");
+                }
+                other => out.push(other),
+            }
+        }
+        out.append(&mut self.outputs);
+    }
+
     /// The list that a subscriber or whoever polls is answered with.
     pub(crate) fn listed(&self, now: Now, reply: crate::engine::node::Reply) -> EncodedList {
         let crate::engine::node::Reply::Snapshot(snapshot) = reply else { panic!("a list, not {reply:?}") };

@@ -67,7 +67,7 @@ impl Scene {
         while let Some(due) = self.node.next_deadline().filter(|due| *due < self.now.tick + 10_000) {
             self.now.tick = self.now.tick.max(due);
             let mut outputs = Vec::new();
-            self.node.poll(self.now, &mut outputs);
+            self.node.poll_and_encode(self.now, &mut outputs);
             for output in outputs {
                 let Output::Push(push) = output else { continue };
                 if push.client.as_str() == client {

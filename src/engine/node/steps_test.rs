@@ -107,6 +107,7 @@ impl Counted {
                     Output::Peer { to, message: Message::Sync { number, .. } } if self.alive.contains(&to.0) => {
                         self.hear(to.0, Message::SyncTaken { number });
                     }
+                    Output::Encode(task) => drop(self.handle(self.node.reader.encode(self.now.tick, task))),
                     // All that is checked does not work.
                     Output::Probe(check) => {
                         let result = ProbeResult::Failed { certain: true, reason: "connect: refused".into() };

@@ -8,12 +8,8 @@ use std::{collections::BTreeMap, fmt, sync::Arc};
 use compact_str::CompactString;
 
 use crate::{
-    engine::{
-        push::round::Round,
-        registry::{ClientNo, ServiceNo, ServiceView},
-    },
+    engine::registry::{Registry, ServiceNo, ServiceView, Subscription},
     model::{Attributes, ClusterFilter, ServiceKey, Tick, limits},
-    wire::room_for_hosts,
 };
 
 /// A list that is longer than half the limit of a subscriber.
@@ -87,24 +83,19 @@ impl LargeLists {
         self.count
     }
 
-    /// Whether a list is short enough for a subscriber. Warns operators if it is nearly too long.
-    pub(super) fn is_readable(
+    /// A warning for operators, if a list of `bytes` is nearly too long for a subscriber and they do not know it.
+    pub(super) fn warning(
         &mut self,
-        service: ServiceNo,
-        client: ClientNo,
-        clusters: &str,
+        now: Tick,
+        (service, subscription): (ServiceNo, &Subscription),
         bytes: usize,
-        round: &mut Round<'_>,
-    ) -> bool {
-        let limit = round.registry.client(client).attributes.message_limit();
-        if bytes <= limit / 2 {
-            return true;
-        }
-        if self.is_news(round.now.tick, service, bytes, limit) {
-            let (filter, of) = (ClusterFilter::parse(clusters), round.registry.service(service));
-            round.news = Some(LargeList { service: of.key.clone(), bytes, filter, view: of.view() });
-        }
-        bytes <= room_for_hosts(&round.registry.service(service).key, clusters, limit)
+        registry: &Registry,
+    ) -> Option<LargeList> {
+        let limit = subscription.client.attributes.message_limit();
+        (bytes > limit / 2 && self.is_news(now, service, bytes, limit)).then(|| {
+            let (service, view) = registry.shared(service);
+            LargeList { service: service.key.clone(), bytes, filter: subscription.subscriber.filter.clone(), view }
+        })
     }
 
     /// Whether to warn operators of a list of `bytes`, for a subscriber with this limit.

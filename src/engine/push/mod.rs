@@ -4,10 +4,13 @@
 //! A change only marks the service. Its state is read when the push is made, so a slow subscriber gets only the newest list.
 //! The first change of a quiet service is pushed at once, and later ones merge for a while. Each subscription has at most one
 //! push without an ack. A push that fails is repeated until it is acked, replaced or not wanted any more; a UDP push is
-//! repeated once. An acked list is not sent again.
+//! repeated once. An acked list is not sent again. Lists are encoded outside the node's lock (`encode.rs`).
 
 mod ack_latency;
 mod backlog;
+mod encode;
+#[cfg(test)]
+mod encode_test;
 mod fuzzy_watch;
 mod fuzzy_watcher;
 mod in_flight;
@@ -22,7 +25,6 @@ mod pace;
 mod push_test;
 mod refresh;
 mod retry;
-mod round;
 mod settings;
 #[cfg(test)]
 mod udp_test;
@@ -32,6 +34,7 @@ use std::collections::BTreeMap;
 
 pub(crate) use backlog::Backlog;
 pub use backlog::{BacklogFull, StreamPush};
+pub use encode::{EncodeTask, EncodedPushes};
 pub(crate) use fuzzy_watch::{FuzzyWatches, WatchedSource};
 pub use large::LargeList;
 pub use message::{ConfigPush, FuzzyPush, FuzzyUpdate, Push, PushNo};
@@ -46,13 +49,21 @@ use crate::{
             pace::{Burst, PushPace},
             refresh::Refreshes,
             retry::{Delivery, InFlight, Retry},
-            round::{Round, bytes_of},
         },
         registry::{Change, ClientNo, ConfigNo, Registry, ServiceNo, Topic},
         task::DelayedTasks,
     },
     model::{EventKind, HybridTime, Millis, Now, SharedClock, Switches, Tick, limits},
 };
+
+/// About how many instances are encoded in the time of one push.
+const INSTANCES_PER_PUSH: usize = 8;
+/// About how many bytes are sent in the time of one push.
+const PUSH_BYTES: usize = 8 * 1024;
+/// About the bytes of one instance in a list.
+const HOST_BYTES: usize = 384;
+/// About the bytes of a push that tells of a changed config.
+const CONFIG_PUSH_BYTES: usize = 256;
 
 /// Counts pushes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -85,13 +96,18 @@ enum PushTask {
     Subscriber(Topic, ClientNo),
 }
 
-/// A fan-out in progress: a topic is being pushed to all its subscribers.
+/// A fan-out in progress: a topic is being pushed to all its subscribers, some at a time. Until the last ones the topic stays
+/// marked, so other topics get their turn in between.
 #[derive(Clone, Copy, Debug)]
 struct FanOut {
-    topic: Topic,
-    burst: Burst,
-    /// The last subscriber that got its push.
+    /// The last subscriber that had its turn.
     after: Option<ClientNo>,
+    /// What one push costs, in pushes of a short list.
+    weight: usize,
+    /// The changes since it began. They wait for its end.
+    later: Option<Burst>,
+    /// Whether operators were warned of its length.
+    is_warned: bool,
 }
 
 /// Marks, and pushes without an ack.
@@ -99,7 +115,9 @@ struct FanOut {
 pub(crate) struct PushEngine {
     settings: PushSettings,
     marks: DelayedTasks<PushTask, Burst>,
-    fan_out: Option<FanOut>,
+    fan_outs: BTreeMap<Topic, FanOut>,
+    /// How many [`EncodeTask`]s are not answered yet.
+    encode_tasks: usize,
     deliveries: BTreeMap<(Topic, ClientNo), Delivery>,
     flights: InFlightPushes,
     late: UnackedServices,
@@ -121,7 +139,8 @@ impl PushEngine {
         Self {
             settings,
             marks: DelayedTasks::default(),
-            fan_out: None,
+            fan_outs: BTreeMap::new(),
+            encode_tasks: 0,
             deliveries: BTreeMap::new(),
             flights: InFlightPushes::default(),
             late: UnackedServices::default(),
@@ -153,8 +172,12 @@ impl PushEngine {
 
     /// When [`PushEngine::poll`] has something to do.
     pub(crate) fn next_due(&self) -> Option<Tick> {
-        let marks = self.fan_out.map(|_| Tick(0)).or_else(|| self.marks.next_due()).filter(|_| self.enabled);
+        let marks = self.marks.next_due().filter(|_| self.may_push());
         [marks, self.flights.next_due(), self.refreshes.next_due()].into_iter().flatten().min()
+    }
+
+    fn may_push(&self) -> bool {
+        self.enabled && self.encode_tasks < limits::PUSHES_PER_POLL
     }
 
     /// Follows a change of the registry.
@@ -194,7 +217,9 @@ impl PushEngine {
     }
 
     fn changed(&mut self, now: Tick, topic: Topic, registry: &Registry) {
-        if registry.count_subscribers(topic) > 0 {
+        if let Some(fan_out) = self.fan_outs.get_mut(&topic) {
+            Burst::at(now).add_to(&mut fan_out.later);
+        } else if registry.count_subscribers(topic) > 0 {
             self.marks.add(PushTask::All(topic), Burst::at(now), self.due(now, topic));
         }
     }
@@ -202,7 +227,7 @@ impl PushEngine {
     fn forget(&mut self, topic: Topic) {
         self.marks.remove(PushTask::All(topic));
         self.paces.remove(&topic);
-        self.fan_out = self.fan_out.filter(|fan_out| fan_out.topic != topic);
+        self.fan_outs.remove(&topic);
     }
 
     /// A subscriber got a list with this stamp as a response. Pushes get later ones.
@@ -300,25 +325,59 @@ impl PushEngine {
     /// Makes the pushes that are due, some at a time.
     pub(crate) fn poll<O>(&mut self, now: Now, registry: &Registry, clock: &SharedClock, out: &mut Vec<O>)
     where
-        O: From<Push> + From<ConfigPush> + From<LargeList>,
+        O: From<EncodeTask> + From<ConfigPush>,
     {
         self.time_out(now.tick);
         self.refresh_some(now.tick);
         let mut cost = 0;
-        while self.enabled && cost < limits::PUSHES_PER_POLL {
-            let fan_out = self.fan_out.take();
-            let resumed = fan_out.map(|fan_out| (PushTask::All(fan_out.topic), fan_out.burst));
-            let Some((mark, burst)) = resumed.or_else(|| self.marks.pop_due(now.tick)) else { break };
-            let mut round = Round::new(now, burst, registry, clock);
-            match (fan_out, mark) {
-                (Some(fan_out), _) => self.fan_out(fan_out, limits::PUSHES_PER_POLL - cost, &mut round, out),
-                (None, PushTask::All(topic)) => self.begin_fan_out(topic, &round),
+        while self.may_push() && cost < limits::PUSHES_PER_POLL {
+            let Some((mark, burst)) = self.marks.pop_due(now.tick) else { break };
+            let (topic, mut clients, weight, ends_fan_out) = match mark {
+                PushTask::All(topic) => {
+                    let Some(fan_out) = self.fan_out(now.tick, topic, burst, registry) else {
+                        cost += 1;
+                        continue;
+                    };
+                    let (weight, most) = (fan_out.weight, (limits::PUSHES_PER_POLL - cost).div_ceil(fan_out.weight));
+                    let clients = registry.subscribers(topic, fan_out.after, most);
+                    fan_out.after = clients.last().copied();
+                    let is_last = clients.len() < most;
+                    if !is_last {
+                        self.marks.add(mark, burst, now.tick);
+                    }
+                    (topic, clients, weight, is_last)
+                }
                 // A push to all subscribers includes this one.
-                (None, PushTask::Subscriber(topic, _)) if self.marks.get(PushTask::All(topic)).is_some() => {}
-                (None, PushTask::Subscriber(topic, client)) => self.push(topic, client, &mut round, out),
+                PushTask::Subscriber(topic, _) if self.is_marked(topic) => (topic, Vec::new(), 1, false),
+                PushTask::Subscriber(topic, client) => (topic, vec![client], 1, false),
+            };
+            cost += (clients.len() * weight).max(1);
+            clients.retain(|client| self.is_free(topic, *client, burst));
+            match topic {
+                Topic::Service(_) if clients.is_empty() && !ends_fan_out => {}
+                Topic::Service(service) => {
+                    let stamp = registry.stamp(service, None, |floor| clock.lock().stamp(now, floor));
+                    let task = EncodeTask::new(registry.shared(service), stamp, &clients, burst, ends_fan_out);
+                    cost += task.instances() / INSTANCES_PER_PUSH;
+                    self.encode_tasks += 1;
+                    out.push(task.into());
+                }
+                Topic::Config(config) => {
+                    let push = |client| self.push_config(now.tick, (config, client), burst, registry);
+                    out.extend(clients.into_iter().filter_map(push).map(O::from));
+                    if ends_fan_out {
+                        self.end_fan_out(now.tick, topic);
+                    }
+                }
             }
-            cost += round.cost;
-            out.extend(round.news.map(O::from));
+        }
+    }
+
+    /// Whether a push to all subscribers is still to begin.
+    fn is_marked(&self, topic: Topic) -> bool {
+        match self.fan_outs.get(&topic) {
+            Some(fan_out) => fan_out.later.is_some(),
+            None => self.marks.get(PushTask::All(topic)).is_some(),
         }
     }
 
@@ -339,123 +398,71 @@ impl PushEngine {
         }
     }
 
-    /// Begins to push a topic to all subscribers, unless it waits for more changes.
-    fn begin_fan_out(&mut self, topic: Topic, round: &Round<'_>) {
-        let now = round.now.tick;
-        let subscribers = round.registry.count_subscribers(topic);
-        let cost = (round.bytes(topic) * subscribers) as u64;
+    /// The push of a topic to all subscribers. It begins now if there is none, unless it waits for more changes.
+    fn fan_out(&mut self, now: Tick, topic: Topic, burst: Burst, registry: &Registry) -> Option<&mut FanOut> {
+        if self.fan_outs.contains_key(&topic) {
+            return self.fan_outs.get_mut(&topic);
+        }
         let pace = self.paces.get(&topic);
-        if let Some(later) = pace.and_then(|pace| pace.postpone(now, round.burst, cost, &self.settings)) {
-            self.marks.add(PushTask::All(topic), round.burst, later);
-            return;
+        let bytes = match topic {
+            Topic::Service(service) => {
+                (registry.instances(service) * HOST_BYTES).max(pace.map_or(0, PushPace::longest))
+            }
+            Topic::Config(_) => CONFIG_PUSH_BYTES,
+        };
+        let cost = (bytes * registry.count_subscribers(topic)) as u64;
+        if let Some(later) = pace.and_then(|pace| pace.postpone(now, burst, cost, &self.settings)) {
+            self.marks.add(PushTask::All(topic), burst, later);
+            return None;
         }
         self.paces.insert(topic, PushPace::after(now, cost, &self.settings));
         if let Topic::Service(service) = topic {
             self.large.begin(service);
-            self.late.begin(service, round.registry.service(service).view().revision);
+            self.late.begin(service, registry.revision_of(service));
         }
-        self.fan_out = Some(FanOut { topic, burst: round.burst, after: None });
+        let fan_out = FanOut { after: None, weight: 1 + bytes / PUSH_BYTES, later: None, is_warned: false };
+        Some(self.fan_outs.entry(topic).or_insert(fan_out))
     }
 
-    /// Pushes a topic to its next subscribers, `most` of them.
-    fn fan_out<O: From<Push> + From<ConfigPush>>(
+    fn end_fan_out(&mut self, now: Tick, topic: Topic) {
+        if let Some(burst) = self.fan_outs.remove(&topic).and_then(|fan_out| fan_out.later) {
+            self.marks.add(PushTask::All(topic), burst, self.due(now, topic));
+        }
+    }
+
+    /// Whether a subscriber can get a push now. If it must acknowledge another one first, the changes wait for that.
+    fn is_free(&mut self, topic: Topic, client: ClientNo, burst: Burst) -> bool {
+        let Some(delivery) = self.deliveries.get_mut(&(topic, client)) else { return false };
+        let is_free = delivery.in_flight.is_none() || delivery.retry.is_udp();
+        if !is_free {
+            burst.add_to(&mut delivery.pending);
+        }
+        is_free
+    }
+
+    fn push_config(
         &mut self,
-        fan_out: FanOut,
-        most: usize,
-        round: &mut Round<'_>,
-        out: &mut Vec<O>,
-    ) {
-        let clients = round.registry.subscribers(fan_out.topic, fan_out.after, most);
-        if clients.len() == most {
-            self.fan_out = Some(FanOut { after: clients.last().copied(), ..fan_out });
-        }
-        round.cost += clients.len();
-        for client in clients {
-            self.push(fan_out.topic, client, round, out);
-        }
-        if let (Topic::Service(service), None) = (fan_out.topic, self.fan_out) {
-            self.late.end(service);
-        }
-    }
-
-    fn push<O>(&mut self, topic: Topic, client: ClientNo, round: &mut Round<'_>, out: &mut Vec<O>)
-    where
-        O: From<Push> + From<ConfigPush>,
-    {
-        let Some(delivery) = self.deliveries.get_mut(&(topic, client)) else { return };
-        if delivery.in_flight.is_some() && !delivery.retry.is_udp() {
-            delivery.keep_pending(round.burst);
-            return;
-        }
-        match topic {
-            Topic::Service(service) => match self.push_list(service, client, round) {
-                Some(push) => out.push(push.into()),
-                // If it is still awaited, it has this list already.
-                None => self.late.settle(topic, client, Receipt::Confirmed),
-            },
-            Topic::Config(config) => out.extend(self.push_config(config, client, round).map(O::from)),
-        }
-    }
-
-    fn push_config(&mut self, config: ConfigNo, client: ClientNo, round: &Round<'_>) -> Option<ConfigPush> {
-        let listened = round.registry.listened(config);
+        now: Tick,
+        (config, client): (ConfigNo, ClientNo),
+        burst: Burst,
+        registry: &Registry,
+    ) -> Option<ConfigPush> {
+        let listened = registry.listened(config);
         let namespace = listened.namespace_for(client)?.clone();
-        let (number, supersedes) =
-            self.send((Topic::Config(config), client), listened.version, HybridTime::default(), round)?;
-        let client = round.registry.client(client).id.clone();
+        let content = (listened.version, HybridTime::default());
+        let (number, supersedes) = self.send(now, (Topic::Config(config), client), content, burst)?;
+        let client = registry.client(client).id.clone();
         Some(ConfigPush { client, number, supersedes, key: listened.key.clone(), namespace })
-    }
-
-    fn push_list(&mut self, service: ServiceNo, client: ClientNo, round: &mut Round<'_>) -> Option<Push> {
-        let topic = Topic::Service(service);
-        let delivery = self.deliveries.get_mut(&(topic, client))?;
-        let by_udp = delivery.retry.is_udp();
-        let (clusters, encoded) = round.hosts(service, client)?;
-        // Over UDP nobody is sent long lists anyway.
-        let readable = by_udp || self.large.is_readable(service, client, &clusters, bytes_of(&encoded), round);
-        let Some(encoded) = encoded.ok().filter(|_| readable) else {
-            self.counts.oversized += 1;
-            if !by_udp {
-                self.late.note(service, client, Receipt::Missed);
-            }
-            return None;
-        };
-        if delivery.in_flight.as_ref().is_some_and(|in_flight| in_flight.fingerprint == encoded.fingerprint) {
-            return None;
-        }
-        // The ack of a UDP push may never come: news overtake it, and nobody knows whether it arrived.
-        if let Some(overtaken) = delivery.in_flight.take() {
-            self.flights.end_in_flight(topic, client, overtaken.number);
-            delivery.forget_content();
-        }
-        let (above, revision) = (delivery.stamp, round.registry.service(service).view().revision);
-        let (number, supersedes) = self.send((topic, client), encoded.fingerprint, revision, round)?;
-        self.counts.empty += u64::from(encoded.count == 0);
-        let now = round.now;
-        let stamp = round.registry.stamp(service, Some(above), |floor| round.clock.lock().stamp(now, floor));
-        self.answered(service, client, stamp);
-        if let Some(pace) = self.paces.get_mut(&topic) {
-            pace.sent(encoded.hosts.len());
-        }
-        #[cfg(feature = "failpoints")]
-        let encoded = {
-            let mut encoded = encoded;
-            encoded.hosts = crate::engine::failpoints::hosts(&round.registry.service(service).key, encoded.hosts);
-            encoded
-        };
-        let client = round.registry.client(client).id.clone();
-        let service = round.registry.service(service).key.clone();
-        Some(Push { client, number, supersedes, service, clusters, list: encoded.stamped(stamp, self.cache) })
     }
 
     /// Begins a push of this content. Returns its number, and that of the push before it. None if the subscriber has acked the
     /// same content.
     fn send(
         &mut self,
+        now: Tick,
         (topic, client): (Topic, ClientNo),
-        fingerprint: u64,
-        revision: HybridTime,
-        round: &Round<'_>,
+        (fingerprint, revision): (u64, HybridTime),
+        burst: Burst,
     ) -> Option<(PushNo, Option<PushNo>)> {
         let delivery = self.deliveries.get_mut(&(topic, client))?;
         if delivery.seen == Some(fingerprint) {
@@ -472,8 +479,8 @@ impl PushEngine {
         {
             self.late.note(service, client, Receipt::Awaited);
         }
-        delivery.in_flight = Some(InFlight { number, fingerprint, revision, since: round.burst.since() });
-        let timeout = round.now.tick + delivery.retry.ack_timeout(&self.settings);
+        delivery.in_flight = Some(InFlight { number, fingerprint, revision, since: burst.since() });
+        let timeout = now + delivery.retry.ack_timeout(&self.settings);
         self.flights.mark_in_flight(topic, client, number, timeout, delivery.retry.is_udp());
         Some((number, supersedes))
     }

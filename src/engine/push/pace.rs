@@ -31,6 +31,14 @@ impl Burst {
         Self { first: now, last: now, changes: 1 }
     }
 
+    /// Adds these changes to those that wait.
+    pub(super) fn add_to(self, waiting: &mut Option<Self>) {
+        match waiting {
+            Some(waiting) => waiting.merge(self),
+            None => *waiting = Some(self),
+        }
+    }
+
     /// When the first change happened.
     pub(super) fn since(&self) -> Tick {
         self.first
@@ -42,6 +50,8 @@ impl Burst {
 pub(super) struct PushPace {
     pushed: Tick,
     window: Millis,
+    /// The bytes of the longest list since then.
+    longest: usize,
 }
 
 /// After a longer list there is a pause of a millisecond for each KiB.
@@ -51,11 +61,16 @@ impl PushPace {
     /// After a push to all subscribers with `cost` bytes.
     pub(super) fn after(now: Tick, cost: u64, settings: &PushSettings) -> Self {
         let window = settings.window.saturating_mul(cost) / settings.storm_bytes.max(1);
-        Self { pushed: now, window: window.min(settings.window_max).max(settings.window) }
+        Self { pushed: now, window: window.min(settings.window_max).max(settings.window), longest: 0 }
+    }
+
+    pub(super) fn longest(&self) -> usize {
+        self.longest
     }
 
     /// A subscriber got a list of `bytes`.
     pub(super) fn sent(&mut self, bytes: usize) {
+        self.longest = self.longest.max(bytes);
         if bytes > LONG_BYTES {
             self.window = self.window.max(bytes as Millis / 1024);
         }

@@ -9,8 +9,15 @@ use crate::{
 const SETTINGS: PushSettings = PushSettings::DEFAULT;
 
 enum Left {
+    Encode(EncodeTask),
     Push(Push),
     LargeList(LargeList),
+}
+
+impl From<EncodeTask> for Left {
+    fn from(task: EncodeTask) -> Self {
+        Left::Encode(task)
+    }
 }
 
 impl From<Push> for Left {
@@ -60,7 +67,7 @@ impl Scene {
     }
 
     /// A service `s` with the subscriber `b`, who has acknowledged its first push; `a` is there to publish.
-    fn settled() -> Self {
+    pub(super) fn settled() -> Self {
         let mut scene = Self::new();
         scene.subscribe("b", "s", "");
         scene.connect("a");
@@ -128,15 +135,32 @@ impl Scene {
     }
 
     pub(super) fn poll(&mut self) -> Vec<Push> {
+        self.tasks().into_iter().flat_map(|task| self.answer(task)).collect()
+    }
+
+    fn time(&self) -> Now {
+        Now { tick: self.now, wall: 1_000_000 + self.now.0 }
+    }
+
+    /// Polls, and leaves the tasks unanswered.
+    pub(super) fn tasks(&mut self) -> Vec<EncodeTask> {
         let mut left = Vec::new();
-        let now = Now { tick: self.now, wall: 1_000_000 + self.now.0 };
-        self.engine.poll(now, &self.registry, &self.clock, &mut left);
-        self.assert_invariants();
+        self.engine.poll(self.time(), &self.registry, &self.clock, &mut left);
+        left.into_iter().map(|left| if let Left::Encode(task) = left { task } else { unreachable!() }).collect()
+    }
+
+    pub(super) fn answer(&mut self, task: EncodeTask) -> Vec<Push> {
+        let (encoded, mut left) = (task.run(self.now, self.registry.views()), Vec::new());
+        self.engine.encoded(self.time(), &encoded, (&self.registry, &self.clock), &mut left);
+        if self.engine.encode_tasks == 0 {
+            self.assert_invariants();
+        }
         let mut pushes = Vec::new();
         for left in left {
             match left {
                 Left::Push(push) => pushes.push(push),
                 Left::LargeList(list) => self.large.push(list),
+                Left::Encode(_) => unreachable!("only a poll makes tasks"),
             }
         }
         pushes
@@ -167,7 +191,7 @@ impl Scene {
         }
     }
 
-    fn ack(&mut self, client: &str, number: Option<PushNo>, success: bool) -> Option<Millis> {
+    pub(super) fn ack(&mut self, client: &str, number: Option<PushNo>, success: bool) -> Option<Millis> {
         let client = self.registry.client_no(&client.into())?;
         let taken = self.engine.acked(self.now, client, number, success);
         self.assert_invariants();
@@ -442,6 +466,6 @@ fn a_poll_is_bounded_and_the_next_one_goes_on() {
     scene.register("a", "all", &[1]);
     let first = scene.poll().len();
     assert!(first <= limits::PUSHES_PER_POLL, "{first} pushes of one service");
-    assert_eq!(scene.engine.next_due(), Some(Tick(0)), "work remains");
+    assert_eq!(scene.engine.next_due(), Some(scene.now), "work remains");
     assert_eq!(first + scene.poll().len(), many, "each subscriber once");
 }

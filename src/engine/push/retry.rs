@@ -4,10 +4,7 @@
 //! reached, and all of them poll anyway.
 
 use crate::{
-    engine::{
-        push::{PushNo, PushSettings, pace::Burst},
-        task::Task,
-    },
+    engine::push::{PushNo, PushSettings, pace::Burst},
     model::{HybridTime, Millis, Tick, limits},
 };
 
@@ -54,13 +51,6 @@ impl Delivery {
         self.retry.begin_anew();
         self.seen = None;
         self.pending = None;
-    }
-
-    pub(super) fn keep_pending(&mut self, burst: Burst) {
-        match &mut self.pending {
-            Some(pending) => pending.merge(burst),
-            None => self.pending = Some(burst),
-        }
     }
 
     /// Handles a failed push. Returns the pause before the next try. None to give up.

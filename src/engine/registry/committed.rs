@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use crate::{
     engine::registry::{
-        Change, Registry, ServiceNo, ServiceView,
+        Registry, ServiceNo, ServiceView,
+        commit::ServiceCommit,
         history::ServiceDelta,
         record::{DrainMark, ServiceRecord},
     },
@@ -46,16 +47,15 @@ impl Registry {
                 let key = CommittedKey::Override(service, address.clone());
                 self.ended_overrides.remove(&key);
                 self.set(number, &key, |service, record| {
-                    record.follow(service);
-                    record.set_override(now, address, value);
+                    let set = record.on_instance(now, service, address);
+                    (set.value, set.heir) = (Some(value), None);
                 });
             }
             CommittedChange::Put(CommittedValue::Drained { service, address, at }) => {
                 let (now, number) = (self.now, self.find_or_create(&service));
                 let (before, read_until) = (self.revision, self.service(number).read_until());
                 self.set(number, &CommittedKey::Drained(service, address.clone()), |service, record| {
-                    record.follow(service);
-                    record.drain(now, address, DrainMark { at, before, read_until });
+                    record.on_instance(now, service, address).drained = Some(DrainMark { at, before, read_until });
                 });
             }
             CommittedChange::Put(CommittedValue::Instance { service, instance }) => {
@@ -85,63 +85,51 @@ impl Registry {
         }
     }
 
-    /// Sets something on a service.
-    fn set(&mut self, number: ServiceNo, key: &CommittedKey, set: impl FnOnce(&ServiceView, &mut ServiceRecord)) {
-        let revision = self.next_revision();
-        let service = &self.services[number.slot()];
-        let mut view = service.lock();
-        let mut record = view.record.take().map_or_else(|| ServiceRecord::new(self.now), Arc::unwrap_or_clone);
-        let before = record.hash(key);
-        set(&view, &mut record);
-        let now = record.hash(key);
-        view.record = Some(Arc::new(record));
-        let hashes = (before.wrapping_add(self.statuses.forget_unprobed(number, &mut view)), now);
-        view.changed(revision);
-        let changed = view.seen(key);
-        self.recorder.note(&service.key, &mut view, hashes, vec![changed]);
-        drop(view);
-        self.views.history.lock().extend(&mut self.recorder);
+    /// Changes one setting of a service. Returns whether nothing is set on the service any more.
+    fn set(
+        &mut self,
+        number: ServiceNo,
+        key: &CommittedKey,
+        set: impl FnOnce(&ServiceView, &mut ServiceRecord),
+    ) -> bool {
+        let now = self.now;
+        let is_bare =
+            self.commit(number, |ServiceCommit { key: service, view, revision, history, statuses, .. }| {
+                let mut record = view.record.take().map_or_else(|| ServiceRecord::new(now), Arc::unwrap_or_clone);
+                let mut before = record.hash(key);
+                set(view, &mut record);
+                let (after, is_bare, changed) = (record.hash(key), record.is_bare(), view.seen(key));
+                view.record = Some(Arc::new(record));
+                if let CommittedKey::Cluster(..) = key {
+                    before = before.wrapping_add(statuses.forget_unprobed(number, view));
+                }
+                view.changed(revision);
+                history.note(service, view, (before, after), vec![changed]);
+                is_bare
+            });
         self.recorded.insert(number);
         self.note_selector(number);
-        self.changes.push(Change::ServiceChanged(number));
+        is_bare
     }
 
     /// Removes something that was set on a service.
     fn unset(&mut self, key: &CommittedKey) {
         let Some(number) = key.service().and_then(|service| self.find(service)) else { return };
-        let revision = self.next_revision();
-        let service = &self.services[number.slot()];
-        let mut view = service.lock();
-        let hash = |view: &ServiceView| view.record.as_ref().map_or(0, |record| record.hash(key));
-        let before = hash(&view);
-        if let Some(record) = view.record.as_mut().map(Arc::make_mut) {
-            match key {
-                CommittedKey::Service(_) => record.metadata = ServiceMetadata::default(),
-                CommittedKey::Cluster(_, cluster) => drop(record.clusters.remove(cluster)),
-                CommittedKey::Override(_, address) => record.forget(address, |set| set.value = None),
-                CommittedKey::Drained(_, address) => record.forget(address, |set| set.drained = None),
-                _ => {}
-            }
-            if record.is_bare() {
-                view.record = None;
-                self.recorded.remove(&number);
-            }
+        let is_bare = self.set(number, key, |_, record| match key {
+            CommittedKey::Service(_) => record.metadata = ServiceMetadata::default(),
+            CommittedKey::Cluster(_, cluster) => drop(record.clusters.remove(cluster)),
+            CommittedKey::Override(_, address) => record.forget(address, |set| set.value = None),
+            CommittedKey::Drained(_, address) => record.forget(address, |set| set.drained = None),
+            _ => {}
+        });
+        if is_bare {
+            self.service(number).lock().record = None;
+            self.recorded.remove(&number);
         }
-        view.changed(revision);
-        let (hashes, changed) = ((before, hash(&view)), view.seen(key));
-        self.recorder.note(&service.key, &mut view, hashes, vec![changed]);
-        let is_empty = view.listed && view.publications.is_empty();
-        drop(view);
-        self.views.history.lock().extend(&mut self.recorder);
-        self.note_selector(number);
-        if is_empty && matches!(key, CommittedKey::Service(_)) {
+        if matches!(key, CommittedKey::Service(_)) && self.empty.remove(number).is_some() {
             self.set_listed(number, false);
-            self.empty.remove(number);
         }
         self.forget_if_unused(number);
-        if self.services.get(number.slot()).is_some() {
-            self.changes.push(Change::ServiceChanged(number));
-        }
     }
 }
 

@@ -1,303 +1,204 @@
 //! The cache of encoded instance lists.
 //!
-//! One encoding serves all subscribers and readers of a selection until the service changes. All encodings share a budget.
-//! When it is full, those that were not used for longest go first.
+//! Each service has its own entry, with a lock that the node never takes. All entries share a budget. When it is full, entries
+//! go in the order of their creation, but one that was read again gets a second chance.
 
 use std::{
-    collections::BTreeMap,
-    hash::BuildHasher as _,
-    sync::{Arc, OnceLock},
+    collections::VecDeque,
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
 };
 
-use bytes::Bytes;
-use foldhash::quality::FixedState;
-use thiserror::Error;
+use parking_lot::Mutex;
 
 use crate::{
-    engine::registry::{Selection, ServiceNo},
-    model::{HybridTime, Millis, Tick, limits},
-    wire::EncodedList,
+    engine::registry::{
+        EncodedHosts, ListTooLongError, Selection, Service, ServiceView, Views, encoded_service::EncodedService,
+    },
+    model::{HybridTime, Tick, limits},
 };
 
-/// The encoded hosts of one service for one selection.
-#[derive(Clone, Debug)]
-pub struct EncodedHosts {
-    /// A JSON array.
-    pub hosts: Bytes,
-    /// How many hosts are in it.
-    pub count: usize,
-    /// Whether protection made all of them look healthy.
-    pub protected: bool,
-    /// Equal for equal content: a subscriber that has acknowledged it need not be sent it again.
-    pub fingerprint: u64,
-    /// Length of the hosts, also where only that is kept.
-    bytes: usize,
-}
-
-impl EncodedHosts {
-    pub(super) fn new(count: usize, protected: bool, hosts: Vec<u8>) -> Self {
-        let fingerprint = FixedState::with_seed(protected.into()).hash_one(hosts.as_slice());
-        Self { bytes: hosts.len(), hosts: hosts.into_boxed_slice().into(), count, protected, fingerprint }
-    }
-
-    /// The hosts of a service that does not exist.
-    pub fn empty() -> Self {
-        Self::new(0, false, b"[]".to_vec())
-    }
-
-    /// As a reader gets it.
-    pub(crate) fn stamped(self, stamp: Millis, cache: Millis) -> EncodedList {
-        let Self { hosts, count, protected, .. } = self;
-        EncodedList { hosts, count, stamp, protected, cache }
-    }
-
-    /// The same, unless the array is longer than `most` bytes.
-    pub(super) fn within(self, most: usize) -> Result<Self, ListTooLongError> {
-        if self.bytes > most { Err(ListTooLongError { bytes: self.bytes }) } else { Ok(self) }
-    }
-}
-
-/// The list is longer than its reader can take.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error(
-    "the list takes {bytes} bytes, which is more than this client reads; ask for some clusters, or split the service"
-)]
-pub struct ListTooLongError {
-    /// The length of its hosts, in bytes.
-    pub bytes: usize,
-}
-
-/// A list that its first reader encodes. Others wait for it.
-pub(super) type LazyEncoding = Arc<OnceLock<EncodedHosts>>;
-
-#[derive(Debug)]
-struct CachedEncoding {
-    selection: Selection,
-    revision: HybridTime,
-    list: LazyEncoding,
-    /// What it takes, with the filter that its readers chose.
-    bytes: usize,
-    used: Tick,
-    /// Position in the order of use.
-    turn: u64,
-}
-
-/// The cache of encoded lists.
+/// The budget of the cache, and the services that have an entry.
 #[derive(Debug)]
 pub(super) struct Encodings {
     budget: usize,
-    bytes: usize,
-    turn: u64,
-    services: BTreeMap<ServiceNo, Vec<CachedEncoding>>,
-    /// By turn of last use.
-    order: BTreeMap<u64, ServiceNo>,
+    /// The sum of all [`Charge`]s.
+    bytes: Arc<AtomicUsize>,
+    services: Mutex<VecDeque<Weak<Service>>>,
 }
 
 impl Encodings {
     pub(super) fn new(budget: usize) -> Self {
-        Self { budget, bytes: 0, turn: 0, services: BTreeMap::new(), order: BTreeMap::new() }
+        Self { budget, bytes: Arc::default(), services: Mutex::default() }
     }
 
     pub(super) fn bytes(&self) -> usize {
-        self.bytes
+        self.bytes.load(Relaxed)
     }
 
-    /// The list of a service at a revision, for a reader that takes `most` bytes.
-    pub(super) fn get(
-        &mut self,
-        now: Tick,
-        service: ServiceNo,
-        selection: &Selection,
-        revision: HybridTime,
-        most: usize,
-    ) -> LazyEncoding {
-        let all = self.services.entry(service).or_default();
-        self.turn += 1;
-        let is_full = all.len() >= limits::ENCODINGS_PER_SERVICE;
-        match all.iter_mut().find(|cached| cached.selection == *selection) {
-            // A slow reader asks for an old list, or the length of this one is all that is kept.
-            Some(cached) if cached.revision > revision || cached.is_too_long_to_cache(most) => {
-                return LazyEncoding::default();
-            }
-            Some(cached) if cached.revision == revision => {
-                self.order.remove(&cached.turn);
-                (cached.turn, cached.used) = (self.turn, now);
-                self.order.insert(self.turn, service);
-                return cached.list.clone();
-            }
-            Some(_) => self.take(service, |cached| cached.selection == *selection),
-            None if is_full => {
-                let oldest = all.iter().map(|cached| cached.turn).min();
-                self.take(service, |cached| Some(cached.turn) == oldest);
-            }
-            None => {}
+    /// Looks at the oldest entry, and removes it unless it `stays` or is being read.
+    fn sweep_one(&self, stays: impl FnOnce(&mut CacheEntry) -> bool) {
+        let Some(service) = self.services.lock().pop_front().and_then(|service| service.upgrade()) else { return };
+        let is_removed =
+            service.cached.try_lock().is_some_and(|mut entry| entry.take_if(|entry| !stays(entry)).is_some());
+        if !is_removed {
+            self.services.lock().push_back(Arc::downgrade(&service));
         }
-        let (list, turn) = (LazyEncoding::default(), self.turn);
-        let cached =
-            CachedEncoding { selection: selection.clone(), revision, list: list.clone(), bytes: 0, used: now, turn };
-        self.services.entry(service).or_default().push(cached);
-        self.order.insert(turn, service);
+    }
+
+    /// Removes entries until the rest fits.
+    fn evict(&self) {
+        if self.bytes() > self.budget {
+            let turns = 2 * self.services.lock().len();
+            for _ in (0..turns).take_while(|_| self.bytes() > self.budget) {
+                self.sweep_one(|entry| std::mem::take(&mut entry.is_read_again));
+            }
+        }
+    }
+
+    /// Removes entries that nobody read lately.
+    pub(super) fn expire(&self, now: Tick) {
+        let entries = self.services.lock().len();
+        for _ in 0..entries {
+            self.sweep_one(|entry| now.since(entry.read) < limits::ENCODING_IDLE_MILLIS);
+        }
+    }
+}
+
+/// The bytes of one entry. They count until it is dropped.
+#[derive(Debug)]
+struct Charge {
+    sum: Arc<AtomicUsize>,
+    bytes: usize,
+}
+
+impl Charge {
+    fn set(&mut self, bytes: usize) {
+        self.sum.fetch_add(bytes.wrapping_sub(std::mem::replace(&mut self.bytes, bytes)), Relaxed);
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}
+
+/// What is kept of one service.
+#[derive(Debug)]
+pub(super) struct CacheEntry {
+    revision: HybridTime,
+    /// None if the service is larger than the budget.
+    hosts: Option<EncodedService>,
+    /// The lists that were made last, the oldest first. Of one that was too long for its reader only the length is kept.
+    lists: VecDeque<(Selection, Result<EncodedHosts, ListTooLongError>)>,
+    read: Tick,
+    is_read_again: bool,
+    charge: Charge,
+}
+
+impl CacheEntry {
+    /// The answer for a reader that takes `most` bytes, if it is known.
+    fn find(&self, selection: &Selection, most: usize) -> Option<Result<EncodedHosts, ListTooLongError>> {
+        self.lists.iter().filter(|(known, _)| known == selection).find_map(|(_, list)| match list {
+            Ok(list) if list.hosts.len() <= most => Some(Ok(list.clone())),
+            Ok(list) => Some(Err(ListTooLongError { bytes: list.hosts.len() })),
+            Err(long) => (long.bytes > most).then_some(Err(*long)),
+        })
+    }
+
+    /// Makes a list and keeps it. Selections with the same instances share their bytes.
+    fn make(
+        &mut self,
+        hosts: &EncodedService,
+        selection: &Selection,
+        most: usize,
+    ) -> Result<EncodedHosts, ListTooLongError> {
+        let selected = hosts.select(selection);
+        let list = if selected.bytes > most {
+            Err(ListTooLongError { bytes: selected.bytes })
+        } else {
+            let same = self.made().find(|made| made.fingerprint == selected.fingerprint).cloned();
+            Ok(same.unwrap_or_else(|| selected.join()))
+        };
+        if self.lists.len() == limits::ENCODINGS_PER_SERVICE {
+            self.lists.pop_front();
+        }
+        self.lists.push_back((selection.clone(), list.clone()));
         list
     }
 
-    /// Takes note that a list was made, and drops others until all fit. If it can never fit, only its length is kept, so that
-    /// whoever cannot take it is told so at little cost.
-    pub(super) fn made(
-        &mut self,
-        service: ServiceNo,
-        selection: &Selection,
-        revision: HybridTime,
-        made: &EncodedHosts,
-    ) {
-        let mut all = self.services.get_mut(&service).into_iter().flatten();
-        let Some(cached) = all.find(|cached| cached.selection == *selection && cached.revision == revision) else {
-            return;
+    fn made(&self) -> impl Iterator<Item = &EncodedHosts> {
+        self.lists.iter().filter_map(|(_, list)| list.as_ref().ok())
+    }
+
+    /// About the memory that it takes.
+    fn bytes(&self) -> usize {
+        let is_first = |(place, list): &(usize, &EncodedHosts)| {
+            self.made().take(*place).all(|earlier| earlier.fingerprint != list.fingerprint)
         };
-        let filter = selection.bytes();
-        cached.bytes = filter + made.hosts.len();
-        if cached.bytes > self.budget {
-            cached.bytes = filter;
-            cached.list = Arc::new(EncodedHosts { hosts: Bytes::new(), ..made.clone() }.into());
-        }
-        self.bytes += cached.bytes;
-        while self.bytes > self.budget {
-            let Some((turn, service)) = self.order.first_key_value().map(|(turn, service)| (*turn, *service)) else {
-                break;
-            };
-            self.take(service, |cached| cached.turn == turn);
-        }
+        let lists = self.made().enumerate().filter(is_first).map(|(_, list)| list.hosts.len());
+        let selections = self.lists.iter().map(|kept| size_of_val(kept) + kept.0.bytes());
+        size_of::<Self>()
+            + lists.chain(selections).sum::<usize>()
+            + self.hosts.as_ref().map_or(0, EncodedService::bytes)
     }
 
-    /// The length of the longest list of a service that was made lately.
-    pub(super) fn longest(&self, service: ServiceNo) -> usize {
-        let made = self.services.get(&service).into_iter().flatten().filter_map(|cached| cached.list.get());
-        made.map(|encoded| encoded.bytes).max().unwrap_or_default()
-    }
-
-    /// Drops some of what was not used for a while. Says whether there may be more.
-    pub(super) fn expire(&mut self, now: Tick) -> bool {
-        for _ in 0..limits::EXPIRED_PER_POLL {
-            let Some((turn, service)) = self.order.first_key_value().map(|(turn, service)| (*turn, *service)) else {
-                return false;
-            };
-            let is_idle =
-                |cached: &CachedEncoding| cached.turn == turn && now.since(cached.used) >= limits::ENCODING_IDLE_MILLIS;
-            if !self.services[&service].iter().any(is_idle) {
-                return false;
-            }
-            self.take(service, is_idle);
+    /// Counts its bytes. If they are more than the whole budget, it gives up some, so that it drives nothing else out.
+    fn fit(&mut self, budget: usize) {
+        if self.bytes() > budget {
+            self.lists.retain(|(_, list)| list.is_err());
         }
-        true
-    }
-
-    /// Drops all of a service.
-    pub(super) fn forget(&mut self, service: ServiceNo) {
-        self.take(service, |_| true);
-    }
-
-    fn take(&mut self, service: ServiceNo, matches: impl Fn(&CachedEncoding) -> bool) {
-        let Some(all) = self.services.get_mut(&service) else { return };
-        for cached in all.extract_if(.., |cached| matches(cached)) {
-            self.bytes -= cached.bytes;
-            self.order.remove(&cached.turn);
+        if self.bytes() > budget {
+            self.hosts = None;
         }
-        if all.is_empty() {
-            self.services.remove(&service);
-        }
-    }
-
-    /// Panics when the books do not balance.
-    pub(super) fn assert_invariants(&self) {
-        let cached = || self.services.values().flatten();
-        assert_eq!(self.bytes, cached().map(|cached| cached.bytes).sum::<usize>(), "bytes are counted");
-        assert!(self.bytes <= self.budget, "the budget holds");
-        assert_eq!(self.order.len(), cached().count(), "each encoding has one turn");
-        assert!(self.services.values().all(|all| !all.is_empty() && all.len() <= limits::ENCODINGS_PER_SERVICE));
+        self.charge.set(self.bytes());
     }
 }
 
-impl CachedEncoding {
-    /// Whether a reader that takes `most` bytes needs more than what is kept.
-    fn is_too_long_to_cache(&self, most: usize) -> bool {
-        self.list.get().is_some_and(|list| list.hosts.is_empty() && list.bytes <= most)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Asks for a list of `size` bytes. Says whether it had to be made.
-    fn read(
-        cached: &mut Encodings,
-        now: u64,
-        service: usize,
+impl Views {
+    /// The encoded list of a service, for a reader that takes `most` bytes. Readers of one service wait for each other. Never
+    /// call this under the node's lock.
+    pub fn encoded(
+        &self,
+        now: Tick,
+        (service, view): (&Arc<Service>, &ServiceView),
         selection: &Selection,
-        revision: u64,
-        size: usize,
-    ) -> bool {
-        let (service, revision) = (ServiceNo::of(service), HybridTime(revision));
-        let list = cached.get(Tick(now), service, selection, revision, usize::MAX);
-        let is_new = list.get().is_none();
-        let made = list.get_or_init(|| EncodedHosts::new(0, false, vec![b' '; size]));
-        assert_eq!(made.hosts.len(), size, "never another list");
-        if is_new {
-            cached.made(service, selection, revision, made);
+        most: usize,
+    ) -> Result<EncodedHosts, ListTooLongError> {
+        let (cache, mut cached) = (&self.encodings, service.cached.lock());
+        let is_read_again = cached.is_some();
+        let entry = cached.get_or_insert_with(|| {
+            cache.services.lock().push_back(Arc::downgrade(service));
+            let (charge, lists) = (Charge { sum: cache.bytes.clone(), bytes: 0 }, VecDeque::new());
+            Box::new(CacheEntry { revision: view.revision, hosts: None, lists, read: now, is_read_again, charge })
+        });
+        (entry.read, entry.is_read_again) = (now, is_read_again);
+        let is_current = std::mem::replace(&mut entry.revision, view.revision) == view.revision;
+        if !is_current {
+            entry.lists.clear();
+        } else if let Some(known) = entry.find(selection, most) {
+            return known;
         }
-        cached.assert_invariants();
-        is_new
+        let mut hosts = entry.hosts.take().unwrap_or_default();
+        hosts.follow(self, service, view);
+        let list = entry.make(&hosts, selection, most);
+        entry.hosts = Some(hosts);
+        entry.fit(cache.budget);
+        drop(cached);
+        cache.evict();
+        list
     }
 
-    #[test]
-    fn a_list_is_made_once_for_each_revision() {
-        let mut cached = Encodings::new(1_000);
-        assert!(read(&mut cached, 0, 1, &Selection::default(), 1, 10));
-        assert!(!read(&mut cached, 0, 1, &Selection::default(), 1, 10));
-        assert!(read(&mut cached, 0, 1, &Selection::default(), 2, 20));
-        assert!(read(&mut cached, 0, 1, &Selection::default(), 1, 10), "a slow reader gets what it asked for");
-        assert!(!read(&mut cached, 0, 1, &Selection::default(), 2, 20), "and does not replace the newer one");
-        assert_eq!(cached.bytes(), 20);
-    }
-
-    #[test]
-    fn beyond_the_budget_the_one_used_longest_ago_goes() {
-        let mut cached = Encodings::new(100);
-        read(&mut cached, 0, 1, &Selection::default(), 1, 40);
-        read(&mut cached, 0, 2, &Selection::default(), 1, 40);
-        assert!(!read(&mut cached, 1, 1, &Selection::default(), 1, 40));
-        read(&mut cached, 2, 3, &Selection::default(), 1, 40);
-        assert!(!read(&mut cached, 3, 1, &Selection::default(), 1, 40));
-        assert!(read(&mut cached, 3, 2, &Selection::default(), 1, 10));
-        assert!(read(&mut cached, 4, 4, &Selection::default(), 1, 101));
-        assert!(read(&mut cached, 4, 4, &Selection::default(), 1, 101), "what never fits is made again");
-        assert_eq!(cached.bytes(), 90, "and drives nothing out");
-        let known = cached.get(Tick(4), ServiceNo::of(4), &Selection::default(), HybridTime(1), 100);
-        let known = known.get().cloned().expect("its length");
-        assert_eq!(known.within(100).map(drop), Err(ListTooLongError { bytes: 101 }));
-    }
-
-    #[test]
-    fn clients_cannot_grow_one_service_by_asking_for_many_clusters() {
-        let mut cached = Encodings::new(1_000_000);
-        let of =
-            |n: u64| Selection { filter: crate::model::ClusterFilter::parse(&format!("c{n}")), ..Selection::default() };
-        for n in 0..100 {
-            read(&mut cached, n, 1, &of(n), 1, 10);
+    /// Panics if what is kept of a service differs from the service, or is not counted.
+    pub(super) fn assert_encoding_invariants(&self, service: &Service) {
+        let (view, cached) = (service.view(), service.cached.lock());
+        let Some(entry) = cached.as_ref() else { return };
+        assert_eq!(entry.charge.bytes, entry.bytes(), "bytes are counted");
+        if let Some(hosts) = entry.hosts.as_ref().filter(|_| entry.revision == view.revision) {
+            hosts.assert_invariants(self, service, &view);
         }
-        assert_eq!(cached.bytes(), (10 + of(99).bytes()) * limits::ENCODINGS_PER_SERVICE);
-        assert!(!read(&mut cached, 100, 1, &of(99), 1, 10));
-    }
-
-    #[test]
-    fn unread_ones_expire() {
-        let mut cached = Encodings::new(1_000);
-        read(&mut cached, 0, 1, &Selection::default(), 1, 10);
-        read(&mut cached, 0, 2, &Selection::default(), 1, 10);
-        read(&mut cached, 5_000, 2, &Selection::default(), 1, 10);
-        assert!(!cached.expire(Tick(9_999)) && cached.bytes() == 20);
-        assert!(!cached.expire(Tick(10_000)) && cached.bytes() == 10);
-        cached.forget(ServiceNo::of(2));
-        assert_eq!(cached.bytes(), 0);
-        cached.assert_invariants();
     }
 }

@@ -9,7 +9,10 @@ use imbl::ordmap::Entry;
 
 use crate::{
     engine::{
-        registry::{Change, ClientNo, Publisher, Registry, ServiceNo, ServiceView, address, history::ServiceDelta},
+        registry::{
+            ClientNo, Publisher, Registry, ServiceNo, ServiceView, address, commit::ServiceCommit,
+            history::ServiceDelta,
+        },
         task::steps,
     },
     model::{
@@ -136,43 +139,38 @@ impl Registry {
 
     /// Notes what probes found out about an instance. Returns false if the instance is not there, or something newer is known.
     pub(crate) fn set_health_status(&mut self, (number, client, address): StatusKey, status: &HealthStatus) -> bool {
-        let revision = self.next_revision();
-        let service = &self.services[number.slot()];
-        let mut view = service.lock();
-        let Some(publisher) = view.publications.get(&client).cloned() else { return false };
-        steps::count(publisher.instances().len());
-        let is_persistent = publisher.client.id.is_persistent();
-        let is_judged =
-            |instance: &&Instance| instance.can_be_probed(is_persistent) && super::address(instance) == address;
-        // The result may come from a node that does not know yet that the cluster is not probed any more.
-        let is_probed = view.is_probed(&address.cluster);
-        let Some(instance) = publisher.instances().iter().find(is_judged).filter(|_| is_probed) else { return false };
-        let before = view.is_healthy(&publisher, instance);
-        let new =
-            HashedStatus { status: status.clone(), hash: hash(&publisher.client.id, &service.key, &address, status) };
-        let added = new.hash;
-        let replaced = match view.statuses.entry((client, address.clone())) {
-            Entry::Occupied(known) if known.get().status.rank() >= status.rank() => return false,
-            Entry::Occupied(mut known) => known.insert(new).hash,
-            Entry::Vacant(free) => {
-                free.insert(new);
-                0
+        self.commit(number, |ServiceCommit { key, view, revision, history, trace, statuses }| {
+            let Some(publisher) = view.publications.get(&client).cloned() else { return false };
+            steps::count(publisher.instances().len());
+            let is_persistent = publisher.client.id.is_persistent();
+            let is_judged =
+                |instance: &&Instance| instance.can_be_probed(is_persistent) && super::address(instance) == address;
+            // The result may come from a node that does not know yet that the cluster is not probed any more.
+            let is_probed = view.is_probed(&address.cluster);
+            let Some(instance) = publisher.instances().iter().find(is_judged).filter(|_| is_probed) else {
+                return false;
+            };
+            let before = view.is_healthy(&publisher, instance);
+            let new = HashedStatus { status: status.clone(), hash: hash(&publisher.client.id, key, &address, status) };
+            let added = new.hash;
+            let replaced = match view.statuses.entry((client, address.clone())) {
+                Entry::Occupied(known) if known.get().status.rank() >= status.rank() => return false,
+                Entry::Occupied(mut known) => known.insert(new).hash,
+                Entry::Vacant(free) => {
+                    free.insert(new);
+                    0
+                }
+            };
+            statuses.digest = statuses.digest.wrapping_add(added).wrapping_sub(replaced);
+            statuses.services.insert(number);
+            if view.is_healthy(&publisher, instance) != before {
+                trace.health_changed(revision, key, &address, status);
+                view.changed(revision);
             }
-        };
-        self.statuses.digest = self.statuses.digest.wrapping_add(added).wrapping_sub(replaced);
-        self.statuses.services.insert(number);
-        if view.is_healthy(&publisher, instance) != before {
-            self.trace.health_changed(revision, &service.key, &address, status);
-        }
-        // Watchers also see the reason.
-        self.recorder.note(&service.key, &mut view, (replaced, added), vec![ServiceDelta::Instance(Box::new(address))]);
-        if view.is_healthy(&publisher, instance) != before {
-            view.changed(revision);
-            self.changes.push(Change::ServiceChanged(number));
-        }
-        drop(view);
-        self.views.history.lock().extend(&mut self.recorder);
-        true
+            // Watchers also see the reason.
+            history.note(key, view, (replaced, added), vec![ServiceDelta::Instance(Box::new(address))]);
+            true
+        })
     }
 
     /// The sum of the hashes of all health statuses. Nodes with the same health statuses have the same sum.

@@ -72,11 +72,13 @@ fn without_checks_the_registered_health_counts() {
     let mut registry = Checked::new();
     registry.put(instance(1));
     registry.judge(&persistent(1), "db", 1, &status(false, 5));
+    assert!(registry.hosts("db", &Selection::default()).contains(r#""healthy":false"#));
     let metadata = ClusterMetadata { checker: HealthChecker::None, ..ClusterMetadata::default() };
     let change =
         CommittedChange::Put(CommittedValue::Cluster { service: key("db"), cluster: "DEFAULT".into(), metadata });
     registry.change(|registry| registry.apply_committed(change));
     assert_eq!(registry.healthy("db"), [(1, true)]);
+    assert!(registry.hosts("db", &Selection::default()).contains(r#""healthy":true"#), "the history has the change");
     registry.put(Instance { healthy: false, ..instance(1) });
     assert_eq!(registry.healthy("db"), [(1, false)]);
 }

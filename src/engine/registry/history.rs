@@ -1,4 +1,4 @@
-//! The bounded change history that watchers read.
+//! The bounded change history, which watchers and encoded lists follow.
 //!
 //! The history says which instances changed, and not how: a watcher reads them as they are when it gets there. So the history is
 //! small, and nothing is kept for a watcher.
@@ -163,7 +163,7 @@ impl ChangeHistory {
     }
 }
 
-/// Notes changes while their service is locked. [`ChangeHistory::extend`] shows them to readers afterwards.
+/// Notes the changes of one commit, for [`ChangeHistory::extend`].
 #[derive(Debug, Default)]
 pub(super) struct HistoryWriter {
     last: u64,

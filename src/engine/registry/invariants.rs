@@ -32,11 +32,8 @@ impl Registry {
     }
 
     fn assert_override_invariants(view: &ServiceView) {
-        let Some(record) = view.record.as_ref().filter(|record| !record.overrides.is_empty()) else { return };
-        let present = view.addresses();
-        assert_eq!(present, record.published, "addresses are counted");
-        for (address, set) in &record.overrides {
-            assert_eq!(set.absent.is_none(), present.contains_key(address), "{address:?} is there or was missed");
+        for (address, set) in view.record.iter().flat_map(|record| &record.overrides) {
+            assert_eq!(set.absent.is_none(), view.has(address), "{address:?} is there or was missed");
         }
     }
 
@@ -81,6 +78,7 @@ impl Registry {
             assert_eq!(self.selecting.contains(&number), selects, "{} is known for its selector", service.key);
             Self::assert_override_invariants(&view);
             view.assert_address_invariants();
+            self.views.assert_encoding_invariants(service);
             let counted: usize = view.publications.values().map(|publisher| publisher.instances().len()).sum();
             assert_eq!(view.instances, counted, "{} counts its instances", service.key);
             instances += view.instances;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::{
-    engine::registry::{Change, Registry, Service, ServiceNo},
+    engine::registry::{Change, Registry, Service, ServiceNo, commit::ServiceCommit},
     model::{ServiceKey, limits},
 };
 
@@ -26,11 +26,11 @@ impl Registry {
 
     /// Sets whether lists show a service.
     pub(super) fn set_listed(&mut self, number: ServiceNo, listed: bool) {
-        let revision = self.next_revision();
+        self.commit(number, |ServiceCommit { key, view, revision, history, trace, .. }| {
+            history.list(key, view, listed);
+            trace.listed(revision, key, listed);
+        });
         let service = &self.services[number.slot()];
-        self.recorder.list(&service.key, &mut service.lock(), listed);
-        self.trace.listed(revision, &service.key, listed);
-        self.views.history.lock().extend(&mut self.recorder);
         if !listed {
             self.unlisted.push(service.key.clone());
         }
@@ -42,7 +42,8 @@ impl Registry {
         if self.service(number).lock().is_unused() {
             let service = self.services.remove(number.slot());
             self.views.change().remove(&service);
-            self.views.encodings.lock().forget(number);
+            // The node cannot follow changes of a service that is gone.
+            self.changes.retain(|change| *change != Change::ServiceChanged(number));
             self.changes.push(Change::ServiceRemoved(number));
         }
     }

@@ -3,6 +3,7 @@
 //! The methods of [`Registry`] change it. The node then takes the [`Change`]s and passes them on. Readers on any thread use
 //! [`Views`], which show each change at once.
 //!
+//! - `commit.rs`: each change of a service goes into `history.rs`, which watchers and `encoded_service.rs` follow.
 //! - `client.rs`: clients connect and disconnect.
 //! - `publish.rs`: clients register and deregister instances, over gRPC and HTTP.
 //! - `health_status.rs`: what health checks found out about instances.
@@ -17,12 +18,16 @@ mod addresses;
 mod case_insensitive;
 mod change;
 mod client;
+mod commit;
 mod committed;
 #[cfg(test)]
 mod committed_test;
 mod config_listeners;
 mod directory;
+mod encoded_service;
 mod encodings;
+#[cfg(test)]
+mod encodings_test;
 mod health_status;
 #[cfg(test)]
 mod health_status_test;
@@ -58,7 +63,7 @@ pub use change::Change;
 pub use client::{Client, ClientNo};
 pub use config_listeners::ConfigNo;
 pub(crate) use config_listeners::ListenedConfig;
-pub use encodings::{EncodedHosts, ListTooLongError};
+pub use encoded_service::{EncodedHosts, ListTooLongError};
 pub use health_status::StatusKey;
 pub use history::{RevisionError, StateHash};
 pub use record::address;
@@ -197,8 +202,7 @@ impl Registry {
 
     /// How much the registry has.
     pub fn size(&self) -> RegistrySize {
-        let encoded_bytes = self.views.encodings.lock().bytes();
-        RegistrySize { clients: self.clients.count(), encoded_bytes, ..self.size }
+        RegistrySize { clients: self.clients.count(), encoded_bytes: self.views.encodings.bytes(), ..self.size }
     }
 
     /// Later changes happen at `now`, and their services get revisions after `time`.
@@ -242,6 +246,16 @@ impl Registry {
         let service = self.services[service.slot()].clone();
         let view = service.view();
         (service, view)
+    }
+
+    /// The number of a service, unless it was removed.
+    pub(crate) fn number_of(&self, service: &Arc<Service>) -> Option<ServiceNo> {
+        self.services.get(service.number.slot()).filter(|known| Arc::ptr_eq(known, service)).map(|_| service.number)
+    }
+
+    /// The revision of a service.
+    pub(crate) fn revision_of(&self, service: ServiceNo) -> HybridTime {
+        self.service(service).lock().revision
     }
 
     /// The client with this number.
@@ -325,27 +339,9 @@ impl Registry {
         self.service(service).lock().subscribers.get(&client).cloned()
     }
 
-    /// The encoded list of a service, for a reader that takes `most` bytes.
-    pub fn encoded(
-        &self,
-        now: Tick,
-        service: ServiceNo,
-        selection: &Selection,
-        most: usize,
-    ) -> Result<EncodedHosts, ListTooLongError> {
-        let service = self.service(service);
-        self.views.encoded(now, (service, &service.view()), selection, most)
-    }
-
     /// A stamp for the list of a service, greater than `above`. `clock` returns a hybrid time that is not below its argument.
     pub fn stamp(&self, service: ServiceNo, above: Option<Millis>, clock: impl FnOnce(Millis) -> Millis) -> Millis {
         self.service(service).lock().next_stamp(above, clock)
-    }
-
-    /// About how many bytes the whole list of a service has.
-    pub(crate) fn list_bytes(&self, service: ServiceNo) -> usize {
-        let longest = self.views.encodings.lock().longest(service);
-        longest.max(self.instances(service) * view::HOST_BYTES)
     }
 
     /// When [`Registry::expire`] has something to do.

@@ -71,115 +71,66 @@ impl Registry {
     }
 
     fn publish(&mut self, number: ServiceNo, client: ClientNo, publication: Publication) {
-        let revision = self.next_revision();
-        let client = self.clients[client.0 as usize].clone();
-        let changed = Change::ClientChanged { service: number, client: client.number };
+        let changed = Change::ClientChanged { service: number, client };
+        let now = Arc::new(Publisher { client: self.clients[client.0 as usize].clone(), publication });
         let mut service = self.services[number.slot()].lock();
-        if let Some(known) = service.publications.get(&client.number)
-            && (known.publication.published, &known.publication.content)
-                == (publication.published, &publication.content)
+        if let Some(Publisher { publication: known, .. }) = service.publications.get(&client).map(Arc::as_ref)
+            && (known.published, &known.content) == (now.publication.published, &now.publication.content)
         {
-            if known.publication.beating != publication.beating {
-                service.publish(&Arc::new(Publisher { client: client.clone(), publication }));
-                client.lock().updated = self.now;
+            if known.beating != now.publication.beating {
+                service.replace(client, Some(&now));
+                now.client.lock().updated = self.now;
                 self.changes.push(changed);
             }
             return;
         }
-        let (instances, bytes) = (publication.content.instances().len(), publication.content.bytes());
-        service.appeared(&publication.content);
-        let is_first = service.publications.is_empty();
-        let now = Arc::new(Publisher { client: client.clone(), publication });
-        let replaced = service.publish(&now);
-        if let Some(replaced) = &replaced {
-            service.disappeared(self.now, &replaced.publication.content);
-        }
-        let forgotten = self.statuses.follow(&mut service, (number, client.number));
-        service.changed(revision);
-        let key = &self.services[number.slot()].key;
-        self.recorder.published(key, &mut service, (replaced.as_deref(), forgotten), Some(&now));
-        self.trace.published(revision, key, replaced.as_ref(), Some(&now));
-        let is_new = !service.listed;
+        let (is_first, is_new) = (service.publications.is_empty(), !service.listed);
         if is_new {
-            service.ephemeral = !client.id.is_persistent();
+            service.ephemeral = !now.client.id.is_persistent();
         }
         drop(service);
-        self.views.history.lock().extend(&mut self.recorder);
-        self.size.instances += instances;
-        self.size.instances -= replaced.as_ref().map_or(0, |replaced| replaced.instances().len());
-        let mut activity = client.lock();
-        activity.kept += bytes;
-        activity.kept -= replaced.as_ref().map_or(0, |replaced| replaced.publication.content.bytes());
-        activity.publishes.insert(number);
-        activity.updated = self.now;
-        drop(activity);
-        self.ended.extend(replaced.map(|replaced| (number, replaced)));
+        self.changes.extend([Change::ClientRegistered, changed]);
+        match self.commit_publisher((number, client), Some(&now)) {
+            Some(replaced) => self.ended.push((number, replaced)),
+            None => drop(now.client.lock().publishes.insert(number)),
+        }
         if is_new {
             self.set_listed(number, true);
         }
-        self.empty.remove(number);
-        self.changes.extend([Change::ClientRegistered, changed, Change::ServiceChanged(number)]);
-        self.changes.extend(is_first.then_some(Change::ServiceAppeared(number)));
+        if is_first {
+            self.empty.remove(number);
+            self.changes.push(Change::ServiceAppeared(number));
+        }
     }
 
     /// Removes what a client publishes for a service. Returns whether it published anything.
     pub fn deregister(&mut self, service: ServiceNo, client: ClientNo) -> bool {
-        let mut activity = self.client(client).lock();
-        if activity.publishes.remove(&service).is_none() {
-            return false;
+        let is_published = self.client(client).lock().publishes.remove(&service).is_some();
+        if is_published {
+            self.forget_publisher(service, client);
         }
-        activity.updated = self.now;
-        drop(activity);
-        self.forget_publisher(service, client);
-        true
+        is_published
     }
 
     /// Removes a publication that its client no longer lists.
     pub(super) fn forget_publisher(&mut self, number: ServiceNo, client: ClientNo) {
-        let revision = self.next_revision();
-        let mut service = self.services[number.slot()].lock();
-        let withdrawn = service.withdraw(client).expect("the index agrees with the client");
-        let content = &withdrawn.publication.content;
-        service.disappeared(self.now, content);
-        let forgotten = self.statuses.follow(&mut service, (number, client));
-        service.changed(revision);
-        let key = &self.services[number.slot()].key;
-        self.recorder.published(key, &mut service, (Some(&withdrawn), forgotten), None);
-        self.trace.published(revision, key, Some(&withdrawn), None);
-        let is_empty = service.publications.is_empty();
-        drop(service);
-        self.views.history.lock().extend(&mut self.recorder);
-        self.size.instances -= content.instances().len();
-        withdrawn.client.lock().kept -= content.bytes();
+        self.changes.push(Change::ClientDeregistered { service: number, client });
+        let withdrawn = self.commit_publisher((number, client), None).expect("the index agrees with the client");
         self.ended.push((number, withdrawn));
-        if is_empty {
+        if self.service(number).lock().publications.is_empty() {
             self.empty.add(number, (), self.now + self.limits.empty_service_expiry);
+            self.changes.push(Change::ServiceDisappeared(number));
         }
-        self.changes.extend([Change::ClientDeregistered { service: number, client }, Change::ServiceChanged(number)]);
-        self.changes.extend(is_empty.then_some(Change::ServiceDisappeared(number)));
     }
 
     /// Sets the health of all instances that a client publishes for a service, if there are any.
     ///
     /// Keeps the order of publications: a heartbeat brings no newer content, so it hides no other instance.
     pub(crate) fn set_healthy(&mut self, number: ServiceNo, client: ClientNo, healthy: bool) {
-        let revision = self.next_revision();
-        let mut service = self.services[number.slot()].lock();
-        let Some(before) = service.publications.get(&client).cloned() else { return };
-        if before.instances().iter().all(|instance| instance.healthy == healthy) {
-            return;
-        }
-        let mut now = Publisher::clone(&before);
+        let differs = |before: &Arc<Publisher>| before.instances().iter().any(|instance| instance.healthy != healthy);
+        let Some(mut now) = self.publisher(number, client).filter(differs).map(Arc::unwrap_or_clone) else { return };
         now.publication.content.instances_mut().iter_mut().for_each(|instance| instance.healthy = healthy);
-        let now = Arc::new(now);
-        service.publish(&now);
-        service.changed(revision);
-        let key = &self.services[number.slot()].key;
-        self.recorder.published(key, &mut service, (Some(&before), 0), Some(&now));
-        self.trace.published(revision, key, Some(&before), Some(&now));
-        drop(service);
-        self.views.history.lock().extend(&mut self.recorder);
-        self.client(client).lock().updated = self.now;
-        self.changes.extend([Change::ClientChanged { service: number, client }, Change::ServiceChanged(number)]);
+        self.changes.push(Change::ClientChanged { service: number, client });
+        self.commit_publisher((number, client), Some(&Arc::new(now)));
     }
 }

@@ -6,13 +6,10 @@ use compact_str::CompactString;
 use imbl::OrdMap;
 
 use crate::{
-    engine::{
-        registry::{Publisher, ServiceView},
-        task::steps,
-    },
+    engine::registry::{Publisher, ServiceView},
     model::{
-        Address, ClusterMetadata, CommittedKey, Fingerprint, HybridTime, Instance, Millis, Override, Published,
-        ServiceKey, ServiceMetadata, Tick,
+        Address, ClusterMetadata, CommittedKey, Fingerprint, HybridTime, Instance, Millis, Override, ServiceKey,
+        ServiceMetadata, Tick,
     },
     wire::raft::encode,
 };
@@ -25,8 +22,6 @@ pub(super) struct ServiceRecord {
     pub(super) metadata: ServiceMetadata,
     pub(super) clusters: BTreeMap<CompactString, ClusterMetadata>,
     pub(super) overrides: OrdMap<Address, OverrideEntry>,
-    /// How often each address of the service is published; empty while there are no overrides.
-    pub(super) published: OrdMap<Address, usize>,
 }
 
 /// An instance that is about to stop.
@@ -59,7 +54,6 @@ impl ServiceRecord {
             metadata: ServiceMetadata::default(),
             clusters: BTreeMap::new(),
             overrides: OrdMap::new(),
-            published: OrdMap::new(),
         }
     }
 
@@ -126,54 +120,10 @@ impl ServiceRecord {
         shown.enabled &= set.drained.is_none_or(|drained| published > drained.at);
         Cow::Owned(shown)
     }
-}
 
-impl ServiceRecord {
-    /// Takes note that these are published, so that what is set on them stays.
-    fn appeared(&mut self, content: &Published) {
-        for address in content.instances().iter().map(address) {
-            if let Some(set) = self.overrides.get_mut(&address) {
-                set.absent = None;
-            }
-            *self.published.entry(address).or_default() += 1;
-        }
-    }
-
-    /// Takes note that a client publishes these no more, so that what is set on them waits for them.
-    fn disappeared(&mut self, now: Tick, content: &Published) {
-        for address in content.instances().iter().map(address) {
-            let publishers = self.published.get_mut(&address).expect("what was published was counted");
-            *publishers -= 1;
-            if *publishers > 0 {
-                continue;
-            }
-            self.published.remove(&address);
-            if let Some(set) = self.overrides.get_mut(&address) {
-                set.absent = Some(now);
-            }
-        }
-    }
-
-    /// To be called before something is set on an instance. From then on the addresses are updated with each change.
-    pub(super) fn follow(&mut self, service: &ServiceView) {
-        if self.overrides.is_empty() {
-            self.published = service.addresses();
-        }
-    }
-
-    /// Sets something on one instance.
-    pub(super) fn set_override(&mut self, now: Tick, address: Address, value: Override) {
-        let set = self.on_instance(now, address);
-        (set.value, set.heir) = (Some(value), None);
-    }
-
-    /// One instance is about to stop.
-    pub(super) fn drain(&mut self, now: Tick, address: Address, drained: DrainMark) {
-        self.on_instance(now, address).drained = Some(drained);
-    }
-
-    fn on_instance(&mut self, now: Tick, address: Address) -> &mut OverrideEntry {
-        let absent = (!self.published.contains_key(&address)).then_some(now);
+    /// What is set on one instance of `service`, to be changed.
+    pub(super) fn on_instance(&mut self, now: Tick, service: &ServiceView, address: Address) -> &mut OverrideEntry {
+        let absent = (!service.has(&address)).then_some(now);
         let set = self.overrides.entry(address).or_default();
         set.absent = absent;
         set
@@ -185,9 +135,6 @@ impl ServiceRecord {
         forget(set);
         if set.value.is_none() && set.drained.is_none() {
             self.overrides.remove(address);
-        }
-        if self.overrides.is_empty() {
-            self.published.clear();
         }
     }
 }
@@ -212,31 +159,23 @@ impl ServiceView {
         self.record.as_ref()?.overrides.get(address)?.drained
     }
 
-    /// How often each address is published.
-    pub(super) fn addresses(&self) -> OrdMap<Address, usize> {
-        let mut addresses = OrdMap::new();
-        for instance in self.publications.values().flat_map(|publisher| publisher.instances()) {
-            steps::count(1);
-            *addresses.entry(address(instance)).or_default() += 1;
-        }
-        addresses
+    /// Whether somebody publishes an instance with this address.
+    pub(super) fn has(&self, address: &Address) -> bool {
+        self.at(address.parts()).next().is_some()
     }
 
     pub(super) fn with_overrides(&mut self) -> Option<&mut ServiceRecord> {
         self.record.as_mut().filter(|record| !record.overrides.is_empty()).map(Arc::make_mut)
     }
 
-    /// A client publishes these.
-    pub(super) fn appeared(&mut self, content: &Published) {
-        if let Some(record) = self.with_overrides() {
-            record.appeared(content);
-        }
-    }
-
-    /// A client publishes these no more.
-    pub(super) fn disappeared(&mut self, now: Tick, content: &Published) {
-        if let Some(record) = self.with_overrides() {
-            record.disappeared(now, content);
+    /// These instances came or went. What is set on one stays while it is published, and then waits for it.
+    pub(super) fn follow_presence<'a>(&mut self, now: Tick, instances: impl Iterator<Item = &'a Instance>) {
+        let affected: Vec<Address> = instances.filter(|instance| self.has_override(instance)).map(address).collect();
+        for address in affected {
+            let absent = (!self.has(&address)).then_some(now);
+            if let Some(set) = self.with_overrides().and_then(|record| record.overrides.get_mut(&address)) {
+                set.absent = absent;
+            }
         }
     }
 }

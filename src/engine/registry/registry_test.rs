@@ -138,7 +138,9 @@ impl Checked {
         let Some(number) = self.registry.find(&key(service)) else {
             return "[]".into();
         };
-        let encoded = self.registry.encoded(self.now, number, selection, usize::MAX).expect("of any length");
+        let (service, view) = self.registry.shared(number);
+        let encoded =
+            self.registry.views.encoded(self.now, (&service, &view), selection, usize::MAX).expect("of any length");
         self.registry.assert_invariants();
         String::from_utf8(encoded.hosts.to_vec()).expect("JSON is UTF-8")
     }

@@ -7,7 +7,7 @@ use compact_str::CompactString;
 
 use crate::{
     engine::registry::{ClientNo, Publisher, Registry, Selection, ServiceNo, ServiceView, Views},
-    model::{ClientId, Instance, Selector},
+    model::{ClientId, Selector},
 };
 
 /// The most clients, services and instances that are searched for the labels of one consumer.
@@ -18,20 +18,18 @@ const SEARCHED: usize = 100;
 pub struct RequiredLabels(Box<[(CompactString, CompactString)]>);
 
 impl RequiredLabels {
+    /// These labels with their values. Empty if one has no value.
+    pub(super) fn new<'a>(labels: &[CompactString], value: impl Fn(&str) -> Option<&'a str>) -> Self {
+        let pairs: Option<_> = labels.iter().map(|label| Some((label.clone(), value(label)?.into()))).collect();
+        Self(pairs.unwrap_or_default())
+    }
+
     pub(super) fn bytes(&self) -> usize {
         self.0.iter().map(|pair| size_of_val(pair) + pair.0.len() + pair.1.len()).sum()
     }
 
-    fn matches(&self, instance: &Instance) -> bool {
-        self.0.iter().all(|(label, value)| instance.metadata.get(label) == Some(value))
-    }
-
-    /// Removes all instances without the labels. If none that stays would be healthy, all stay.
-    pub(super) fn select<T>(&self, all: &mut Vec<T>, instance: impl Fn(&T) -> &Instance) {
-        let is_usable = |one: &T| instance(one).healthy && self.matches(instance(one));
-        if !self.0.is_empty() && all.iter().any(is_usable) {
-            all.retain(|one| self.matches(instance(one)));
-        }
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 }
 
@@ -54,13 +52,9 @@ impl Views {
         }
         let published = self.published_by(consumer);
         let instances = || published.iter().flat_map(|publisher| publisher.instances()).take(SEARCHED);
-        let value = |label: &CompactString| {
-            let value = instances().find_map(|instance| instance.metadata.get(label))?;
-            Some((label.clone(), value.into()))
-        };
         // No instance has a label in common with a consumer without labels, so it gets all of them.
-        let labels: Option<_> = labels.iter().map(value).collect();
-        Selection { labels: RequiredLabels(labels.unwrap_or_default()), ..selection }
+        let labels = RequiredLabels::new(labels, |label| instances().find_map(|instance| instance.metadata.get(label)));
+        Selection { labels, ..selection }
     }
 
     /// What a consumer publishes over its connection, and what is published over HTTP with its IP.

@@ -17,7 +17,8 @@ use parking_lot::{Mutex, MutexGuard};
 
 use crate::{
     engine::registry::{
-        Client, ClientNo, StateHash, addresses::Addresses, health_status::HashedStatus, record::ServiceRecord,
+        Client, ClientNo, StateHash, addresses::Addresses, encodings::CacheEntry, health_status::HashedStatus,
+        record::ServiceRecord,
     },
     model::{
         Address, Attributes, ClientId, ClusterFilter, HybridTime, Instance, Millis, Publication, ServiceKey,
@@ -106,6 +107,8 @@ pub struct Service {
     pub key: Arc<ServiceKey>,
     pub(super) number: ServiceNo,
     view: Mutex<ServiceView>,
+    /// Its encoded lists. Only readers take this lock.
+    pub(super) cached: Mutex<Option<Box<CacheEntry>>>,
     /// Until when somebody may use a list that was read without a subscription, see [`Service::note_read`].
     read_until: AtomicU64,
 }
@@ -129,7 +132,7 @@ impl Service {
             marked: 0,
             hash: StateHash::default(),
         };
-        Self { key, number, view: Mutex::new(view), read_until: AtomicU64::new(0) }
+        Self { key, number, view: Mutex::new(view), cached: Mutex::default(), read_until: AtomicU64::new(0) }
     }
 
     /// A program reads the list without a subscription, and may use it until then. To be called before the list is read.
@@ -204,22 +207,16 @@ impl ServiceView {
         stamp
     }
 
-    /// Publishes for a client. Returns what it published before.
-    pub(super) fn publish(&mut self, publisher: &Arc<Publisher>) -> Option<Arc<Publisher>> {
-        self.instances += publisher.instances().len();
-        let client = publisher.client.number;
-        let replaced = self.publications.insert(client, publisher.clone());
-        let before = replaced.as_ref().map_or(&[][..], |replaced| replaced.instances());
-        self.instances -= before.len();
-        self.index(client, before, publisher.instances());
+    /// Sets what a client publishes. Returns what it published before.
+    pub(super) fn replace(&mut self, client: ClientNo, publisher: Option<&Arc<Publisher>>) -> Option<Arc<Publisher>> {
+        let replaced = match publisher {
+            Some(publisher) => self.publications.insert(client, publisher.clone()),
+            None => self.publications.remove(&client),
+        };
+        let [before, now] = [replaced.as_ref(), publisher].map(|one| one.map_or(&[][..], |one| one.instances()));
+        self.instances = self.instances + now.len() - before.len();
+        self.index(client, before, now);
         replaced
-    }
-
-    pub(super) fn withdraw(&mut self, client: ClientNo) -> Option<Arc<Publisher>> {
-        let withdrawn = self.publications.remove(&client)?;
-        self.instances -= withdrawn.instances().len();
-        self.index(client, withdrawn.instances(), &[]);
-        Some(withdrawn)
     }
 
     /// Whether the service can be removed.

@@ -10,17 +10,13 @@ use compact_str::CompactString;
 use crate::{
     engine::{
         registry::{
-            EncodedHosts, RequiredLabels, ServiceView,
+            RequiredLabels, ServiceView,
             service::{Publisher, Subscription},
         },
         task::steps,
     },
-    model::{Address, ClientId, ClusterFilter, ClusterMetadata, HealthStatus, Instance, ServiceKey, ServiceMetadata},
-    wire::encode_host,
+    model::{Address, ClientId, ClusterFilter, ClusterMetadata, HealthStatus, Instance, ServiceMetadata},
 };
-
-/// About the bytes of one instance in a list.
-pub(super) const HOST_BYTES: usize = 384;
 
 /// IP, port and cluster.
 type InstanceAddress<'a> = (&'a str, u16, &'a str);
@@ -159,7 +155,7 @@ impl ServiceView {
     }
 
     /// The protection threshold, if one is set. With 0 it protects only if all instances are unhealthy.
-    fn threshold(&self) -> Option<f64> {
+    pub(super) fn threshold(&self) -> Option<f64> {
         self.record.as_ref()?.metadata.protect_threshold
     }
 
@@ -184,39 +180,14 @@ impl ServiceView {
 
     /// The instances that clients shall call: those that lists show as healthy, and that have a weight.
     pub(crate) fn callable(&self) -> Vec<Cow<'_, Instance>> {
-        let (selected, protected) = self.select(&Selection::default());
-        let selected = selected.into_iter().map(|(_, instance)| instance);
-        selected.filter(|instance| (instance.healthy || protected) && instance.weight > 0.0).collect()
+        let mut shown: Vec<_> = self.visible().map(|(_, instance)| instance).filter(|one| one.enabled).collect();
+        let protected = is_protected(self.threshold(), shown.iter().filter(|one| one.healthy).count(), shown.len());
+        shown.retain(|instance| (instance.healthy || protected) && instance.weight > 0.0);
+        shown
     }
+}
 
-    /// Selects instances, first by cluster, `enabled` and health, and then by label. Then comes the protection, as in Nacos: whether all of them
-    /// count as healthy.
-    fn select(&self, selection: &Selection) -> (Vec<(&ClientId, Cow<'_, Instance>)>, bool) {
-        let mut selected: Vec<(&ClientId, Cow<'_, Instance>)> = self
-            .visible()
-            .filter(|(_, instance)| instance.enabled && selection.filter.matches(&instance.cluster))
-            .filter(|(_, instance)| instance.healthy || !selection.healthy_only)
-            .collect();
-        selection.labels.select(&mut selected, |(_, instance)| instance);
-        let healthy = selected.iter().filter(|(_, instance)| instance.healthy).count();
-        let protected = self
-            .threshold()
-            .is_some_and(|threshold| !selected.is_empty() && healthy as f64 / selected.len() as f64 <= threshold);
-        (selected, protected)
-    }
-
-    /// Encodes the selected instances.
-    pub(super) fn encode(&self, key: &ServiceKey, selection: &Selection) -> EncodedHosts {
-        let (selected, protected) = self.select(selection);
-        let mut hosts = Vec::with_capacity(2 + selected.len() * HOST_BYTES);
-        hosts.push(b'[');
-        for (client, instance) in &selected {
-            if hosts.len() > 1 {
-                hosts.push(b',');
-            }
-            encode_host(&mut hosts, key, instance, instance.healthy || protected, !client.is_persistent());
-        }
-        hosts.push(b']');
-        EncodedHosts::new(selected.len(), protected, hosts)
-    }
+/// Whether so few instances of a list are healthy that all of them count as healthy.
+pub(super) fn is_protected(threshold: Option<f64>, healthy: usize, all: usize) -> bool {
+    threshold.is_some_and(|threshold| all > 0 && healthy as f64 / all as f64 <= threshold)
 }

@@ -1,7 +1,7 @@
 //! Concurrent read access to the registry, without the node's lock.
 //!
 //! The node changes services and clients in place, and an index when one is added or removed. Each lock is held for a few steps
-//! only. Lock the index first, then one service or client. Encoded lists have a lock of their own.
+//! only. Lock the index first, then one service or client. The history comes last.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,8 +15,8 @@ use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 
 use crate::{
     engine::registry::{
-        Client, ClientNo, EncodedHosts, ListTooLongError, Selection, Service, ServiceNo, ServiceView, StateHash,
-        directory::Directory, encodings::Encodings, history::ChangeHistory,
+        Client, ClientNo, Service, ServiceNo, ServiceView, StateHash, directory::Directory, encodings::Encodings,
+        history::ChangeHistory,
     },
     model::{Attributes, ClientId, Millis, NamePattern, Published, ServiceKey, Tick},
 };
@@ -28,7 +28,7 @@ pub(super) const STRETCH: usize = 1_000;
 #[derive(Debug)]
 pub struct Views {
     pub(super) index: RwLock<ViewIndex>,
-    pub(super) encodings: Mutex<Encodings>,
+    pub(super) encodings: Encodings,
     pub(super) history: Mutex<ChangeHistory>,
 }
 
@@ -105,7 +105,7 @@ pub struct ClientDetail {
 impl Views {
     /// An empty registry, which keeps encoded lists of `budget` bytes.
     pub(super) fn new(budget: usize) -> Self {
-        Self { index: RwLock::default(), encodings: Mutex::new(Encodings::new(budget)), history: Mutex::default() }
+        Self { index: RwLock::default(), encodings: Encodings::new(budget), history: Mutex::default() }
     }
 
     /// The index, to be changed by the node.
@@ -267,35 +267,13 @@ impl Views {
         Some(ClientDetail { attributes: client.attributes.clone(), updated: activity.updated, publishes, subscribes })
     }
 
-    /// The encoded list of a service, for a reader that takes `most` bytes. Readers that ask at the same time wait until one
-    /// has encoded it.
-    pub fn encoded(
-        &self,
-        now: Tick,
-        (service, view): (&Service, &ServiceView),
-        selection: &Selection,
-        most: usize,
-    ) -> Result<EncodedHosts, ListTooLongError> {
-        let list = self.encodings.lock().get(now, service.number, selection, view.revision, most);
-        let mut is_new = false;
-        let encoded = list.get_or_init(|| {
-            is_new = true;
-            view.encode(&service.key, selection)
-        });
-        if is_new {
-            self.encodings.lock().made(service.number, selection, view.revision, encoded);
-        }
-        encoded.clone().within(most)
-    }
-
     /// Removes encoded lists that nobody read lately.
     pub(crate) fn forget_unread(&self, now: Tick) {
-        while self.encodings.lock().expire(now) {}
+        self.encodings.expire(now);
     }
 
     /// Panics unless there are `services`, all found by name and number.
     pub(super) fn assert_invariants(&self, services: usize) {
-        self.encodings.lock().assert_invariants();
         let index = self.index.read();
         assert_eq!(index.directory.len(), services, "no name without a service");
         assert_eq!(index.services.iter().flatten().count(), services, "no number without a service");

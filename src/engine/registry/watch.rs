@@ -278,16 +278,10 @@ impl Watcher {
             return WatchUpdate { events: gone.into_iter().collect(), state: Some(StateHash::default()) };
         };
         let (marked, state) = (view.marked, Some(view.hash));
-        let history = views.history.lock();
-        if history.now().0 < marked {
-            // The node is about to add the change to the history.
-            return WatchUpdate::default();
-        }
         let changed = match since {
             None => Some(vec![ServiceDelta::Everything]),
-            Some(since) => history.of_service(since, marked),
+            Some(since) => views.history.lock().of_service(since, marked),
         };
-        drop(history);
         let Some(changed) = changed else {
             self.place = WatchCursor::Start;
             return self.next(views);

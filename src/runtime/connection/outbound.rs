@@ -1,18 +1,22 @@
 //! The messages that wait to be sent on one stream.
 //!
 //! This is not a channel. A new push of a service replaces an older one that was not sent yet. A push is encoded only when the
-//! transport is ready for it, so waiting pushes share the instance lists.
+//! transport is ready for it, so waiting pushes share the instance lists. Long lists reach the socket without a copy. tonic's
+//! encoder cannot do that, so the messages are framed here.
 
 use std::{
     collections::VecDeque,
+    convert::Infallible,
     net::IpAddr,
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, Waker},
 };
 
-use futures_core::Stream;
+use bytes::Bytes;
+use hyper::{HeaderMap, body::Frame};
 use parking_lot::Mutex;
+use prost::encoding::{self, WireType};
 use tonic::Status;
 
 use crate::{
@@ -22,6 +26,9 @@ use crate::{
     wire,
     wire::Body,
 };
+
+/// Messages are copied into one frame until it has so many bytes. Longer lists are frames of their own.
+const BATCH_BYTES: usize = 16 * 1024;
 
 /// Messages other than pushes that may wait on one stream. A client gets at most one for each scan and one for each set-up it
 /// sends. More can only wait if the client does not read.
@@ -80,11 +87,22 @@ impl Outbound {
         slots.wake();
     }
 
-    fn render(&self, push: &StreamPush) -> Payload {
-        let (kind, body) = match push {
+    /// The type and the body of the next message. If there is none, the task is woken later.
+    fn next(&self, context: &Context<'_>) -> Option<(&'static str, [Body; 3])> {
+        let mut slots = self.slots.lock();
+        let whole = |(kind, body)| Some((kind, [body, Body::new(), Body::new()]));
+        if let Some(message) = slots.control.pop_front() {
+            return whole(message);
+        }
+        let Some(push) = slots.pushes.take() else {
+            slots.waker = Some(context.waker().clone());
+            return None;
+        };
+        drop(slots);
+        whole(match &push {
             StreamPush::List(push) => {
                 let id = request_id::of_push(push.number);
-                ("NotifySubscriberRequest", wire::notify_subscriber(id, &push.info()))
+                return Some(("NotifySubscriberRequest", wire::notify_subscriber(id, &push.info())));
             }
             StreamPush::Config(push) => {
                 let id = request_id::of_push(push.number);
@@ -105,8 +123,7 @@ impl Outbound {
                     }
                 }
             }
-        };
-        payload(kind, self.local.to_string(), body)
+        })
     }
 }
 
@@ -124,39 +141,90 @@ pub(crate) fn payload(kind: &str, client_ip: String, body: Body) -> Payload {
     Payload { metadata: Some(metadata), body: Some(Any { type_url: String::new(), value: body }) }
 }
 
-/// The stream of messages that the transport reads.
+/// Appends all of a gRPC message with a [`payload`] but its body of `length` bytes, which comes last.
+fn write_envelope(out: &mut Vec<u8>, metadata: &Metadata, length: usize) {
+    // The numbers of the fields in `Payload` and `Any`.
+    let (metadata_field, body_field, value_field) = (2, 3, 2);
+    let field_bytes = |bytes: usize| 1 + encoding::encoded_len_varint(bytes as u64) + bytes;
+    let any = field_bytes(length);
+    let message = encoding::message::encoded_len(metadata_field, metadata) + field_bytes(any);
+    // Not compressed.
+    out.push(0);
+    out.extend_from_slice(&(message as u32).to_be_bytes());
+    encoding::message::encode(metadata_field, metadata, out);
+    for (field, bytes) in [(body_field, any), (value_field, length)] {
+        encoding::encode_key(field, WireType::LengthDelimited, out);
+        encoding::encode_varint(bytes as u64, out);
+    }
+}
+
+/// The body of the response on a stream.
 #[derive(Debug)]
-pub(crate) struct OutboundStream(pub Arc<Outbound>);
+pub(crate) struct OutboundBody {
+    outbound: Arc<Outbound>,
+    /// The rest of a message that was begun: a long list, and what follows it.
+    list: Option<Bytes>,
+    tail: Bytes,
+}
 
-impl Stream for OutboundStream {
-    type Item = Result<Payload, Status>;
+impl OutboundBody {
+    pub(crate) fn new(outbound: Arc<Outbound>) -> Self {
+        Self { outbound, list: None, tail: Bytes::new() }
+    }
 
-    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let mut slots = self.0.slots.lock();
-        if let Some((kind, body)) = slots.control.pop_front() {
-            return Poll::Ready(Some(Ok(payload(kind, self.0.local.to_string(), body))));
+    /// The next bytes. Empty if there are none now.
+    fn data(&mut self, context: &Context<'_>) -> Bytes {
+        if let Some(list) = self.list.take() {
+            return list;
         }
-        if let Some(push) = slots.pushes.take() {
-            drop(slots);
-            return Poll::Ready(Some(Ok(self.0.render(&push))));
+        let mut batch = std::mem::take(&mut self.tail).to_vec();
+        while batch.len() < BATCH_BYTES
+            && let Some((kind, [head, list, tail])) = self.outbound.next(context)
+        {
+            let (length, is_long) = (head.len() + list.len() + tail.len(), list.len() > BATCH_BYTES);
+            batch.reserve(128 + if is_long { head.len() } else { length });
+            let client_ip = self.outbound.local.to_string();
+            write_envelope(&mut batch, &Metadata { r#type: kind.to_owned(), client_ip, ..Metadata::default() }, length);
+            batch.extend_from_slice(&head);
+            if is_long {
+                (self.list, self.tail) = (Some(list), tail);
+                break;
+            }
+            batch.extend_from_slice(&list);
+            batch.extend_from_slice(&tail);
         }
+        batch.into()
+    }
+}
+
+impl hyper::body::Body for OutboundBody {
+    type Data = Bytes;
+    type Error = Infallible;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        let data = self.data(context);
+        if !data.is_empty() {
+            return Poll::Ready(Some(Ok(Frame::data(data))));
+        }
+        let mut slots = self.outbound.slots.lock();
         if slots.ended {
             return Poll::Ready(None);
         }
-        if let Some(end) = slots.end.take() {
-            slots.ended = true;
-            return Poll::Ready(end.map(Err));
-        }
-        slots.waker = Some(context.waker().clone());
-        Poll::Pending
+        let Some(status) = slots.end.take() else { return Poll::Pending };
+        slots.ended = true;
+        let mut trailers = HeaderMap::new();
+        status.unwrap_or_else(|| Status::ok("")).add_header(&mut trailers).expect("messages are percent-encoded");
+        Poll::Ready(Some(Ok(Frame::trailers(trailers))))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
-    use bytes::Bytes;
+    use hyper::body::Body as _;
+    use prost::Message as _;
 
     use super::*;
     use crate::{
@@ -186,15 +254,32 @@ mod tests {
         Outbound::new([127, 0, 0, 1].into(), budget)
     }
 
-    fn next(outbound: &Arc<Outbound>) -> Poll<Option<Result<String, i32>>> {
-        let mut stream = OutboundStream(outbound.clone());
-        let polled = Pin::new(&mut stream).poll_next(&mut Context::from_waker(Waker::noop()));
-        polled.map(|next| {
-            next.map(|item| {
-                item.map(|payload| String::from_utf8_lossy(&payload.body.expect("a body").value).into_owned())
-                    .map_err(|status| status.code() as i32)
-            })
-        })
+    /// The bodies of all messages that wait, as prost reads them, and the status if the stream ends.
+    fn sent(outbound: &Arc<Outbound>) -> (Vec<String>, Option<tonic::Code>) {
+        let (mut body, mut context) = (OutboundBody::new(outbound.clone()), Context::from_waker(Waker::noop()));
+        let (mut data, mut code, mut bodies) = (Vec::new(), None, Vec::new());
+        while let Poll::Ready(Some(Ok(frame))) = Pin::new(&mut body).poll_frame(&mut context) {
+            data.extend_from_slice(frame.data_ref().map_or(&[], |data| data));
+            code = frame.trailers_ref().and_then(Status::from_header_map).map(|status| status.code());
+        }
+        let mut rest = data.as_slice();
+        while let Some(([0, length @ ..], all)) = rest.split_first_chunk::<5>() {
+            let (message, later) = all.split_at(u32::from_be_bytes(*length) as usize);
+            let payload = Payload::decode(message).expect("a payload");
+            assert_eq!(payload.encode_to_vec(), message);
+            bodies.push(String::from_utf8_lossy(&payload.body.expect("a body").value).into_owned());
+            rest = later;
+        }
+        assert!(rest.is_empty());
+        (bodies, code)
+    }
+
+    #[test]
+    fn short_and_long_lists_are_framed_as_prost_would() {
+        let (outbound, sizes) = (outbound(usize::MAX), [0, 100, BATCH_BYTES, BATCH_BYTES + 1, 1, 3 << 20, 1 << 20]);
+        (0..).zip(sizes).for_each(|(number, size)| outbound.push(push(number, None, size)).expect("fits"));
+        let lists: Vec<usize> = sent(&outbound).0.iter().map(|body| body.matches(' ').count()).collect();
+        assert_eq!(lists, sizes);
     }
 
     #[test]
@@ -202,9 +287,8 @@ mod tests {
         let outbound = outbound(100);
         outbound.push(push(1, None, 60)).expect("fits");
         outbound.push(push(2, Some(1), 60)).expect("takes the place of the first");
-        let Poll::Ready(Some(Ok(body))) = next(&outbound) else { panic!("a push") };
-        assert!(body.contains(r#""requestId":"4""#), "{body}");
-        assert!(next(&outbound).is_pending());
+        let (bodies, _) = sent(&outbound);
+        assert!(matches!(&bodies[..], [body] if body.contains(r#""requestId":"4""#)), "{bodies:?}");
     }
 
     #[test]
@@ -212,7 +296,7 @@ mod tests {
         let outbound = outbound(100);
         outbound.push(push(1, None, 500)).expect("the only one");
         assert_eq!(outbound.push(push(2, None, 1)), Err(BacklogFull));
-        assert!(next(&outbound).is_ready());
+        assert_eq!(sent(&outbound).0.len(), 1);
         outbound.push(push(3, None, 100)).expect("room again");
     }
 
@@ -224,7 +308,7 @@ mod tests {
             outbound.send("SetupAckRequest", Bytes::from_static(b"ack")).expect("fits");
         }
         assert_eq!(outbound.send("SetupAckRequest", Bytes::new()), Err(BacklogFull));
-        assert_eq!(next(&outbound), Poll::Ready(Some(Ok("ack".into()))));
+        assert_eq!(sent(&outbound).0[0], "ack");
     }
 
     #[test]
@@ -233,7 +317,7 @@ mod tests {
         outbound.push(push(1, None, 1)).expect("fits");
         outbound.end(Some(Status::unavailable("gone")));
         outbound.end(None);
-        assert_eq!(next(&outbound), Poll::Ready(Some(Err(tonic::Code::Unavailable as i32))));
-        assert_eq!(next(&outbound), Poll::Ready(None));
+        assert_eq!(sent(&outbound), (Vec::new(), Some(tonic::Code::Unavailable)));
+        assert_eq!(sent(&outbound), (Vec::new(), None));
     }
 }

@@ -32,7 +32,7 @@ use crate::{
         xds::aggregated_discovery_service_server::AggregatedDiscoveryServiceServer,
     },
     runtime::{
-        connection::{Connection, Connections, Reservation},
+        connection::{Connection, Connections, Outbound, OutboundBody, Reservation},
         metrics::Metrics,
     },
 };
@@ -84,7 +84,14 @@ impl Grpc {
     }
 
     /// Answers one gRPC call.
-    pub(crate) async fn call(&self, mut request: Request<hyper::body::Incoming>) -> Response<Body> {
+    pub(crate) async fn call(&self, request: Request<hyper::body::Incoming>) -> Response<Body> {
+        match request.uri().path() {
+            "/Request/request" => self.call_unary(request).await,
+            _ => Box::pin(self.open_stream(request)).await,
+        }
+    }
+
+    async fn open_stream(&self, mut request: Request<hyper::body::Incoming>) -> Response<Body> {
         if let Some(path) = crate::api::xds::served_path(request.uri().path()) {
             *request.uri_mut() = Uri::from_static(path);
             return infallible(self.discovery.clone().call(request).await).map(Body::new);
@@ -97,12 +104,14 @@ impl Grpc {
             };
             return infallible(self.watch.clone().call(request).await).map(Body::new);
         }
-        let response = match request.uri().path() {
-            "/Request/request" => return self.call_unary(request).await,
+        let mut response = match request.uri().path() {
             "/BiRequestStream/requestBiStream" => infallible(self.stream.clone().call(request).await),
             other => status::method_not_found(other).into_http(),
         };
-        status::as_nacos(response).map(Body::new)
+        match response.extensions_mut().remove::<Arc<Outbound>>() {
+            Some(outbound) => response.map(|_| Body::new(OutboundBody::new(outbound))),
+            None => status::as_nacos(response).map(Body::new),
+        }
     }
 
     /// Answers a unary call. The reservation of the response is kept until the response is sent.

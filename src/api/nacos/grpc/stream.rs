@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures_util::stream;
 use tonic::{Code, Request, Response, Status, Streaming, async_trait};
 
 use crate::{
@@ -10,7 +11,7 @@ use crate::{
     model::CloseReason,
     proto::{Payload, bi_request_stream_server},
     runtime::{
-        connection::{Connection, Connections, Outbound, OutboundStream, ReadGuard},
+        connection::{Connection, Connections, Outbound, ReadGuard},
         metrics::Metrics,
     },
     wire,
@@ -24,7 +25,8 @@ pub(crate) struct BiStreamService {
 
 #[async_trait]
 impl bi_request_stream_server::BiRequestStream for BiStreamService {
-    type requestBiStreamStream = OutboundStream;
+    /// The [`Outbound`] in the extensions of the response takes its place.
+    type requestBiStreamStream = stream::Empty<Result<Payload, Status>>;
 
     async fn request_bi_stream(
         &self,
@@ -47,7 +49,9 @@ impl bi_request_stream_server::BiRequestStream for BiStreamService {
         };
         // The response must start before the client sends a message: some SDKs wait for its headers.
         tokio::spawn(reader.run(request.into_inner()));
-        Ok(Response::new(OutboundStream(outbound)))
+        let mut response = Response::new(stream::empty());
+        response.extensions_mut().insert(outbound);
+        Ok(response)
     }
 }
 
