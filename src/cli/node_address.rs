@@ -21,7 +21,7 @@ use crate::runtime::{tls, tls::TlsFiles};
 #[derive(Args, Clone, Debug)]
 pub(super) struct NodeAddress {
     /// Main address of the node; https://HOST:PORT uses TLS.
-    #[arg(long, env = "ROSTER_SERVER", default_value = "127.0.0.1:8848", value_name = "HOST:PORT")]
+    #[arg(long, env = "ROSTER_SERVER", default_value = "127.0.0.1:8848", value_name = "HOST:PORT", value_parser = one_address)]
     server: String,
     /// With TLS: PEM file with the CA of the node's certificate [default: the CAs that this machine trusts]
     #[arg(long, env = "ROSTER_CA", value_name = "FILE")]
@@ -32,6 +32,10 @@ pub(super) struct NodeAddress {
     /// PEM file with the private key of --client-certificate.
     #[arg(long, env = "ROSTER_CLIENT_KEY", value_name = "FILE", requires = "client_certificate")]
     client_key: Option<PathBuf>,
+}
+
+fn one_address(text: &str) -> Result<String, &'static str> {
+    if text.contains(',') { Err("give the address of one node; any of them will do") } else { Ok(text.to_owned()) }
 }
 
 impl NodeAddress {
