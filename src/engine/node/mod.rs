@@ -288,7 +288,7 @@ impl Node {
                 return Ok(self.journal_batch(now, all).map_or(Reply::Done, Reply::JournalBatch));
             }
             Input::Encoded(pushes) => {
-                self.push.encoded(now, &pushes, (&self.registry, &self.clock), &mut self.outputs);
+                self.push.encoded(now, *pushes, (&self.registry, &self.clock), &mut self.outputs);
                 self.trace_informed(now);
             }
             Input::Connect(client, attributes) => {

@@ -14,78 +14,99 @@ use crate::{
             Subscription, Topic, Views,
         },
     },
-    model::{HybridTime, Millis, Now, SharedClock, Tick, limits},
+    model::{Millis, Now, SharedClock, Tick, limits},
     wire::room_for_hosts,
 };
 
 /// When the different lists of one task have so many bytes, its other subscribers get a later task.
 const TASK_BYTES: usize = 16 * 1024 * 1024;
 
+type ListResult = Result<EncodedHosts, ListTooLongError>;
+
+/// A service at one moment. All tasks of a fan-out use the same, so that their subscribers share the lists.
+#[derive(Clone, Debug)]
+pub(super) struct ListSource {
+    service: Arc<Service>,
+    view: ServiceView,
+    /// The stamp that its lists had at that moment.
+    stamp: Millis,
+    /// The lists of the last task.
+    lists: BTreeMap<Selection, ListResult>,
+}
+
+impl ListSource {
+    pub(super) fn new(now: Now, service: ServiceNo, registry: &Registry, clock: &SharedClock) -> Self {
+        let stamp = registry.stamp(service, None, |floor| clock.lock().stamp(now, floor));
+        let (service, view) = registry.shared(service);
+        Self { service, view, stamp, lists: BTreeMap::new() }
+    }
+}
+
+/// Who gets pushes in one turn.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Recipients {
+    /// One subscriber, outside a fan-out.
+    One,
+    /// The next subscribers of a fan-out.
+    Next,
+    /// Its last ones.
+    Last,
+}
+
 /// The lists that some subscribers of one service need. Each task must be answered.
 #[derive(Clone, Debug)]
-pub struct EncodeTask {
-    view: ServiceView,
-    pushes: Box<EncodedPushes>,
-}
+pub struct EncodeTask(Box<EncodedPushes>);
 
 /// The result of an [`EncodeTask`].
 #[derive(Clone, Debug)]
 pub struct EncodedPushes {
-    service: Arc<Service>,
-    revision: HybridTime,
-    /// The stamp that a list of this revision had when the task was made.
-    stamp: Millis,
+    source: ListSource,
     burst: Burst,
-    /// Whether these are the last subscribers of a push to all.
-    ends_fan_out: bool,
+    recipients: Recipients,
     subscribers: Vec<(ClientNo, Arc<Subscription>)>,
     /// The lists of the first subscribers.
-    lists: Vec<Result<EncodedHosts, ListTooLongError>>,
+    lists: Vec<ListResult>,
 }
 
 impl EncodeTask {
-    pub(super) fn new(
-        (service, view): (Arc<Service>, ServiceView),
-        stamp: Millis,
-        clients: &[ClientNo],
-        burst: Burst,
-        ends_fan_out: bool,
-    ) -> Self {
-        let subscribers = clients.iter().map(|client| (*client, view.subscribers[client].clone())).collect();
-        let (revision, lists) = (view.revision, Vec::new());
-        Self {
-            view,
-            pushes: Box::new(EncodedPushes { service, revision, stamp, burst, ends_fan_out, subscribers, lists }),
-        }
+    pub(super) fn new(source: ListSource, clients: &[ClientNo], burst: Burst, recipients: Recipients) -> Self {
+        // Whoever subscribed since then got a newer list in the response.
+        let subscription = |client: &ClientNo| Some((*client, source.view.subscribers.get(client)?.clone()));
+        let subscribers = clients.iter().filter_map(subscription).collect();
+        Self(Box::new(EncodedPushes { source, burst, recipients, subscribers, lists: Vec::new() }))
     }
 
     /// How many instances the service has. The work grows with them.
     pub fn instances(&self) -> usize {
-        self.view.instances
+        self.0.source.view.instances
     }
 
     /// Encodes the lists.
-    pub(crate) fn run(self, now: Tick, views: &Views) -> Box<EncodedPushes> {
-        let Self { view, mut pushes } = self;
-        let (mut by_selection, mut by_content, mut bytes) = (BTreeMap::new(), BTreeMap::new(), 0);
-        for (_, subscription) in &pushes.subscribers {
+    pub(crate) fn run(mut self, now: Tick, views: &Views) -> Box<EncodedPushes> {
+        let EncodedPushes { source: ListSource { service, view, lists: by_selection, .. }, subscribers, lists, .. } =
+            &mut *self.0;
+        if subscribers.is_empty() {
+            return self.0;
+        }
+        let (mut earlier, mut by_content, mut bytes) = (std::mem::take(by_selection), BTreeMap::new(), 0);
+        for (_, subscription) in subscribers.iter() {
             if bytes >= TASK_BYTES {
                 break;
             }
             let selection = Selection { filter: subscription.subscriber.filter.clone(), ..Selection::default() };
-            let selection = views.select_for(&subscription.client.id, &view, selection);
+            let selection = views.select_for(&subscription.client.id, view, selection);
             let list = by_selection.entry(selection).or_insert_with_key(|selection| {
-                let list =
-                    views.encoded(now, (&pushes.service, &view), selection, limits::LARGE_CLIENT_MESSAGE_BYTES)?;
+                let encode = || views.encoded(now, (service, view), selection, limits::LARGE_CLIENT_MESSAGE_BYTES);
+                let list = earlier.remove(selection).unwrap_or_else(encode)?;
                 let shared = by_content.entry(list.fingerprint).or_insert_with(|| {
                     bytes += list.hosts.len();
                     list
                 });
                 Ok(shared.clone())
             });
-            pushes.lists.push(list.clone());
+            lists.push(list.clone());
         }
-        pushes
+        self.0
     }
 }
 
@@ -94,30 +115,34 @@ impl PushEngine {
     pub(crate) fn encoded<O: From<Push> + From<LargeList>>(
         &mut self,
         now: Now,
-        pushes: &EncodedPushes,
+        pushes: EncodedPushes,
         (registry, clock): (&Registry, &SharedClock),
         out: &mut Vec<O>,
     ) {
         self.encode_tasks -= 1;
-        let Some(service) = registry.number_of(&pushes.service) else { return };
-        let (topic, is_current) = (Topic::Service(service), registry.revision_of(service) == pushes.revision);
+        let Some(service) = registry.number_of(&pushes.source.service) else { return };
+        let (topic, is_current) =
+            (Topic::Service(service), registry.revision_of(service) == pushes.source.view.revision);
         let mut warning = None;
         for (place, (client, subscription)) in pushes.subscribers.iter().enumerate() {
             let (client, above) = (*client, self.last_stamp(service, *client).unwrap_or(Millis::MAX));
             // A subscriber that has a newer list is part of the push to all that followed the change.
-            if (!is_current && above >= pushes.stamp) || !self.is_free(topic, client, pushes.burst) {
+            if (!is_current && above >= pushes.source.stamp) || !self.is_free(topic, client, pushes.burst) {
                 continue;
             }
             let is_same = registry.subscriber(service, client).is_some_and(|now| Arc::ptr_eq(&now, subscription));
             let Some(list) = pushes.lists.get(place).filter(|_| is_same && self.enabled) else {
                 self.marks.add(PushTask::Subscriber(topic, client), pushes.burst, now.tick);
+                if !registry.client(client).id.is_address() {
+                    self.late.note(service, client, Receipt::Awaited);
+                }
                 continue;
             };
             let list = self.readable(now.tick, (service, client, subscription), list, registry, &mut warning);
-            let sent = list.and_then(|list| Some((list, self.send_list(now.tick, (topic, client), list, pushes)?)));
+            let sent = list.and_then(|list| Some((list, self.send_list(now.tick, (topic, client), list, &pushes)?)));
             let stamp = match sent {
                 Some(_) if is_current => registry.stamp(service, Some(above), |floor| clock.lock().stamp(now, floor)),
-                _ => pushes.stamp,
+                _ => pushes.source.stamp,
             };
             // Also without a push, so that the lists of an older task are not sent.
             self.answered(service, client, stamp);
@@ -126,7 +151,7 @@ impl PushEngine {
                 self.late.settle(topic, client, Receipt::Confirmed);
                 continue;
             };
-            let (service, list) = (pushes.service.key.clone(), list.clone().stamped(stamp, self.cache));
+            let (service, list) = (pushes.source.service.key.clone(), list.clone().stamped(stamp, self.cache));
             #[cfg(feature = "failpoints")]
             let list =
                 crate::wire::EncodedList { hosts: crate::engine::failpoints::hosts(&service, list.hosts), ..list };
@@ -137,10 +162,10 @@ impl PushEngine {
         let fan_out = self.fan_outs.get_mut(&topic);
         let is_first = |_: &LargeList| fan_out.is_none_or(|fan_out| !std::mem::replace(&mut fan_out.is_warned, true));
         out.extend(warning.filter(is_first).map(O::from));
-        if pushes.ends_fan_out {
-            self.late.end(service);
-            self.end_fan_out(now.tick, topic);
+        if let Some(fan_out) = self.fan_outs.get_mut(&topic).filter(|_| pushes.recipients == Recipients::Next) {
+            fan_out.source = Some(pushes.source);
         }
+        self.end_turn(now.tick, topic, pushes.burst, pushes.recipients);
     }
 
     /// The list, unless it is too long for its subscriber. Sets `warning` if it nearly is.
@@ -148,12 +173,15 @@ impl PushEngine {
         &mut self,
         now: Tick,
         (service, client, subscription): (ServiceNo, ClientNo, &Subscription),
-        list: &'a Result<EncodedHosts, ListTooLongError>,
+        list: &'a ListResult,
         registry: &Registry,
         warning: &mut Option<LargeList>,
     ) -> Option<&'a EncodedHosts> {
         let bytes = list.as_ref().map_or_else(|long| long.bytes, |list| list.hosts.len());
         let mut readable = list.as_ref().ok();
+        if let Some((pace, _)) = self.paces.get_mut(&Topic::Service(service)).zip(readable) {
+            pace.made(bytes);
+        }
         // Over UDP nobody is sent long lists anyway.
         if !subscription.client.id.is_address() {
             *warning = self.large.warning(now, (service, subscription), bytes, registry).or(warning.take());
@@ -185,7 +213,7 @@ impl PushEngine {
             self.flights.end_in_flight(topic, client, overtaken.number);
             delivery.forget_content();
         }
-        let numbers = self.send(now, (topic, client), (list.fingerprint, pushes.revision), pushes.burst)?;
+        let numbers = self.send(now, (topic, client), (list.fingerprint, pushes.source.view.revision), pushes.burst)?;
         self.counts.empty += u64::from(list.count == 0);
         if let Some(pace) = self.paces.get_mut(&topic) {
             pace.sent(list.hosts.len());

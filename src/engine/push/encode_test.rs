@@ -98,3 +98,24 @@ fn a_long_list_goes_to_a_few_subscribers_at_a_time_and_other_services_do_not_wai
     }
     assert!(services.iter().position(|name| name == "small").is_some_and(|place| place < 10), "{services:?}");
 }
+
+#[test]
+fn the_subscribers_of_a_fan_out_share_one_list_while_the_service_changes() {
+    let mut scene = Scene::new();
+    (0..20).for_each(|number| scene.subscribe(&format!("b{number}"), "s", ""));
+    scene.acknowledge_all(1_000);
+    scene.register("a", "s", &Vec::from_iter(0..2_000));
+    let mut pushes = Vec::new();
+    while pushes.len() < 20 {
+        let task = only(scene.tasks());
+        scene.register("c", "s", &[3_000 + pushes.len() as u16]);
+        assert!(scene.tasks().is_empty(), "one task at a time");
+        pushes.extend(scene.answer(task));
+    }
+    assert!(pushes.iter().all(|push| push.list.hosts.as_ptr() == pushes[0].list.hosts.as_ptr()));
+    for push in pushes {
+        scene.ack(push.client.as_str(), Some(push.number), true);
+    }
+    let later = scene.acknowledge_all(10_000);
+    assert!(later.len() == 20 && later.iter().all(|push| push.list.count == 2_001));
+}

@@ -11,6 +11,7 @@ mod backlog;
 mod encode;
 #[cfg(test)]
 mod encode_test;
+mod fan_out;
 mod fuzzy_watch;
 mod fuzzy_watcher;
 mod in_flight;
@@ -44,6 +45,8 @@ use crate::{
     engine::{
         push::{
             ack_latency::{Receipt, UnackedServices},
+            encode::{ListSource, Recipients},
+            fan_out::FanOut,
             in_flight::InFlightPushes,
             large::LargeLists,
             pace::{Burst, PushPace},
@@ -58,12 +61,6 @@ use crate::{
 
 /// About how many instances are encoded in the time of one push.
 const INSTANCES_PER_PUSH: usize = 8;
-/// About how many bytes are sent in the time of one push.
-const PUSH_BYTES: usize = 8 * 1024;
-/// About the bytes of one instance in a list.
-const HOST_BYTES: usize = 384;
-/// About the bytes of a push that tells of a changed config.
-const CONFIG_PUSH_BYTES: usize = 256;
 
 /// Counts pushes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -94,20 +91,6 @@ pub struct PushCounts {
 enum PushTask {
     All(Topic),
     Subscriber(Topic, ClientNo),
-}
-
-/// A fan-out in progress: a topic is being pushed to all its subscribers, some at a time. Until the last ones the topic stays
-/// marked, so other topics get their turn in between.
-#[derive(Clone, Copy, Debug)]
-struct FanOut {
-    /// The last subscriber that had its turn.
-    after: Option<ClientNo>,
-    /// What one push costs, in pushes of a short list.
-    weight: usize,
-    /// The changes since it began. They wait for its end.
-    later: Option<Burst>,
-    /// Whether operators were warned of its length.
-    is_warned: bool,
 }
 
 /// Marks, and pushes without an ack.
@@ -332,32 +315,30 @@ impl PushEngine {
         let mut cost = 0;
         while self.may_push() && cost < limits::PUSHES_PER_POLL {
             let Some((mark, burst)) = self.marks.pop_due(now.tick) else { break };
-            let (topic, mut clients, weight, ends_fan_out) = match mark {
+            let mut source = None;
+            let (topic, mut clients, weight, recipients) = match mark {
                 PushTask::All(topic) => {
                     let Some(fan_out) = self.fan_out(now.tick, topic, burst, registry) else {
                         cost += 1;
                         continue;
                     };
-                    let (weight, most) = (fan_out.weight, (limits::PUSHES_PER_POLL - cost).div_ceil(fan_out.weight));
+                    let most = (limits::PUSHES_PER_POLL - cost).div_ceil(fan_out.weight);
                     let clients = registry.subscribers(topic, fan_out.after, most);
-                    fan_out.after = clients.last().copied();
-                    let is_last = clients.len() < most;
-                    if !is_last {
-                        self.marks.add(mark, burst, now.tick);
-                    }
-                    (topic, clients, weight, is_last)
+                    (fan_out.after, source) = (clients.last().copied(), fan_out.source.take());
+                    let recipients = if clients.len() < most { Recipients::Last } else { Recipients::Next };
+                    (topic, clients, fan_out.weight, recipients)
                 }
                 // A push to all subscribers includes this one.
-                PushTask::Subscriber(topic, _) if self.is_marked(topic) => (topic, Vec::new(), 1, false),
-                PushTask::Subscriber(topic, client) => (topic, vec![client], 1, false),
+                PushTask::Subscriber(topic, _) if self.is_marked(topic) => (topic, Vec::new(), 1, Recipients::One),
+                PushTask::Subscriber(topic, client) => (topic, vec![client], 1, Recipients::One),
             };
             cost += (clients.len() * weight).max(1);
             clients.retain(|client| self.is_free(topic, *client, burst));
             match topic {
-                Topic::Service(_) if clients.is_empty() && !ends_fan_out => {}
+                Topic::Service(_) if clients.is_empty() && recipients == Recipients::One => {}
                 Topic::Service(service) => {
-                    let stamp = registry.stamp(service, None, |floor| clock.lock().stamp(now, floor));
-                    let task = EncodeTask::new(registry.shared(service), stamp, &clients, burst, ends_fan_out);
+                    let source = source.unwrap_or_else(|| ListSource::new(now, service, registry, clock));
+                    let task = EncodeTask::new(source, &clients, burst, recipients);
                     cost += task.instances() / INSTANCES_PER_PUSH;
                     self.encode_tasks += 1;
                     out.push(task.into());
@@ -365,19 +346,9 @@ impl PushEngine {
                 Topic::Config(config) => {
                     let push = |client| self.push_config(now.tick, (config, client), burst, registry);
                     out.extend(clients.into_iter().filter_map(push).map(O::from));
-                    if ends_fan_out {
-                        self.end_fan_out(now.tick, topic);
-                    }
+                    self.end_turn(now.tick, topic, burst, recipients);
                 }
             }
-        }
-    }
-
-    /// Whether a push to all subscribers is still to begin.
-    fn is_marked(&self, topic: Topic) -> bool {
-        match self.fan_outs.get(&topic) {
-            Some(fan_out) => fan_out.later.is_some(),
-            None => self.marks.get(PushTask::All(topic)).is_some(),
         }
     }
 
@@ -395,38 +366,6 @@ impl PushEngine {
                 (None, None) => continue,
             };
             self.marks.add(PushTask::Subscriber(topic, client), burst, due);
-        }
-    }
-
-    /// The push of a topic to all subscribers. It begins now if there is none, unless it waits for more changes.
-    fn fan_out(&mut self, now: Tick, topic: Topic, burst: Burst, registry: &Registry) -> Option<&mut FanOut> {
-        if self.fan_outs.contains_key(&topic) {
-            return self.fan_outs.get_mut(&topic);
-        }
-        let pace = self.paces.get(&topic);
-        let bytes = match topic {
-            Topic::Service(service) => {
-                (registry.instances(service) * HOST_BYTES).max(pace.map_or(0, PushPace::longest))
-            }
-            Topic::Config(_) => CONFIG_PUSH_BYTES,
-        };
-        let cost = (bytes * registry.count_subscribers(topic)) as u64;
-        if let Some(later) = pace.and_then(|pace| pace.postpone(now, burst, cost, &self.settings)) {
-            self.marks.add(PushTask::All(topic), burst, later);
-            return None;
-        }
-        self.paces.insert(topic, PushPace::after(now, cost, &self.settings));
-        if let Topic::Service(service) = topic {
-            self.large.begin(service);
-            self.late.begin(service, registry.revision_of(service));
-        }
-        let fan_out = FanOut { after: None, weight: 1 + bytes / PUSH_BYTES, later: None, is_warned: false };
-        Some(self.fan_outs.entry(topic).or_insert(fan_out))
-    }
-
-    fn end_fan_out(&mut self, now: Tick, topic: Topic) {
-        if let Some(burst) = self.fan_outs.remove(&topic).and_then(|fan_out| fan_out.later) {
-            self.marks.add(PushTask::All(topic), burst, self.due(now, topic));
         }
     }
 

@@ -68,9 +68,13 @@ impl PushPace {
         self.longest
     }
 
+    /// A list of `bytes` was made, whether it is sent or not.
+    pub(super) fn made(&mut self, bytes: usize) {
+        self.longest = self.longest.max(bytes);
+    }
+
     /// A subscriber got a list of `bytes`.
     pub(super) fn sent(&mut self, bytes: usize) {
-        self.longest = self.longest.max(bytes);
         if bytes > LONG_BYTES {
             self.window = self.window.max(bytes as Millis / 1024);
         }

@@ -151,7 +151,7 @@ impl Scene {
 
     pub(super) fn answer(&mut self, task: EncodeTask) -> Vec<Push> {
         let (encoded, mut left) = (task.run(self.now, self.registry.views()), Vec::new());
-        self.engine.encoded(self.time(), &encoded, (&self.registry, &self.clock), &mut left);
+        self.engine.encoded(self.time(), *encoded, (&self.registry, &self.clock), &mut left);
         if self.engine.encode_tasks == 0 {
             self.assert_invariants();
         }

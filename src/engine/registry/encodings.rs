@@ -148,6 +148,7 @@ impl CacheEntry {
 
     /// Counts its bytes. If they are more than the whole budget, it gives up some, so that it drives nothing else out.
     fn fit(&mut self, budget: usize) {
+        self.hosts.take_if(|hosts| hosts.bytes() > budget);
         if self.bytes() > budget {
             self.lists.retain(|(_, list)| list.is_err());
         }

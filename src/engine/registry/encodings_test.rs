@@ -76,6 +76,11 @@ fn beyond_the_budget_a_service_goes_that_was_not_read_again() {
     let bytes = read(&registry, huge, "").hosts.len();
     assert!(is_cached(&registry, hot) && is_cached(&registry, new), "what never fits drives nothing out");
 
+    read(&registry, huge, "none");
+    steps::take();
+    read(&registry, huge, "none");
+    assert!(steps::take() < 10, "its short lists are kept");
+
     let (service, view) = registry.shared(huge);
     let refused = || registry.views.encoded(Tick(0), (&service, &view), &clusters(""), bytes - 1).map(drop);
     assert_eq!(refused(), Err(ListTooLongError { bytes }));

@@ -1,0 +1,94 @@
+//! Pushes of one topic to all its subscribers.
+
+use crate::{
+    engine::{
+        push::{
+            PushEngine, PushTask,
+            encode::{ListSource, Recipients},
+            pace::{Burst, PushPace},
+        },
+        registry::{ClientNo, Registry, Topic},
+    },
+    model::Tick,
+};
+
+/// About how many bytes are sent in the time of one push.
+const PUSH_BYTES: usize = 8 * 1024;
+/// About the bytes of one instance in a list.
+const HOST_BYTES: usize = 384;
+/// About the bytes of a push that tells of a changed config.
+const CONFIG_PUSH_BYTES: usize = 256;
+
+/// A fan-out in progress: a topic is being pushed to all its subscribers, some at a time. After each turn the topic is marked
+/// again, so other topics get their turn in between.
+#[derive(Debug, Default)]
+pub(super) struct FanOut {
+    /// The state of the service that it pushes, between two turns.
+    pub(super) source: Option<ListSource>,
+    /// The last subscriber that had its turn.
+    pub(super) after: Option<ClientNo>,
+    /// What one push costs, in pushes of a short list.
+    pub(super) weight: usize,
+    /// The changes since it began. They wait for its end.
+    pub(super) later: Option<Burst>,
+    /// Whether operators were warned of its length.
+    pub(super) is_warned: bool,
+}
+
+impl PushEngine {
+    /// Whether a push to all subscribers is still to begin.
+    pub(super) fn is_marked(&self, topic: Topic) -> bool {
+        match self.fan_outs.get(&topic) {
+            Some(fan_out) => fan_out.later.is_some(),
+            None => self.marks.get(PushTask::All(topic)).is_some(),
+        }
+    }
+
+    /// The push of a topic to all subscribers. It begins now if there is none, unless it waits for more changes.
+    pub(super) fn fan_out(
+        &mut self,
+        now: Tick,
+        topic: Topic,
+        burst: Burst,
+        registry: &Registry,
+    ) -> Option<&mut FanOut> {
+        if self.fan_outs.contains_key(&topic) {
+            return self.fan_outs.get_mut(&topic);
+        }
+        let pace = self.paces.get(&topic);
+        let bytes = match topic {
+            Topic::Service(service) => {
+                (registry.instances(service) * HOST_BYTES).max(pace.map_or(0, PushPace::longest))
+            }
+            Topic::Config(_) => CONFIG_PUSH_BYTES,
+        };
+        let cost = (bytes * registry.count_subscribers(topic)) as u64;
+        if let Some(later) = pace.and_then(|pace| pace.postpone(now, burst, cost, &self.settings)) {
+            self.marks.add(PushTask::All(topic), burst, later);
+            return None;
+        }
+        self.paces.insert(topic, PushPace::after(now, cost, &self.settings));
+        if let Topic::Service(service) = topic {
+            self.large.begin(service);
+            self.late.begin(service, registry.revision_of(service));
+        }
+        let fan_out = FanOut { weight: 1 + bytes / PUSH_BYTES, ..FanOut::default() };
+        Some(self.fan_outs.entry(topic).or_insert(fan_out))
+    }
+
+    /// These recipients have got their pushes. A fan-out goes on or ends.
+    pub(super) fn end_turn(&mut self, now: Tick, topic: Topic, burst: Burst, recipients: Recipients) {
+        match recipients {
+            Recipients::One => {}
+            Recipients::Next => self.marks.add(PushTask::All(topic), burst, now),
+            Recipients::Last => {
+                if let Topic::Service(service) = topic {
+                    self.late.end(service);
+                }
+                if let Some(later) = self.fan_outs.remove(&topic).and_then(|fan_out| fan_out.later) {
+                    self.marks.add(PushTask::All(topic), later, self.due(now, topic));
+                }
+            }
+        }
+    }
+}
