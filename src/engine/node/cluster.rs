@@ -120,8 +120,14 @@ impl Node {
         }
     }
 
+    /// A higher ceiling is on disk. If the clock is still behind, as after a pause, it asks for one that lets it catch up at once.
+    pub(super) fn ceiling_stored(&mut self, now: Now, ceiling: Millis) {
+        self.adjust_clock(now, |clock| clock.raise_ceiling(ceiling));
+        self.follow_clock(now, 0);
+    }
+
     /// Does what may let the hybrid clock jump. Most of a large jump comes only when the new ceiling is stored.
-    pub(super) fn adjust_clock<T>(&mut self, now: Now, adjust: impl FnOnce(&mut HybridClock) -> T) -> T {
+    fn adjust_clock<T>(&mut self, now: Now, adjust: impl FnOnce(&mut HybridClock) -> T) -> T {
         let mut clock = self.clock.lock();
         let before = clock.now(now);
         let result = adjust(&mut clock);

@@ -300,7 +300,7 @@ impl Node {
             Input::Committed(changes) => self.committed(now, changes),
             Input::Recovering(recovering) => self.reader.set_recovering(recovering),
             Input::Probed { probe, result } => self.probed(now, probe, result),
-            Input::CeilingStored(ceiling) => self.adjust_clock(now, |clock| clock.raise_ceiling(ceiling)),
+            Input::CeilingStored(ceiling) => self.ceiling_stored(now, ceiling),
             Input::Linked { address, peer } => self.linked(now, &address, peer),
             Input::Unlinked { address, vacant } => self.unlinked(now, &address, vacant),
             Input::Peer { address, from, message } => self.receive_message(now, &address, from, message),
