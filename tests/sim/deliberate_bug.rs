@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use roster::{
     engine::node::Input,
-    model::{HybridTime, PublicationId, PublicationState, SteadyTime},
+    model::{HybridTime, PublicationId, PublicationState, SteadyTime, Tick},
     wire::peer::{Heartbeat, Message},
 };
 
@@ -44,6 +44,8 @@ pub enum DeliberateBug {
     RemovalComesAlone,
     /// Nodes do not share a steady clock.
     OwnSteadyTime,
+    /// After a pause, a node takes each closed connection for the end of its client.
+    TrustsClosedConnections,
 }
 
 /// The last state of each publication that was sent.
@@ -64,7 +66,8 @@ impl DeliberateBug {
         DeliberateBug::SendsNoHealthStatuses,
     ];
     /// Bugs that need a rare coincidence.
-    pub const RARE: [DeliberateBug; 7] = [
+    pub const RARE: [DeliberateBug; 8] = [
+        DeliberateBug::TrustsClosedConnections,
         DeliberateBug::RemovalComesAlone,
         DeliberateBug::OwnSteadyTime,
         DeliberateBug::NeverRepairs,
@@ -110,6 +113,16 @@ impl DeliberateBug {
             }
             (_, message) => Some(message),
         }
+    }
+
+    /// What the node gets before this input.
+    pub fn precedes(self, input: &Input) -> Vec<Input> {
+        let (Self::TrustsClosedConnections, Input::Disconnect(client, reason)) = (self, input) else {
+            return Vec::new();
+        };
+        // The first input lets the node notice its pause.
+        let answer = Input::DetectionAnswered { client: client.clone(), sent: Tick(u64::MAX) };
+        vec![Input::Disconnect("nobody".into(), *reason), answer]
     }
 
     /// Whether the node does not get this input.

@@ -135,8 +135,9 @@ impl World {
         let at = self.oracle.removed_at(host, self.now).unwrap_or(self.now);
         self.oracle.orphaned(&session.id, if self.hosts[host].away > 0 { at } else { self.now });
         let left = &mut self.clients[session.client];
-        left.orphaned = Some((connection, at));
-        if left.all_confirmed() {
+        // The node may also have held a connection that the client has left, or one of a program that died.
+        left.orphaned = left.orphaned.max(Some((connection, at)));
+        if left.connection() == Some(connection) && left.all_confirmed() {
             left.bereft_at = Some(at);
         }
     }

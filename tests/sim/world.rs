@@ -204,6 +204,9 @@ impl World {
         if self.bug.is_some_and(|bug| bug.withholds(&input)) {
             return Some(Ok(Reply::Done));
         }
+        for before in self.bug.map(|bug| bug.precedes(&input)).unwrap_or_default() {
+            self.hosts[host].take(self.now, before);
+        }
         let reply = self.step(host, |host, now| host.take(now, input))?;
         self.arm(host);
         Some(reply)

@@ -208,10 +208,12 @@ impl Node {
 
     /// Takes the state that a forwarded write led to. Fails if this node has a newer one, which the other node did not know.
     pub(super) fn learned(&mut self, now: Now, state: &PublicationState) -> Result<(), NodeError> {
+        // A later write at the same node may have overtaken the answer.
+        let is_superseded = self.distro.version(&state.id).is_some_and(|known| known.node == state.version.node);
         match self.distro.compare_state(state, true, &self.registry) {
             StateComparison::Newer => self.learn(now, state),
-            StateComparison::Older => return Err(NodeError::Late),
-            StateComparison::Ours | StateComparison::Known => {}
+            StateComparison::Older if !is_superseded => return Err(NodeError::Late),
+            StateComparison::Older | StateComparison::Ours | StateComparison::Known => {}
         }
         Ok(())
     }

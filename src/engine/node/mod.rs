@@ -329,6 +329,7 @@ impl Node {
         if self.probes.next_due().is_some_and(|due| due <= now.tick) {
             self.poll_probes(now, out);
         }
+        self.push.refresh_some(now.tick, || self.members.hears_all());
         self.push.poll(now, &self.registry, &self.clock, out);
         self.trace_informed(now);
     }

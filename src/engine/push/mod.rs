@@ -311,7 +311,6 @@ impl PushEngine {
         O: From<EncodeTask> + From<ConfigPush>,
     {
         self.time_out(now.tick);
-        self.refresh_some(now.tick);
         let mut cost = 0;
         while self.may_push() && cost < limits::PUSHES_PER_POLL {
             let Some((mark, burst)) = self.marks.pop_due(now.tick) else { break };

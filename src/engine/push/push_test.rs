@@ -129,8 +129,12 @@ impl Scene {
         self.change(|registry| registry.subscribe(&client.into(), &key(service), subscriber)).expect("not refused");
     }
 
+    pub(super) fn numbers(&self, client: &str, service: &str) -> (ServiceNo, ClientNo) {
+        self.registry.numbers(&key(service), &client.into()).expect("both are there")
+    }
+
     pub(super) fn unsubscribe(&mut self, client: &str, service: &str) {
-        let (service, client) = self.registry.numbers(&key(service), &client.into()).expect("both are there");
+        let (service, client) = self.numbers(client, service);
         self.change(|registry| registry.unsubscribe(service, client));
     }
 

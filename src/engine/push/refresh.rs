@@ -8,7 +8,7 @@ use crate::{
     engine::{
         push::{PushEngine, PushTask, pace::Burst},
         registry::{ClientNo, ServiceNo, Topic},
-        task::DelayedTasks,
+        task::{DelayedTasks, Task},
     },
     model::{Millis, Tick, limits},
 };
@@ -18,10 +18,16 @@ const RESTART_LEAD_MILLIS: Millis = 10_000;
 /// How far an unheard clock is usually ahead at most.
 const CLOCK_LEAD_MILLIS: Millis = 3 * RESTART_LEAD_MILLIS;
 
+/// How long a refresh waited.
+#[derive(Debug)]
+pub(super) struct RefreshDelay(Millis);
+
+impl Task for RefreshDelay {}
+
 /// The subscriptions that get their list again.
 #[derive(Debug, Default)]
 pub(super) struct Refreshes {
-    pub(super) planned: DelayedTasks<(Topic, ClientNo), ()>,
+    pub(super) planned: DelayedTasks<(Topic, ClientNo), RefreshDelay>,
     /// All subscriptions from this one on.
     cursor: Option<(Topic, ClientNo)>,
 }
@@ -30,12 +36,26 @@ impl Refreshes {
     pub(super) fn next_due(&self) -> Option<Tick> {
         self.cursor.map(|_| Tick(0)).or_else(|| self.planned.next_due())
     }
+
+    fn plan(&mut self, now: Tick, subscription: (Topic, ClientNo), delay: Millis) {
+        self.planned.add(subscription, RefreshDelay(delay), now + delay);
+    }
+
+    /// The next subscription whose refresh is due. While a member is unheard, its lead is unknown. So the refresh is repeated with
+    /// backoff, up to the greatest lead that a node follows.
+    fn pop_due(&mut self, now: Tick, hears_all: impl Fn() -> bool) -> Option<(Topic, ClientNo)> {
+        let (subscription, RefreshDelay(delay)) = self.planned.pop_due(now)?;
+        if !hears_all() && delay < limits::FOLLOWED_MILLIS {
+            self.plan(now, subscription, 2 * delay);
+        }
+        Some(subscription)
+    }
 }
 
 impl PushEngine {
     /// A client subscribed while this node did not hear all members. It gets the list again when the usual lead has passed.
     pub(crate) fn plan_refresh(&mut self, now: Tick, service: ServiceNo, client: ClientNo) {
-        self.refreshes.planned.add((Topic::Service(service), client), (), now + CLOCK_LEAD_MILLIS);
+        self.refreshes.plan(now, (Topic::Service(service), client), CLOCK_LEAD_MILLIS);
     }
 
     /// The hybrid clock jumped forward. If that is more than two restarts explain, all lists are pushed again.
@@ -46,7 +66,7 @@ impl PushEngine {
     }
 
     /// Marks some of the subscriptions whose refresh is due.
-    pub(super) fn refresh_some(&mut self, now: Tick) {
+    pub(crate) fn refresh_some(&mut self, now: Tick, hears_all: impl Fn() -> bool) {
         for _ in 0..limits::PUSHES_PER_POLL {
             let next = self.refreshes.cursor.take().and_then(|cursor| {
                 let mut rest = self.deliveries.range(cursor..).map(|(key, _)| *key);
@@ -54,10 +74,31 @@ impl PushEngine {
                 self.refreshes.cursor = rest.next();
                 Some(next)
             });
-            let Some((topic, client)) = next.or_else(|| Some(self.refreshes.planned.pop_due(now)?.0)) else { return };
+            let Some((topic, client)) = next.or_else(|| self.refreshes.pop_due(now, &hears_all)) else { return };
             self.end_in_flight(topic, client);
             self.deliveries.entry((topic, client)).and_modify(|delivery| delivery.forget_content());
             self.marks.add(PushTask::Subscriber(topic, client), Burst::at(now), now);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::{engine::push::push_test::Scene, model::Tick};
+
+    /// Seed 303283 of `tests/sim`: the last node of the subscriber was more than a minute ahead, and never came back.
+    #[test]
+    fn a_list_is_pushed_again_with_backoff_until_all_members_are_heard() {
+        let mut scene = Scene::settled();
+        let (service, client) = scene.numbers("b", "s");
+        let start = scene.now;
+        scene.engine.plan_refresh(start, service, client);
+        let mut seconds = Vec::new();
+        while let Some(due) = scene.engine.refreshes.next_due() {
+            scene.now = due;
+            scene.engine.refresh_some(due, || due > Tick(start.0 + 300_000));
+            seconds.extend(scene.acknowledge_all(1_000).iter().map(|_| due.since(start) / 1_000));
+        }
+        assert_eq!(seconds, [30, 90, 210, 450]);
     }
 }

@@ -84,7 +84,7 @@ impl Timeline {
         for NodeEvents { address, events, .. } in sources {
             all.extend(events.into_iter().map(|event| (address.clone(), event)));
         }
-        all.sort_by_key(|(_, event)| event.at);
+        all.sort_by_key(|(_, event)| (is_before_its_cause(event), event.at));
         let mut timeline = Self { names, ..Self::default() };
         let (mut known, mut acks) = (BTreeMap::new(), AckWaits::default());
         for (node, event) in all {
@@ -116,7 +116,7 @@ impl Timeline {
         let (identity, is_exact) = identify(&event);
         let same = identity.and_then(|identity| known.get(&identity)).map(|place| &mut self.moments[*place]);
         let same = same.filter(|moment| {
-            let is_near = event.at.millis() - moment.at.millis() <= TOGETHER;
+            let is_near = event.at.millis().abs_diff(moment.at.millis()) <= TOGETHER;
             (is_exact || is_near) && moment.seen.iter().all(|(other, _)| *other != node)
         });
         if let Some(moment) = same {
@@ -156,6 +156,18 @@ impl TimelineEvent {
         let AckState::Done { at, missed: 0, .. } = self.ack_state? else { return None };
         Some(at.millis().saturating_sub(self.ahead))
     }
+}
+
+/// Whether an event is older than the registration that it is about. Its node does not follow the clock of the client's node
+/// then, so its time must not decide the order.
+fn is_before_its_cause(event: &Event) -> bool {
+    let (EventKind::Registered { published, .. }
+    | EventKind::Changed { published, .. }
+    | EventKind::Ended { published, .. }) = &event.kind
+    else {
+        return false;
+    };
+    event.at.millis() + TOGETHER < published.millis()
 }
 
 /// What the same event has on all nodes. None if only one node can have it. Also returns whether two different events never have

@@ -91,6 +91,19 @@ fn other_nodes_know_why_when_the_node_of_the_client_is_gone() {
     assert_eq!(timeline.moments[0].home.as_deref(), Some("n3:1"));
 }
 
+/// Seed 620457 of `tests/sim`.
+#[test]
+fn a_node_whose_clock_is_days_behind_does_not_put_an_end_before_the_registration() {
+    let at = 300_000_000;
+    let told = ended(5, CLIENT, at, Cause::Told(NODES[1], Some(Box::new(Cause::Client))));
+    let timeline = timeline([
+        vec![told],
+        vec![registered(at, CLIENT, at, Cause::Client), ended(at + 9, CLIENT, at, Cause::Client)],
+    ]);
+    assert_eq!(timeline.moments.iter().map(|moment| moment.at.millis()).collect::<Vec<_>>(), [at, at + 9]);
+    assert!(!texts(&timeline)[1].contains("later"), "{:?}", texts(&timeline));
+}
+
 #[test]
 fn two_registrations_of_one_address_hide_each_other() {
     let old = "1_10.0.0.5_1";

@@ -79,7 +79,13 @@ impl Client {
                     publishing.leftover = Some(self.revision);
                 }
             }
-            Act::Subscribe { service } => self.subscribes.entry(*service).or_default().wanted = true,
+            Act::Subscribe { service } => {
+                let subscribing = self.subscribes.entry(*service).or_default();
+                // A request to unsubscribe may be on its way, so an earlier confirmation does not count.
+                if !std::mem::replace(&mut subscribing.wanted, true) {
+                    subscribing.confirmed = None;
+                }
+            }
             Act::Unsubscribe { service } => {
                 if let Some(subscribing) = self.subscribes.get_mut(service) {
                     subscribing.wanted = false;

@@ -108,7 +108,8 @@ fn beating_ghost(world: &World, host: usize, service: u8, entry: &Entry) -> Opti
         return None;
     }
     let last = world.oracle.beats.get(&client).copied().unwrap_or(0);
-    let withdrawn = publishing.and_then(|publishing| publishing.withdrawn);
+    // While a deregistration is on its way, the time is that of an earlier one.
+    let withdrawn = publishing.filter(|one| one.leftover.is_none()).and_then(|publishing| publishing.withdrawn);
     // Heartbeats for other services may continue. For this one, the last heartbeat was before the deregistration.
     let last = withdrawn.map_or(last, |withdrawn| last.min(withdrawn));
     let longest = if world.oracle.has_majority(host, last) { world.clients[client].kind.lease() } else { LEASE_ALONE };

@@ -25,6 +25,10 @@ struct Shown {
     revision: u32,
     /// The number of the process that showed it.
     life: u32,
+    /// How many disks the owner's host had lost before.
+    wipes: usize,
+    /// When the owner was last heard. After the loss of its disk, its host has another node, which knows nothing of the client.
+    heard: Micros,
 }
 
 impl Presence {
@@ -61,13 +65,16 @@ fn known(world: &mut World, client: usize, service: u8, host: usize) -> String {
 }
 
 /// Whether an instance must still be shown.
-fn stands(world: &World, client: usize, service: u8, host: usize, shown: &Shown) -> bool {
+fn stands(world: &World, client: usize, service: u8, host: usize, shown: &mut Shown) -> bool {
+    if world.hosts[shown.owner].wiped.len() == shown.wipes {
+        shown.heard = last_news(world, shown.owner, host);
+    }
     let publisher = &world.clients[client];
     let wanted = publisher.publishes.get(&service).and_then(|publishing| publishing.wanted.as_ref());
     let unchanged = publisher.alive && wanted.is_some_and(|wanted| wanted.revision == shown.revision);
     let lease = publisher.kind.lease();
     // Nodes count whole milliseconds.
-    let is_given_up = world.now + MILLI >= last_news(world, shown.owner, host) + lease;
+    let is_given_up = world.now + MILLI >= shown.heard + lease;
     if !unchanged || is_given_up || world.hosts[host].life != shown.life {
         return false;
     }
@@ -115,8 +122,9 @@ fn judge(
     let session = world.hosts[owner].process.as_ref()?.sessions.get(&connection)?;
     let own = |entry: &Entry| entry.client == session.id && entry.revision == revision;
     if shown && view.iter().any(own) {
-        let life = world.hosts[host].life;
-        claims.insert((client, service, host), Shown { connection, owner, revision, life });
+        let (life, wipes, heard) =
+            (world.hosts[host].life, world.hosts[owner].wiped.len(), last_news(world, owner, host));
+        claims.insert((client, service, host), Shown { connection, owner, revision, life, wipes, heard });
         return None;
     }
     if !shown && !world.plan.wild && is_known_by_another(world, owner, host, at) {

@@ -3,7 +3,7 @@
 
 use crate::{
     databases::{self, DATABASES, INTERVAL},
-    event::{Micros, SECOND},
+    event::{MILLI, Micros, SECOND},
     network::OVERTAKEN,
     oracle::RECOVERY,
     properties::{Views, follow_one_clock, settles},
@@ -24,7 +24,8 @@ pub fn probed(world: &mut World, host: usize, port: u16) {
     let Some((before, by)) = world.databases.probed[usize::from(port - 1)].replace((now, host)) else { return };
     // A node alone probes at once after a restart.
     let has_forgotten = world.hosts[host].is_alone() && before < world.oracle.began[host];
-    if now - before + SLACK < INTERVAL && !has_forgotten && nodes_agree(world) {
+    // Nodes count whole milliseconds.
+    if now - before + SLACK + MILLI < INTERVAL && !has_forgotten && nodes_agree(world) {
         let pause = (now - before) as f64 / SECOND as f64;
         world.fail("probes", format!("host {host} checks database {port} {pause:.3} s after host {by}"));
     }

@@ -17,13 +17,19 @@ use crate::{
 
 /// The newest version of each publication in one run of a host, and since when.
 #[derive(Debug, Default)]
-pub struct Versions(BTreeMap<(usize, u32, PublicationId), (Version, Micros)>);
+pub struct Versions {
+    newest: BTreeMap<(usize, u32, PublicationId), (Version, Micros)>,
+    looked: Micros,
+}
 
 /// How long a removed publication is remembered.
 const REMEMBERED: Micros = limits::TOMBSTONE_MILLIS * MILLI;
 
 impl Versions {
     pub fn look(&mut self, world: &mut World) {
+        // A node without members keeps no tombstones, and may have got members since the last look.
+        let looked = std::mem::replace(&mut self.looked, world.now);
+        self.newest.retain(|(host, ..), _| world.hosts[*host].alone_until <= looked);
         let recent = |connection: &Connection| {
             let end = connection.ended.or(connection.orphaned);
             end.is_none_or(|end| world.now - end < 60 * SECOND)
@@ -47,10 +53,10 @@ impl Versions {
             for (host, state) in states.iter().enumerate() {
                 let key = (host, world.hosts[host].life, id.clone());
                 let Some(state) = state else {
-                    let forgotten = self.0.get(&key).is_some_and(|(_, since)| world.now - since >= REMEMBERED);
+                    let forgotten = self.newest.get(&key).is_some_and(|(_, since)| world.now - since >= REMEMBERED);
                     // A node without members has no use for tombstones.
                     if forgotten || world.hosts[host].is_alone() {
-                        self.0.remove(&key);
+                        self.newest.remove(&key);
                     }
                     continue;
                 };
@@ -61,7 +67,7 @@ impl Versions {
                 if owner.is_some_and(|owner| state.version > owner.version && !agrees(owner)) {
                     world.fail("versions", format!("host {host} has {state:?}, its owner {owner:?}"));
                 }
-                let (last, since) = self.0.entry(key).or_insert((state.version, world.now));
+                let (last, since) = self.newest.entry(key).or_insert((state.version, world.now));
                 if *last > state.version {
                     world.fail("versions", format!("host {host} had {last:?} and has {state:?}"));
                 }
