@@ -59,7 +59,9 @@ async fn nodes_with_certificates_form_a_cluster_and_nobody_else_gets_in() {
     let [first, last] = [&cluster.nodes[0], &cluster.nodes[2]];
     let written = async || (put(&first.address, "ledger", 1, 7).await == WriteOutcome::Done).then_some(());
     until("a persistent write succeeds", DEADLINE, written).await;
-    assert_eq!(read(&last.address, "ledger", 1).await, Ok(Some(7)));
+    // The write needs only two nodes. The third refuses reads until it has caught up.
+    let answered = async || read(&last.address, "ledger", 1).await.ok();
+    assert_eq!(until("the last node has caught up", DEADLINE, answered).await, Some(7));
     // Each of these may be forwarded to another node.
     for port in 1..=20 {
         let target = format!("/nacos/v2/ns/instance?serviceName=orders&ip=10.0.0.{port}&port={port}");

@@ -64,7 +64,10 @@ fn replaced(world: &World, host: usize, service: u8, entry: &Entry, connection: 
             && other.orphaned.is_some_and(|at| at.abs_diff(lost) <= SECOND)
     };
     let is_single = oracle.connections.values().filter(is_twin).count() == 1;
-    let late = done && known && is_single && oracle.clocks_set_at == 0 && world.now - withdrawn > bound;
+    // After its lease, the node of the client has nothing to end. A host that was away meanwhile lets its own lease run out.
+    let could_end =
+        host == owner || withdrawn < lost + client.kind.lease() || oracle.disturbed_at < lost + client.kind.lease();
+    let late = done && known && is_single && could_end && oracle.clocks_set_at == 0 && world.now - withdrawn > bound;
     late.then(|| format!("{entry:?} was lost, registered again, and withdrawn {} µs ago", world.now - withdrawn))
 }
 
