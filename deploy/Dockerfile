@@ -24,11 +24,8 @@ COPY --from=build /roster /usr/local/bin/roster
 USER 8848:8848
 WORKDIR /var/lib/roster
 # A container must listen on all addresses to be reachable. So clients need a login; see docs/security.md.
-# With the two settings for malloc, the node returns more of its free memory to the system.
 ENV ROSTER_HOST=0.0.0.0 \
-    ROSTER_DATA=/var/lib/roster/data \
-    MALLOC_MMAP_THRESHOLD_=131072 \
-    MALLOC_TRIM_THRESHOLD_=131072
+    ROSTER_DATA=/var/lib/roster/data
 VOLUME /var/lib/roster
 # HTTP, gRPC clients, other nodes.
 EXPOSE 8848 9848 9849

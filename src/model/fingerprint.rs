@@ -2,29 +2,51 @@
 //!
 //! This is XXH3 with 64 bits over the parts in their order. Each text follows its length, and numbers are little endian.
 
-use xxhash_rust::xxh3::Xxh3;
+use xxhash_rust::xxh3::{Xxh3Default, xxh3_64};
 
 use crate::model::{Instance, ServiceKey};
 
-/// A hash in the making.
-#[derive(Default)]
-pub(crate) struct Fingerprint(Xxh3);
+/// The hash of one instance usually has no more bytes.
+const BUFFER: usize = 320;
+
+/// A hash in the making. The parts are collected first, because XXH3 is slow if it gets a few bytes at a time.
+pub(crate) struct Fingerprint {
+    buffer: [u8; BUFFER],
+    used: usize,
+    /// What did not fit into the buffer. It comes before that.
+    stream: Option<Box<Xxh3Default>>,
+}
+
+impl Default for Fingerprint {
+    fn default() -> Self {
+        Self { buffer: [0; BUFFER], used: 0, stream: None }
+    }
+}
 
 impl Fingerprint {
     /// Adds bytes without their length.
+    #[inline]
     pub(crate) fn bytes(&mut self, bytes: &[u8]) {
-        self.0.update(bytes);
+        let Some(room) = self.buffer.get_mut(self.used..self.used + bytes.len()) else { return self.flush(bytes) };
+        room.copy_from_slice(bytes);
+        self.used += bytes.len();
+    }
+
+    fn flush(&mut self, bytes: &[u8]) {
+        let stream = self.stream.get_or_insert_default();
+        stream.update(&self.buffer[..std::mem::take(&mut self.used)]);
+        stream.update(bytes);
     }
 
     /// Adds a number.
     pub(crate) fn number(&mut self, number: u64) {
-        self.0.update(&number.to_le_bytes());
+        self.bytes(&number.to_le_bytes());
     }
 
     /// Adds a text.
     pub(crate) fn text(&mut self, text: &str) {
         self.number(text.len() as u64);
-        self.0.update(text.as_bytes());
+        self.bytes(text.as_bytes());
     }
 
     /// Adds the name of a service.
@@ -47,6 +69,26 @@ impl Fingerprint {
 
     /// The hash of all that was added.
     pub(crate) fn finish(&self) -> u64 {
-        self.0.digest()
+        let rest = &self.buffer[..self.used];
+        let Some(mut stream) = self.stream.clone() else { return xxh3_64(rest) };
+        stream.update(rest);
+        stream.digest()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_hash_does_not_depend_on_the_size_of_the_parts() {
+        let all: Vec<u8> = (0..=u8::MAX).cycle().take(3 * BUFFER).collect();
+        for (length, part) in
+            [0, BUFFER, BUFFER + 1, all.len()].into_iter().flat_map(|n| [1, 7, 500].map(|part| (n, part)))
+        {
+            let mut hash = Fingerprint::default();
+            all[..length].chunks(part).for_each(|part| hash.bytes(part));
+            assert_eq!(hash.finish(), xxh3_64(&all[..length]), "{length} bytes in parts of {part}");
+        }
     }
 }

@@ -24,9 +24,15 @@ fn write(text: &mut String, part: &str) {
     text.push_str(part);
 }
 
+#[inline]
 fn read<'a>(text: &mut &'a str) -> Option<&'a str> {
-    let digits = text.bytes().position(|digit| digit < 64)? + 1;
-    let length = text.bytes().take(digits).rev().fold(0, |length, digit| length * 64 + usize::from(digit % 64));
+    let (digits, length) = match *text.as_bytes().first()? {
+        digit @ ..64 => (1, usize::from(digit)),
+        _ => {
+            let digits = text.bytes().position(|digit| digit < 64)? + 1;
+            (digits, text.bytes().take(digits).rev().fold(0, |length, digit| length * 64 + usize::from(digit % 64)))
+        }
+    };
     let (part, rest) = text[digits..].split_at(length);
     *text = rest;
     Some(part)
@@ -85,7 +91,7 @@ impl Metadata {
     fn from_pairs(mut pairs: Vec<(&str, &str)>) -> Self {
         // The last value of a key wins, as in JSON. The sort is stable.
         pairs.sort_by_key(|(key, _)| *key);
-        let mut text = String::new();
+        let mut text = String::with_capacity(pairs.iter().map(|(key, value)| 2 + key.len() + value.len()).sum());
         for (at, (key, value)) in pairs.iter().enumerate() {
             if pairs.get(at + 1).is_none_or(|(next, _)| next != key) {
                 write(&mut text, key);

@@ -1,12 +1,15 @@
 //! Wires all parts into a running node, and shuts it down. Start at [`Server::start`].
 //!
 //! - `settings/`: flags, environment and file. `settings/raw.rs` lists all settings.
-//! - `listen.rs`, `tls/`, `transport.rs`: accept connections, and pass their requests to `api/`.
+//! - `listen.rs`, `tls/`, `transport.rs`: accept connections, and pass their requests to `api/`. `executor.rs` and
+//!   `coalesce.rs` make that cheap.
 //! - `cluster.rs` starts Raft and the peer streams, and delivers the outputs of the engine. `own_entry.rs` finds this node in
 //!   `peers`.
 
 mod cluster;
 mod cluster_log;
+mod coalesce;
+mod executor;
 mod listen;
 mod own_entry;
 pub mod settings;

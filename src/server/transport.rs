@@ -2,12 +2,14 @@
 
 use std::{
     convert::Infallible,
+    future::poll_fn,
     net::SocketAddr,
-    pin::pin,
+    pin::{Pin, pin},
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
+    task::{Context, Poll},
     time::Duration,
 };
 
@@ -18,7 +20,7 @@ use axum::{
 use http_body_util::BodyExt;
 use hyper::{Request, Response, Version, body::Incoming, service::service_fn};
 use hyper_util::{
-    rt::{TokioExecutor, TokioIo, TokioTimer},
+    rt::{TokioIo, TokioTimer},
     server::conn::auto,
 };
 use ipnet::IpNet;
@@ -37,7 +39,10 @@ use crate::{
         Party, Quota,
         connection::{Connection, Connections, Reservation},
     },
-    server::{settings::ServerSettings, tls::ClientStream, unread_body::ReadToEnd},
+    server::{
+        coalesce::CoalescingStream, executor::EagerExecutor, settings::ServerSettings, tls::ClientStream,
+        unread_body::ReadToEnd,
+    },
 };
 
 /// How long a connection stays open after its streams were ended, so that the client receives the end.
@@ -63,7 +68,7 @@ pub(super) struct App {
     trusted_proxies: Vec<IpNet>,
     /// The file descriptors of the process, which the addresses of clients share.
     pub(super) sockets: Arc<Quota>,
-    builder: auto::Builder<TokioExecutor>,
+    builder: auto::Builder<EagerExecutor>,
 }
 
 /// Timeouts of connections.
@@ -91,12 +96,13 @@ impl App {
         let files = getrlimit(Resource::Nofile).current.map_or(usize::MAX, |files| files as usize);
         // The store, other nodes and health checks need the rest.
         let sockets = Quota::new(files - (files / 8).max(OWN_FILES).min(files / 2));
-        let mut builder = auto::Builder::new(TokioExecutor::new());
+        let mut builder = auto::Builder::new(EagerExecutor);
         // hyper's own timer would also run between requests, and would be created again for each request.
         builder.http1().header_read_timeout(None).max_buf_size(HEAD_BYTES);
         builder
             .http2()
             .timer(TokioTimer::new())
+            .auto_date_header(false)
             .max_concurrent_streams(limits::STREAMS_PER_CONNECTION)
             .max_header_list_size(HEADER_BYTES);
         Self { connections, grpc, http, cors, timeouts, trusted_proxies, sockets, builder }
@@ -114,15 +120,17 @@ impl App {
         let (app, of) = (self.clone(), shared.clone());
         let service = service_fn(move |request: Request<Incoming>| {
             let (app, shared) = (app.clone(), of.clone());
-            async move { Ok::<_, Infallible>(app.count_unsent(app.answer(request, &shared).await, &shared)) }
+            // hyper moves the future several times.
+            Box::pin(async move { Ok::<_, Infallible>(app.count_unsent(app.answer(request, &shared).await, &shared)) })
         });
-        let mut serving = pin!(self.builder.serve_connection(TokioIo::new(stream), service));
+        let stream = CoalescingStream::new(stream);
+        let mut serving = pin!(self.builder.serve_connection(TokioIo::new(stream.clone()), service));
         let clock = self.connections.runtime().clock();
         let mut deadline: Option<Tick> = Some(self.connections.setup_deadline(connection));
         let mut closing = false;
         loop {
             tokio::select! {
-                _ = serving.as_mut() => return,
+                () = poll_fn(|context| turn(serving.as_mut(), &stream, context)) => return,
                 _ = connection.closing(), if !closing => {
                     closing = true;
                     serving.as_mut().graceful_shutdown();
@@ -152,16 +160,11 @@ impl App {
         }
     }
 
-    async fn answer(
-        self: &Arc<Self>,
-        mut request: Request<Incoming>,
-        shared: &Arc<ConnectionContext>,
-    ) -> Response<Body> {
-        request.extensions_mut().insert(shared.connection.clone());
+    async fn answer(self: &Arc<Self>, request: Request<Incoming>, shared: &Arc<ConnectionContext>) -> Response<Body> {
         if Grpc::is_grpc(&request) {
-            return in_time(self.timeouts.request, self.grpc.call(request)).await;
+            return in_time(self.timeouts.request, self.grpc.call(request, &shared.connection)).await;
         }
-        // The future of each call is copied several times, so it should be small.
+        // This future is much larger than that of a gRPC call.
         Box::pin(self.answer_plain(request, shared)).await
     }
 
@@ -180,6 +183,7 @@ impl App {
         shared.until.store(u64::MAX, Relaxed);
         let address = ClientAddress::resolve(shared.connection.peer().ip(), request.headers(), &self.trusted_proxies);
         request.extensions_mut().insert(address);
+        request.extensions_mut().insert(shared.connection.clone());
         let request = if is_plain { ReadToEnd::wrap(request).map(Body::new) } else { request.map(Body::new) };
         let answer = |request| async { Ok(self.answer_http(request, address, &shared.connection).await) };
         let response = match &self.cors {
@@ -246,4 +250,16 @@ impl App {
         let until = self.connections.runtime().clock().tick() + time.as_millis() as u64;
         shared.until.store(until.0, Relaxed);
     }
+}
+
+/// Polls a connection, and sends what it wrote. Ready when the connection has ended.
+fn turn(
+    serving: Pin<&mut impl Future>,
+    stream: &CoalescingStream<ClientStream>,
+    context: &mut Context<'_>,
+) -> Poll<()> {
+    // After an error hyper does not shut the stream down. Its last message is sent if the socket takes it now.
+    let has_ended = serving.poll(context).is_ready();
+    let has_failed = matches!(stream.poll_send(context), Poll::Ready(Err(_)));
+    if has_ended || has_failed { Poll::Ready(()) } else { Poll::Pending }
 }

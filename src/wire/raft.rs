@@ -16,9 +16,10 @@ pub struct DecodeError(String);
 
 /// Encodes a value.
 pub fn encode(value: &impl Serialize) -> Bytes {
-    let bytes = rmp_serde::to_vec(value).expect("these types have no values that cannot be encoded");
+    let mut bytes = Vec::with_capacity(512);
+    rmp_serde::encode::write(&mut bytes, value).expect("these types have no values that cannot be encoded");
     // Without the unused capacity, because the state keeps the bytes.
-    bytes.into_boxed_slice().into()
+    Bytes::copy_from_slice(&bytes)
 }
 
 /// Decodes a value. Bytes after its end are an error.

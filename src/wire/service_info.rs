@@ -84,11 +84,18 @@ fn write_open(out: &mut Vec<u8>, head: &impl Serialize) {
 /// More bytes than stand around a list in a gRPC message, be it a push or an answer.
 pub(super) const ENVELOPE: usize = 256;
 
+/// The most bytes of a list without its hosts and texts.
+const HEAD_BYTES: usize = 194;
+
 /// How many bytes of hosts fit into a gRPC message of `limit` bytes for a reader that asked for these clusters.
 pub(crate) fn room_for_hosts(service: &ServiceKey, clusters: &str, limit: usize) -> usize {
-    let list = EncodedList { hosts: Bytes::new(), count: 0, stamp: Millis::MAX, protected: false, cache: Millis::MAX };
-    let around = ServiceInfo { service, clusters, list: &list };
-    limit.saturating_sub(around.to_json().len() + ENVELOPE)
+    let escaped = |byte| match byte {
+        ..b' ' => "\\u0000".len(),
+        b'"' | b'\\' => 2,
+        _ => 1,
+    };
+    let texts = [&service.name, &service.group, clusters].into_iter().flat_map(str::bytes);
+    limit.saturating_sub(texts.map(escaped).sum::<usize>() + HEAD_BYTES + ENVELOPE)
 }
 
 impl ServiceInfo<'_> {

@@ -186,8 +186,9 @@ impl Api {
 }
 
 /// The response, or status 408 if it takes longer than `limit`.
-pub(crate) async fn in_time(limit: Duration, answer: impl Future<Output = Response>) -> Response {
-    tokio::time::timeout(limit, answer).await.unwrap_or_else(|_| timed_out())
+pub(crate) fn in_time(limit: Duration, answer: impl Future<Output = Response>) -> impl Future<Output = Response> {
+    // An `async fn` would have room for `answer` twice.
+    futures_util::FutureExt::map(tokio::time::timeout(limit, answer), |answer| answer.unwrap_or_else(|_| timed_out()))
 }
 
 fn timed_out() -> Response {

@@ -1,6 +1,6 @@
 //! Sends the proposals of this node to the leader, in batches.
 //!
-//! A proposal that arrives while enough requests are under way waits for the next one. Promises:
+//! A proposal that arrives while a request is under way waits for the next one (group commit). Promises:
 //!
 //! - A proposal that is withdrawn before it is sent is never applied.
 //! - A proposal waits no longer than its deadline.
@@ -33,6 +33,8 @@ use crate::{
 
 /// Requests to the leader under way at the same time.
 const REQUESTS: usize = 4;
+/// While a request is under way, another one needs so many proposals. Each costs all members a sync, whatever its size.
+const GROUP: usize = 64;
 /// The most proposals of one request.
 const BATCH: usize = 256;
 /// A request gets no further proposal once it has this many bytes.
@@ -63,7 +65,8 @@ impl OutboxState {
     /// The proposals of the next request. None if nothing waits or enough requests are under way.
     fn take_batch(&mut self) -> Option<Vec<QueuedProposal>> {
         let (mut batch, mut bytes) = (Vec::new(), 0);
-        while self.under_way < REQUESTS && batch.len() < BATCH && bytes < BATCH_BYTES {
+        let may_send = self.under_way == 0 || self.under_way < REQUESTS && self.waiting.len() >= GROUP;
+        while may_send && batch.len() < BATCH && bytes < BATCH_BYTES {
             let Some(proposal) = self.waiting.pop_front() else { break };
             // Skip it if its caller is gone.
             if !proposal.result.is_closed() {

@@ -193,7 +193,7 @@ impl Side {
                     registry.replicate(client, &key("s"), publication)
                 })
             });
-            self.distro.learned(self.now, state, location, &mut self.members);
+            self.distro.learned(self.now, state, location, (&self.registry, &mut self.members));
         }
         self.assert_invariants();
         judgement
@@ -479,7 +479,12 @@ fn graves_are_bounded_and_a_node_alone_needs_none() {
     for grave in 0..=limits::TOMBSTONES {
         let client = ClientId::from(compact_str::format_compact!("g{grave:06}").as_str());
         let id = PublicationId { client, service: gone.id.service.clone() };
-        side.distro.learned(side.now, &PublicationState { id, ..gone.clone() }, None, &mut side.members);
+        side.distro.learned(
+            side.now,
+            &PublicationState { id, ..gone.clone() },
+            None,
+            (&side.registry, &mut side.members),
+        );
         side.now = side.now + 1;
     }
     assert_eq!(side.counts().tombstones, limits::TOMBSTONES);

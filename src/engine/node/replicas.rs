@@ -40,7 +40,7 @@ impl Node {
                 None
             }
         };
-        self.distro.learned(now.tick, state, location, &mut self.members);
+        self.distro.learned(now.tick, state, location, (&self.registry, &mut self.members));
         if let Some(before) = overridden {
             let (cause, at) = (Cause::Told(state.owner.node, None), Some(state.version.time));
             self.change(now, cause, |registry| registry.end_overrides(service, &before, at));

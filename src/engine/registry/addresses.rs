@@ -98,12 +98,11 @@ impl Registry {
         instances: &[Instance],
     ) -> Vec<Arc<Publisher>> {
         let view = self.service(service).lock();
-        let addresses: BTreeSet<AddressShards<'_>> = instances.iter().map(Instance::address).collect();
-        let found = addresses
-            .into_iter()
-            .flat_map(|address| view.at(address).take(limits::OVERLAPPING))
-            .map(|(publisher, _)| &publisher.client);
-        let others: BTreeSet<ClientNo> = found.filter(|other| other.id != *client).map(|other| other.number).collect();
+        let mut others = BTreeSet::new();
+        for instance in instances {
+            let found = view.at(instance.address()).take(limits::OVERLAPPING).map(|(publisher, _)| &publisher.client);
+            others.extend(found.filter(|other| other.id != *client).map(|other| other.number));
+        }
         others.iter().map(|other| view.publications[other].clone()).collect()
     }
 }

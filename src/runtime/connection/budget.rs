@@ -130,13 +130,18 @@ impl ReadGuard {
 }
 
 impl Reservation {
+    /// Whether the message is so short that nothing was reserved.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_none()
+    }
+
     /// Keeps the reservation until the transport has taken the whole response.
     pub(crate) fn hold<B>(self, response: Response<B>) -> Response<Body>
     where
         B: HttpBody<Data = Bytes> + Send + 'static,
         B::Error: Into<axum::BoxError>,
     {
-        if self.0.is_none() {
+        if self.is_empty() {
             return response.map(Body::new);
         }
         response.map(|body| Body::new(ReservedBody { body: Body::new(body), rest: Bytes::new(), _reserved: self }))

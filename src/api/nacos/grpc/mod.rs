@@ -4,6 +4,7 @@
 //! which requests are valid, and the node decides what they do.
 
 pub(crate) mod authorization;
+mod codec;
 mod configs;
 mod fuzzy_watch;
 mod request;
@@ -16,9 +17,9 @@ mod stream;
 use std::sync::Arc;
 
 use axum::body::Body;
-use hyper::{Request, Response, Uri};
+use hyper::{Request, Response, Uri, body::Incoming};
 use tonic::codec::CompressionEncoding;
-use tower::Service;
+use tower::{Service, service_fn};
 
 use crate::{
     api::{native::watch_grpc::ServiceWatch, xds::Xds},
@@ -27,8 +28,7 @@ use crate::{
     model::limits,
     ops::watch::Watches,
     proto::{
-        bi_request_stream_server::BiRequestStreamServer, request_server::RequestServer,
-        watch::service_watch_server::ServiceWatchServer,
+        bi_request_stream_server::BiRequestStreamServer, watch::service_watch_server::ServiceWatchServer,
         xds::aggregated_discovery_service_server::AggregatedDiscoveryServiceServer,
     },
     runtime::{
@@ -37,12 +37,11 @@ use crate::{
     },
 };
 
-/// All gRPC services. The extensions of each request must contain the `Arc<Connection>` that the request came on.
-#[derive(Clone)]
+/// All gRPC services.
 pub(crate) struct Grpc {
     connections: Arc<Connections>,
     authorizer: Arc<Authorizer>,
-    unary: RequestServer<request::UnaryService>,
+    unary: request::UnaryService,
     stream: BiRequestStreamServer<stream::BiStreamService>,
     discovery: AggregatedDiscoveryServiceServer<Xds>,
     watch: ServiceWatchServer<ServiceWatch>,
@@ -66,9 +65,7 @@ impl Grpc {
         Self {
             connections,
             authorizer,
-            unary: RequestServer::new(unary)
-                .accept_compressed(CompressionEncoding::Gzip)
-                .max_decoding_message_size(limits::MESSAGE_BYTES),
+            unary,
             stream: BiRequestStreamServer::new(streams)
                 .accept_compressed(CompressionEncoding::Gzip)
                 .max_decoding_message_size(limits::STREAM_MESSAGE_BYTES),
@@ -83,15 +80,16 @@ impl Grpc {
         content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"))
     }
 
-    /// Answers one gRPC call.
-    pub(crate) async fn call(&self, request: Request<hyper::body::Incoming>) -> Response<Body> {
-        match request.uri().path() {
-            "/Request/request" => self.call_unary(request).await,
-            _ => Box::pin(self.open_stream(request)).await,
+    /// Answers one gRPC call that came on `connection`.
+    pub(crate) async fn call(&self, mut request: Request<Incoming>, connection: &Arc<Connection>) -> Response<Body> {
+        if request.uri().path() == "/Request/request" {
+            return self.call_unary(request, connection).await;
         }
+        request.extensions_mut().insert(connection.clone());
+        Box::pin(self.open_stream(request)).await
     }
 
-    async fn open_stream(&self, mut request: Request<hyper::body::Incoming>) -> Response<Body> {
+    async fn open_stream(&self, mut request: Request<Incoming>) -> Response<Body> {
         if let Some(path) = crate::api::xds::served_path(request.uri().path()) {
             *request.uri_mut() = Uri::from_static(path);
             return infallible(self.discovery.clone().call(request).await).map(Body::new);
@@ -115,19 +113,20 @@ impl Grpc {
     }
 
     /// Answers a unary call. The reservation of the response is kept until the response is sent.
-    async fn call_unary(&self, request: Request<hyper::body::Incoming>) -> Response<Body> {
-        let Some(connection) = request.extensions().get::<Arc<Connection>>().cloned() else {
+    async fn call_unary(&self, request: Request<Incoming>, connection: &Arc<Connection>) -> Response<Body> {
+        let (head, body) = request.into_parts();
+        let Ok((message, reservation)) = self.read_message(body, connection).await else {
             return status::unreadable().into_http();
         };
-        let (mut head, body) = request.into_parts();
-        let Ok((message, reservation)) = self.read_message(body, &connection).await else {
-            return status::unreadable().into_http();
-        };
-        if let Err(error) = &reservation {
-            head.extensions.insert(*error);
-        }
+        let over_budget = reservation.as_ref().err().copied();
+        // Not the generated server: it boxes three futures for each call, and its handler cannot borrow.
+        let handler =
+            service_fn(|call: tonic::Request<_>| self.unary.request(call.into_inner(), connection, over_budget));
+        let mut server = tonic::server::Grpc::new(codec::PayloadCodec { request_bytes: message.len() })
+            .accept_compressed(CompressionEncoding::Gzip)
+            .max_decoding_message_size(limits::MESSAGE_BYTES);
         let request = Request::from_parts(head, http_body_util::Full::new(message));
-        let mut response = status::as_nacos(infallible(self.unary.clone().call(request).await));
+        let mut response = status::as_nacos(server.unary(handler, request).await);
         let reserved = response.extensions_mut().remove::<Arc<Reservation>>().and_then(Arc::into_inner);
         reserved.unwrap_or_default().hold(response)
     }

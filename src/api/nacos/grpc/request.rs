@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use serde_json::json;
 use tokio::time::{Instant, timeout};
-use tonic::{Request, Response, Status, async_trait};
+use tonic::{Response, Status};
 
 use crate::{
     api::{
@@ -22,7 +22,7 @@ use crate::{
         CONSISTENCY, ClusterFilter, ConfigOperation, Consistency, ConsistencyError, PersistentOperation, Proposal,
         Published, RegistryError, ServiceKey,
     },
-    proto::{Payload, request_server},
+    proto::Payload,
     runtime::{
         Runtime,
         connection::{BudgetError, Connection, Connections, Reservation, payload},
@@ -48,13 +48,15 @@ pub(crate) struct UnaryService {
     pub(super) authorizer: Arc<Authorizer>,
 }
 
-#[async_trait]
-impl request_server::Request for UnaryService {
-    async fn request(&self, request: Request<Payload>) -> Result<Response<Payload>, Status> {
+impl UnaryService {
+    /// Answers a request. `over_budget` says why there was no memory to read it.
+    pub(super) async fn request(
+        &self,
+        payload: Payload,
+        connection: &Arc<Connection>,
+        over_budget: Option<BudgetError>,
+    ) -> Result<Response<Payload>, Status> {
         let since = Instant::now();
-        let connection = request.extensions().get::<Arc<Connection>>().cloned().ok_or_else(status::unreadable)?;
-        let over_budget = request.extensions().get::<BudgetError>().copied();
-        let payload = request.into_inner();
         let kind = payload.metadata.as_ref().and_then(|metadata| RequestType::of(&metadata.r#type));
         if kind == Some(RequestType::ServerCheck) {
             status::refused_in(self.connections.runtime().cluster().phase)?;
@@ -67,23 +69,23 @@ impl request_server::Request for UnaryService {
         }
         let mut answer = match (over_budget, kind) {
             (Some(error), _) => Err(overloaded(kind, error)),
-            (_, Some(kind)) => self.answer(kind, &principal, &connection, &payload).await,
+            (_, Some(kind)) => self.answer(kind, &principal, connection, &payload).await,
             (_, None) => Err(RequestError::state(302, "RequestHandler Not Found")),
         };
         // The permission may have ended while the request was in progress.
-        rules.inspect(|rules| self.authorizer.review(&self.connections, &connection, rules));
+        rules.inspect(|rules| self.authorizer.review(&self.connections, connection, rules));
         let (mut reserved, bytes) = (Reservation::default(), answer.as_ref().map_or(0, Body::len));
-        if let Err(error) = self.connections.reserve(&mut reserved, &connection, || principal.party(), bytes) {
+        if let Err(error) = self.connections.reserve(&mut reserved, connection, || principal.party(), bytes) {
             answer = Err(overloaded(kind, error));
         }
         let mut response = Response::new(self.render(kind, answer, since));
-        response.extensions_mut().insert(Arc::new(reserved));
+        if !reserved.is_empty() {
+            response.extensions_mut().insert(Arc::new(reserved));
+        }
         response.extensions_mut().insert(principal.party());
         Ok(response)
     }
-}
 
-impl UnaryService {
     pub(crate) fn runtime(&self) -> &Runtime {
         self.connections.runtime()
     }

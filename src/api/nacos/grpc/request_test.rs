@@ -4,7 +4,6 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use serde_json::{Value, json};
-use tonic::Request;
 
 use crate::{
     api::nacos::grpc::request::UnaryService,
@@ -12,7 +11,6 @@ use crate::{
     cluster::raft::{Consensus, GroupError},
     engine::node::{Input, Membership, NodeSettings, Reply},
     model::{CommittedChange, CommittedValue, Instance, NodeId, Proposal, ServiceKey},
-    proto::request_server::Request as _,
     runtime::{
         DataDir, Runtime,
         connection::{ConnectionSettings, Connections, Limits, Liveness, TransportGuard, payload},
@@ -98,9 +96,8 @@ impl TestClient {
         let headers = &mut asked.metadata.as_mut().expect("metadata").headers;
         headers.insert("consistency".to_owned(), consistency.to_owned());
         headers.insert("app".to_owned(), "shop".to_owned());
-        let mut request = Request::new(asked);
-        request.extensions_mut().insert(self.transport.connection().clone());
-        let answer = self.unary.request(request).await.expect("an answer").into_inner();
+        let answer =
+            self.unary.request(asked, self.transport.connection(), None).await.expect("an answer").into_inner();
         let body: Value = serde_json::from_slice(&answer.body.expect("a body").value).expect("JSON");
         let message = body["message"].as_str().unwrap_or_default().to_owned();
         (answer.metadata.expect("metadata").r#type, body["errorCode"].as_i64().expect("a code"), message)

@@ -1,0 +1,148 @@
+//! Collects what a connection writes in one turn, and gives it to the kernel at once.
+//!
+//! HTTP/2 flushes after each longer frame: twice for a response with a list, and for each 16 KiB of a push. A write to a socket
+//! costs far more than a copy of these bytes.
+
+use std::{
+    io::{self, IoSlice},
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, ready},
+};
+
+use parking_lot::Mutex;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+/// The most bytes that wait here.
+const BUFFER_BYTES: usize = 64 * 1024;
+
+/// A stream whose flush does nothing. Whoever polls its user calls [`CoalescingStream::poll_send`] on a clone afterwards.
+#[derive(Debug)]
+pub(super) struct CoalescingStream<S>(Arc<Mutex<BufferedStream<S>>>);
+
+#[derive(Debug)]
+struct BufferedStream<S> {
+    stream: S,
+    /// Has no memory between turns, unless the client reads slowly.
+    buffer: Vec<u8>,
+    /// So many bytes of the buffer are written.
+    written: usize,
+}
+
+impl<S: AsyncWrite + Unpin> BufferedStream<S> {
+    fn poll_drain(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while self.written < self.buffer.len() {
+            match ready!(Pin::new(&mut self.stream).poll_write(context, &self.buffer[self.written..]))? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                bytes => self.written += bytes,
+            }
+        }
+        self.buffer.clear();
+        self.written = 0;
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl<S: AsyncWrite + Unpin> CoalescingStream<S> {
+    pub(super) fn new(stream: S) -> Self {
+        Self(Arc::new(Mutex::new(BufferedStream { stream, buffer: Vec::new(), written: 0 })))
+    }
+
+    /// Writes and flushes all that waits.
+    pub(super) fn poll_send(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let mut this = self.0.lock();
+        ready!(this.poll_drain(context))?;
+        this.buffer = Vec::new();
+        Pin::new(&mut this.stream).poll_flush(context)
+    }
+}
+
+impl<S> Clone for CoalescingStream<S> {
+    fn clone(&self) -> Self {
+        Self(self.0.clone())
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for CoalescingStream<S> {
+    fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0.lock().stream).poll_read(context, into)
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for CoalescingStream<S> {
+    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(context, &[IoSlice::new(bytes)])
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let mut this = self.0.lock();
+        if this.buffer.len() == BUFFER_BYTES {
+            ready!(this.poll_drain(context))?;
+        }
+        let before = this.buffer.len();
+        let end = BUFFER_BYTES.min(before + slices.iter().map(|slice| slice.len()).sum::<usize>());
+        // Grows in few steps, because each one copies.
+        let capacity = [1024, 8 * 1024].into_iter().find(|step| end <= *step).unwrap_or(BUFFER_BYTES);
+        this.buffer.reserve_exact(capacity - before);
+        for slice in slices {
+            let room = end - this.buffer.len();
+            this.buffer.extend_from_slice(&slice[..room.min(slice.len())]);
+        }
+        Poll::Ready(Ok(end - before))
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.poll_send(context))?;
+        Pin::new(&mut self.0.lock().stream).poll_shutdown(context)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+
+    use futures_util::FutureExt;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_writes_of_a_turn_leave_together() {
+        let (near, mut far) = duplex(100);
+        let (mut stream, mut read) = (CoalescingStream::new(near), [0; 100]);
+        for part in [b"ab", b"cd"] {
+            stream.write_all(part).await.expect("open");
+            stream.flush().await.expect("open");
+        }
+        assert!(far.read(&mut read).now_or_never().is_none());
+        poll_fn(|context| stream.poll_send(context)).await.expect("open");
+        assert_eq!(far.read(&mut read).await.expect("open"), 4);
+        assert_eq!(stream.0.lock().buffer.capacity(), 0);
+    }
+
+    #[tokio::test]
+    async fn a_slow_reader_holds_up_the_writer_and_gets_all_bytes() {
+        let (near, mut far) = duplex(1_000);
+        let (mut stream, all) = (CoalescingStream::new(near), Vec::from_iter((0..251).cycle().take(200_000)));
+        assert_eq!(stream.write(&all).await.expect("open"), BUFFER_BYTES);
+        assert!(stream.write(&all).now_or_never().is_none());
+        let (mut read, rest) = (Vec::new(), async {
+            stream.write_all(&all[BUFFER_BYTES..]).await?;
+            stream.shutdown().await
+        });
+        tokio::try_join!(rest, far.read_to_end(&mut read)).expect("open");
+        assert!(read == all);
+    }
+}
