@@ -11,6 +11,7 @@
 mod floor {
     pub mod bare_http;
     pub mod bare_server;
+    pub mod cluster;
     pub mod servers;
 }
 
@@ -22,7 +23,7 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use clap::Parser;
 use comfy_table::{CellAlignment, Table, presets};
-use floor::{bare_server, servers::Server};
+use floor::{bare_server, cluster, servers::Server};
 use serde_json::Value;
 
 const REGISTER_TARGET: f64 = 1.5;
@@ -51,7 +52,7 @@ struct Options {
     /// The `roster` binary to measure
     #[arg(long, default_value = env!("CARGO_BIN_EXE_roster"))]
     roster: PathBuf,
-    /// Compares with this build of `roster` instead, also for large services
+    /// Compares with this build of `roster` instead, also for large services and clusters
     #[arg(long)]
     baseline: Option<PathBuf>,
     /// Runs the minimal server on this port
@@ -77,22 +78,24 @@ const CPU_ROWS: [(&str, &[&str], f64); 7] = [
     ("HTTP beat in full", &["beat", "--full"], HTTP_TARGET),
 ];
 
-/// Name, unit, workload and figure.
-const BASELINE_ROWS: [(&str, &str, &str, &str); 5] = [
-    ("register", "server CPU µs", "register --duration 2s", "/server_cpu_us_per_op"),
-    ("query of 10", "server CPU µs", "query --duration 2s", "/server_cpu_us_per_op"),
-    (PUSH, "server CPU µs per push", "push --rounds 10", "/server_cpu_us_per_op"),
+/// Name, unit, workload, figure, and the target for the ratio to commit 1f4603a.
+const BASELINE_ROWS: [(&str, &str, &str, &str, Option<f64>); 5] = [
+    ("register", "server CPU µs", "register --duration 2s", "/server_cpu_us_per_op", Some(0.7)),
+    ("query of 10", "server CPU µs", "query --duration 2s", "/server_cpu_us_per_op", Some(0.75)),
+    (PUSH, "server CPU µs per push", "push --rounds 10", "/server_cpu_us_per_op", None),
     (
         "large: 2,000 instances to 20",
         "server CPU µs per push",
         "push --instances 2000 --subscribers 20 --rounds 5 --pause 1100ms",
         "/server_cpu_us_per_op",
+        Some(0.5),
     ),
     (
         "large: 3,000 instances, 110 filters",
         "µs of the slowest other registration",
         "push --instances 3000 --subscribers 110 --filters --rounds 3 --pause 1500ms",
         "/slowest_other_registration_p50_us",
+        Some(0.04),
     ),
 ];
 
@@ -135,14 +138,21 @@ impl Options {
 /// Compares two builds of Roster.
 fn compare(baseline: &Path, options: &Options) -> Result<Vec<Row>> {
     let mut rows = Vec::new();
-    for (name, unit, workload, figure) in BASELINE_ROWS.into_iter().filter(|(name, ..)| options.measures(name)) {
+    for (name, unit, workload, figure, target) in BASELINE_ROWS.into_iter().filter(|(name, ..)| options.measures(name))
+    {
         let (old, new) = (Server::roster(baseline, None)?, Server::roster(&options.roster, None)?);
-        let (mut row, workload) = (Row::new(name, unit, None), Vec::from_iter(workload.split(' ')));
+        let (mut row, workload) = (Row::new(name, unit, target), Vec::from_iter(workload.split(' ')));
         for round in 1..=options.rounds {
             eprintln!("{name}: round {round} of {}", options.rounds);
             row.add([&old, &new], options, &workload, figure)?;
         }
         rows.push(row);
+    }
+    for (measure, figures) in cluster::MEASUREMENTS.into_iter().filter(|(_, figures)| options.measures(figures[0].0)) {
+        eprintln!("{}", figures[0].0);
+        let pairs = measure(baseline, options)?.into_iter().zip(measure(&options.roster, options)?);
+        let row = |(&(name, unit, target), (old, new))| Row { pairs: vec![[old, new]], ..Row::new(name, unit, target) };
+        rows.extend(figures.iter().zip(pairs).map(row));
     }
     Ok(rows)
 }
@@ -252,20 +262,17 @@ fn both(round: usize, servers: [&Server; 2], options: &Options, workload: &[&str
 }
 
 fn bench(server: &Server, options: &Options, workload: &[&str]) -> Result<Value> {
-    let output = Command::new(&options.roster)
-        .arg("bench")
-        .args(workload)
-        .args(["--json", "--server", &server.address(), "--server-pid", &server.pid().to_string()])
-        .envs(server.login())
-        .output()
-        .context("running roster bench")?;
-    let errors = String::from_utf8_lossy(&output.stderr);
-    ensure!(
-        output.status.success(),
-        "roster bench {workload:?} against {}: {}\n{errors}",
-        server.address(),
-        String::from_utf8_lossy(&output.stdout)
-    );
+    let arguments = format!("{} --server {} --server-pid {}", workload.join(" "), server.address(), server.pid());
+    run_bench(options, &arguments, server.login())
+}
+
+/// Runs `roster bench` with arguments that are separated by spaces. Returns its first run.
+fn run_bench(options: &Options, arguments: &str, login: Option<(&str, &str)>) -> Result<Value> {
+    let mut command = Command::new(&options.roster);
+    command.args(["bench", "--json"]).args(arguments.split(' ')).envs(login);
+    let output = command.output().context("running roster bench")?;
+    let [text, errors] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+    ensure!(output.status.success(), "roster bench {arguments}: {text}\n{errors}");
     let report: Value = serde_json::from_slice(&output.stdout).context("the report of roster bench")?;
     Ok(report["runs"][0].clone())
 }

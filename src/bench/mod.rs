@@ -15,6 +15,7 @@ mod churn;
 mod closed_loop;
 mod config;
 mod convergence;
+mod fleet;
 mod hold;
 mod http;
 mod http_query;
@@ -28,7 +29,6 @@ mod register;
 mod report;
 mod scale;
 mod session;
-mod storm;
 mod xds;
 
 use std::{process::ExitCode, time::Duration};
@@ -53,7 +53,7 @@ pub struct BenchArgs {
 
 #[derive(clap::Args)]
 struct CommonBenchArgs {
-    /// host:port of the server (main port). The gRPC port is 1000 higher. Give it several times to compare servers with `storm`
+    /// host:port of the server (main port). The gRPC port is 1000 higher. Give it several times to compare servers
     #[arg(long, global = true, default_value = "127.0.0.1:8848")]
     server: Vec<String>,
     /// host:port of all nodes of a cluster, separated by commas. The connections are spread over them
@@ -106,8 +106,8 @@ enum Workload {
     Hold(hold::HoldWorkload),
     /// Fill a temporary node with very many instances and measure what a few changes cost
     Scale(scale::ScaleWorkload),
-    /// Start many clients at once. With several --server, compare them
-    Storm(storm::StormWorkload),
+    /// Start 15,000 clients on a temporary cluster, update their largest service, and kill a node
+    Fleet(fleet::FleetWorkload),
 }
 
 impl Workload {
@@ -128,7 +128,7 @@ impl Workload {
             Self::Churn(_) => "churn",
             Self::Hold(_) => "hold",
             Self::Scale(_) => "scale",
-            Self::Storm(_) => "storm",
+            Self::Fleet(_) => "fleet",
         }
     }
 
@@ -141,6 +141,7 @@ impl Workload {
             Self::Recorder(args) => return recorder::run(session, args).await,
             Self::Persist(args) => return persist::run(session, args).await,
             Self::Scale(args) => return scale::run(session, args).await,
+            Self::Fleet(args) => return fleet::run(session, args).await,
             Self::Register(args) => register::run(session, args).await,
             Self::Query(args) => query::run(session, args).await,
             Self::HttpRegister(args) => http_register::run(session, args).await,
@@ -150,7 +151,6 @@ impl Workload {
             Self::Convergence(args) => convergence::run(session, args).await,
             Self::Churn(args) => churn::run(session, args).await,
             Self::Hold(args) => hold::run(session, args).await,
-            Self::Storm(args) => storm::run(session, args).await,
         };
         Ok(vec![run?])
     }
@@ -168,10 +168,6 @@ pub async fn run(mut args: BenchArgs) -> Result<ExitCode> {
         (args.common.servers, args.common.server_pid) = (own.addresses(), own.pids());
     }
     let targets = args.common.targets()?;
-    ensure!(
-        targets.len() == 1 || matches!(args.workload, Workload::Storm(_)),
-        "only storm takes several --server. For the nodes of one cluster use --servers"
-    );
     let mut runs = Vec::new();
     for mut target in targets {
         target.context = args.common.context_path.clone();

@@ -349,7 +349,7 @@ mod tests {
     #[test]
     fn later_runs_are_compared_with_the_first() {
         let tally = CallCounters::default();
-        let report = BenchReport::new("storm", vec![run(1000, Some(50), &tally), run(500, Some(100), &tally)]);
+        let report = BenchReport::new("push", vec![run(1000, Some(50), &tally), run(500, Some(100), &tally)]);
         assert_eq!(report.ratios[0]["ops"], 0.5);
         assert_eq!(report.ratios[0]["server_cpu_us_per_op"], 4.0);
         assert!(report.ratios[0].get("errors").is_none());

@@ -14,7 +14,10 @@ pub struct ProcessStats {
     ticks: Duration,
     /// CPU time in nanoseconds, by thread.
     threads: BTreeMap<u32, u64>,
-    pub(crate) resident_bytes: u64,
+    /// The resident memory.
+    pub resident_bytes: u64,
+    /// The highest resident memory since the start of the process.
+    pub peak_resident_bytes: u64,
 }
 
 impl ProcessStats {
@@ -25,9 +28,11 @@ impl ProcessStats {
             fs::read_to_string(&path).with_context(|| format!("reading {path}"))
         };
         let ticks = cpu_ticks(&read("stat")?).with_context(|| format!("/proc/{pid}/stat has no CPU times"))?;
-        let resident_bytes =
-            resident_bytes(&read("status")?).with_context(|| format!("/proc/{pid}/status has no VmRSS"))?;
-        Ok(Self { ticks: TICK * u32::try_from(ticks).unwrap_or(u32::MAX), threads: threads(pid), resident_bytes })
+        let status = read("status")?;
+        let memory = |name| memory_bytes(&status, name).with_context(|| format!("/proc/{pid}/status has no {name}"));
+        let (resident_bytes, peak_resident_bytes) = (memory("VmRSS:")?, memory("VmHWM:")?);
+        let ticks = TICK * u32::try_from(ticks).unwrap_or(u32::MAX);
+        Ok(Self { ticks, threads: threads(pid), resident_bytes, peak_resident_bytes })
     }
 
     /// The sum over several processes. None if there are none.
@@ -38,6 +43,7 @@ impl ProcessStats {
             // Thread ids are unique on a machine, so two processes never share one.
             sum.threads.extend(one.threads);
             sum.resident_bytes += one.resident_bytes;
+            sum.peak_resident_bytes += one.peak_resident_bytes;
             sum
         }))
     }
@@ -90,8 +96,8 @@ fn running_nanos(schedstat: &str) -> Option<u64> {
     schedstat.split_ascii_whitespace().next()?.parse().ok()
 }
 
-fn resident_bytes(status: &str) -> Option<u64> {
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
+fn memory_bytes(status: &str, name: &str) -> Option<u64> {
+    let line = status.lines().find_map(|line| line.strip_prefix(name))?;
     let kibibytes: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
     Some(kibibytes * 1024)
 }
@@ -150,8 +156,8 @@ mod tests {
 
     #[test]
     fn memory_and_thread_time_are_parsed() {
-        assert_eq!(resident_bytes("Name:\tx\nVmRSS:\t   2048 kB\nRssAnon:\t1 kB\n"), Some(2048 * 1024));
-        assert_eq!(resident_bytes("Name:\tkthreadd\n"), None);
+        assert_eq!(memory_bytes("Name:\tx\nVmRSS:\t   2048 kB\nRssAnon:\t1 kB\n", "VmRSS:"), Some(2048 * 1024));
+        assert_eq!(memory_bytes("Name:\tkthreadd\n", "VmRSS:"), None);
         assert_eq!(running_nanos("1677045 6500 2\n"), Some(1_677_045));
     }
 
@@ -161,6 +167,7 @@ mod tests {
             ticks: Duration::from_millis(ticks),
             threads: threads.iter().copied().collect(),
             resident_bytes: 0,
+            peak_resident_bytes: 0,
         };
         let before = reading(100, &[(1, 60_000_000), (2, 40_000_000)]);
         let all_there = reading(130, &[(1, 75_000_000), (2, 55_500_000), (3, 1_000_000)]);

@@ -3,6 +3,7 @@
 
 #![expect(clippy::unwrap_used, reason = "in a test a panic is the report")]
 
+mod cost;
 mod small_http;
 mod small_server;
 
@@ -58,7 +59,6 @@ fn failures(run: &Value) -> (u64, u64, u64) {
 
 const PUSH: &str = "push --subscribers 5 --instances 3 --rounds 4 --pause 20ms";
 const CHURN: &str = "churn --connections 6 --services 8 --duration 400ms --pause 1ms";
-const STORM: &str = "storm --clients 20 --services 4 --subscribers 40 --settle 100ms";
 
 const SMALL_HTTP: &str = "--connections 3 --instances 20 --services 7 --count 100";
 /// Twenty instances send two heartbeats each.
@@ -79,11 +79,21 @@ async fn every_workload_succeeds_against_a_correct_server() {
         &format!("{HELD} --services 7"),
         &format!("{PUSH} --wait 20s"),
         &format!("{CHURN} --wait 20s"),
-        &format!("{STORM} --wait 20s"),
     ] {
         let (success, run) = bench(Mistake::None, workload).await;
         assert_eq!(failures(&run), (0, 0, 0), "{workload:?}: {run}");
         assert!(success, "{workload:?}: {run}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn fleet_has_right_lists_after_each_phase() {
+    let (_, runs) = run("fleet --clients 60 --services 8 --subscriptions 3 --rest 10ms", &[]).await;
+    let run = &runs[0];
+    // A busy machine may cause suspicions and elections, which count as wrong.
+    assert!(run["lost"] == 0 && !run["notes"].to_string().contains("vanished"), "{run}");
+    for phase in ["cold_start", "rolling_update", "kill"] {
+        assert!(run[format!("{phase}_received_bytes")].as_f64().unwrap() > 100_000.0, "{phase}: {run}");
     }
 }
 
@@ -143,7 +153,7 @@ async fn workloads_use_all_nodes_of_a_cluster() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn missing_pushes_are_counted_as_lost() {
-    for workload in [PUSH, CHURN, STORM] {
+    for workload in [PUSH, CHURN] {
         // The pushes never arrive, however long the command waits.
         counted_as("lost", Mistake::DropPushes, &format!("{workload} --wait 500ms")).await;
     }

@@ -24,20 +24,26 @@ const LOOK: Duration = Duration::from_millis(200);
 #[derive(Clone)]
 pub(crate) struct RaftStatus {
     pub leads: bool,
-    knows_leader: bool,
+    pub knows_leader: bool,
+    pub term: Option<u64>,
+    /// The addresses of the members that the node suspects or takes for dead.
+    pub not_up: Vec<String>,
     snapshot: Option<u64>,
     purged: Option<u64>,
 }
 
 impl RaftStatus {
-    async fn of(caller: &mut HttpCaller) -> Result<Self, CallError> {
+    pub(crate) async fn of(caller: &mut HttpCaller) -> Result<Self, CallError> {
         let body = caller.call(message::cluster()).await?;
         let cluster: Value = serde_json::from_slice(&body)
             .map_err(|error| CallError::Wrong(format!("cannot parse the state of the cluster: {error}")))?;
         let raft = &cluster["raft"];
+        let not_up = cluster["members"].as_array().into_iter().flatten().filter(|member| member["state"] != "up");
         Ok(Self {
             leads: raft["role"] == "leader",
             knows_leader: raft["leader"].is_string(),
+            term: raft["term"].as_u64(),
+            not_up: not_up.filter_map(|member| Some(member["address"].as_str()?.to_owned())).collect(),
             snapshot: raft["snapshot"].as_u64(),
             purged: raft["purged"].as_u64(),
         })
@@ -58,9 +64,10 @@ pub(crate) async fn settled(session: &BenchSession) -> Result<()> {
     let until = Instant::now() + SETTLING;
     loop {
         let statuses = of_all(session).await;
-        let has_leader = statuses
-            .as_ref()
-            .is_ok_and(|all| all.iter().all(|one| one.knows_leader) && all.iter().filter(|one| one.leads).count() == 1);
+        let has_leader = statuses.as_ref().is_ok_and(|all| {
+            all.iter().all(|one| one.knows_leader && one.not_up.is_empty())
+                && all.iter().filter(|one| one.leads).count() == 1
+        });
         if has_leader && all_ready(session).await {
             return Ok(());
         }

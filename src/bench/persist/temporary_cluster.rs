@@ -56,6 +56,11 @@ impl TemporaryCluster {
         Ok(command.stdin(Stdio::piped()).stdout(Stdio::null()).spawn()?)
     }
 
+    /// Kills a node with SIGKILL.
+    pub(crate) fn kill(&mut self, node: usize) -> Result<()> {
+        self.nodes[node].1.0.kill().context("cannot kill a node")
+    }
+
     pub(crate) fn addresses(&self) -> Vec<String> {
         self.nodes.iter().map(|(port, _)| address(*port)).collect()
     }

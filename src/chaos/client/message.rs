@@ -30,6 +30,8 @@ pub struct InstanceMetadata {
     /// The health check that Roster makes.
     #[serde(rename = "roster.check", skip_serializing_if = "Option::is_none")]
     check: Option<&'static str>,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    padding: String,
 }
 
 impl ClientInstance {
@@ -45,7 +47,12 @@ impl ClientInstance {
             enabled: true,
             ephemeral: true,
             cluster_name: "DEFAULT",
-            metadata: InstanceMetadata { zone: "a", version: compact_str::format_compact!("{version}"), check: None },
+            metadata: InstanceMetadata {
+                zone: "a",
+                version: compact_str::format_compact!("{version}"),
+                check: None,
+                padding: String::new(),
+            },
         }
     }
 
@@ -54,6 +61,12 @@ impl ClientInstance {
         let mut instance = Self { ip: ip.to_compact_string(), ..Self::new(0, port, 0) };
         instance.metadata.check = Some("tcp");
         instance
+    }
+
+    /// Adds about so many bytes of metadata.
+    pub fn padded(mut self, bytes: usize) -> Self {
+        self.metadata.padding = "x".repeat(bytes);
+        self
     }
 
     pub fn host(&self) -> ListedInstance {

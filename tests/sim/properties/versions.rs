@@ -27,9 +27,7 @@ const REMEMBERED: Micros = limits::TOMBSTONE_MILLIS * MILLI;
 
 impl Versions {
     pub fn look(&mut self, world: &mut World) {
-        // A node without members keeps no tombstones, and may have got members since the last look.
         let looked = std::mem::replace(&mut self.looked, world.now);
-        self.newest.retain(|(host, ..), _| world.hosts[*host].alone_until <= looked);
         let recent = |connection: &Connection| {
             let end = connection.ended.or(connection.orphaned);
             end.is_none_or(|end| world.now - end < 60 * SECOND)
@@ -68,7 +66,8 @@ impl Versions {
                     world.fail("versions", format!("host {host} has {state:?}, its owner {owner:?}"));
                 }
                 let (last, since) = self.newest.entry(key).or_insert((state.version, world.now));
-                if *last > state.version {
+                // It may have been without members since the last look.
+                if *last > state.version && world.hosts[host].alone_until <= looked {
                     world.fail("versions", format!("host {host} had {last:?} and has {state:?}"));
                 }
                 if *last != state.version {
