@@ -111,10 +111,10 @@ impl HybridClock {
 
     /// The hybrid time, in milliseconds.
     pub(crate) fn now(&mut self, now: Now) -> Millis {
-        let run_on = self.run_on(now).min(self.reach());
-        self.last = self.last.max(run_on);
-        if now.wall >= self.last {
-            self.last = now.wall;
+        let run_on = self.run_on(now);
+        self.last = self.last.max(run_on.min(self.reach())).max(now.wall);
+        // The wall clock may overtake a clock that waits at its ceiling. That one keeps its lead.
+        if now.wall >= self.last.max(run_on) {
             self.base = (now.wall, now.tick);
         }
         self.last
@@ -254,5 +254,15 @@ mod tests {
     fn ticks_do_not_wrap() {
         assert_eq!(Tick(u64::MAX) + 1, Tick(u64::MAX));
         assert_eq!(Tick(3).since(Tick(7)), 0);
+    }
+
+    /// Seed 664426 of `tests/sim`.
+    #[test]
+    fn a_lead_outlasts_a_pause_in_which_the_wall_clock_passes_the_ceiling() {
+        let (mut clock, resumed) = (HybridClock::above(105_000, Tick(0)), Now { tick: Tick(20_000), wall: 120_000 });
+        clock.raise_ceiling(115_000);
+        assert_eq!(clock.now(resumed), 120_000);
+        clock.raise_ceiling(140_000);
+        assert!(clock.now(resumed) > 124_000);
     }
 }
