@@ -284,7 +284,7 @@ impl Distro {
     ) {
         self.counts.taken += 1;
         let PublicationState { id, version, owner, .. } = state;
-        if let Some(location) = location {
+        let number = if let Some(location) = location {
             let number = self.records.put(
                 &shared_id(location, registry),
                 Some(location),
@@ -295,11 +295,13 @@ impl Distro {
             self.tombstones.remove(number);
             let lease_end = now + remaining_lease(state);
             self.settle(now, number, members.cluster(), |_, _| Some(lease_end));
+            Some(number)
         } else {
             let tombstone = Tombstone { cause: state.ended.clone(), successor: state.successor.clone() };
             self.add_tombstone(now, id, (*version, *owner, tombstone), members);
-        }
-        if let Some(number) = self.records.find(id) {
+            self.records.find(id)
+        };
+        if let Some(number) = number {
             // The owner tells the newer state itself.
             members.forget(number);
         }

@@ -1,8 +1,8 @@
 //! The messages that wait to be sent on one stream.
 //!
 //! This is not a channel. A new push of a service replaces an older one that was not sent yet. A push is encoded only when the
-//! transport is ready for it, so waiting pushes share the instance lists. Long lists reach the socket without a copy. tonic's
-//! encoder cannot do that, so the messages are framed here.
+//! transport is ready for it, so waiting pushes share the instance lists. A long list is shared until it is written. tonic's
+//! encoder would copy it whole, so the messages are framed here.
 
 use std::{
     collections::VecDeque,
