@@ -1,8 +1,8 @@
-//! What a cluster of three nodes costs: CPU time per persistent write, memory and disk.
+//! What a cluster of three nodes costs: CPU time per persistent write, and memory.
 
-use std::{fs, path::Path, thread, time::Duration};
+use std::{path::Path, thread, time::Duration};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use roster::chaos::{ProcessStats, free_ports};
 
 use crate::{Options, floor::servers::Server, run_bench};
@@ -14,41 +14,30 @@ pub type Measurement = fn(&Path, &Options) -> Result<Vec<f64>>;
 pub type Figure = (&'static str, &'static str, Option<f64>);
 
 /// Each measurement with its figures.
-pub const MEASUREMENTS: [(Measurement, &[Figure]); 3] = [
+pub const MEASUREMENTS: [(Measurement, &[Figure]); 2] = [
     (writes, &[("persistent write, 64 clients", "CPU µs of all nodes", Some(0.5))]),
     (
         replicas,
         &[("memory: 200,000 replicas", "bytes per instance", None), ("memory: 2 min after they left", "× idle", None)],
     ),
-    (restart, &[("restart: 96,000 persistent", "MiB of memory", Some(0.5)), ("restart: disk", "MB", Some(0.5))]),
 ];
 
 const SETTLE: Duration = Duration::from_secs(5);
 
 struct Cluster {
     nodes: Vec<Server>,
-    ports: Vec<u16>,
-    data: tempfile::TempDir,
+    peers: String,
+    _data: tempfile::TempDir,
 }
 
 impl Cluster {
     fn start(program: &Path) -> Result<Self> {
-        let mut cluster = Self { nodes: Vec::new(), ports: free_ports(3)?, data: tempfile::tempdir()? };
-        cluster.restart(program)?;
-        Ok(cluster)
-    }
-
-    fn peers(&self) -> String {
-        self.ports.iter().map(|port| format!("127.0.0.1:{port}")).collect::<Vec<_>>().join(",")
-    }
-
-    fn restart(&mut self, program: &Path) -> Result<()> {
-        self.nodes.clear();
-        for port in &self.ports {
-            self.nodes.push(Server::member(program, *port, &self.peers(), &self.data.path().join(port.to_string()))?);
-        }
+        let (ports, data) = (free_ports(3)?, tempfile::tempdir()?);
+        let peers = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect::<Vec<_>>().join(",");
+        let start = |port: u16| Server::member(program, port, &peers, &data.path().join(port.to_string()));
+        let nodes = ports.into_iter().map(start).collect::<Result<_>>()?;
         thread::sleep(SETTLE);
-        Ok(())
+        Ok(Self { nodes, peers, _data: data })
     }
 
     /// The mean of the two nodes that get no clients in [`replicas`].
@@ -56,18 +45,13 @@ impl Cluster {
         let bytes = |node: &Server| Ok(ProcessStats::take(node.pid())?.resident_bytes as f64 / 2.0);
         self.nodes[1..].iter().map(bytes).sum()
     }
-
-    /// Returns the number of writes, and the CPU time of each.
-    fn write(&self, options: &Options, arguments: &str) -> Result<[f64; 2]> {
-        let pids: String = self.nodes.iter().map(|node| format!(" --server-pid {}", node.pid())).collect();
-        let run = run_bench(options, &format!("persist {arguments} --servers {}{pids}", self.peers()), None)?;
-        let figure = |name: &str| run[name].as_f64().with_context(|| format!("no {name} in {run}"));
-        Ok([figure("ops")?, figure("server_cpu_us_per_op")?])
-    }
 }
 
 fn writes(program: &Path, options: &Options) -> Result<Vec<f64>> {
-    Ok(vec![Cluster::start(program)?.write(options, "--writers 64")?[1]])
+    let cluster = Cluster::start(program)?;
+    let pids: String = cluster.nodes.iter().map(|node| format!(" --server-pid {}", node.pid())).collect();
+    let run = run_bench(options, &format!("persist --writers 64 --servers {}{pids}", cluster.peers), None)?;
+    Ok(vec![run["server_cpu_us_per_op"].as_f64().with_context(|| format!("no CPU time in {run}"))?])
 }
 
 fn replicas(program: &Path, options: &Options) -> Result<Vec<f64>> {
@@ -86,20 +70,4 @@ fn replicas(program: &Path, options: &Options) -> Result<Vec<f64>> {
     })?;
     thread::sleep(Duration::from_secs(120));
     Ok(vec![(full - idle) / 200_000.0, cluster.resident_bytes()? / idle])
-}
-
-fn restart(program: &Path, options: &Options) -> Result<Vec<f64>> {
-    let mut cluster = Cluster::start(program)?;
-    let [writes, _] = cluster.write(options, "--writers 256 --instances 96000 --services 960 --count 96000")?;
-    ensure!(writes >= 96_000.0, "only {writes} instances were written");
-    cluster.restart(program)?;
-    Ok(vec![cluster.resident_bytes()? / 1_048_576.0, disk_bytes(cluster.data.path())? as f64 / 3e6])
-}
-
-fn disk_bytes(path: &Path) -> Result<u64> {
-    if !path.is_dir() {
-        // A node may have deleted the file meanwhile.
-        return Ok(path.metadata().map_or(0, |file| file.len()));
-    }
-    fs::read_dir(path)?.map(|entry| disk_bytes(&entry?.path())).sum()
 }

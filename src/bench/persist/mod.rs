@@ -40,9 +40,6 @@ pub struct PersistWorkload {
     /// How long each run measures
     #[arg(long, default_value = "5s", value_parser = humantime::parse_duration)]
     duration: Duration,
-    /// Stop each run after this many writes instead of after --duration
-    #[arg(long)]
-    count: Option<u64>,
     /// Number of log entries after which temporary nodes make a snapshot [default: the default of a node]
     #[arg(long)]
     snapshot_entries: Option<u64>,
@@ -62,14 +59,14 @@ impl PersistWorkload {
 pub async fn run(session: &BenchSession, args: &PersistWorkload) -> Result<Vec<RunResult>> {
     args.load.check()?;
     raft_status::settled(session).await?;
-    let (mut runs, length) = (Vec::new(), RunLength { duration: args.duration, count: args.count });
+    let mut runs = Vec::new();
     for (number, writers) in args.load.writers.iter().enumerate() {
-        runs.push(one(&session.again(number), &args.load, &length, *writers).await?);
+        runs.push(one(&session.again(number), &args.load, args.duration, *writers).await?);
     }
     Ok(runs)
 }
 
-async fn one(session: &BenchSession, load: &PersistLoad, length: &RunLength, writers: usize) -> Result<RunResult> {
+async fn one(session: &BenchSession, load: &PersistLoad, duration: Duration, writers: usize) -> Result<RunResult> {
     tokio::time::sleep(SETTLE).await;
     let idle = resident(&session.target.pids)?;
     let dir = load.dir();
@@ -83,7 +80,8 @@ async fn one(session: &BenchSession, load: &PersistLoad, length: &RunLength, wri
     };
     let counted = CancellationToken::new();
     let counting = tokio::spawn(raft_status::count_snapshots(HttpCaller::of_all(session), counted.clone()));
-    let mut run = closed_loop::measure(session, length, (0..writers).map(writing).collect()).await?;
+    let length = RunLength { duration, count: None };
+    let mut run = closed_loop::measure(session, &length, (0..writers).map(writing).collect()).await?;
     counted.cancel();
     let (snapshots, purges) = counting.await.context("the task that counts snapshots panicked")??;
     run.count("writers", writers as u64);
