@@ -243,7 +243,7 @@ pub struct PublicationState {
     pub id: ::core::option::Option<PublicationId>,
     #[prost(message, optional, tag = "2")]
     pub version: ::core::option::Option<Version>,
-    /// With `since` 0 if the node has given the publication up, because its client may have moved.
+    /// If the node has given the publication up after a pause, `since` is 2^63 plus the steady time at which the pause began.
     #[prost(message, optional, tag = "3")]
     pub owner: ::core::option::Option<Life>,
     #[prost(uint64, optional, tag = "4")]

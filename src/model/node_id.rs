@@ -5,7 +5,7 @@ use std::{fmt, str::FromStr};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::model::Millis;
+use crate::model::{Millis, SteadyTime};
 
 /// 128 random bits that a node draws at its first start and keeps on disk. An address could not identify a node, because it can
 /// change and be reused.
@@ -51,14 +51,23 @@ pub struct Incarnation {
 }
 
 impl Incarnation {
-    /// The owner of what a running node has given up, because the client may have moved. No life is this one, so it is never alive.
-    pub(crate) fn detached(node: NodeId) -> Self {
-        Self { node, since: 0 }
+    /// Marks [`Incarnation::detached`] in `since`. No clock gets that far.
+    const DETACHED: u64 = 1 << 63;
+
+    /// The owner of what a node has given up after a pause that began at `served`, because the client may have moved. No life is
+    /// this one, so it is never alive.
+    pub(crate) fn detached(node: NodeId, served: SteadyTime) -> Self {
+        Self { node, since: Self::DETACHED | served.0 }
     }
 
     /// Whether this is [`Incarnation::detached`].
     pub(crate) fn is_detached(self) -> bool {
-        self == Self::detached(self.node)
+        self.since & Self::DETACHED != 0
+    }
+
+    /// When the pause began, if this is [`Incarnation::detached`].
+    pub(crate) fn paused_at(self) -> Option<SteadyTime> {
+        self.is_detached().then_some(SteadyTime(self.since & !Self::DETACHED))
     }
 }
 

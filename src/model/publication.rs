@@ -76,6 +76,13 @@ pub struct PublicationState {
     pub successor: Option<ClientId>,
 }
 
+impl PublicationState {
+    /// Whether it is gone because its client has moved. The successor may have ended as well.
+    pub(crate) fn is_replaced(&self) -> bool {
+        self.ended == Some(Cause::Replaced) || self.successor.is_some()
+    }
+}
+
 /// What a client publishes for one service.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Publication {

@@ -18,7 +18,7 @@ use crate::{
         membership::Members,
         registry::{Publisher, Registry, ServiceNo},
     },
-    model::{Cause, ClientId, Incarnation, Instance, NodeId, PublicationId, SteadyTime, Tick, limits},
+    model::{Cause, ClientId, Incarnation, Instance, PublicationId, SteadyTime, Tick, limits},
 };
 
 /// A client whose publications this node gives up.
@@ -27,6 +27,7 @@ pub(super) struct DetachingClient {
     client: ClientId,
     /// The last service that is done.
     after: Option<ServiceNo>,
+    owner: Incarnation,
     lease_end: Tick,
 }
 
@@ -34,25 +35,19 @@ impl Distro {
     /// A life of another node says that it serves at this time.
     pub(crate) fn serves(&mut self, life: Incarnation, at: SteadyTime) {
         let served = self.served.entry(life).or_insert(at);
-        let before = std::mem::replace(served, at.max(*served));
-        if before + limits::ABANDONED_MILLIS < at {
-            self.paused(life.node, before);
-        }
+        *served = at.max(*served);
     }
 
-    /// A node did not serve for a while after this time. What it detaches had a connection until then.
-    pub(crate) fn paused(&mut self, node: NodeId, since: SteadyTime) {
-        self.served.insert(Incarnation::detached(node), since);
-    }
-
-    /// Gives up the publications of a client whose connection ended. They stay until `lease_end`, as if this node had died.
-    pub(crate) fn detach(&mut self, client: ClientId, lease_end: Tick) {
-        self.detaching.push_back(DetachingClient { client, after: None, lease_end });
+    /// Gives up the publications of a client whose connection ended in a pause that began at `paused`. They stay until
+    /// `lease_end`, as if this node had died.
+    pub(crate) fn detach(&mut self, client: ClientId, paused: SteadyTime, lease_end: Tick) {
+        let owner = Incarnation::detached(self.this.node, paused);
+        self.detaching.push_back(DetachingClient { client, after: None, owner, lease_end });
     }
 
     pub(super) fn detach_some(&mut self, now: Tick, registry: &Registry, members: &mut Members) {
         for _ in 0..limits::EXPIRED_PER_POLL {
-            let Some(DetachingClient { client, after, lease_end }) = self.detaching.front_mut() else { return };
+            let Some(DetachingClient { client, after, owner, lease_end }) = self.detaching.front_mut() else { return };
             let client = registry.client_no(client);
             *after = client.and_then(|client| registry.next_published(client, *after));
             let Some(number) = after.zip(client).and_then(|location| self.records.at(location)) else {
@@ -60,8 +55,7 @@ impl Distro {
                 continue;
             };
             let record = self.records.get(number);
-            let (id, owner) = (record.id.clone(), Incarnation::detached(self.this.node));
-            self.records.put(&id, record.location, record.version(), owner, record.hash());
+            self.records.put(&record.id.clone(), record.location, record.version(), *owner, record.hash());
             self.orphans.add(number, Lease::default(), *lease_end);
             members.mark(now, number);
         }
@@ -74,13 +68,25 @@ impl Distro {
     }
 
     /// If `ended` was removed while a publication of the same program hid it, that one is its successor.
-    pub(crate) fn name_successor(&mut self, (service, ended): (ServiceNo, &Publisher), registry: &Registry) {
-        let tombstone = self.record_of(service, ended, registry).and_then(|number| self.tombstones.get_mut(number));
-        let Some(Tombstone { successor: successor @ None, .. }) = tombstone else { return };
+    ///
+    /// The node of the successor tells all others. Their leases may last longer, and it could not end them later, when its client
+    /// deregisters.
+    pub(crate) fn name_successor(
+        &mut self,
+        now: Tick,
+        (service, ended): (ServiceNo, &Publisher),
+        registry: &Registry,
+        members: &mut Members,
+    ) {
+        let Some(number) = self.record_of(service, ended, registry) else { return };
+        let Some(Tombstone { successor: successor @ None, .. }) = self.tombstones.get_mut(number) else { return };
         let others = registry.overlapping(service, &ended.client.id, ended.instances());
         let same = others.iter().filter(|other| other.client.attributes == ended.client.attributes);
         let shown = same.max_by_key(|other| other.order()).filter(|other| other.order() > ended.order());
         *successor = shown.map(|other| other.client.id.clone());
+        if self.successor(number).is_some_and(|successor| self.records.get(successor).owner() == self.this) {
+            members.mark(now, number);
+        }
     }
 
     /// The living successor of a removed publication. The client may have moved several times.
@@ -133,7 +139,8 @@ impl Distro {
             let is_lost =
                 is_orphan || (!other.client.id.is_address() && members.out_of_touch().any(|life| life == owner));
             let is_covered = other.instances().iter().all(|instance| addresses.contains(&instance.address()));
-            let were_both_connected = self.served.get(&owner).is_some_and(|served| *served > connected);
+            let served = owner.paused_at().or_else(|| self.served.get(&owner).copied());
+            let were_both_connected = served.is_some_and(|served| served > connected);
             let is_same_client = other.client.attributes == own.client.attributes && !were_both_connected;
             if is_lost && is_covered && is_same_client && other.order() < own.order() {
                 by_owner.entry(owner).and_modify(|one| *one = None).or_insert(Some(number));

@@ -243,8 +243,7 @@ impl Distro {
         let is_corrected = is_owned && from_owner && record.hash() != Some(digest::fingerprint(state));
         let is_detached = is_owned && record.location.is_some() && state.owner.is_detached();
         // That a lease ran out elsewhere is not enough: that node may have lost the owner much earlier than this one.
-        let has_successor = state.ended == Some(Cause::Replaced) || state.successor.is_some();
-        let is_replaced = has_successor && self.orphans.get(number).is_some();
+        let is_replaced = state.is_replaced() && self.orphans.get(number).is_some();
         if is_corrected || is_detached || is_replaced {
             StateComparison::Newer
         } else if state.publication.is_some()

@@ -105,9 +105,7 @@ impl Distro {
         if next.is_none() {
             let records = &self.records;
             self.ended.retain(|life, _| records.holdings(*life).is_some());
-            let is_member = |node| node == cluster.this.node || cluster.peer(node).is_some();
-            self.served
-                .retain(|life, _| records.holdings(*life).is_some() || life.is_detached() && is_member(life.node));
+            self.served.retain(|life, _| records.holdings(*life).is_some());
         }
     }
 

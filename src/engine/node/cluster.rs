@@ -165,7 +165,7 @@ impl Node {
     /// Whether a client has moved on from an owner that this node does not hear. Its death may not be confirmed here, so there is no
     /// lease yet. If the owner returns, it corrects this.
     fn is_replaced_elsewhere(&self, state: &PublicationState) -> bool {
-        state.ended == Some(Cause::Replaced)
+        state.is_replaced()
             && self.distro.ended(&state.id).is_none()
             && self.members.missed().any(|life| life == state.owner)
     }

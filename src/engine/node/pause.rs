@@ -19,8 +19,7 @@ use crate::{
 /// The last pause that was long enough for clients to leave.
 #[derive(Debug, Default)]
 pub(super) struct Pause {
-    /// When the first clients may have left. Their leases run from then.
-    abandoned: Tick,
+    began: Tick,
     resumed: Tick,
     /// The clients that have answered a detection request since.
     stayed: BTreeSet<ClientNo>,
@@ -37,10 +36,7 @@ impl Node {
             self.outputs.push(Output::Ceiling(self.clock.lock().run_on(now)));
         }
         if late > limits::ABANDONED_MILLIS {
-            let began = Tick(now.tick.0 - late);
-            self.distro.paused(self.cluster().this.node, self.steady_time(began));
-            let abandoned = began + limits::ABANDONED_MILLIS;
-            self.pause = Pause { abandoned, resumed: now.tick, stayed: BTreeSet::new() };
+            self.pause = Pause { began: Tick(now.tick.0 - late), resumed: now.tick, stayed: BTreeSet::new() };
             self.outputs.push(Output::Resumed(late));
         }
     }
@@ -58,16 +54,18 @@ impl Node {
         client.since < self.pause.resumed && !client.id.is_address() && !self.pause.stayed.contains(&number)
     }
 
-    /// Until when the publications of a client stay that left during the last pause.
+    /// Until when the publications of a client stay that left during the last pause. Leases run from when the first
+    /// clients may have left.
     pub(super) fn lease_end(&self, client: ClientNo) -> Tick {
-        self.pause.abandoned + lease(&self.registry.client(client).attributes)
+        self.pause.began + limits::ABANDONED_MILLIS + lease(&self.registry.client(client).attributes)
     }
 
     /// Begins the leases of what [`Node::disconnect`] kept. If this node leaves, the others have begun them.
     pub(super) fn detach_orphaned(&mut self) {
         for client in self.registry.take_orphaned() {
             if self.members.phase != Phase::Leaving {
-                self.distro.detach(self.registry.client(client).id.clone(), self.lease_end(client));
+                let (id, paused) = (self.registry.client(client).id.clone(), self.steady_time(self.pause.began));
+                self.distro.detach(id, paused, self.lease_end(client));
             }
         }
     }

@@ -77,7 +77,7 @@ impl Node {
     /// Follows the publications that the last change removed or overwrote. `by_client`: whether a client of this node did that.
     pub(super) fn follow_ended(&mut self, now: Now, by_client: bool) {
         for (service, ended) in self.registry.take_ended() {
-            self.distro.name_successor((service, &ended), &self.registry);
+            self.distro.name_successor(now.tick, (service, &ended), &self.registry, &mut self.members);
             if by_client {
                 for id in self.distro.end_replaced(now.tick, (service, &ended), &self.registry, &mut self.members) {
                     self.remove_copy(now, &id, Cause::Replaced);
