@@ -105,8 +105,11 @@ fn main() -> Result<()> {
         return bare_server::run(port);
     }
     if let Some(baseline) = &options.baseline {
-        println!("{}", table("baseline", &compare(baseline, &options)?));
-        return Ok(());
+        // What was measured before a failure took minutes.
+        let mut rows = Vec::new();
+        let compared = compare(baseline, &options, &mut rows);
+        println!("{}", table("baseline", &rows));
+        return compared;
     }
     let mut rows = Vec::new();
     {
@@ -136,8 +139,7 @@ impl Options {
 }
 
 /// Compares two builds of Roster.
-fn compare(baseline: &Path, options: &Options) -> Result<Vec<Row>> {
-    let mut rows = Vec::new();
+fn compare(baseline: &Path, options: &Options, rows: &mut Vec<Row>) -> Result<()> {
     for (name, unit, workload, figure, target) in BASELINE_ROWS.into_iter().filter(|(name, ..)| options.measures(name))
     {
         let (old, new) = (Server::roster(baseline, None)?, Server::roster(&options.roster, None)?);
@@ -154,7 +156,7 @@ fn compare(baseline: &Path, options: &Options) -> Result<Vec<Row>> {
         let row = |(&(name, unit, target), (old, new))| Row { pairs: vec![[old, new]], ..Row::new(name, unit, target) };
         rows.extend(figures.iter().zip(pairs).map(row));
     }
-    Ok(rows)
+    Ok(())
 }
 
 /// Fills a row with the CPU time per operation of both servers.

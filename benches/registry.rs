@@ -4,10 +4,11 @@
 
 mod cluster;
 
-use std::hint::black_box;
+use std::{cell::RefCell, hint::black_box};
 
+use bytes::Bytes;
 use cluster::{INSTANCES, SERVICES, instance, service};
-use criterion::{BenchmarkId, Criterion, Throughput};
+use criterion::{BatchSize, BenchmarkId, Criterion, Throughput};
 use roster::{
     engine::{
         node::{Input, Membership, Node, NodeSettings, Output, Reply, WriteOperation},
@@ -107,6 +108,7 @@ fn main() {
     heartbeats(&mut criterion);
     reads(&mut criterion);
     views(&mut criterion);
+    large_list(&mut criterion);
     pushes(&mut criterion);
     criterion.final_summary();
 }
@@ -192,6 +194,28 @@ fn views(criterion: &mut Criterion) {
             bencher.iter(|| query(&node, black_box(0)));
         });
     }
+    group.finish();
+}
+
+/// The list of 2,000 instances after one of them changed. It should take no longer than two copies.
+fn large_list(criterion: &mut Criterion) {
+    let mut group = criterion.benchmark_group("large list");
+    let (node, mut version) = (RefCell::new(filled(CACHE_BYTES)), 0);
+    let register = |number: usize, version| {
+        let content = Published::One(instance(number / 100, number % 100, version));
+        let client = ClientId::address("large", number as u16);
+        handle(&mut node.borrow_mut(), Input::write(client, service(0), WriteOperation::Register(content)));
+    };
+    (0..2_000).for_each(|number| register(number, 0));
+    let mut list = query(&node.borrow(), 0).hosts;
+    group.bench_function("copy", |bencher| bencher.iter(|| list = Bytes::copy_from_slice(&list)));
+    group.bench_function("follow a change", |bencher| {
+        let change = || {
+            version += 1;
+            register(1_000, version);
+        };
+        bencher.iter_batched(change, |()| drop(query(&node.borrow(), 0)), BatchSize::PerIteration);
+    });
     group.finish();
 }
 

@@ -1,11 +1,18 @@
-//! What a cluster of three nodes costs: CPU time per persistent write, and memory.
+//! What a cluster of three nodes costs: CPU time per persistent write, memory and disk.
 
-use std::{path::Path, thread, time::Duration};
+use std::{
+    fs,
+    io::{self, Write},
+    net::TcpStream,
+    path::Path,
+    thread,
+    time::Duration,
+};
 
-use anyhow::{Context, Result};
-use roster::chaos::{ProcessStats, free_ports};
+use anyhow::{Context, Result, ensure};
+use roster::{bench::TemporaryCluster, chaos::ProcessStats};
 
-use crate::{Options, floor::servers::Server, run_bench};
+use crate::{Options, run_bench};
 
 /// The figures of one build.
 pub type Measurement = fn(&Path, &Options) -> Result<Vec<f64>>;
@@ -14,54 +21,50 @@ pub type Measurement = fn(&Path, &Options) -> Result<Vec<f64>>;
 pub type Figure = (&'static str, &'static str, Option<f64>);
 
 /// Each measurement with its figures.
-pub const MEASUREMENTS: [(Measurement, &[Figure]); 2] = [
+pub const MEASUREMENTS: [(Measurement, &[Figure]); 3] = [
     (writes, &[("persistent write, 64 clients", "CPU µs of all nodes", Some(0.5))]),
     (
         replicas,
         &[("memory: 200,000 replicas", "bytes per instance", None), ("memory: 2 min after they left", "× idle", None)],
     ),
+    (
+        restart,
+        &[("restart: 96,000 persistent", "MiB of memory", Some(0.5)), ("restart: their data", "MB of disk", Some(0.5))],
+    ),
 ];
 
-const SETTLE: Duration = Duration::from_secs(5);
+const NODES: usize = 3;
+const SETTLE: Duration = Duration::from_secs(10);
 
-struct Cluster {
-    nodes: Vec<Server>,
-    peers: String,
-    _data: tempfile::TempDir,
+fn start(program: &Path) -> Result<TemporaryCluster> {
+    let cluster = TemporaryCluster::start(program, NODES, &std::env::temp_dir(), &[])?;
+    thread::sleep(SETTLE);
+    Ok(cluster)
 }
 
-impl Cluster {
-    fn start(program: &Path) -> Result<Self> {
-        let (ports, data) = (free_ports(3)?, tempfile::tempdir()?);
-        let peers = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect::<Vec<_>>().join(",");
-        let start = |port: u16| Server::member(program, port, &peers, &data.path().join(port.to_string()));
-        let nodes = ports.into_iter().map(start).collect::<Result<_>>()?;
-        thread::sleep(SETTLE);
-        Ok(Self { nodes, peers, _data: data })
-    }
+/// The mean of the two nodes that get no clients in [`replicas`].
+fn resident_bytes(cluster: &TemporaryCluster) -> Result<f64> {
+    cluster.pids()[1..].iter().map(|pid| Ok(ProcessStats::take(*pid)?.resident_bytes as f64 / 2.0)).sum()
+}
 
-    /// The mean of the two nodes that get no clients in [`replicas`].
-    fn resident_bytes(&self) -> Result<f64> {
-        let bytes = |node: &Server| Ok(ProcessStats::take(node.pid())?.resident_bytes as f64 / 2.0);
-        self.nodes[1..].iter().map(bytes).sum()
-    }
+fn persist(cluster: &TemporaryCluster, options: &Options, load: &str) -> Result<f64> {
+    let pids: String = cluster.pids().iter().map(|pid| format!(" --server-pid {pid}")).collect();
+    let run = run_bench(options, &format!("persist {load} --servers {}{pids}", cluster.addresses().join(",")), None)?;
+    run["server_cpu_us_per_op"].as_f64().with_context(|| format!("no CPU time in {run}"))
 }
 
 fn writes(program: &Path, options: &Options) -> Result<Vec<f64>> {
-    let cluster = Cluster::start(program)?;
-    let pids: String = cluster.nodes.iter().map(|node| format!(" --server-pid {}", node.pid())).collect();
-    let run = run_bench(options, &format!("persist --writers 64 --servers {}{pids}", cluster.peers), None)?;
-    Ok(vec![run["server_cpu_us_per_op"].as_f64().with_context(|| format!("no CPU time in {run}"))?])
+    Ok(vec![persist(&start(program)?, options, "--writers 64 --count 30000")?])
 }
 
 fn replicas(program: &Path, options: &Options) -> Result<Vec<f64>> {
-    let cluster = Cluster::start(program)?;
+    let cluster = start(program)?;
     let hold = "hold --connections 200 --instances-per-connection 1000 --services 20000 --settle 20s --duration 2s";
-    let (idle, hold) = (cluster.resident_bytes()?, format!("{hold} --server {}", cluster.nodes[0].address()));
+    let (idle, hold) = (resident_bytes(&cluster)?, format!("{hold} --server {}", cluster.addresses()[0]));
     let full = thread::scope(|scope| {
         let (holding, mut readings) = (scope.spawn(|| run_bench(options, &hold, None)), Vec::new());
         while !holding.is_finished() {
-            readings.push(cluster.resident_bytes()?);
+            readings.push(resident_bytes(&cluster)?);
             thread::sleep(Duration::from_secs(1));
         }
         holding.join().ok().context("the load generator")??;
@@ -69,5 +72,25 @@ fn replicas(program: &Path, options: &Options) -> Result<Vec<f64>> {
         readings.into_iter().nth_back(1).context("the instances were not held")
     })?;
     thread::sleep(Duration::from_secs(120));
-    Ok(vec![(full - idle) / 200_000.0, cluster.resident_bytes()? / idle])
+    Ok(vec![(full - idle) / 200_000.0, resident_bytes(&cluster)? / idle])
+}
+
+fn restart(program: &Path, options: &Options) -> Result<Vec<f64>> {
+    let mut cluster = start(program)?;
+    // The probes of so many instances would take a small machine.
+    let mut stream = TcpStream::connect(&cluster.addresses()[0])?;
+    write!(stream, "PUT /nacos/v1/ns/operator/switches?entry=check&value=false HTTP/1.0\r\n\r\n")?;
+    let response = io::read_to_string(stream)?;
+    ensure!(response.ends_with("ok"), "health checks are not switched off: {response}");
+    persist(&cluster, options, "--writers 256 --instances 96000 --count 96000")?;
+    cluster.restart()?;
+    thread::sleep(2 * SETTLE);
+    Ok(vec![resident_bytes(&cluster)? / f64::from(1 << 20), (disk_bytes(cluster.dir())? / NODES as u64) as f64 / 1e6])
+}
+
+fn disk_bytes(path: &Path) -> io::Result<u64> {
+    match path.is_dir() {
+        true => fs::read_dir(path)?.map(|entry| disk_bytes(&entry?.path())).sum(),
+        false => Ok(path.metadata()?.len()),
+    }
 }

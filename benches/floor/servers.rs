@@ -59,14 +59,6 @@ impl Server {
         }
     }
 
-    /// Starts a member of a cluster.
-    pub fn member(program: &Path, port: u16, peers: &str, data: &Path) -> Result<Self> {
-        let mut command = Command::new(program);
-        command.args(["server", "--host", "127.0.0.1", "--port", &port.to_string(), "--peers", peers]);
-        command.args(["--advertise", &format!("127.0.0.1:{port}"), "--data"]).arg(data);
-        Self::start(command, port, None)
-    }
-
     /// The variable with which commands log in.
     pub fn login(&self) -> Option<(&'static str, &'static str)> {
         self.has_admin.then_some(("ROSTER_ADMIN_PASSWORD", ADMIN_PASSWORD))

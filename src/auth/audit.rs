@@ -95,6 +95,17 @@ pub struct AuditTrail {
     writing: Mutex<()>,
 }
 
+/// Entries that are written when they are dropped. A node that stops drops the blocking tasks that have not begun.
+struct UnwrittenEntries(Arc<AuditTrail>, Vec<AuditEntry>);
+
+impl Drop for UnwrittenEntries {
+    fn drop(&mut self) {
+        if let Err(error) = self.0.append(std::mem::take(&mut self.1)) {
+            tracing::error!(%error, "cannot write the audit trail; changes are missing there");
+        }
+    }
+}
+
 impl AuditTrail {
     /// The trail in this data directory.
     pub fn new(dir: &Path) -> Arc<Self> {
@@ -103,11 +114,9 @@ impl AuditTrail {
 
     /// Writes entries, and returns when the system has them. A failure is only logged, because the changes are already made.
     pub async fn write(self: &Arc<Self>, entries: Vec<AuditEntry>) {
-        let trail = self.clone();
-        let written = tokio::task::spawn_blocking(move || trail.append(entries)).await;
-        if let Err(error) = written.unwrap_or_else(|error| Err(io::Error::other(error))) {
-            tracing::error!(%error, "cannot write the audit trail; changes are missing there");
-        }
+        let entries = UnwrittenEntries(self.clone(), entries);
+        // An error means that the node stops. The entries are written then, too.
+        let _ = tokio::task::spawn_blocking(move || drop(entries)).await;
     }
 
     fn append(&self, entries: Vec<AuditEntry>) -> io::Result<()> {
@@ -273,6 +282,14 @@ mod tests {
         assert_eq!(read(AuditFilter { target: "ord".into(), ..AuditFilter::default() }).await, [3, 1]);
         assert_eq!(read(AuditFilter { within: 2, limit: 1, ..AuditFilter::default() }).await, [3]);
         assert_eq!(read(AuditFilter { user: "bob".into(), ..AuditFilter::default() }).await, [0; 0]);
+    }
+
+    #[test]
+    fn an_entry_is_written_while_the_node_stops() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let stopped = tokio::runtime::Builder::new_current_thread().build().expect("a runtime").handle().clone();
+        stopped.block_on(AuditTrail::new(dir.path()).write(vec![entry(1, "orders")]));
+        assert!(fs::read_to_string(dir.path().join(NEWER)).expect("is written").contains("orders"));
     }
 
     #[tokio::test]

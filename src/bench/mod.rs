@@ -35,7 +35,7 @@ use std::{process::ExitCode, time::Duration};
 
 use anyhow::{Result, ensure};
 
-pub use persist::{DiskSpeed, PersistLoad, WriteTarget};
+pub use persist::{DiskSpeed, PersistLoad, TemporaryCluster, WriteTarget};
 use report::{BenchReport, RunResult};
 pub use report::{Latencies, latencies, record};
 use session::{BenchSession, BenchTarget};

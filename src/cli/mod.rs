@@ -125,7 +125,11 @@ struct ServiceGroup {
 ///
 /// This function is not `async`, because then the crate of `main` would compile the code of the whole server again.
 pub fn run(cli: Cli) -> anyhow::Result<ExitCode> {
-    tokio::runtime::Builder::new_multi_thread().enable_all().build()?.block_on(execute(cli))
+    tokio::runtime::Builder::new_multi_thread()
+        .on_thread_park(crate::runtime::release_memory)
+        .enable_all()
+        .build()?
+        .block_on(execute(cli))
 }
 
 async fn execute(cli: Cli) -> anyhow::Result<ExitCode> {

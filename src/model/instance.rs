@@ -44,9 +44,8 @@ pub enum InstanceId {
     /// `<ip>#<port>#<cluster>#<group>@@<service>`, rendered when asked (Nacos generator `simple`).
     #[default]
     Derived,
-    /// To be generated when published (Nacos generator `snowflake`).
-    Snowflake,
-    /// Given by the client, or generated. Boxed because few instances have one.
+    /// Given by the client, or generated. Empty until it is generated. Boxed because few instances have one; a third variant would
+    /// make each instance 8 bytes longer.
     Given(Box<CompactString>),
 }
 
@@ -81,11 +80,21 @@ pub(crate) enum InstanceError {
 pub(crate) struct IdGeneratorError;
 
 impl InstanceId {
+    /// An id that is to be generated when the instance is published (Nacos generator `snowflake`).
+    pub(crate) fn pending() -> Self {
+        Self::Given(Box::default())
+    }
+
+    /// Whether this is [`InstanceId::pending`].
+    pub(crate) fn is_pending(&self) -> bool {
+        matches!(self, Self::Given(id) if id.is_empty())
+    }
+
     /// The id of an instance that names its generator in its metadata, or none.
     pub(crate) fn generated(metadata: &Metadata) -> Result<Self, IdGeneratorError> {
         match metadata.get(ID_GENERATOR) {
             None | Some("simple" | "") => Ok(Self::Derived),
-            Some("snowflake") => Ok(Self::Snowflake),
+            Some("snowflake") => Ok(Self::pending()),
             Some(_) => Err(IdGeneratorError),
         }
     }
@@ -137,7 +146,7 @@ impl Instance {
     pub(crate) fn display_id<'a>(&'a self, service: &'a ServiceKey) -> impl fmt::Display + 'a {
         fmt::from_fn(move |out| match &self.id {
             InstanceId::Given(id) => out.write_str(id),
-            InstanceId::Derived | InstanceId::Snowflake => {
+            InstanceId::Derived => {
                 write!(out, "{}#{}#{}#{}", self.ip, self.port, self.cluster, service.grouped())
             }
         })

@@ -148,7 +148,7 @@ pub(crate) const VERIFY_MILLIS: u64 = 5_000;
 /// Pause between digests while something differs.
 pub(crate) const REPAIR_MILLIS: u64 = 1_000;
 /// How long a removed publication is remembered: longer than any message about it takes. Longer if a member does not know of it
-/// yet.
+/// yet, and shorter if all members hear each other.
 pub const TOMBSTONE_MILLIS: u64 = 600_000;
 /// Removed publications that are remembered. The oldest are forgotten first.
 pub(crate) const TOMBSTONES: usize = 262_144;

@@ -97,11 +97,8 @@ impl Ops {
         consumer: Option<&ClientId>,
         selection: Selection,
     ) -> Result<EncodedList, NodeError> {
-        let now = self.connections.runtime().clock().now();
-        match consumer {
-            Some(consumer) => self.unchecked().query_for(consumer, now, service, selection, usize::MAX),
-            None => self.unchecked().query(now, service, selection, usize::MAX),
-        }
+        let runtime = self.connections.runtime();
+        runtime.list(&self.unchecked().snapshot(runtime.clock().now(), service, consumer, selection)?, usize::MAX)
     }
 
     /// The list of a service, and its changes over UDP.
@@ -110,7 +107,7 @@ impl Ops {
         let Reply::Snapshot(polled) = runtime.handle(Input::Poll(poll.into_inner()))? else {
             unreachable!("a poll is answered with a list")
         };
-        self.unchecked().list(runtime.clock().tick(), &polled, usize::MAX)
+        runtime.list(&polled, usize::MAX)
     }
 
     pub(crate) fn config(&self, key: &Authorized<ConfigKey>) -> Result<Option<Config>, NodeError> {

@@ -1,19 +1,34 @@
 //! Runs the [`EncodeTask`]s of the node: those of small services at once, the others one after the other on a blocking thread.
+//! Queries that must encode a large service do not keep a worker either.
 
 use std::{collections::VecDeque, sync::Arc};
 
-use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::{
+    runtime::{Handle, RuntimeFlavor},
+    task::{JoinHandle, block_in_place, spawn_blocking},
+};
 
 use crate::{
     engine::{
-        node::{Input, Reader},
+        node::{Input, ListSnapshot, NodeError, Reader},
         push::EncodeTask,
     },
     model::Tick,
+    runtime::Runtime,
+    wire::EncodedList,
 };
 
 /// A service with no more instances is encoded in less than a millisecond.
 const SMALL: usize = 256;
+
+impl Runtime {
+    /// Encodes a list, for a reader that takes `most` bytes. If that takes long, another thread runs the other tasks meanwhile.
+    pub(crate) fn list(&self, snapshot: &ListSnapshot, most: usize) -> Result<EncodedList, NodeError> {
+        let list = || self.reader().list(self.clock().tick(), snapshot, most);
+        let has_workers = || Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread;
+        if snapshot.must_encode(SMALL) && has_workers() { block_in_place(list) } else { list() }
+    }
+}
 
 /// The tasks that are not answered yet. The node limits their number.
 pub(super) struct Encoder {

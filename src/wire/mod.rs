@@ -7,6 +7,7 @@
 //! - `peer/` has the messages between nodes, and `raft.rs` the encoding of Raft entries.
 
 mod beat;
+pub(crate) mod compress;
 mod config;
 mod error;
 mod fuzzy_watch;

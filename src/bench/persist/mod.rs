@@ -25,7 +25,8 @@ use crate::{
 pub use fdatasync::DiskSpeed;
 pub use load::{PersistLoad, WriteTarget};
 use raft_status::RaftStatus;
-pub(crate) use temporary_cluster::{TemporaryCluster, this_program};
+pub use temporary_cluster::TemporaryCluster;
+pub(crate) use temporary_cluster::this_program;
 use tokio_util::sync::CancellationToken;
 
 /// Pause before memory is measured.
@@ -37,9 +38,8 @@ const NODES: usize = 3;
 pub struct PersistWorkload {
     #[command(flatten)]
     load: PersistLoad,
-    /// How long each run measures
-    #[arg(long, default_value = "5s", value_parser = humantime::parse_duration)]
-    duration: Duration,
+    #[command(flatten)]
+    length: RunLength,
     /// Number of log entries after which temporary nodes make a snapshot [default: the default of a node]
     #[arg(long)]
     snapshot_entries: Option<u64>,
@@ -61,12 +61,12 @@ pub async fn run(session: &BenchSession, args: &PersistWorkload) -> Result<Vec<R
     raft_status::settled(session).await?;
     let mut runs = Vec::new();
     for (number, writers) in args.load.writers.iter().enumerate() {
-        runs.push(one(&session.again(number), &args.load, args.duration, *writers).await?);
+        runs.push(one(&session.again(number), &args.load, &args.length, *writers).await?);
     }
     Ok(runs)
 }
 
-async fn one(session: &BenchSession, load: &PersistLoad, duration: Duration, writers: usize) -> Result<RunResult> {
+async fn one(session: &BenchSession, load: &PersistLoad, length: &RunLength, writers: usize) -> Result<RunResult> {
     tokio::time::sleep(SETTLE).await;
     let idle = resident(&session.target.pids)?;
     let dir = load.dir();
@@ -80,8 +80,7 @@ async fn one(session: &BenchSession, load: &PersistLoad, duration: Duration, wri
     };
     let counted = CancellationToken::new();
     let counting = tokio::spawn(raft_status::count_snapshots(HttpCaller::of_all(session), counted.clone()));
-    let length = RunLength { duration, count: None };
-    let mut run = closed_loop::measure(session, &length, (0..writers).map(writing).collect()).await?;
+    let mut run = closed_loop::measure(session, length, (0..writers).map(writing).collect()).await?;
     counted.cancel();
     let (snapshots, purges) = counting.await.context("the task that counts snapshots panicked")??;
     run.count("writers", writers as u64);

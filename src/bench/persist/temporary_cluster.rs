@@ -5,7 +5,7 @@ use std::{
     fs,
     net::Ipv4Addr,
     path::{Path, PathBuf},
-    process::{Child, Command, Stdio},
+    process::{Command, Stdio},
 };
 
 use anyhow::{Context, Result};
@@ -15,9 +15,11 @@ use crate::{
     runtime::terminal::say,
 };
 
-pub(crate) struct TemporaryCluster {
+/// The running nodes.
+pub struct TemporaryCluster {
     dir: PathBuf,
-    nodes: Vec<(u16, ChildProcess)>,
+    commands: Vec<(u16, Command)>,
+    nodes: Vec<ChildProcess>,
 }
 
 /// The file of this program.
@@ -33,40 +35,53 @@ impl TemporaryCluster {
 
     /// Starts the nodes. `more` are additional arguments of each node. Settings can also be given as ROSTER_NAME in the
     /// environment.
-    pub(crate) fn start(binary: &Path, count: usize, below: &Path, more: &[String]) -> Result<Self> {
+    pub fn start(binary: &Path, count: usize, below: &Path, more: &[String]) -> Result<Self> {
         let ports = free_ports(count)?;
         let dir = below.join(format!("roster-bench-{}-{}", std::process::id(), ports[0]));
         fs::create_dir(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
-        let mut own = Self { dir, nodes: Vec::new() };
         let peers = ports.iter().copied().map(address).collect::<Vec<_>>().join(",");
-        for port in ports {
-            let child =
-                own.spawn(binary, port, &peers, more).with_context(|| format!("cannot start a node on port {port}"))?;
-            own.nodes.push((port, ChildProcess(child)));
-        }
+        let command = |port: u16| {
+            let mut command = Command::new(binary);
+            command.args(["server", "--exit-with-parent", "--host", "127.0.0.1", "--port", &port.to_string()]);
+            command.args(["--peers", &peers, "--advertise", &address(port), "--log", "error"]);
+            command.arg("--data").arg(dir.join(port.to_string())).args(more);
+            // A node with --exit-with-parent stops when its standard input closes, so when this process ends.
+            command.stdin(Stdio::piped()).stdout(Stdio::null());
+            (port, command)
+        };
+        let mut own = Self { commands: ports.into_iter().map(command).collect(), dir, nodes: Vec::new() };
+        own.restart()?;
         Ok(own)
     }
 
-    fn spawn(&self, binary: &Path, port: u16, peers: &str, more: &[String]) -> Result<Child> {
-        let mut command = Command::new(binary);
-        command.args(["server", "--exit-with-parent", "--host", "127.0.0.1", "--port", &port.to_string()]);
-        command.args(["--peers", peers, "--advertise", &address(port), "--log", "error"]);
-        command.arg("--data").arg(self.dir.join(port.to_string())).args(more);
-        // A node with --exit-with-parent stops when its standard input closes, so when this process ends.
-        Ok(command.stdin(Stdio::piped()).stdout(Stdio::null()).spawn()?)
+    /// Kills all nodes with SIGKILL, and starts them with their data.
+    pub fn restart(&mut self) -> Result<()> {
+        self.nodes.clear();
+        for (port, command) in &mut self.commands {
+            let child = command.spawn().with_context(|| format!("cannot start a node on port {port}"))?;
+            self.nodes.push(ChildProcess(child));
+        }
+        Ok(())
     }
 
     /// Kills a node with SIGKILL.
     pub(crate) fn kill(&mut self, node: usize) -> Result<()> {
-        self.nodes[node].1.0.kill().context("cannot kill a node")
+        self.nodes[node].0.kill().context("cannot kill a node")
     }
 
-    pub(crate) fn addresses(&self) -> Vec<String> {
-        self.nodes.iter().map(|(port, _)| address(*port)).collect()
+    /// The directory with the data directories of all nodes.
+    pub fn dir(&self) -> &Path {
+        &self.dir
     }
 
-    pub(crate) fn pids(&self) -> Vec<u32> {
-        self.nodes.iter().map(|(_, child)| child.0.id()).collect()
+    /// The main address of each node.
+    pub fn addresses(&self) -> Vec<String> {
+        self.commands.iter().map(|(port, _)| address(*port)).collect()
+    }
+
+    /// The process of each node.
+    pub fn pids(&self) -> Vec<u32> {
+        self.nodes.iter().map(|child| child.0.id()).collect()
     }
 }
 

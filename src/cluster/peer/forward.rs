@@ -143,7 +143,7 @@ mod tests {
     #[test]
     fn decoded_writes_are_those_that_were_encoded() {
         let (client, service) = (ClientId::address("10.0.0.1", 80), service());
-        let generated = Instance { id: InstanceId::Snowflake, weight: 0.5, ..Instance::default() };
+        let generated = Instance { id: InstanceId::pending(), weight: 0.5, ..Instance::default() };
         let one = || Box::new(generated.clone());
         for what in [
             WriteOperation::Register(Published::One(*one())),

@@ -10,6 +10,7 @@ use openraft::{Config, ServerState, SnapshotPolicy, async_runtime::WatchReceiver
 use openraft_rt::deterministic_rng::DeterministicRng;
 use openraft_rt_tokio::TokioRuntime;
 use parking_lot::Mutex;
+use tokio::runtime::Builder;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
@@ -23,7 +24,7 @@ use crate::{
         types::RaftMember,
     },
     engine::node::Input,
-    runtime::Runtime,
+    runtime::{Runtime, release_memory},
 };
 
 /// How long the start of the server waits until the stored data is read.
@@ -52,7 +53,7 @@ impl Group {
     pub fn spawn(self: &Arc<Self>, stop: CancellationToken) -> io::Result<thread::JoinHandle<()>> {
         let group = self.clone();
         thread::Builder::new().name("raft".into()).spawn(move || {
-            let built = tokio::runtime::Builder::new_current_thread().enable_all().build();
+            let built = Builder::new_current_thread().on_thread_park(release_memory).enable_all().build();
             match built {
                 Ok(runtime) => runtime.block_on(group.run(stop)),
                 Err(error) => {

@@ -129,6 +129,8 @@ pub(crate) struct Distro {
     unsettled: Option<RecordNo>,
     /// When this node last did what was due.
     looked: Tick,
+    /// When the members last changed, or did not all hear each other.
+    troubled: Tick,
     counts: DistroCounts,
 }
 
@@ -151,6 +153,7 @@ impl Distro {
             ended: BTreeMap::new(),
             unsettled: None,
             looked: Tick::default(),
+            troubled: Tick::default(),
             counts: DistroCounts::default(),
         }
     }
@@ -360,7 +363,7 @@ impl Distro {
     /// When [`Distro::expire`] has something to do.
     pub(crate) fn next_due(&self) -> Option<Tick> {
         let unsettled = (self.unsettled.is_some() || !self.detaching.is_empty()).then_some(Tick::default());
-        let tasks = [self.orphans.next_due(), self.tombstones.next_due(), self.reviews.next_due()];
+        let tasks = [self.orphans.next_due(), self.next_forgotten(), self.reviews.next_due()];
         tasks.into_iter().chain([unsettled]).flatten().min()
     }
 

@@ -31,6 +31,9 @@ pub(crate) const LONGEST_LEASE_MILLIS: Millis = 35_000;
 /// The remaining time of a tombstone when no journal has the publication any more.
 pub(super) const OLD_GRAVE: Millis = limits::TOMBSTONE_MILLIS - 2 * LONGEST_LEASE_MILLIS;
 
+/// No node and no journal has a removed publication any more when all members have heard each other for so long since.
+const SETTLED_MILLIS: Millis = 2 * LONGEST_LEASE_MILLIS + 2 * limits::VERIFY_MILLIS;
+
 /// How long the publications of a client stay after their owner is gone.
 pub(crate) fn lease(client: &Attributes) -> Millis {
     let of = |(agent, lease): (&str, Millis)| client.agent.starts_with(agent).then_some(lease);
@@ -80,6 +83,7 @@ impl Distro {
             }
         }
         let before = members.publish()?;
+        self.troubled = now;
         if !before.owns_alike(members.cluster()) {
             self.unsettled = Some(RecordNo::default());
             self.settle_some(now, members.cluster(), registry);
@@ -216,15 +220,30 @@ impl Distro {
                 self.orphans.add(number, Lease { extended }, now + limits::SELF_PRESERVATION_RETRY_MILLIS);
             }
         }
+        self.forget_some(now, members);
+        due
+    }
+
+    /// When the oldest tombstone may be forgotten: early if the cluster stays whole.
+    pub(super) fn next_forgotten(&self) -> Option<Tick> {
+        let latest = self.tombstones.next_due()?;
+        let buried = Tick(latest.0 - limits::TOMBSTONE_MILLIS);
+        Some(latest.min(buried.max(self.troubled) + SETTLED_MILLIS))
+    }
+
+    fn forget_some(&mut self, now: Tick, members: &mut Members) {
+        if !members.is_whole() {
+            self.troubled = now;
+        }
         for _ in 0..limits::EXPIRED_PER_POLL {
-            let Some((number, tombstone)) = self.tombstones.pop_due(now) else { break };
+            let due = self.next_forgotten().filter(|due| *due <= now);
+            let Some((number, tombstone)) = due.and_then(|_| self.tombstones.pop_due(Tick(u64::MAX))) else { break };
             if members.all.iter().any(|member| member.progress.is_marked(number)) {
                 self.tombstones.add(number, tombstone, now + limits::TOMBSTONE_MILLIS);
             } else {
                 self.forget(number, members);
             }
         }
-        due
     }
 
     /// Takes over a copy whose client is known by its address, if this node is responsible for it.
@@ -260,10 +279,11 @@ impl Distro {
         Some(LeaseAction::TakenOver(location))
     }
 
-    /// When a node of a cluster runs again at the latest. Also without streams it must notice that it was paused.
+    /// When a node of a cluster runs again at the latest. It must notice a pause, whatever happened to its streams meanwhile.
     pub(crate) fn next_look(&self, members: &Members) -> Option<Tick> {
         let has_others = members.phase == Phase::Serving && !members.all.is_empty();
-        members.next_heartbeat().or(has_others.then_some(self.looked + limits::OVERSLEPT_MILLIS / 2))
+        let own = has_others.then_some(self.looked + limits::OVERSLEPT_MILLIS / 2);
+        members.next_heartbeat().into_iter().chain(own).min()
     }
 
     /// By how much this node is late for what it does at set times: then it did not run. A node that looks all the time, but

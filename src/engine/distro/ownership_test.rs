@@ -83,7 +83,7 @@ fn a_node_that_slept_gives_orphans_that_time_back() {
     let mut side = Side::linked();
     side.learn(&PublicationState { lease: Some(4_000), ..told("a", 5, life(9), 1) });
     side.poll();
-    side.now = side.now + 60_000;
+    (side.distro.looked, side.now) = (side.now, side.now + 60_000);
     let late = side.distro.late_by(side.now, &side.members);
     assert_eq!(late, 59_500, "a heartbeat was due so long ago");
     side.members.overslept(side.now, late);

@@ -8,11 +8,9 @@
 #[path = "beats_test.rs"]
 mod beats_test;
 
-use std::sync::Arc;
-
 use crate::{
     engine::{
-        registry::{ClientNo, Publisher, Registry, ServiceNo},
+        registry::{ClientNo, Registry, ServiceNo, SharedPublisher},
         task::{DelayedTasks, Task},
     },
     model::{HeartBeat, Instance, Millis, Tick, limits},
@@ -101,6 +99,13 @@ impl Beats {
         self.beating.get((service, client)).is_some_and(|beating| beating.registered != Some(self.epoch))
     }
 
+    /// For how long the client of an instance has not reached this node. None if that is longer than its timeout, or if it has not
+    /// since this node took it over.
+    pub(crate) fn silence(&self, now: Tick, key: BeatKey, registry: &Registry) -> Option<Millis> {
+        let silence = now.since(self.beating.get(key).filter(|beating| beating.registered.is_some())?.last);
+        (silence < published(registry, key).instances()[0].heart_beat().timeout).then_some(silence)
+    }
+
     /// Expects no more beats of an instance.
     pub(crate) fn forget(&mut self, service: ServiceNo, client: ClientNo) {
         self.beating.remove((service, client));
@@ -170,7 +175,7 @@ impl Beats {
 }
 
 /// Who publishes an instance that beats, which is alone in its publication.
-fn published(registry: &Registry, (service, client): BeatKey) -> Arc<Publisher> {
+fn published(registry: &Registry, (service, client): BeatKey) -> SharedPublisher {
     registry.publisher(service, client).expect("an instance that beats is published")
 }
 

@@ -84,12 +84,19 @@ pub struct ProbeCounts {
 }
 
 /// What is known of an instance that is probed.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 struct ProbedInstance {
     /// The hash of its service and address. Its moments follow from it.
     hash: u64,
     /// Hybrid time up to which its moments are done with.
     looked: Millis,
+    /// None until this node is first responsible for it, which it is for a part of all instances only.
+    own: Option<Box<OwnProbes>>,
+}
+
+/// The probes of one instance by this node.
+#[derive(Clone, Debug, Default)]
+struct OwnProbes {
     /// Since when this node is responsible for it. None while another node is.
     ours: Option<Tick>,
     /// How many results in a row were the same, and whether these probes passed.
@@ -107,7 +114,7 @@ impl Task for ProbedInstance {}
 impl ProbedInstance {
     /// When to look at the instance again: when it is to be probed, or earlier because its interval may change.
     fn next_look(&self, now: Tick, time: Millis, pace: &ProbePace) -> Tick {
-        let wait = match self.first {
+        let wait = match self.own.as_ref().and_then(|own| own.first) {
             Some(first) => first.since(now),
             // Both clocks count whole milliseconds, so the moment may come a millisecond later.
             None => last_moment(time, self.hash, pace.interval()) + pace.interval() - time + 1,
@@ -194,18 +201,9 @@ impl ProbeScheduler {
             }
             self.instances.remove(key(index));
             if let Some(hash) = hash {
-                let looked = time + limits::PROBE_FIRST_MILLIS;
-                let new = ProbedInstance {
-                    hash,
-                    looked,
-                    ours: None,
-                    streak: (true, 0),
-                    first: None,
-                    begun: None,
-                    running: None,
-                };
-                let pace = registry.probe(location.0, location.1, index as usize).1;
-                self.instances.add(key(index), new, new.next_look(now, time, &pace));
+                let new = ProbedInstance { hash, looked: time + limits::PROBE_FIRST_MILLIS, own: None };
+                let due = new.next_look(now, time, &registry.probe(location.0, location.1, index as usize).1);
+                self.instances.add(key(index), new, due);
             }
         }
         let count = publisher.instances().len() as u32;
@@ -263,54 +261,57 @@ impl ProbeScheduler {
             let Some((key, mut probed)) = self.instances.pop_due(now) else { break };
             let (probe, pace, _) = registry.probe(key.0, key.1, key.2 as usize);
             let moment = last_moment(time, probed.hash, pace.interval());
+            let mut own = probed.own.as_deref().cloned().unwrap_or_default();
             // A shorter interval may have been set meanwhile.
-            probed.first = probed.first.map(|first| first.min(now + pace.interval()));
-            let is_due = probed.first.map_or(moment > probed.looked, |first| first <= now);
+            own.first = own.first.map(|first| first.min(now + pace.interval()));
+            if own.first.map_or(moment > probed.looked, |first| first <= now) {
+                let is_ours = |probe: &Probe| {
+                    may_probe && cluster.responsible(&ClientId::address(&probe.ip, probe.port)) == cluster.this.node
+                };
+                let late = if own.first.take().is_some() { 0 } else { time - moment };
+                let is_alone = cluster.peers.is_empty();
+                probes.extend(self.begin(now, (key, &mut own), probe.filter(is_ours), (&pace, late), is_alone));
+            }
+            if own.ours.is_some() || probed.own.is_some() {
+                **probed.own.get_or_insert_default() = own;
+            }
             probed.looked = probed.looked.max(time);
-            if !is_due {
-                self.instances.add(key, probed, probed.next_look(now, time, &pace));
-                continue;
-            }
-            self.counts.lost += u64::from(probed.running.take().is_some());
-            let is_ours = |probe: &Probe| {
-                may_probe && cluster.responsible(&ClientId::address(&probe.ip, probe.port)) == cluster.this.node
-            };
-            let probe = probe.filter(is_ours);
-            let late = if probed.first.take().is_some() { 0 } else { time - moment };
-            let since = probed.ours.filter(|since| *since >= self.resumed).unwrap_or(now);
-            probed.ours = probe.is_some().then_some(since);
-            // Another node may have probed it just before this one became responsible.
-            let pause = pace.interval() - self.silence.min(pace.interval());
-            let is_new = since == now && now.since(self.unsettled) < pause && !cluster.peers.is_empty();
-            if probe.is_some() && is_new {
-                probed.first = Some(now + pause);
-            } else if let Some(probe) = probe {
-                // What was due while this node did not run is not made up for, or all of it would come at once. If the clock jumps,
-                // moments follow each other faster.
-                let is_early = probed.begun.is_some_and(|last| now.since(last) < pace.interval() * 9 / 10);
-                if is_early || late > now.since(self.awake).min(pace.interval() / 2) {
-                    self.counts.skipped += 1;
-                } else {
-                    probes.push(self.begin(now, key, &mut probed, probe, late));
-                }
-            }
-            self.instances.add(key, probed, probed.next_look(now, time, &pace));
+            let due = probed.next_look(now, time, &pace);
+            self.instances.add(key, probed, due);
         }
         probes
     }
 
+    /// Begins a probe that is due and `late`, unless it must wait or is left out. `probe` is None if it is not for this node.
     fn begin(
         &mut self,
         now: Tick,
-        instance: ProbeKey,
-        probed: &mut ProbedInstance,
-        probe: Probe,
-        late: Millis,
-    ) -> ScheduledProbe {
+        (instance, own): (ProbeKey, &mut OwnProbes),
+        probe: Option<Probe>,
+        (pace, late): (&ProbePace, Millis),
+        is_alone: bool,
+    ) -> Option<ScheduledProbe> {
+        self.counts.lost += u64::from(own.running.take().is_some());
+        let since = own.ours.filter(|since| *since >= self.resumed).unwrap_or(now);
+        own.ours = probe.is_some().then_some(since);
+        let probe = probe?;
+        // Another node may have probed it just before this one became responsible.
+        let pause = pace.interval() - self.silence.min(pace.interval());
+        if since == now && now.since(self.unsettled) < pause && !is_alone {
+            own.first = Some(now + pause);
+            return None;
+        }
+        // What was due while this node did not run is not made up for, or all of it would come at once. If the clock jumps,
+        // moments follow each other faster.
+        let is_early = own.begun.is_some_and(|last| now.since(last) < pace.interval() * 9 / 10);
+        if is_early || late > now.since(self.awake).min(pace.interval() / 2) {
+            self.counts.skipped += 1;
+            return None;
+        }
         self.last_number += 1;
-        probed.begun = Some(now);
-        probed.running = Some((self.last_number, now + probe.timeout + limits::OVERSLEPT_MILLIS));
-        ScheduledProbe { id: ProbeId { instance, number: self.last_number }, probe, late }
+        own.begun = Some(now);
+        own.running = Some((self.last_number, now + probe.timeout + limits::OVERSLEPT_MILLIS));
+        Some(ScheduledProbe { id: ProbeId { instance, number: self.last_number }, probe, late })
     }
 
     /// Takes the result of a probe. Returns the new health of the instance, if that changes. `node` is the address of this node.
@@ -322,7 +323,7 @@ impl ProbeScheduler {
         registry: &Registry,
         node: &str,
     ) -> Option<HealthChange> {
-        let probed = self.instances.get_mut(id.instance)?;
+        let probed = self.instances.get_mut(id.instance)?.own.as_mut()?;
         let (_, until) = probed.running.take_if(|(number, _)| *number == id.number)?;
         let (passed, certain, found) = match result {
             _ if now > until => {

@@ -205,6 +205,12 @@ impl Members {
         self.all.iter().all(Member::is_in_touch)
     }
 
+    /// Whether all members serve and hear each other.
+    pub(crate) fn is_whole(&self) -> bool {
+        let is_well = |member: &Member| member.peer.phase == Phase::Serving && member.misses.is_empty();
+        self.hears_all() && self.all.iter().all(|member| is_well(member) && !member.is_deaf)
+    }
+
     /// The incarnations of members that may have died, as far as this node knows.
     pub(crate) fn out_of_touch(&self) -> impl Iterator<Item = Incarnation> {
         self.all.iter().filter(|member| !member.is_in_touch()).filter_map(|member| member.peer.incarnation)

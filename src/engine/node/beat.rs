@@ -5,7 +5,7 @@ use crate::{
         health::Silence,
         node::{Beat, Node, NodeError, Reply},
     },
-    model::{Cause, ClientId, Fingerprint, Instance, Millis, Now, Published, ServiceKey},
+    model::{Cause, ClientId, Fingerprint, Instance, Millis, Now, PublicationState, Published, ServiceKey},
 };
 
 /// How long a heartbeat may be on its way, in milliseconds.
@@ -54,6 +54,23 @@ impl Node {
             return self.beat_of_unknown(now, client, service, instance);
         }
         Ok(Reply::Beat(Beat::Alive { interval }))
+    }
+
+    /// Answers a state with a newer version, if this node heard the client lately, and after the sender did. Heartbeats make no versions, so a
+    /// node that was cut off from a client may have the newest one. Returns whether it did.
+    pub(super) fn overrule(&mut self, now: Now, state: &PublicationState) -> bool {
+        let (theirs, this) = (state.version, self.cluster().this.node);
+        if !state.id.client.is_address() || self.distro.version(&state.id).is_none_or(|own| own.time != theirs.time) {
+            return false;
+        }
+        let Some(location) = self.registry.numbers(&state.id.service, &state.id.client) else { return false };
+        let Some(silence) = self.beats.silence(now.tick, location, &self.registry) else { return false };
+        let is_later = self.time(now).saturating_sub(silence) > theirs.heard.millis();
+        if is_later {
+            let next = |_| theirs.heard(self.clock.lock().give(now, theirs.heard), this);
+            self.distro.changed(now.tick, location, (&self.registry, &mut self.members), next);
+        }
+        is_later
     }
 
     /// Somebody deregistered an instance over HTTP. Old clients may send another heartbeat at that moment, which would register it

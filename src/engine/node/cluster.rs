@@ -145,7 +145,7 @@ impl Node {
     /// Takes a state from a member.
     fn receive_state(&mut self, now: Now, from: Incarnation, state: &PublicationState) {
         match self.distro.compare_state(state, state.owner == from, &self.registry) {
-            StateComparison::Newer if self.is_long_gone(now, from, state) => {}
+            StateComparison::Newer if self.is_long_gone(now, from, state) || self.overrule(now, state) => {}
             StateComparison::Newer => {
                 self.learn(now, state);
                 self.send_state(now.tick, &state.id, |member| member.may_miss(state.owner.node));

@@ -419,3 +419,54 @@ fn a_time_that_is_years_ahead_spoils_no_other_times() {
     let (_, view) = reader.service(&key("t")).expect("serves").expect("exists");
     assert!(view.revision < ahead && view.publications.values().all(|one| one.publication.published < ahead));
 }
+
+/// Only the returned node hears a client. The others took it over, and removed it with a newer version.
+fn cut_off_with_a_client() -> (Nodes, usize) {
+    let mut nodes = Nodes::start(3);
+    nodes.register_beating(1..2);
+    nodes.pass(1_000);
+    let owner = (0..3).find(|index| !nodes.owned(*index).is_empty()).expect("one owns it");
+    (1..3).for_each(|other| nodes.cut(owner, (owner + other) % 3));
+    for _ in 0..9 {
+        nodes.pass(5_000);
+        nodes.handle(owner, Input::write(ClientId::address("10.0.0.1", 1), key("s"), WriteOperation::Beat(None)));
+    }
+    assert_eq!(nodes.counts("s").iter().sum::<usize>(), 1);
+    (nodes, owner)
+}
+
+#[test]
+fn a_heartbeat_from_before_a_long_pause_brings_nothing_back() {
+    let (mut nodes, _) = cut_off_with_a_client();
+    nodes.tick = nodes.tick + 120_000;
+    nodes.mend();
+    nodes.pass(7_000);
+    assert_eq!(nodes.counts("s"), [0, 0, 0]);
+}
+
+#[test]
+fn a_node_that_heard_a_client_during_a_cut_keeps_it_afterwards() {
+    let (mut nodes, owner) = cut_off_with_a_client();
+    nodes.mend();
+    for _ in 0..700 {
+        nodes.pass(10);
+        assert_eq!(nodes.count(owner, "s"), 1);
+    }
+    assert_eq!(nodes.counts("s"), [1, 1, 1]);
+}
+
+#[test]
+fn a_removal_is_forgotten_early_only_if_all_members_hear_each_other() {
+    let mut nodes = Nodes::start(3);
+    nodes.publish(0, "a", "s", 1);
+    nodes.pass(1_000);
+    nodes.cut(0, 2);
+    nodes.handle(0, Input::Disconnect("a".into(), CloseReason::TransportEnded));
+    let tombstones = |nodes: &Nodes| nodes.sum(|counts| counts.tombstones as u64);
+    nodes.pass(100_000);
+    nodes.mend();
+    nodes.pass(70_000);
+    assert_eq!(tombstones(&nodes), 3);
+    nodes.pass(30_000);
+    assert_eq!(tombstones(&nodes), 0);
+}

@@ -158,7 +158,7 @@ impl Node {
         let published = self.clock.lock().give(now, HybridTime::default());
         let node = self.cluster().this.node.0 as u16;
         for (index, instance) in instances.iter_mut().enumerate() {
-            if instance.id == InstanceId::Snowflake {
+            if instance.id.is_pending() {
                 let (time, cluster, service) = (published.0, &instance.cluster, service.grouped());
                 let id = format_compact!("{time}{node:05}{index:03}#{cluster}#{service}");
                 instance.id = InstanceId::Given(id.into());

@@ -50,6 +50,13 @@ pub struct ListSnapshot {
     pub(super) stamp: Millis,
 }
 
+impl ListSnapshot {
+    /// Whether the service has more than so many instances, and they must be encoded first.
+    pub(crate) fn must_encode(&self, instances: usize) -> bool {
+        self.service.as_ref().is_some_and(|(service, view)| view.instances > instances && !service.is_encoded())
+    }
+}
+
 impl Reader {
     pub(super) fn new(views: Arc<Views>, clock: SharedClock) -> Self {
         Self {
@@ -188,25 +195,25 @@ impl Reader {
         selection: Selection,
         most: usize,
     ) -> Result<EncodedList, NodeError> {
-        let (service, stamp) = self.views.stamped(service, |floor| self.clock.lock().stamp(now, floor));
-        self.check_certain(service.as_ref().map(|(_, view)| view))?;
-        self.list(now.tick, &ListSnapshot { service, selection, stamp }, most)
+        self.list(now.tick, &self.snapshot(now, service, None, selection)?, most)
     }
 
-    /// The same for a consumer, which gets what the selector of the service has for it.
-    pub(crate) fn query_for(
+    /// The same before it is encoded. A `consumer` gets what the selector of the service has for it.
+    pub(crate) fn snapshot(
         &self,
-        consumer: &ClientId,
         now: Now,
         service: &ServiceKey,
+        consumer: Option<&ClientId>,
         selection: Selection,
-        most: usize,
-    ) -> Result<EncodedList, NodeError> {
-        let selection = match self.views.find(service) {
-            Some(service) => self.views.select_for(consumer, &service.view(), selection),
+    ) -> Result<ListSnapshot, NodeError> {
+        let (service, stamp) = self.views.stamped(service, |floor| self.clock.lock().stamp(now, floor));
+        let view = service.as_ref().map(|(_, view)| view);
+        self.check_certain(view)?;
+        let selection = match consumer.zip(view) {
+            Some((consumer, view)) => self.views.select_for(consumer, view, selection),
             None => selection,
         };
-        self.query(now, service, selection, most)
+        Ok(ListSnapshot { service, selection, stamp })
     }
 
     /// Encodes a list, for a reader that takes `most` bytes.

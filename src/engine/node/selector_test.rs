@@ -81,7 +81,8 @@ impl Scene {
 
     fn query(&self, consumer: &str) -> Vec<u16> {
         let reader = self.node.reader();
-        let list = reader.query_for(&consumer.into(), self.now, &orders(), Selection::default(), usize::MAX);
+        let list = reader.snapshot(self.now, &orders(), Some(&consumer.into()), Selection::default());
+        let list = list.and_then(|snapshot| reader.list(self.now.tick, &snapshot, usize::MAX));
         ports(&list.expect("short enough").hosts)
     }
 }

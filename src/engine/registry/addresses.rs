@@ -1,13 +1,13 @@
 //! Finds the instances of a service by their address.
 
-use std::{collections::BTreeSet, hash::BuildHasher as _, sync::Arc};
+use std::{collections::BTreeSet, hash::BuildHasher as _};
 
 use foldhash::fast::FixedState;
 use imbl::OrdSet;
 
 use crate::{
     engine::{
-        registry::{ClientNo, Publisher, Registry, ServiceNo, ServiceView},
+        registry::{ClientNo, Publisher, Registry, ServiceNo, ServiceView, SharedPublisher},
         task::steps,
     },
     model::{Address, ClientId, Instance, limits},
@@ -96,7 +96,7 @@ impl Registry {
         service: ServiceNo,
         client: &ClientId,
         instances: &[Instance],
-    ) -> Vec<Arc<Publisher>> {
+    ) -> Vec<SharedPublisher> {
         let view = self.service(service).lock();
         let mut others = BTreeSet::new();
         for instance in instances {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::{
     engine::registry::{
-        Change, ClientNo, Publisher, Registry, ServiceNo, ServiceView, health_status::HealthStatuses,
+        Change, ClientNo, Registry, ServiceNo, ServiceView, SharedPublisher, health_status::HealthStatuses,
         history::HistoryWriter, trace::Trace,
     },
     model::{HybridTime, ServiceKey},
@@ -40,19 +40,19 @@ impl Registry {
     pub(super) fn commit_publisher(
         &mut self,
         (number, client): (ServiceNo, ClientNo),
-        publisher: Option<&Arc<Publisher>>,
-    ) -> Option<Arc<Publisher>> {
+        publisher: Option<&SharedPublisher>,
+    ) -> Option<SharedPublisher> {
         let now = self.now;
         let before = self.commit(number, |ServiceCommit { key, view, revision, history, trace, statuses }| {
             let before = view.replace(client, publisher);
             view.follow_presence(now, before.iter().chain(publisher).flat_map(|publisher| publisher.instances()));
             let forgotten = statuses.follow(view, (number, client));
             view.changed(revision);
-            history.published(key, view, (before.as_deref(), forgotten), publisher.map(Arc::as_ref));
+            history.published(key, view, (before.as_deref(), forgotten), publisher.map(SharedPublisher::as_ref));
             trace.published(revision, key, before.as_ref(), publisher);
             before
         });
-        let size = |publisher: Option<&Arc<Publisher>>| {
+        let size = |publisher: Option<&SharedPublisher>| {
             publisher.map_or((0, 0), |publisher| (publisher.instances().len(), publisher.publication.content.bytes()))
         };
         let (removed, added) = (size(before.as_ref()), size(publisher));

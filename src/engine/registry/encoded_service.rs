@@ -1,8 +1,8 @@
-//! The encoded instances of one service, from which the list for each selection is copied together.
+//! The encoded instances of one service, in one list. The lists of other selections are copied from it.
 //!
-//! It is a cursor in the change history: to follow the service, it encodes only the instances that changed.
+//! It is a cursor in the change history: to follow the service, it encodes the instances that changed, and copies the rest.
 
-use std::{collections::BTreeMap, hash::BuildHasher as _};
+use std::{hash::BuildHasher as _, ops::Range};
 
 use bytes::Bytes;
 use foldhash::quality::FixedState;
@@ -52,36 +52,54 @@ pub struct ListTooLongError {
     pub bytes: usize,
 }
 
-/// One instance as lists show it.
+/// What is known of one instance in a list.
 #[derive(Debug, PartialEq)]
 struct EncodedHost {
-    json: Box<[u8]>,
+    address: Address,
+    /// The length of its JSON.
+    bytes: usize,
     hash: u64,
     healthy: bool,
     /// Its values of the labels that the selector of the service compares.
     labels: RequiredLabels,
 }
 
-impl EncodedHost {
-    /// None if lists do not show the instance.
-    fn new(
-        buffer: &mut Vec<u8>,
+/// Writes a JSON array of hosts.
+struct ListWriter(Vec<u8>);
+
+impl ListWriter {
+    fn with_capacity(bytes: usize) -> Self {
+        Self(Vec::with_capacity(bytes))
+    }
+
+    /// Where to append the next hosts.
+    fn next(&mut self) -> &mut Vec<u8> {
+        self.0.push(if self.0.is_empty() { b'[' } else { b',' });
+        &mut self.0
+    }
+
+    /// Appends an instance, unless lists do not show it.
+    fn encode(
+        &mut self,
         (key, view): (&ServiceKey, &ServiceView),
         client: &ClientId,
         instance: &Instance,
-    ) -> Option<Self> {
-        instance.enabled.then(|| {
-            buffer.clear();
-            encode_host(buffer, key, instance, instance.healthy, !client.is_persistent());
-            let labels = RequiredLabels::new(view.common_labels(), |label| instance.metadata.get(label));
-            let hash = FixedState::default().hash_one(buffer.as_slice());
-            Self { json: buffer.as_slice().into(), hash, healthy: instance.healthy, labels }
-        })
+    ) -> Option<EncodedHost> {
+        let json = instance.enabled.then(|| self.next())?;
+        let start = json.len();
+        encode_host(json, key, instance, instance.healthy, !client.is_persistent());
+        let labels = RequiredLabels::new(view.common_labels(), |label| instance.metadata.get(label));
+        let (bytes, hash) = (json.len() - start, FixedState::default().hash_one(&json[start..]));
+        Some(EncodedHost { address: address(instance), bytes, hash, healthy: instance.healthy, labels })
     }
 
-    /// About the memory that it takes in its service.
-    fn bytes(&self) -> usize {
-        size_of::<(Address, Self)>() + self.json.len() + self.labels.bytes()
+    fn finish(mut self) -> Bytes {
+        self.0.extend_from_slice(if self.0.is_empty() { b"[]" } else { b"]" });
+        // The cache counts the length.
+        if self.0.capacity() > self.0.len() + self.0.len() / 8 {
+            self.0.shrink_to_fit();
+        }
+        self.0.into()
     }
 }
 
@@ -92,74 +110,114 @@ pub(super) struct EncodedService {
     cursor: Option<u64>,
     threshold: Option<f64>,
     /// In the order of lists.
-    hosts: BTreeMap<Address, EncodedHost>,
-    bytes: usize,
+    hosts: Vec<EncodedHost>,
+    /// The list of all of them. Each follows a bracket or a comma.
+    json: Bytes,
+    /// The memory that the labels of the hosts take.
+    label_bytes: usize,
 }
 
 impl EncodedService {
     /// About the memory that it takes.
     pub(super) fn bytes(&self) -> usize {
-        self.bytes
+        self.json.len() + size_of_val(&*self.hosts) + self.label_bytes
+    }
+
+    /// Whether a list needs no memory of its own.
+    pub(super) fn shares(&self, list: &EncodedHosts) -> bool {
+        self.json.as_ptr() == list.hosts.as_ptr()
     }
 
     /// Changes to the state of `view`, which may also be older.
     pub(super) fn follow(&mut self, views: &Views, service: &Service, view: &ServiceView) {
-        let (of, mut buffer) = ((&*service.key, view), Vec::new());
-        let cursor = view.listed.then_some(view.marked);
+        let (of, cursor) = ((&*service.key, view), view.listed.then_some(view.marked));
         let changed = self.cursor.zip(cursor).and_then(|(from, to)| changed_between(views, from.min(to), from.max(to)));
         (self.cursor, self.threshold) = (cursor, view.threshold());
-        let Some(changed) = changed else {
-            let encode = |(client, shown): (_, std::borrow::Cow<'_, Instance>)| {
-                Some((address(&shown), EncodedHost::new(&mut buffer, of, client, &shown)?))
-            };
-            self.hosts = view.visible().filter_map(encode).collect();
-            self.bytes = self.hosts.values().map(EncodedHost::bytes).sum();
-            return;
-        };
-        for address in changed {
-            let now = view.instance(&address);
-            let now = now.and_then(|(client, shown)| EncodedHost::new(&mut buffer, of, &client, &shown));
-            self.bytes += now.as_ref().map_or(0, EncodedHost::bytes);
-            let before = match now {
-                Some(now) => self.hosts.insert(address, now),
-                None => self.hosts.remove(&address),
-            };
-            self.bytes -= before.as_ref().map_or(0, EncodedHost::bytes);
+        match changed {
+            Some(changed) if changed.is_empty() => return,
+            Some(changed) => self.replace(of, &changed),
+            None => {
+                let mut list = ListWriter::with_capacity(self.json.len());
+                self.hosts = view.visible().filter_map(|(client, shown)| list.encode(of, client, &shown)).collect();
+                self.json = list.finish();
+            }
         }
+        let labelled = self.hosts.iter().take_while(|_| !view.common_labels().is_empty());
+        self.label_bytes = labelled.map(|host| host.labels.bytes()).sum();
+    }
+
+    /// Encodes the instances at some addresses again. These are in order.
+    fn replace(&mut self, of: (&ServiceKey, &ServiceView), changed: &[Address]) {
+        let (old, json) = (std::mem::take(&mut self.hosts), std::mem::take(&mut self.json));
+        self.hosts.reserve_exact(old.len() + changed.len());
+        // With room for new hosts that are twice as long as the others.
+        let mut list = ListWriter::with_capacity(json.len() + 2 * changed.len() * json.len() / old.len().max(1));
+        // Where the rest of the old hosts begins.
+        let (mut old, mut start) = (old.into_iter(), 0);
+        for address in changed.iter().map(Some).chain([None]) {
+            let same = old.as_slice().partition_point(|host| address.is_none_or(|address| host.address < *address));
+            let mut end = start;
+            self.hosts.extend(old.by_ref().take(same).inspect(|host| end += 1 + host.bytes));
+            if same > 0 {
+                list.next().extend_from_slice(&json[start + 1..end]);
+            }
+            let Some(address) = address else { break };
+            let is_replaced = old.as_slice().first().is_some_and(|host| host.address == *address);
+            start = end + old.by_ref().take(is_replaced.into()).map(|host| 1 + host.bytes).sum::<usize>();
+            self.hosts.extend(of.1.instance(address).and_then(|(client, shown)| list.encode(of, &client, &shown)));
+        }
+        self.json = list.finish();
     }
 
     /// Selects instances, first by cluster and health, and then by label. Then comes the protection, as in Nacos.
     pub(super) fn select(&self, selection: &Selection) -> SelectedHosts<'_> {
-        let mut hosts = Vec::with_capacity(self.hosts.len());
-        for (address, host) in &self.hosts {
-            if selection.filter.matches(&address.cluster) && (host.healthy || !selection.healthy_only) {
-                hosts.push(host);
+        let is_asked = |host: &EncodedHost| {
+            selection.filter.matches(&host.address.cluster) && (host.healthy || !selection.healthy_only)
+        };
+        let has_labels = |host: &EncodedHost| host.labels == selection.labels;
+        // If none with the labels is healthy, all stay.
+        let by_labels = !selection.labels.is_empty()
+            && self.hosts.iter().any(|host| host.healthy && has_labels(host) && is_asked(host));
+        let (mut runs, mut sick) = (Vec::<Range<usize>>::new(), Vec::new());
+        let (mut count, mut end, mut hash) = (0, 0, 0_u64);
+        for host in &self.hosts {
+            let at = end + 1..end + 1 + host.bytes;
+            end = at.end;
+            if !is_asked(host) || (by_labels && !has_labels(host)) {
+                continue;
+            }
+            (count, hash) = (count + 1, hash.wrapping_add(host.hash));
+            sick.extend((!host.healthy).then(|| at.clone()));
+            match runs.last_mut().filter(|run| run.end + 1 == at.start) {
+                Some(run) => run.end = at.end,
+                None => runs.push(at),
             }
         }
-        // If none with the labels is healthy, all stay.
-        let labels = &selection.labels;
-        if !labels.is_empty() && hosts.iter().any(|host| host.healthy && host.labels == *labels) {
-            hosts.retain(|host| host.labels == *labels);
+        let protected = is_protected(self.threshold, count - sick.len(), count);
+        let healed = if protected { sick } else { Vec::new() };
+        let bytes = runs.iter().map(|run| 1 + run.len()).sum::<usize>().max(1) + 1;
+        let bytes = bytes - healed.len() * ("false".len() - "true".len());
+        SelectedHosts {
+            json: &self.json,
+            runs,
+            healed,
+            count,
+            protected,
+            bytes,
+            fingerprint: hash ^ u64::from(protected),
         }
-        let (mut unhealthy, mut bytes, mut hash) = (0, hosts.len().max(1) + 1, 0_u64);
-        for host in &hosts {
-            unhealthy += usize::from(!host.healthy);
-            bytes += host.json.len();
-            hash = hash.wrapping_add(host.hash);
-        }
-        let protected = is_protected(self.threshold, hosts.len() - unhealthy, hosts.len());
-        if protected {
-            bytes -= unhealthy * ("false".len() - "true".len());
-        }
-        SelectedHosts { hosts, protected, bytes, fingerprint: hash ^ u64::from(protected) }
     }
 
     /// Panics unless following the history gave the same as encoding everything.
     pub(super) fn assert_invariants(&self, views: &Views, service: &Service, view: &ServiceView) {
         let mut whole = Self::default();
         whole.follow(views, service, view);
-        assert!(self.hosts == whole.hosts, "the history has all changes of {}", service.key);
-        assert_eq!(self.bytes, whole.bytes, "bytes are counted");
+        assert!(
+            (&self.hosts, &self.json) == (&whole.hosts, &whole.json),
+            "the history has all changes of {}",
+            service.key
+        );
+        assert_eq!(self.bytes(), whole.bytes(), "bytes are counted");
     }
 }
 
@@ -181,7 +239,13 @@ fn changed_between(views: &Views, first: u64, last: u64) -> Option<Vec<Address>>
 
 /// The hosts of one list, before their bytes are copied.
 pub(super) struct SelectedHosts<'a> {
-    hosts: Vec<&'a EncodedHost>,
+    /// The list of all hosts.
+    json: &'a Bytes,
+    /// Where the selected ones are in it. Neighbours are joined.
+    runs: Vec<Range<usize>>,
+    /// Those of them that the protection shows as healthy.
+    healed: Vec<Range<usize>>,
+    count: usize,
     protected: bool,
     /// The length of the list.
     pub(super) bytes: usize,
@@ -190,23 +254,24 @@ pub(super) struct SelectedHosts<'a> {
 }
 
 impl SelectedHosts<'_> {
-    /// Copies them into one array.
+    /// Copies them into one array, unless they are all.
     pub(super) fn join(self) -> EncodedHosts {
-        let mut json = Vec::with_capacity(self.bytes);
-        json.push(b'[');
-        for host in &self.hosts {
-            if json.len() > 1 {
-                json.push(b',');
+        let hosts = if self.bytes == self.json.len() { self.json.clone() } else { self.copy() };
+        debug_assert_eq!(hosts.len(), self.bytes);
+        EncodedHosts { hosts, count: self.count, protected: self.protected, fingerprint: self.fingerprint }
+    }
+
+    fn copy(&self) -> Bytes {
+        let (mut list, mut healed) = (ListWriter::with_capacity(self.bytes), self.healed.iter().peekable());
+        for run in &self.runs {
+            let (out, mut start) = (list.next(), run.start);
+            while let Some(host) = healed.next_if(|host| host.end <= run.end) {
+                out.extend_from_slice(&self.json[start..host.start]);
+                append_as_healthy(out, &self.json[host.clone()]);
+                start = host.end;
             }
-            if self.protected && !host.healthy {
-                append_as_healthy(&mut json, &host.json);
-            } else {
-                json.extend_from_slice(&host.json);
-            }
+            out.extend_from_slice(&self.json[start..run.end]);
         }
-        json.push(b']');
-        debug_assert_eq!(json.len(), self.bytes);
-        let Self { hosts, protected, fingerprint, .. } = self;
-        EncodedHosts { hosts: json.into(), count: hosts.len(), protected, fingerprint }
+        list.finish()
     }
 }

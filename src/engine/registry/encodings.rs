@@ -139,7 +139,9 @@ impl CacheEntry {
         let is_first = |(place, list): &(usize, &EncodedHosts)| {
             self.made().take(*place).all(|earlier| earlier.fingerprint != list.fingerprint)
         };
-        let lists = self.made().enumerate().filter(is_first).map(|(_, list)| list.hosts.len());
+        let is_copy = |list: &&EncodedHosts| self.hosts.as_ref().is_none_or(|all| !all.shares(list));
+        let lists = self.made().enumerate().filter(is_first).map(|(_, list)| list).filter(is_copy);
+        let lists = lists.map(|list| list.hosts.len());
         let selections = self.lists.iter().map(|kept| size_of_val(kept) + kept.0.bytes());
         size_of::<Self>()
             + lists.chain(selections).sum::<usize>()
@@ -156,6 +158,13 @@ impl CacheEntry {
             self.hosts = None;
         }
         self.charge.set(self.bytes());
+    }
+}
+
+impl Service {
+    /// Whether its list can be made at once, by a copy at most.
+    pub(crate) fn is_encoded(&self) -> bool {
+        self.cached.try_lock().is_some_and(|entry| entry.as_ref().is_some_and(|entry| entry.hosts.is_some()))
     }
 }
 

@@ -110,9 +110,13 @@ impl ChangeHistory {
 
     /// Adds changes that readers can see now.
     pub(super) fn extend(&mut self, recorder: &mut HistoryWriter) {
-        self.marks.extend(recorder.noted.drain(..));
-        let mut forgotten = self.marks.drain(..self.marks.len().saturating_sub(limits::WATCH_HISTORY));
-        self.first_hash = forgotten.next_back().map_or(self.first_hash, |mark| mark.all);
+        for mark in recorder.noted.drain(..) {
+            // First, or the buffer would double.
+            if self.marks.len() == limits::WATCH_HISTORY {
+                self.first_hash = self.marks.pop_front().map_or(self.first_hash, |oldest| oldest.all);
+            }
+            self.marks.push_back(mark);
+        }
         (self.last, self.hash) = (recorder.last, recorder.hash);
     }
 

@@ -68,7 +68,7 @@ pub use health_status::StatusKey;
 pub use history::{RevisionError, StateHash};
 pub use record::address;
 pub use selector::RequiredLabels;
-pub use service::{Publisher, Service, ServiceNo, ServiceView, Subscriber, Subscription};
+pub use service::{Publisher, Service, ServiceNo, ServiceView, SharedPublisher, Subscriber, Subscription};
 pub use trace::TraceEntry;
 pub use view::{Selection, ServiceDetail, ServiceSummary};
 pub use views::{ClientDetail, Views};
@@ -160,7 +160,7 @@ pub struct Registry {
     /// The changes since the node last took them.
     changes: Vec<Change>,
     /// What was published until then, and is not any more.
-    ended: Vec<(ServiceNo, Arc<Publisher>)>,
+    ended: Vec<(ServiceNo, SharedPublisher)>,
     /// Clients for which [`Registry::orphan`] is done.
     orphaned: Vec<ClientNo>,
     /// Services that lists showed until then, and do not show any more.
@@ -217,7 +217,7 @@ impl Registry {
     }
 
     /// What clients published for services until the last changes, and do not publish any more.
-    pub(crate) fn take_ended(&mut self) -> Vec<(ServiceNo, Arc<Publisher>)> {
+    pub(crate) fn take_ended(&mut self) -> Vec<(ServiceNo, SharedPublisher)> {
         std::mem::take(&mut self.ended)
     }
 
@@ -305,7 +305,7 @@ impl Registry {
     }
 
     /// What a client publishes for a service.
-    pub fn publisher(&self, service: ServiceNo, client: ClientNo) -> Option<Arc<Publisher>> {
+    pub fn publisher(&self, service: ServiceNo, client: ClientNo) -> Option<SharedPublisher> {
         self.service(service).lock().publications.get(&client).cloned()
     }
 

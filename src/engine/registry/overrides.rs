@@ -4,19 +4,16 @@
 //! has it removed from the Raft group (`cluster/raft/expiry.rs`). After any other end of a registration the same process may come back,
 //! so the override stays, and the next registration *inherits* it.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
-    engine::registry::{ClientNo, Publisher, Registry, ServiceNo, address},
+    engine::registry::{ClientNo, Publisher, Registry, ServiceNo, SharedPublisher, address},
     model::{Address, Amendment, ClientId, CommittedChange, CommittedKey, Instance, ServiceKey, SteadyTime},
 };
 
 impl Registry {
     /// What a client publishes for a service, if something is set on one of these instances.
-    pub(crate) fn overridden(&self, service: &ServiceKey, client: &ClientId) -> Option<Arc<Publisher>> {
+    pub(crate) fn overridden(&self, service: &ServiceKey, client: &ClientId) -> Option<SharedPublisher> {
         if self.recorded.is_empty() {
             return None;
         }

@@ -1,9 +1,7 @@
 //! What clients publish: registrations and deregistrations of instances, and their health.
 
-use std::sync::Arc;
-
 use crate::{
-    engine::registry::{Change, ClientNo, Publisher, Registry, ServiceNo},
+    engine::registry::{Change, ClientNo, Publisher, Registry, ServiceNo, SharedPublisher},
     model::{Attributes, ClientId, Publication, Published, RegistryError, ServiceKey},
 };
 
@@ -72,9 +70,10 @@ impl Registry {
 
     fn publish(&mut self, number: ServiceNo, client: ClientNo, publication: Publication) {
         let changed = Change::ClientChanged { service: number, client };
-        let now = Arc::new(Publisher { client: self.clients[client.0 as usize].clone(), publication });
+        let now = SharedPublisher::new(Publisher { client: self.clients[client.0 as usize].clone(), publication });
         let mut service = self.services[number.slot()].lock();
-        if let Some(Publisher { publication: known, .. }) = service.publications.get(&client).map(Arc::as_ref)
+        if let Some(Publisher { publication: known, .. }) =
+            service.publications.get(&client).map(SharedPublisher::as_ref)
             && (known.published, &known.content) == (now.publication.published, &now.publication.content)
         {
             if known.beating != now.publication.beating {
@@ -127,10 +126,12 @@ impl Registry {
     ///
     /// Keeps the order of publications: a heartbeat brings no newer content, so it hides no other instance.
     pub(crate) fn set_healthy(&mut self, number: ServiceNo, client: ClientNo, healthy: bool) {
-        let differs = |before: &Arc<Publisher>| before.instances().iter().any(|instance| instance.healthy != healthy);
-        let Some(mut now) = self.publisher(number, client).filter(differs).map(Arc::unwrap_or_clone) else { return };
+        let differs = |before: &SharedPublisher| before.instances().iter().any(|instance| instance.healthy != healthy);
+        let Some(mut now) = self.publisher(number, client).filter(differs).map(SharedPublisher::unwrap_or_clone) else {
+            return;
+        };
         now.publication.content.instances_mut().iter_mut().for_each(|instance| instance.healthy = healthy);
         self.changes.push(Change::ClientChanged { service: number, client });
-        self.commit_publisher((number, client), Some(&Arc::new(now)));
+        self.commit_publisher((number, client), Some(&SharedPublisher::new(now)));
     }
 }

@@ -1,12 +1,10 @@
 //! Selectors of services: a subscriber gets the instances with the same labels, for example in the same zone (Nacos
 //! `LabelSelector`). Decision 43 says where the labels come from.
 
-use std::sync::Arc;
-
 use compact_str::CompactString;
 
 use crate::{
-    engine::registry::{ClientNo, Publisher, Registry, Selection, ServiceNo, ServiceView, Views},
+    engine::registry::{ClientNo, Registry, Selection, ServiceNo, ServiceView, SharedPublisher, Views},
     model::{ClientId, Selector},
 };
 
@@ -58,7 +56,7 @@ impl Views {
     }
 
     /// What a consumer publishes over its connection, and what is published over HTTP with its IP.
-    fn published_by(&self, consumer: &ClientId) -> Vec<Arc<Publisher>> {
+    fn published_by(&self, consumer: &ClientId) -> Vec<SharedPublisher> {
         let index = self.index.read();
         let (ip, _) = consumer.host_port();
         let first = ClientId::from(format!("{ip}:").as_str());

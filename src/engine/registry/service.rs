@@ -88,6 +88,11 @@ pub struct Publisher {
     pub publication: Publication,
 }
 
+/// There is one for each publication. Without the weak count of std's `Arc` it fits into 128 bytes, and not into 160.
+pub type SharedPublisher = triomphe::Arc<Publisher>;
+
+const _: () = assert!(size_of::<usize>() + size_of::<Publisher>() <= 128);
+
 impl Publisher {
     /// The instances, in the order of the client.
     pub fn instances(&self) -> &[Instance] {
@@ -162,7 +167,7 @@ pub struct ServiceView {
     /// Grows with each change that readers can see. Different services never have the same one.
     pub revision: HybridTime,
     /// Who publishes it.
-    pub publications: OrdMap<ClientNo, Arc<Publisher>>,
+    pub publications: OrdMap<ClientNo, SharedPublisher>,
     /// Who subscribes to it.
     pub subscribers: OrdMap<ClientNo, Arc<Subscription>>,
     /// How many instances are published. Lists may not show all of them.
@@ -208,7 +213,7 @@ impl ServiceView {
     }
 
     /// Sets what a client publishes. Returns what it published before.
-    pub(super) fn replace(&mut self, client: ClientNo, publisher: Option<&Arc<Publisher>>) -> Option<Arc<Publisher>> {
+    pub(super) fn replace(&mut self, client: ClientNo, publisher: Option<&SharedPublisher>) -> Option<SharedPublisher> {
         let replaced = match publisher {
             Some(publisher) => self.publications.insert(client, publisher.clone()),
             None => self.publications.remove(&client),

@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use compact_str::CompactString;
 
 use crate::{
-    engine::registry::{Publisher, Registry, ServiceNo, address},
+    engine::registry::{Publisher, Registry, ServiceNo, SharedPublisher, address},
     model::{
         Address, Cause, CommittedChange, CommittedKey, CommittedValue, Event, EventKind, HealthStatus, HybridTime,
         Instance, InstanceDiff, Override, ServiceKey, limits,
@@ -27,8 +27,8 @@ pub struct TraceEntry {
 enum TraceKind {
     /// A client publishes `now` instead of `before`.
     Published {
-        before: Option<Arc<Publisher>>,
-        now: Option<Arc<Publisher>>,
+        before: Option<SharedPublisher>,
+        now: Option<SharedPublisher>,
         cause: Cause,
     },
     /// A health check found out that an instance works, or not.
@@ -73,8 +73,8 @@ impl Trace {
         &mut self,
         at: HybridTime,
         service: &Arc<ServiceKey>,
-        before: Option<&Arc<Publisher>>,
-        now: Option<&Arc<Publisher>>,
+        before: Option<&SharedPublisher>,
+        now: Option<&SharedPublisher>,
     ) {
         if !self.is_on || self.cause == Cause::Loaded {
             return;

@@ -240,7 +240,7 @@ impl Edit<'_> {
     /// Sets the value of a pair, or removes the pair. Returns whether that changed anything.
     pub(super) fn set(&mut self, key: PairKey, value: Option<Bytes>) -> bool {
         let encoded = encode(&key);
-        let changed = self.state.set(key, value.clone());
+        let changed = self.state.set((key, &encoded), value.clone());
         if changed {
             self.pairs.push((encoded, value));
         }

@@ -235,7 +235,7 @@ fn an_id_of_a_namespace_is_taken_once_and_the_default_one_always() {
     assert_eq!(group.propose(delete()).1.len(), 1);
     for number in 1..limits::NAMESPACES {
         let one = CommittedValue::Namespace(namespace(&number.to_string(), ""));
-        group.state.set(PairKey::Thing(one.key()), Some(encode(&one)));
+        group.state.restore(&encode(&PairKey::Thing(one.key())), Some(&encode(&one))).expect("legal");
     }
     assert_eq!(group.propose(make("last")).0, Outcome::Done);
     assert_eq!(group.propose(make("dev")).0, Outcome::Refused(RegistryError::TooManyNamespaces(limits::NAMESPACES)));
@@ -283,7 +283,7 @@ proptest! {
             if number == at {
                 copy = State::default();
                 for (key, value) in state.pairs() {
-                    copy.restore(&key, Some(value)).expect("its own");
+                    copy.restore(&key, Some(&value)).expect("its own");
                 }
             }
             let before = state.clone();

@@ -117,7 +117,7 @@ fn a_restored_state_keeps_the_same_versions() {
     (0..20).for_each(|number| drop(publish(&mut one, number)));
     let mut two = State::default();
     for (key, value) in one.pairs() {
-        two.restore(&key, Some(value)).expect("readable");
+        two.restore(&key, Some(&value)).expect("readable");
     }
     for number in 20..60 {
         assert_eq!(publish(&mut one, number).pairs, publish(&mut two, number).pairs);

@@ -50,7 +50,7 @@ impl State {
     /// The numbers that are remembered of an origin, in their order.
     fn numbers(&self, origin: u128) -> impl DoubleEndedIterator<Item = (u64, &Bytes)> {
         let all = self.pairs.range(PairKey::Done(origin, 0)..=PairKey::Done(origin, u64::MAX));
-        all.filter_map(|(key, done)| if let PairKey::Done(_, number) = key { Some((*number, done)) } else { None })
+        all.filter_map(|(key, done)| if let PairKey::Done(_, number) = **key { Some((number, done)) } else { None })
     }
 
     /// The oldest number of an origin that is not late. It follows from the newest number alone, which is never forgotten
@@ -64,7 +64,7 @@ impl State {
     fn origins(&self) -> impl Iterator<Item = (u64, u128)> {
         let mut next = Some(0);
         iter::from_fn(move || {
-            let PairKey::Done(origin, _) = *self.pairs.range(PairKey::Done(next?, 0)..).next()?.0 else { return None };
+            let PairKey::Done(origin, _) = **self.pairs.range(PairKey::Done(next?, 0)..).next()?.0 else { return None };
             next = origin.checked_add(1);
             let (_, newest) = self.numbers(origin).next_back()?;
             Some((decoded::<AppliedProposal>(newest).turn, origin))

@@ -1,6 +1,6 @@
 //! The state as encoded pairs: memory, disk and snapshots hold the same bytes.
 
-use std::mem::discriminant;
+use std::{mem::discriminant, sync::Arc};
 
 use bytes::Bytes;
 use imbl::OrdMap;
@@ -28,7 +28,8 @@ pub(super) enum PairKey {
 /// All that is committed, and which proposals were applied lately.
 #[derive(Clone, Debug, Default)]
 pub struct State {
-    pub(super) pairs: OrdMap<PairKey, Bytes>,
+    /// Keys are long, and the nodes of the map are half empty. So they hold pointers.
+    pub(super) pairs: OrdMap<Arc<PairKey>, Bytes>,
     /// The sum of the hashes of all pairs.
     hash: u64,
     /// How many proposals were applied so far.
@@ -76,29 +77,29 @@ impl State {
     pub(super) fn former_configs(&self, key: &ConfigKey) -> impl DoubleEndedIterator<Item = &CommittedKey> {
         let bound = |until| PairKey::Thing(CommittedKey::FormerConfig(key.clone(), until));
         let all = self.pairs.range(bound(0)..=bound(u64::MAX));
-        all.filter_map(|(key, _)| if let PairKey::Thing(key) = key { Some(key) } else { None })
+        all.filter_map(|(key, _)| if let PairKey::Thing(key) = &**key { Some(key) } else { None })
     }
 
     fn encoded_things(&self) -> impl Iterator<Item = (&CommittedKey, &Bytes)> {
         self.pairs
             .iter()
-            .filter_map(|(key, value)| if let PairKey::Thing(key) = key { Some((key, value)) } else { None })
+            .filter_map(|(key, value)| if let PairKey::Thing(key) = &**key { Some((key, value)) } else { None })
     }
 
     /// All pairs.
     pub fn pairs(&self) -> impl Iterator<Item = (Bytes, Bytes)> + '_ {
-        self.pairs.iter().map(|(key, value)| (encode(key), value.clone()))
+        self.pairs.iter().map(|(key, value)| (encode(&**key), value.clone()))
     }
 
     /// Takes a pair from a disk or a snapshot. No value: the pair was removed.
-    pub fn restore(&mut self, key: &[u8], value: Option<Bytes>) -> Result<(), DecodeError> {
-        let key = decode(key)?;
-        match (&key, &value) {
+    pub fn restore(&mut self, encoded: &[u8], value: Option<&[u8]>) -> Result<(), DecodeError> {
+        let key = decode(encoded)?;
+        match (&key, value) {
             (PairKey::Thing(_), Some(value)) => drop(decode::<CommittedValue>(value)?),
             (PairKey::Done(..), Some(value)) => self.turn = self.turn.max(decode::<AppliedProposal>(value)?.turn),
             (_, None) => {}
         }
-        self.set(key, value);
+        self.set((key, encoded), value.map(Bytes::copy_from_slice));
         Ok(())
     }
 
@@ -114,22 +115,22 @@ impl State {
 
     /// The keys from `first` on that are of the same kind, and of the same service if they belong to one.
     pub(super) fn keys_like(&self, first: CommittedKey) -> impl Iterator<Item = &CommittedKey> {
-        let keys = self.pairs.range(PairKey::Thing(first.clone())..).map(|(key, _)| key);
+        let keys = self.pairs.range(PairKey::Thing(first.clone())..).map(|(key, _)| &**key);
         let things = keys.map_while(|key| if let PairKey::Thing(key) = key { Some(key) } else { None });
         things.take_while(move |key| discriminant(*key) == discriminant(&first) && key.service() == first.service())
     }
 
-    /// Sets the value of a pair, or removes the pair. Returns whether that changed anything.
-    pub(super) fn set(&mut self, key: PairKey, value: Option<Bytes>) -> bool {
-        let seed = xxh3_64(&encode(&key));
-        let hash = |value: &Option<Bytes>| value.as_ref().map_or(0, |value| xxh3_64_with_seed(value, seed));
-        let (new, new_length) = (hash(&value), value.as_ref().map_or(0, Bytes::len));
-        let old_length = self.pairs.get(&key).map_or(0, Bytes::len);
-        self.former.follow(&key, old_length, new_length);
-        let old = hash(&match value {
-            Some(value) => self.pairs.insert(key, value),
+    /// Sets the value of a pair, or removes the pair. The key comes with its encoding. Returns whether that changed anything.
+    pub(super) fn set(&mut self, (key, encoded): (PairKey, &[u8]), value: Option<Bytes>) -> bool {
+        let (key, seed) = (Arc::new(key), xxh3_64(encoded));
+        let measure = |value: &Bytes| (xxh3_64_with_seed(value, seed), value.len());
+        let (new, new_length) = value.as_ref().map_or((0, 0), measure);
+        let before = match value {
+            Some(value) => self.pairs.insert(key.clone(), value),
             None => self.pairs.remove(&key),
-        });
+        };
+        let (old, old_length) = before.as_ref().map_or((0, 0), measure);
+        self.former.follow(&key, old_length, new_length);
         self.hash = self.hash.wrapping_add(new).wrapping_sub(old);
         new != old
     }

@@ -102,7 +102,7 @@ mod tests {
             add(80, Cause::Client, ended);
             add(81, Cause::Replaced, ended);
             add(82, Cause::Client, registered);
-            segments.append(at, &mut block).expect("writes");
+            segments.append(at, &block).expect("writes");
         }
         let flapping = |since, most| segments.files(6).flapping(since, most).expect("reads");
         let ports = |found: Vec<FlappingInstance>| found.iter().map(|one| one.address.port).collect::<Vec<_>>();

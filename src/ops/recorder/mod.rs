@@ -26,7 +26,7 @@ use crate::{
 /// How long the recorder collects events before it writes them. A killed node loses these.
 const PAUSE: Duration = Duration::from_millis(100);
 /// The encoded events of one write, in bytes. More are written in several steps.
-const BLOCK_BYTES: usize = 1 << 20;
+const BLOCK_BYTES: usize = 1 << 16;
 /// The most entries for which memory is kept between two writes.
 const JOURNAL_ENTRIES: usize = 4_096;
 
@@ -156,7 +156,7 @@ impl FlightRecorder {
 impl EventWriter {
     /// Writes the block, and begins a new one. Returns false if that failed.
     fn append(&mut self, now: Millis) -> bool {
-        let written = self.segments.append(now, &mut self.block);
+        let written = self.segments.append(now, &self.block);
         if let Err(error) = &written {
             self.lost += self.block.len();
             if !self.is_failing {

@@ -1,17 +1,22 @@
 //! Events in the files of the flight recorder.
 //!
-//! A block has the events of one write. It begins with its length and the CRC-32 of its records, 4 bytes each. So a reader notices
-//! a block that was not written completely. Each record begins with its length and the hashes of the names of its service and of
+//! A block has compressed records. It begins with their length and their CRC-32, 4 bytes each. So a reader notices a block that
+//! was not written completely. Each record begins with its length and the hashes of the names of its service and of
 //! its IP, 4 bytes each, or zero without one. So a reader decodes only a few of all events. After that comes the event in
 //! MessagePack. Numbers are big endian.
 
 use bytes::Buf;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::{model::Event, ops::recorder::EventFilter, wire::raft::decode};
+use crate::{
+    model::Event,
+    ops::recorder::EventFilter,
+    wire::{
+        compress::{compress, decompress},
+        raft::decode,
+    },
+};
 
-/// Length of the header of a block, in bytes.
-const HEAD: usize = 8;
 /// Length of the header of a record, in bytes.
 const RECORD_HEAD: usize = 12;
 
@@ -25,9 +30,6 @@ pub(super) struct EventBlock {
 impl EventBlock {
     /// Appends an event.
     pub(super) fn add(&mut self, event: &Event) {
-        if self.bytes.is_empty() {
-            self.bytes.resize(HEAD, 0);
-        }
         let start = self.bytes.len();
         let service = event.service.as_ref().map_or(0, |service| hash(&service.name));
         let ip = event.address.as_ref().map_or(0, |address| hash(&address.ip));
@@ -45,23 +47,20 @@ impl EventBlock {
         self.events
     }
 
-    /// The length in bytes.
+    /// The length in bytes, before compression.
     pub(super) fn bytes(&self) -> usize {
         self.bytes.len()
     }
 
     /// The whole block, as it is written.
-    pub(super) fn finish(&mut self) -> &[u8] {
-        let length = (self.bytes.len() - HEAD) as u32;
-        self.bytes[..4].copy_from_slice(&length.to_be_bytes());
-        let crc = crc32fast::hash(&self.bytes[HEAD..]);
-        self.bytes[4..HEAD].copy_from_slice(&crc.to_be_bytes());
-        &self.bytes
+    pub(super) fn finish(&self) -> Vec<u8> {
+        let records = compress(&self.bytes);
+        [&(records.len() as u32).to_be_bytes()[..], &crc32fast::hash(&records).to_be_bytes(), &records].concat()
     }
 
     pub(super) fn clear(&mut self) {
         self.bytes.clear();
-        self.bytes.shrink_to(super::BLOCK_BYTES / 16);
+        self.bytes.shrink_to(2 * super::BLOCK_BYTES);
         self.events = 0;
     }
 }
@@ -91,28 +90,31 @@ impl EventRecord<'_> {
     }
 }
 
-/// The events in a file, in their order. Ends at the first block that is incomplete or damaged.
-pub(super) fn records(mut bytes: &[u8]) -> impl Iterator<Item = EventRecord<'_>> {
+/// The decompressed blocks of a file, the newest first. Leaves out all from the first one that is incomplete or damaged.
+pub(super) fn blocks(mut bytes: &[u8]) -> impl Iterator<Item = Vec<u8>> {
     let blocks = std::iter::from_fn(move || {
         let (length, crc) = (bytes.try_get_u32().ok()?, bytes.try_get_u32().ok()?);
         let (block, rest) = bytes.split_at_checked(length as usize)?;
         bytes = rest;
         (crc32fast::hash(block) == crc).then_some(block)
     });
-    blocks.flat_map(|mut block| {
-        std::iter::from_fn(move || {
-            if block.len() < RECORD_HEAD {
-                return None;
-            }
-            let [length, service, ip] = [(); 3].map(|()| block.get_u32());
-            let (event, rest) = block.split_at_checked(length as usize)?;
-            block = rest;
-            Some(EventRecord { service, ip, event })
-        })
+    blocks.collect::<Vec<_>>().into_iter().rev().filter_map(|block| decompress(block, usize::MAX))
+}
+
+/// The events in a decompressed block, in their order.
+pub(super) fn records(mut block: &[u8]) -> impl Iterator<Item = EventRecord<'_>> {
+    std::iter::from_fn(move || {
+        if block.len() < RECORD_HEAD {
+            return None;
+        }
+        let [length, service, ip] = [(); 3].map(|()| block.get_u32());
+        let (event, rest) = block.split_at_checked(length as usize)?;
+        block = rest;
+        Some(EventRecord { service, ip, event })
     })
 }
 
-/// The events that match, the newest first. Decodes only these, and a few with the same hashes.
+/// The events of a block that match, the newest first. Decodes only these, and a few with the same hashes.
 pub(super) fn newest<'a>(bytes: &'a [u8], filter: &'a EventFilter) -> impl Iterator<Item = Event> + 'a {
     let service = filter.service.as_ref().map(|service| hash(&service.name));
     let ip = filter.ip.as_ref().map(|ip| hash(ip));
@@ -161,7 +163,7 @@ mod tests {
     }
 
     fn found(bytes: &[u8], filter: &EventFilter) -> Vec<Event> {
-        let mut all: Vec<Event> = newest(bytes, filter).collect();
+        let mut all: Vec<Event> = blocks(bytes).flat_map(|block| Vec::from_iter(newest(&block, filter))).collect();
         all.reverse();
         all
     }
@@ -179,7 +181,7 @@ mod tests {
         ];
         let mut block = EventBlock::default();
         events.iter().for_each(|event| block.add(event));
-        let bytes = block.finish();
+        let bytes = &block.finish();
         let times = |filter: &EventFilter| found(bytes, filter).iter().map(|one| one.at.millis()).collect::<Vec<_>>();
         let service = Some(ServiceKey::new("", "", "orders").expect("legal"));
         let all = EventFilter { service, ..EventFilter::default() };
@@ -202,7 +204,7 @@ mod tests {
         }
         let filter = EventFilter::default();
         assert_eq!(found(&bytes, &filter).len(), 2);
-        let first = bytes.len() / 2;
+        let first = 8 + (&bytes[..]).get_u32() as usize;
         for end in first..bytes.len() {
             assert_eq!(found(&bytes[..end], &filter).len(), 1, "{end}");
         }

@@ -16,7 +16,7 @@ use crate::{
     model::Millis,
     ops::recorder::{
         EventFilter, FoundEvents, RecorderSettings,
-        record::{EventBlock, EventRecord, newest, records},
+        record::{EventBlock, EventRecord, blocks, newest, records},
     },
 };
 
@@ -66,7 +66,7 @@ impl Segments {
     }
 
     /// Writes a block. `now` is the hybrid time.
-    pub(super) fn append(&mut self, now: Millis, block: &mut EventBlock) -> io::Result<()> {
+    pub(super) fn append(&mut self, now: Millis, block: &EventBlock) -> io::Result<()> {
         let bytes = block.finish();
         let full = (self.settings.bytes / FILES).max(1);
         let file = match self.open.take().filter(|_| self.all.back().is_some_and(|last| last.bytes < full)) {
@@ -75,7 +75,7 @@ impl Segments {
         };
         let last = self.all.back_mut().expect("the open file is the newest");
         // The next block overwrites what a failed write left.
-        let written = self.open.insert(file).write_all_at(bytes, last.bytes);
+        let written = self.open.insert(file).write_all_at(&bytes, last.bytes);
         if written.is_ok() {
             last.bytes += bytes.len() as u64;
         }
@@ -140,7 +140,7 @@ impl SegmentSnapshot {
         })
     }
 
-    /// Reads the files with events since a hybrid time, the newest first, as long as `read` returns true.
+    /// Reads the blocks of the files with events since a hybrid time, the newest first, as long as `read` returns true.
     fn read_back(&self, since: Millis, mut read: impl FnMut(&[u8]) -> bool) -> io::Result<()> {
         for begins in self.begins.iter().rev() {
             let bytes = match fs::read(path(&self.dir, *begins)) {
@@ -149,7 +149,7 @@ impl SegmentSnapshot {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => break,
                 Err(error) => return Err(error),
             };
-            if !read(&bytes) || *begins < since {
+            if !blocks(&bytes).all(|block| read(&block)) || *begins < since {
                 break;
             }
         }
@@ -169,7 +169,7 @@ mod tests {
     fn write(segments: &mut Segments, at: Millis) {
         let mut block = EventBlock::default();
         block.add(&Event { at: HybridTime::at(at), ahead: 0, service: None, address: None, kind: EventKind::Lost(at) });
-        segments.append(at, &mut block).expect("writes");
+        segments.append(at, &block).expect("writes");
     }
 
     fn times(segments: &Segments, now: Millis, most: usize) -> (Vec<Millis>, bool) {
@@ -221,7 +221,7 @@ mod tests {
         let mut block = EventBlock::default();
         block.add(&Event { at: HybridTime::at(2), ahead: 0, service: None, address: None, kind: EventKind::Started });
         for _ in 0..3 {
-            segments.append(2, &mut block).expect_err("the disk is full");
+            segments.append(2, &block).expect_err("the disk is full");
         }
         let end = bytes(dir.path());
         real.as_mut().expect("open").write_all_at(&[7; 100], end).expect("a part of a block");

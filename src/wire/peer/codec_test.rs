@@ -56,7 +56,7 @@ fn instance(ids: impl Strategy<Value = InstanceId>) -> impl Strategy<Value = Ins
 }
 
 fn published_id() -> impl Strategy<Value = InstanceId> {
-    prop_oneof![Just(InstanceId::Derived), text().prop_map(|id| InstanceId::Given(Box::new(id.into())))]
+    prop_oneof![Just(InstanceId::Derived), text().prop_map(|id| InstanceId::Given(Box::new(format!("#{id}").into())))]
 }
 
 fn content() -> impl Strategy<Value = Published> {
@@ -215,9 +215,8 @@ proptest! {
     }
 
     #[test]
-    fn an_instance_to_be_minted_travels_in_writes_only(mut one in instance(Just(InstanceId::Snowflake))) {
+    fn an_instance_to_be_minted_travels_in_writes_only(one in instance(Just(InstanceId::pending()))) {
         prop_assert_eq!(decode_instance(encode_instance(&one)), Ok(one.clone()));
-        one.id = InstanceId::Snowflake;
         let content = Published::One(one);
         prop_assert_eq!(decode_content(Some(encode_content(&content))), Ok(content.clone()));
         let published = Publication { published: HybridTime::at(1), rank: SteadyTime(0), beating: false, content };

@@ -89,7 +89,7 @@ pub(crate) fn encode_instance(instance: &Instance) -> proto::Instance {
         metadata: instance.metadata.iter().map(label).collect(),
         id: match &instance.id {
             InstanceId::Derived => None,
-            InstanceId::Snowflake => Some(proto::instance::Id::Generated(proto::Generated {})),
+            id if id.is_pending() => Some(proto::instance::Id::Generated(proto::Generated {})),
             InstanceId::Given(id) => Some(proto::instance::Id::Given(id.to_string())),
         },
     }
@@ -103,7 +103,7 @@ pub(crate) fn decode_instance(instance: proto::Instance) -> Result<Instance, Mes
     }
     let id = match instance.id {
         None => InstanceId::Derived,
-        Some(proto::instance::Id::Generated(_)) => InstanceId::Snowflake,
+        Some(proto::instance::Id::Generated(_)) => InstanceId::pending(),
         Some(proto::instance::Id::Given(id)) => {
             text("an instance's id", &id)?;
             InstanceId::Given(Box::new(id.into()))
@@ -159,7 +159,7 @@ fn encode_publication(publication: &Publication) -> proto::Publication {
 
 fn decode_publication(client: &ClientId, publication: proto::Publication) -> Result<Publication, MessageError> {
     let content = decode_content(publication.content)?;
-    if content.instances().iter().any(|instance| instance.id == InstanceId::Snowflake) {
+    if content.instances().iter().any(|instance| instance.id.is_pending()) {
         return Err(MessageError::IdNotGenerated);
     }
     if publication.beating && !(client.is_address() && matches!(content, Published::One(_))) {

@@ -147,6 +147,8 @@ pub struct Publishing {
     pub leftover: Option<u32>,
     /// When a deregistration was last acknowledged.
     pub withdrawn: Option<Micros>,
+    /// The first such time since `answered`. A second deregistration removes nothing.
+    pub first_withdrawn: Option<Micros>,
     /// For HTTP clients: when a heartbeat last succeeded.
     pub beaten: Option<Micros>,
 }

@@ -306,6 +306,9 @@ impl World {
                 if let Some(publishing) = told.publishes.get_mut(&service) {
                     publishing.confirmed = None;
                     publishing.withdrawn = Some(now);
+                    if publishing.first_withdrawn <= publishing.answered {
+                        publishing.first_withdrawn = Some(now);
+                    }
                     publishing.leftover = publishing.leftover.filter(|leftover| *leftover > revision);
                 }
             }

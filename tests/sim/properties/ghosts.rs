@@ -49,7 +49,7 @@ fn replaced(world: &World, host: usize, service: u8, entry: &Entry, connection: 
     let (client, oracle) = (&world.clients[connection.client], &world.oracle);
     let (lost, publishing) = (connection.orphaned?, client.publishes.get(&service)?);
     let Link::Open { host: owner, since: connected, .. } = client.link else { return None };
-    let (answered, withdrawn) = (publishing.answered?, publishing.withdrawn?);
+    let (answered, withdrawn) = (publishing.answered?, publishing.first_withdrawn?);
     let again =
         publishing.stood?.0 == entry.revision && lost < connected && connected < answered && answered < withdrawn;
     let done = again && publishing.wanted.is_none() && publishing.leftover.is_none();
@@ -64,10 +64,17 @@ fn replaced(world: &World, host: usize, service: u8, entry: &Entry, connection: 
             && other.orphaned.is_some_and(|at| at.abs_diff(lost) <= SECOND)
     };
     let is_single = oracle.connections.values().filter(is_twin).count() == 1;
-    // After its lease, the node of the client has nothing to end. A host that was away meanwhile lets its own lease run out.
-    let could_end =
-        host == owner || withdrawn < lost + client.kind.lease() || oracle.disturbed_at < lost + client.kind.lease();
-    let late = done && known && is_single && could_end && oracle.clocks_set_at == 0 && world.now - withdrawn > bound;
+    // If the client comes after its lease, its node knows no predecessor. A host that was away meanwhile lets its own lease run out.
+    let could_end = host == owner || answered.min(oracle.disturbed_at) < lost + client.kind.lease();
+    let works = |a, b| a == b || oracle.well(a, b, world.now).is_some_and(|well| well > bound);
+    let could_hear = (0..world.hosts.len()).any(|relay| works(host, relay) && works(relay, owner));
+    let late = done
+        && known
+        && is_single
+        && could_end
+        && could_hear
+        && oracle.clocks_set_at == 0
+        && world.now - publishing.withdrawn? > bound;
     late.then(|| format!("{entry:?} was lost, registered again, and withdrawn {} µs ago", world.now - withdrawn))
 }
 

@@ -8,7 +8,8 @@ use roster::{engine::node::Input, model::ClientId};
 use crate::{
     client::{Client, Content, Held, Link, entries},
     event::{List, MILLI, Micros, SECOND},
-    host::Entry,
+    host::{DUTY_PERIOD, Entry},
+    oracle::RECOVERY,
     properties::{Views, last_news, settles},
     publication,
     world::World,
@@ -27,7 +28,9 @@ struct Shown {
     life: u32,
     /// How many disks the owner's host had lost before.
     wipes: usize,
-    /// When the owner was last heard. After the loss of its disk, its host has another node, which knows nothing of the client.
+    /// The number of the owner's process, and whether that ran for long enough to put the instance into its journal.
+    stored: (u32, bool),
+    /// When the owner was last heard. The next process of its host only counts if it has the instance from the journal.
     heard: Micros,
 }
 
@@ -66,7 +69,8 @@ fn known(world: &mut World, client: usize, service: u8, host: usize) -> String {
 
 /// Whether an instance must still be shown.
 fn stands(world: &World, client: usize, service: u8, host: usize, shown: &mut Shown) -> bool {
-    if world.hosts[shown.owner].wiped.len() == shown.wipes {
+    let (owner, (life, is_stored)) = (&world.hosts[shown.owner], shown.stored);
+    if owner.wiped.len() == shown.wipes && (owner.life == life || is_stored) {
         shown.heard = last_news(world, shown.owner, host);
     }
     let publisher = &world.clients[client];
@@ -124,10 +128,14 @@ fn judge(
     if shown && view.iter().any(own) {
         let (life, wipes, heard) =
             (world.hosts[host].life, world.hosts[owner].wiped.len(), last_news(world, owner, host));
-        claims.insert((client, service, host), Shown { connection, owner, revision, life, wipes, heard });
+        let was_stored =
+            claims.get(&(client, service, host)).is_some_and(|old| old.connection == connection && old.stored.1);
+        let is_stored = was_stored || (world.hosts[owner].paused == 0 && at + 2 * DUTY_PERIOD < world.now);
+        let stored = (world.hosts[owner].life, is_stored);
+        claims.insert((client, service, host), Shown { connection, owner, revision, life, wipes, stored, heard });
         return None;
     }
-    if !shown && !world.plan.wild && is_known_by_another(world, owner, host, at) {
+    if !shown && !world.plan.wild && is_known_by_another(world, owner, host, at, publisher.kind.lease()) {
         return Some(format!(
             "revision {revision} is at host {owner}, and another could tell this node since it began"
         ));
@@ -149,12 +157,12 @@ fn judge(
         .then(|| format!("revision {revision} was there before this node began, at host {owner}"))
 }
 
-/// How long a node keeps the publications of a node that it does not hear itself.
+/// How long a node keeps the publications of a node that it does not hear itself, unless most members miss it too.
 const ALONE: Micros = 170 * SECOND;
 
 /// Whether another node had the publication before this one started, and has been connected to both since. Then this node does
 /// not serve without it.
-fn is_known_by_another(world: &World, owner: usize, host: usize, at: Micros) -> bool {
+fn is_known_by_another(world: &World, owner: usize, host: usize, at: Micros, lease: Micros) -> bool {
     let (oracle, settles) = (&world.oracle, settles(world));
     let began = oracle.began[host];
     let reached = |by: usize, from: usize| oracle.reachable_since(by, from) + settles < began;
@@ -167,7 +175,11 @@ fn is_known_by_another(world: &World, owner: usize, host: usize, at: Micros) -> 
     });
     // It may have started with a list of members from before the owner was added.
     let knew_owner = world.hosts[host].knows(owner) && world.hosts[host].members_at < began;
-    knew_owner && at + settles < began && world.now < began + ALONE && between.next().is_some()
+    let members = || (0..world.hosts.len()).filter(|member| oracle.members[*member]);
+    let missing =
+        members().filter(|member| *member != owner && oracle.reachable_since(owner, *member) + RECOVERY > began);
+    let kept = if missing.count() * 2 > members().count() { lease } else { ALONE };
+    knew_owner && at + settles < began && world.now < began + kept && between.next().is_some()
 }
 
 /// The lease starts when the node leaves. The client loses its connection a little later.

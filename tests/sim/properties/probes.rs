@@ -89,8 +89,8 @@ fn is_forgotten(world: &World, last: Option<(Micros, usize)>) -> Option<&'static
     let calm_since = world.oracle.disturbed_at;
     let (at, by) = last.unwrap_or_default();
     if let Some(down) = world.databases.down_since[by] {
-        // Nothing else happened since this host died.
-        let is_alone = calm_since <= down + SECOND && world.databases.returned_at < down;
+        // Nothing else happened since this host died, and the others had the time to reconnect before.
+        let is_alone = calm_since <= down + SECOND && world.databases.returned_at + RECOVERY < down;
         // Its last sign of life may arrive after its death.
         let heard = down + if world.plan.wild { OVERTAKEN } else { 0 };
         return (is_alone && world.now > heard + TAKE_OVER && at <= down).then_some("is not taken over");

@@ -24,7 +24,12 @@ pub fn dropped(world: &mut World, (from, to): (usize, usize), (held, stamp): (Mi
     // With an emptied disk, and nobody to ask, a node starts from its wall clock.
     let is_alone = (0..world.hosts.len()).all(|other| other == to || world.hosts[other].process.is_none());
     let has_forgotten = is_alone && !world.hosts[to].wiped.is_empty();
+    // A node that restarts has lost the lead of its clock. The first host may have died before it was heard again.
+    let never_heard = from != to
+        && oracle.well(from, to, now).is_none()
+        && oracle.trouble(from, to, now).is_some_and(|trouble| oracle.began[to] + trouble > now);
     if knew
+        && !never_heard
         && !has_forgotten
         && !is_overtaking
         && can_follow(world, held)

@@ -232,12 +232,10 @@ impl UnaryService {
                     };
                     let snapshot =
                         if subscribe || principal.may_read(&service) { snapshot } else { ListSnapshot::default() };
-                    match runtime.reader().list(runtime.clock().tick(), &snapshot, most) {
+                    match runtime.list(&snapshot, most) {
                         // Clients ignore the list in the response to an unsubscription, so an empty one is sent if it is too
                         // long.
-                        Err(NodeError::TooLong(_)) if !subscribe => {
-                            runtime.reader().list(runtime.clock().tick(), &ListSnapshot::default(), most)
-                        }
+                        Err(NodeError::TooLong(_)) if !subscribe => runtime.list(&ListSnapshot::default(), most),
                         list => list,
                     }
                 };
@@ -251,7 +249,7 @@ impl UnaryService {
                 let most = wire::room_for_hosts(&service, &clusters, connection.message_limit());
                 let ask = |runtime: &Runtime| {
                     let now = runtime.clock().now();
-                    runtime.reader().query_for(&client, now, &service, selection.clone(), most)
+                    runtime.list(&runtime.reader().snapshot(now, &service, Some(&client), selection.clone())?, most)
                 };
                 let list = self.read(ask).await.map_err(|rejection| unlisted(&rejection, connection, &service))?;
                 Ok(wire::service_view(&ServiceInfo { service: &service, clusters: &clusters, list: &list }, None))

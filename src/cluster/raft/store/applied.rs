@@ -1,7 +1,7 @@
 //! The applied state on disk: the newest snapshot, and *steps* with the changes since then.
 //!
-//! A step contains the changed pairs of several log entries, the id of the last one, and the members at that point. Changes are
-//! collected in memory until a step is worth writing. Callers never wait for that: after a crash the missing entries are applied
+//! A step contains the changed pairs of several log entries, the id of the last one, and the members at that point. It is
+//! compressed. Changes are collected in memory until a step is worth writing. Callers never wait for that: after a crash the missing entries are applied
 //! again from the log. The log is deleted only up to a snapshot, and a snapshot makes the steps before it unnecessary.
 
 use std::{ops::ControlFlow, sync::Arc};
@@ -23,6 +23,7 @@ use crate::{
     },
     engine::state_machine::Pair,
     proto::raft as proto,
+    wire::compress::{compress, decompress},
 };
 
 /// First byte of the keys of steps in `Tree::State`. The index of the step's last log entry follows.
@@ -63,7 +64,7 @@ impl AppliedStore {
         self.forget(applied.meta.last_log_id)?;
         let (disk, mut failed) = (&*self.disk, None);
         record::for_each(disk, Tree::State, &step_key(0), None, &mut |_, step| {
-            failed = apply_step(applied, step).err();
+            failed = apply_step(applied, &step).err();
             if failed.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
         self.unwritten.lock().after = applied.meta.last_log_id;
@@ -90,7 +91,7 @@ impl AppliedStore {
         unwritten.after = Some(last);
         let after = after.as_ref().map(encode_log_id);
         let step = proto::Step { after, meta: Some(encode_meta(&meta)), changes }.encode_to_vec();
-        self.disk.write(Tree::State, record::new_records([(step_key(last.index), step.into())]))
+        self.disk.write(Tree::State, record::new_records([(step_key(last.index), compress(&step).into())]))
     }
 
     /// Returns when everything that was written to the disk before is durable.
@@ -115,7 +116,9 @@ impl AppliedStore {
 }
 
 /// Applies a step. It may contain changes that the state has already. Setting them again does no harm.
-fn apply_step(applied: &mut AppliedState, step: Bytes) -> Result<(), String> {
+fn apply_step(applied: &mut AppliedState, step: &[u8]) -> Result<(), String> {
+    // Its checksum was right, and one batch of entries may make it of any length.
+    let step = Bytes::from(decompress(step, usize::MAX).ok_or("stored changes cannot be decompressed")?);
     let step = proto::Step::decode(step).map_err(|error| error.to_string())?;
     let meta = decode_meta(step.meta).map_err(|error| error.to_string())?;
     let after = step.after.map(decode_log_id);
@@ -127,7 +130,7 @@ fn apply_step(applied: &mut AppliedState, step: Bytes) -> Result<(), String> {
         ));
     }
     for change in step.changes {
-        applied.state.restore(&change.key, change.value).map_err(|error| error.to_string())?;
+        applied.state.restore(&change.key, change.value.as_deref()).map_err(|error| error.to_string())?;
     }
     applied.meta = meta;
     Ok(())

@@ -134,12 +134,13 @@ impl Store {
 
 /// Applies the committed log entries that the stored state lacks.
 fn catch_up(log: &LogStore, applied: &AppliedStore, state: &mut AppliedState) -> Result<(), StoreError> {
-    let mut effects = Effects::default();
     for entry in log.committed_after(state.meta.last_log_id)? {
         let entry = DecodedEntry::decode(entry).map_err(|error| StoreError::io(log.dir(), error))?;
+        let mut effects = Effects::default();
         state.apply(entry, &mut effects);
+        applied.add(effects.pairs, state.meta.clone())?;
     }
-    applied.add(effects.pairs, state.meta.clone())
+    Ok(())
 }
 
 /// The prefix keeps these keys apart from those of the log.

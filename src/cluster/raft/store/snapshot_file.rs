@@ -1,7 +1,7 @@
 //! The format of a snapshot file. Followers receive it, backups have it, and each node keeps its newest snapshots in it.
 //!
-//! A byte for the format, a `SnapshotFile` message, the `Pair` messages that it announces, and the CRC-32 of all that (big endian). Each
-//! message follows its length.
+//! A byte for the format, a `SnapshotFile` message, compressed blocks with the `Pair` messages that it announces, and the CRC-32 of all
+//! that (big endian). Each message and each block follows its length.
 
 use std::io::{self, Read, Write};
 
@@ -16,10 +16,13 @@ use crate::{
     },
     engine::state_machine::State,
     proto::raft as proto,
+    wire::compress::{compress, decompress},
 };
 
-/// The most bytes of one message. A damaged length is found before so much memory is allocated.
-const LONGEST: u64 = 64 << 20;
+/// The most bytes of one message or block. A damaged length is found before so much memory is allocated.
+const LONGEST: usize = 64 << 20;
+/// A block is full with so many bytes of pairs.
+const BLOCK_BYTES: usize = 1 << 16;
 
 /// Writes a state, the log entry that it ends with, and the members at that point.
 pub(super) fn write(out: &mut impl Write, state: &State, meta: &SnapshotMeta) -> io::Result<()> {
@@ -28,11 +31,17 @@ pub(super) fn write(out: &mut impl Write, state: &State, meta: &SnapshotMeta) ->
     out.write_all(&[FORMAT])?;
     let head = proto::SnapshotFile { meta: Some(encode_meta(meta)), hash: state.hash(), pairs: state.len() as u64 };
     out.write_all(&head.encode_length_delimited_to_vec())?;
-    let mut encoded = Vec::new();
-    for (key, value) in state.pairs() {
-        encoded.clear();
-        proto::Pair { key, value }.encode_length_delimited(&mut encoded)?;
-        out.write_all(&encoded)?;
+    let (mut pairs, mut block) = (state.pairs().peekable(), Vec::new());
+    while let Some((key, value)) = pairs.next() {
+        proto::Pair { key, value }.encode_length_delimited(&mut block)?;
+        if block.len() >= BLOCK_BYTES || pairs.peek().is_none() {
+            let compressed = compress(&block);
+            block.clear();
+            prost::encode_length_delimiter(compressed.len(), &mut block)?;
+            out.write_all(&block)?;
+            out.write_all(&compressed)?;
+            block.clear();
+        }
     }
     let ChecksumWriter { inner, crc } = out.into_inner()?;
     inner.write_all(&crc.finalize().to_be_bytes())
@@ -48,12 +57,17 @@ pub(super) fn read(from: &str, input: impl Read, size: u64) -> Result<(State, Sn
     if format != FORMAT {
         return Err(refused(format!("it has format {format}, and this version of Roster reads only format {FORMAT}")));
     }
-    let head: proto::SnapshotFile = input.message().map_err(refused)?;
+    let unreadable = |error: prost::DecodeError| refused(error.to_string());
+    let head = proto::SnapshotFile::decode(&*input.frame().map_err(refused)?).map_err(unreadable)?;
     let meta = decode_meta(head.meta).map_err(|error| refused(error.to_string()))?;
-    let mut state = State::default();
+    let (mut state, mut block) = (State::default(), Bytes::new());
     for _ in 0..head.pairs {
-        let pair: proto::Pair = input.message().map_err(refused)?;
-        state.restore(&pair.key, Some(pair.value)).map_err(|error| refused(error.to_string()))?;
+        if block.is_empty() {
+            let pairs = decompress(&input.frame().map_err(refused)?, LONGEST);
+            block = pairs.ok_or_else(|| refused("one of its blocks cannot be decompressed".into()))?.into();
+        }
+        let pair = proto::Pair::decode_length_delimited(&mut block).map_err(unreadable)?;
+        state.restore(&pair.key, Some(&pair.value)).map_err(|error| refused(error.to_string()))?;
     }
     input.finish().map_err(refused)?;
     if state.hash() != head.hash || state.len() as u64 != head.pairs {
@@ -101,7 +115,8 @@ impl<T: Read> FrameReader<T> {
         Ok(byte[0])
     }
 
-    fn message<M: Message + Default>(&mut self) -> Result<M, String> {
+    /// A message or a block.
+    fn frame(&mut self) -> Result<Vec<u8>, String> {
         let mut length = 0u64;
         for shift in (0..35).step_by(7) {
             let byte = self.byte()?;
@@ -110,12 +125,12 @@ impl<T: Read> FrameReader<T> {
                 break;
             }
         }
-        if length > LONGEST.min(self.left) {
+        if length > self.left.min(LONGEST as u64) {
             return Err(format!("one of its messages claims to have {length} bytes"));
         }
         let mut bytes = vec![0; usize::try_from(length).expect("was compared")];
         self.take(&mut bytes)?;
-        M::decode(Bytes::from(bytes)).map_err(|error| error.to_string())
+        Ok(bytes)
     }
 
     fn finish(mut self) -> Result<(), String> {

@@ -33,7 +33,7 @@ use crate::{
 const KEPT: usize = 2;
 const SUFFIX: &str = ".snapshot";
 const RECEIVING: &str = "receiving";
-/// The most bytes of a snapshot from another node, so that an endless one cannot fill the disk. A million instances take a tenth.
+/// The most bytes of a snapshot from another node, so that an endless one cannot fill the disk.
 const LONGEST: u64 = 4 << 30;
 
 /// An open snapshot file. It stays readable even when the file is deleted.

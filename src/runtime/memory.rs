@@ -1,0 +1,22 @@
+//! Returns free memory to the system.
+//!
+//! mimalloc does that only while a thread allocates much. So a node would keep its peak for as long as it is idle.
+
+use std::{cell::Cell, time::Duration};
+
+use tokio::time::Instant;
+
+const PERIOD: Duration = Duration::from_secs(5);
+
+thread_local! {
+    static LAST: Cell<Option<Instant>> = const { Cell::new(None) };
+}
+
+/// Returns the free memory of this thread, unless it did so lately. For threads that are about to wait.
+pub(crate) fn release_memory() {
+    let now = Instant::now();
+    if LAST.get().is_none_or(|last| now - last >= PERIOD) {
+        LAST.set(Some(now));
+        mimalloc::collect(true);
+    }
+}
