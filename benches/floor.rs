@@ -105,7 +105,7 @@ fn main() -> Result<()> {
         return bare_server::run(port);
     }
     if let Some(baseline) = &options.baseline {
-        // What was measured before a failure took minutes.
+        // If a row fails, the earlier rows are still printed.
         let mut rows = Vec::new();
         let compared = compare(baseline, &options, &mut rows);
         println!("{}", table("baseline", &rows));

@@ -77,7 +77,7 @@ fn replicas(program: &Path, options: &Options) -> Result<Vec<f64>> {
 
 fn restart(program: &Path, options: &Options) -> Result<Vec<f64>> {
     let mut cluster = start(program)?;
-    // The probes of so many instances would take a small machine.
+    // The probes of so many instances would use all cores of a small machine.
     let mut stream = TcpStream::connect(&cluster.addresses()[0])?;
     write!(stream, "PUT /nacos/v1/ns/operator/switches?entry=check&value=false HTTP/1.0\r\n\r\n")?;
     let response = io::read_to_string(stream)?;

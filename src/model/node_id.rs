@@ -54,10 +54,10 @@ impl Incarnation {
     /// Marks [`Incarnation::detached`] in `since`. No clock gets that far.
     const DETACHED: u64 = 1 << 63;
 
-    /// The owner of what a node has given up after a pause that began at `served`, because the client may have moved. No life is
+    /// The owner of what a node has given up after a pause that began at `paused`, because the client may have moved. No life is
     /// this one, so it is never alive.
-    pub(crate) fn detached(node: NodeId, served: SteadyTime) -> Self {
-        Self { node, since: Self::DETACHED | served.0 }
+    pub(crate) fn detached(node: NodeId, paused: SteadyTime) -> Self {
+        Self { node, since: Self::DETACHED | paused.0 }
     }
 
     /// Whether this is [`Incarnation::detached`].

@@ -9,7 +9,7 @@ pub(crate) fn compress(bytes: &[u8]) -> Vec<u8> {
     block::compress_prepend_size(bytes)
 }
 
-/// The original bytes of a block. None if it is none, or says that it has more than `most`. Other damage needs a checksum.
+/// The original bytes of a block. None if it is invalid, or longer than `most` bytes. Only a checksum finds all damage.
 pub(crate) fn decompress(block: &[u8], most: usize) -> Option<Vec<u8>> {
     let (length, compressed) = block::uncompressed_size(block).ok().filter(|(length, _)| *length <= most)?;
     block::decompress(compressed, length).ok().filter(|bytes| bytes.len() == length)

@@ -99,8 +99,8 @@ impl Beats {
         self.beating.get((service, client)).is_some_and(|beating| beating.registered != Some(self.epoch))
     }
 
-    /// For how long the client of an instance has not reached this node. None if that is longer than its timeout, or if it has not
-    /// since this node took it over.
+    /// The time since the last heartbeat of an instance. None if its timeout is over. Also None if the client has not registered
+    /// here since a takeover.
     pub(crate) fn silence(&self, now: Tick, key: BeatKey, registry: &Registry) -> Option<Millis> {
         let silence = now.since(self.beating.get(key).filter(|beating| beating.registered.is_some())?.last);
         (silence < published(registry, key).instances()[0].heart_beat().timeout).then_some(silence)

@@ -90,7 +90,7 @@ struct ProbedInstance {
     hash: u64,
     /// Hybrid time up to which its moments are done with.
     looked: Millis,
-    /// None until this node is first responsible for it, which it is for a part of all instances only.
+    /// None if this node was never responsible for it. That saves memory for most instances.
     own: Option<Box<OwnProbes>>,
 }
 

@@ -56,8 +56,8 @@ impl Node {
         Ok(Reply::Beat(Beat::Alive { interval }))
     }
 
-    /// Answers a state with a newer version, if this node heard the client lately, and after the sender did. Heartbeats make no versions, so a
-    /// node that was cut off from a client may have the newest one. Returns whether it did.
+    /// Heartbeats make no versions. So a node that does not hear a client may have the newest version. If this node had a later
+    /// heartbeat, it keeps its own state and gives it a newer version. Returns whether it did.
     pub(super) fn overrule(&mut self, now: Now, state: &PublicationState) -> bool {
         let (theirs, this) = (state.version, self.cluster().this.node);
         if !state.id.client.is_address() || self.distro.version(&state.id).is_none_or(|own| own.time != theirs.time) {

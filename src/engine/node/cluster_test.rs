@@ -420,7 +420,7 @@ fn a_time_that_is_years_ahead_spoils_no_other_times() {
     assert!(view.revision < ahead && view.publications.values().all(|one| one.publication.published < ahead));
 }
 
-/// Only the returned node hears a client. The others took it over, and removed it with a newer version.
+/// Returns the only node that hears a client. The others took the client over, and removed it with a newer version.
 fn cut_off_with_a_client() -> (Nodes, usize) {
     let mut nodes = Nodes::start(3);
     nodes.register_beating(1..2);

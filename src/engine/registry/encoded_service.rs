@@ -178,7 +178,7 @@ impl EncodedService {
         // If none with the labels is healthy, all stay.
         let by_labels = !selection.labels.is_empty()
             && self.hosts.iter().any(|host| host.healthy && has_labels(host) && is_asked(host));
-        let (mut runs, mut sick) = (Vec::<Range<usize>>::new(), Vec::new());
+        let (mut runs, mut unhealthy) = (Vec::<Range<usize>>::new(), Vec::new());
         let (mut count, mut end, mut hash) = (0, 0, 0_u64);
         for host in &self.hosts {
             let at = end + 1..end + 1 + host.bytes;
@@ -187,14 +187,14 @@ impl EncodedService {
                 continue;
             }
             (count, hash) = (count + 1, hash.wrapping_add(host.hash));
-            sick.extend((!host.healthy).then(|| at.clone()));
+            unhealthy.extend((!host.healthy).then(|| at.clone()));
             match runs.last_mut().filter(|run| run.end + 1 == at.start) {
                 Some(run) => run.end = at.end,
                 None => runs.push(at),
             }
         }
-        let protected = is_protected(self.threshold, count - sick.len(), count);
-        let healed = if protected { sick } else { Vec::new() };
+        let protected = is_protected(self.threshold, count - unhealthy.len(), count);
+        let healed = if protected { unhealthy } else { Vec::new() };
         let bytes = runs.iter().map(|run| 1 + run.len()).sum::<usize>().max(1) + 1;
         let bytes = bytes - healed.len() * ("false".len() - "true".len());
         SelectedHosts {

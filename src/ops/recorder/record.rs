@@ -90,7 +90,7 @@ impl EventRecord<'_> {
     }
 }
 
-/// The decompressed blocks of a file, the newest first. Leaves out all from the first one that is incomplete or damaged.
+/// The decompressed blocks of a file, the newest first. The first incomplete or damaged block ends the file.
 pub(super) fn blocks(mut bytes: &[u8]) -> impl Iterator<Item = Vec<u8>> {
     let blocks = std::iter::from_fn(move || {
         let (length, crc) = (bytes.try_get_u32().ok()?, bytes.try_get_u32().ok()?);
