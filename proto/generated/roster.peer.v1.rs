@@ -111,6 +111,9 @@ pub struct Heartbeat {
     /// Steady time of the sender, in 1/1024 milliseconds. It orders writes at different nodes.
     #[prost(fixed64, tag = "9")]
     pub steady: u64,
+    /// For how many milliseconds the sender's copies from the `missed` members may be incomplete, because of an earlier silence.
+    #[prost(uint64, tag = "10")]
+    pub stale_for: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MemberGossip {

@@ -189,9 +189,10 @@ pub(crate) const HEALTH_STATUSES: usize = 512;
 /// How far ahead the clock of another node may be to be followed. Clocks may be wrong by a day, but one that is wrong by years
 /// must not spoil all others.
 pub const FOLLOWED_MILLIS: u64 = 50 * 3_600_000;
-/// By how much the time since the last write to disk may be overestimated: the clock starts up to 10 s ahead, and the disk is
-/// written every 5 s.
-pub(crate) const JOURNAL_SLACK_MILLIS: u64 = 15_000;
+/// How far the stored ceiling is ahead of the hybrid clock, which jumps there with a restart.
+pub(crate) const CEILING_AHEAD_MILLIS: u64 = 10_000;
+/// By how much the time since the last write to disk may be overestimated. The disk is written every 5 s.
+pub(crate) const JOURNAL_SLACK_MILLIS: u64 = CEILING_AHEAD_MILLIS + 5_000;
 /// How long a node that starts with publications on its disk waits for members that it cannot reach: they may be starting too.
 pub(crate) const TOGETHER_MILLIS: u64 = 1_000;
 /// Members that one message may name: far more than any cluster has.

@@ -27,6 +27,11 @@ impl SteadyTime {
         Self(self.0.saturating_add(1))
     }
 
+    /// The milliseconds since `earlier`. `None` if that is later.
+    pub(crate) fn since(self, earlier: Self) -> Option<Millis> {
+        Some(self.0.checked_sub(earlier.0)? / Self::PER_MILLI)
+    }
+
     fn before(self, millis: Millis) -> Self {
         Self(self.0.saturating_sub(millis.saturating_mul(Self::PER_MILLI)))
     }

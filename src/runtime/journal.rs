@@ -295,7 +295,7 @@ mod tests {
     }
 
     fn time(at: u64) -> JournalTime {
-        JournalTime { hybrid: at, leases: 2 * at }
+        JournalTime { hybrid: at, leases: 2 * at, ..JournalTime::default() }
     }
 
     fn bytes(file: &PublicationsFile) -> Vec<u8> {

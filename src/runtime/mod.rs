@@ -56,7 +56,7 @@ use crate::{
         node::{Input, MemberDetail, Membership, Node, NodeError, NodeSettings, Output, Reader, Reply, Stats},
         registry::TraceEntry,
     },
-    model::{Millis, SteadyTime, Tick},
+    model::{Millis, SteadyTime, Tick, limits},
     runtime::{encoder::Encoder, node_lock::NodeLock},
 };
 
@@ -278,7 +278,7 @@ impl Runtime {
 
     /// Stores a ceiling that is above all timestamps until the next call. The ceiling is never lowered.
     fn raise_ceiling(&self, data: &DataDir) -> Result<(), CeilingError> {
-        let ahead = self.time().max(self.asked.load(Ordering::Relaxed)) + CEILING_AHEAD.as_millis() as u64;
+        let ahead = self.time().max(self.asked.load(Ordering::Relaxed)) + limits::CEILING_AHEAD_MILLIS;
         let ceiling = ahead.max(self.ceiling.fetch_max(ahead, Ordering::Relaxed));
         let stored = clock_ceiling::store(&data.path, ceiling);
         // Used even if it could not be stored, see `persist_clock_ceiling`.
@@ -288,8 +288,7 @@ impl Runtime {
     }
 }
 
-/// How far the ceiling is ahead of the clock, and how often it is raised. The difference is the time that a slow disk may need.
-const CEILING_AHEAD: Duration = Duration::from_secs(10);
+/// How often the ceiling is raised. The rest of [`limits::CEILING_AHEAD_MILLIS`] is the time that a slow disk may need.
 const CEILING_PERIOD: Duration = Duration::from_secs(5);
 
 #[cfg(test)]
@@ -320,7 +319,7 @@ mod tests {
                 runtime.raise_ceiling(&data).expect("storable");
             }
             highest = stored(&data);
-            let ahead = CEILING_AHEAD.as_millis() as u64;
+            let ahead = limits::CEILING_AHEAD_MILLIS;
             let expected = runtime.time() + ahead;
             assert!(highest >= began && highest <= expected, "{highest} is no more than {ahead} ahead of stamps");
         }

@@ -86,6 +86,7 @@ pub fn samples() -> Vec<Vec<u8>> {
             lacks,
             known,
             status_digest: 7,
+            stale_for: 9,
         })
     };
     let states = vec![

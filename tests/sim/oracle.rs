@@ -172,6 +172,11 @@ impl Oracle {
         (end > moment).then(|| end - pair.trouble_from)
     }
 
+    /// When the current or last fault of a pair started.
+    pub fn trouble_from(&self, a: usize, b: usize) -> Micros {
+        self.pairs[a * self.hosts + b].trouble_from
+    }
+
     /// For how long a pair has worked together. `None` if it does not.
     pub fn well(&self, a: usize, b: usize, now: Micros) -> Option<Micros> {
         let pair = self.pairs[a * self.hosts + b];

@@ -85,6 +85,12 @@ impl Distro {
         let shown = same.max_by_key(|other| other.order()).filter(|other| other.order() > ended.order());
         *successor = shown.map(|other| other.client.id.clone());
         if self.successor(number).is_some_and(|successor| self.records.get(successor).owner() == self.this) {
+            // A member may get this only when the successor has ended too.
+            let cause = self.tombstones.get_mut(number).and_then(|tombstone| tombstone.cause.as_mut());
+            cause
+                .filter(|cause| matches!(cause, Cause::LeaseOver(_)))
+                .into_iter()
+                .for_each(|cause| *cause = Cause::Replaced);
             members.mark(now, number);
         }
     }

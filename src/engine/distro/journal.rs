@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use crate::{
     engine::{
         distro::{Distro, record::RecordNo},
-        membership::Cluster,
+        membership::{Cluster, Members},
         registry::Registry,
         task::DelayedTasks,
     },
@@ -74,7 +74,7 @@ impl Distro {
         &mut self,
         (now, at): (Tick, Millis),
         all: bool,
-        cluster: &Cluster,
+        members: &Members,
         registry: &Registry,
     ) -> JournalBatch {
         if all {
@@ -85,7 +85,7 @@ impl Distro {
             let Some((number, ())) = dirty.copies.pop_due(now) else { break };
             dirty.mark(number);
         }
-        let time = JournalTime { hybrid: at, leases: self.orphans.elapsed(now) };
+        let time = JournalTime { hybrid: at, steady: members.clock.at(now), leases: self.orphans.elapsed(now) };
         let (mut entries, mut instances) = (Vec::new(), 0);
         while entries.len() < limits::JOURNAL_BATCH && instances < limits::SYNC_INSTANCES {
             let end = self.records.end();
@@ -93,7 +93,7 @@ impl Distro {
                 let more = self.records.dirty.copies.next_due().is_some_and(|due| due <= now);
                 return JournalBatch { at: time, entries, more };
             };
-            let state = self.is_persisted(number, (now, at), cluster).then(|| {
+            let state = self.is_persisted(number, (now, at), members.cluster()).then(|| {
                 let state = self.read(now, number, registry);
                 PublicationState { lease: state.lease.map(|left| time.leases + left), ..state }
             });

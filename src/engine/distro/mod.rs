@@ -295,7 +295,9 @@ impl Distro {
                 Some(digest::fingerprint(state)),
             );
             self.tombstones.remove(number);
-            let lease_end = now + remaining_lease(state);
+            // Later news of a client never shorten its lease.
+            let lease_end = self.orphans.due(number).unwrap_or_default().max(now + remaining_lease(state));
+            self.orphans.remove(number);
             self.settle(now, number, members.cluster(), |_, _| Some(lease_end));
             Some(number)
         } else {

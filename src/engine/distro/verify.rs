@@ -17,7 +17,7 @@ impl Distro {
         let pairs = self.records.buckets(owner).iter().zip(&*digest.buckets).enumerate();
         let differ: Vec<u8> = pairs.filter(|(_, (held, told))| held != told).map(|(bucket, _)| bucket as u8).collect();
         if differ.is_empty() {
-            member.has_all = Some(now);
+            member.verify(now);
         } else {
             self.counts.differences += 1;
         }

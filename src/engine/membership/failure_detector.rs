@@ -64,8 +64,9 @@ pub struct Member {
     is_deaf: bool,
     /// When this node last found that it has all that the member owns. None since the member was away.
     pub has_all: Option<Tick>,
-    /// When it was heard again after a silence, or after this node did not run.
-    returned: Option<Tick>,
+    /// When it was last heard before a silence, or before this node did not run. None until it is heard again, and after its data
+    /// was verified.
+    stale_since: Option<Tick>,
     /// The numbers of messages from it that are to be acknowledged once there is a stream to it.
     owed_acks: Vec<u64>,
     /// What it knows of the members that this node lacks.
@@ -80,7 +81,12 @@ impl Member {
 
     /// Whether it is heard, and its data was verified since the last silence or pause.
     fn is_in_touch(&self) -> bool {
-        self.is_heard() && self.returned <= self.has_all
+        self.is_heard() && self.stale_since.is_none()
+    }
+
+    /// This node has all that the member owns.
+    pub(crate) fn verify(&mut self, now: Tick) {
+        (self.has_all, self.stale_since) = (Some(now), None);
     }
 
     /// Whether it is neither reached nor heard.
@@ -95,7 +101,7 @@ impl Member {
 
     /// Whether it may have clients that this node has not heard of. After a silence of `patience` they do not count any more.
     fn may_have_news(&self, now: Tick, patience: Millis) -> bool {
-        let is_behind = self.missed_since.map_or(self.returned > self.has_all, |since| now.since(since) < patience);
+        let is_behind = self.missed_since.map_or(self.stale_since.is_some(), |since| now.since(since) < patience);
         self.peer.phase == Phase::Serving && is_behind
     }
 
@@ -224,7 +230,7 @@ impl Members {
     /// The lives of members that tell a starting node of their clients themselves. If this node was away, a missing stream
     /// says nothing of a member, and the copies here may be outdated.
     pub(crate) fn reachable(&self) -> Vec<Incarnation> {
-        let was_away = |member: &Member| member.is_deaf || member.returned > member.has_all;
+        let was_away = |member: &Member| member.is_deaf || member.stale_since.is_some();
         let up =
             self.all.iter().filter(|member| member.is_heard() && (member.progress.is_linked() || was_away(member)));
         up.filter(|member| member.peer.phase != Phase::Leaving).filter_map(|member| member.peer.incarnation).collect()
@@ -283,16 +289,14 @@ impl Members {
         }
         let lacks = heartbeat.map(|heartbeat| self.look_up(&heartbeat.lacks));
         let Some(member) = self.all.iter_mut().find(|member| member.peer.id() == Some(from)) else { return };
-        if member.missed_since.is_some() {
-            member.returned = Some(now.tick);
-        }
+        member.stale_since = member.stale_since.or(member.missed_since);
         (member.heard, member.missed_since) = (Some(now.tick), None);
         let before = member.peer.phase;
         let mut phase = before;
         if let Some(heartbeat) = heartbeat {
             let misses: BTreeSet<NodeId> = heartbeat.missed.iter().copied().collect();
             for node in misses.difference(&member.misses) {
-                member.progress.scan(Some(*node), recent(time));
+                member.progress.scan(Some(*node), recent(time.saturating_sub(heartbeat.stale_for)));
             }
             (member.misses, member.is_deaf) = (misses, heartbeat.regard != MemberState::Up);
             // A heartbeat may have been overtaken.
@@ -402,8 +406,8 @@ impl Members {
     /// This node did not run for `by` milliseconds. What it missed meanwhile says nothing of others.
     pub(crate) fn overslept(&mut self, now: Tick, by: Millis) {
         for member in &mut self.all {
+            member.stale_since = member.stale_since.or(member.heard);
             (member.heard, member.missed_since) = (member.heard.map(|_| now), None);
-            member.returned = member.heard;
             member.misses.clear();
             member.progress.overslept(now, by);
         }
@@ -438,12 +442,14 @@ impl Members {
             self.all.iter().any(|member| member.peer.incarnation == Some(*life) && member.peer.takes_clients())
         };
         let known = |lack: &MemberGossip| MemberGossip { life: lack.life.filter(serves), ..lack.clone() };
+        let stale_since = self.all.iter().filter_map(|member| member.missed_since.and(member.stale_since));
         Heartbeat {
             time,
             steady: self.clock.at(now.tick),
             wall: now.wall,
             phase: self.phase,
             missed: self.missed().map(|life| life.node).collect(),
+            stale_for: stale_since.min().map_or(0, |since| now.tick.since(since)),
             regard,
             lacks: self.lacks(),
             known: to.progress.lacks.iter().map(known).collect(),

@@ -74,6 +74,7 @@ impl Watch {
             lacks: Vec::new(),
             known: Vec::new(),
             status_digest: 0,
+            stale_for: 0,
         };
         self.meet(&address(index), life(index as u128, 1));
         self.hear(index, Some(&heartbeat));
@@ -384,6 +385,7 @@ impl Lived {
                     lacks: Vec::new(),
                     known: Vec::new(),
                     status_digest: 0,
+                    stale_for: 0,
                 };
                 self.watch.meet(&address(*index), known.unwrap_or(life(*index as u128, 1)));
                 self.watch.hear(*index, Some(&heartbeat));

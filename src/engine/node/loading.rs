@@ -26,8 +26,8 @@ pub(super) struct Loading {
 /// The journal of the previous incarnation.
 #[derive(Debug)]
 struct LoadedJournal {
-    /// Hybrid time when it was written.
-    at: Millis,
+    /// When it was written.
+    at: JournalTime,
     states: Vec<PublicationState>,
     /// Whether its replay has begun.
     decided: bool,
@@ -60,8 +60,7 @@ impl Node {
         }
         match &mut self.loading {
             Some(loading) => {
-                let journal =
-                    loading.journal.get_or_insert(LoadedJournal { at: at.hybrid, states: Vec::new(), decided: false });
+                let journal = loading.journal.get_or_insert(LoadedJournal { at, states: Vec::new(), decided: false });
                 journal.states.extend(states);
                 loading.patience = now.tick + limits::TOGETHER_MILLIS;
             }
@@ -74,7 +73,7 @@ impl Node {
     pub(super) fn journal_batch(&mut self, now: Now, all: bool) -> Option<JournalBatch> {
         let at = self.clock.lock().now(now);
         let is_loaded = self.loading.is_none();
-        is_loaded.then(|| self.distro.journal_batch((now.tick, at), all, self.members.cluster(), &self.registry))
+        is_loaded.then(|| self.distro.journal_batch((now.tick, at), all, &self.members, &self.registry))
     }
 
     /// Restores a state from the journal. If other nodes served while this one was `away`, its client could move there. If it did
@@ -150,7 +149,7 @@ impl Node {
         let left = journal.states.len().saturating_sub(limits::JOURNAL_BATCH);
         let (at, mut some) = (journal.at, journal.states.split_off(left));
         let others_serve = self.members.all.iter().any(|member| member.peer.phase == Phase::Serving);
-        let away = others_serve.then(|| self.clock.lock().now(now).saturating_sub(at));
+        let away = others_serve.then(|| self.time_since(now, at));
         // A node without a disk may have begun the steady clock anew. What is stored must not outrank the clients that came since.
         let steady = self.steady_time(now.tick + limits::STEADY_SKEW_MILLIS);
         for publication in
@@ -163,6 +162,14 @@ impl Node {
             self.members.all.iter_mut().for_each(|member| member.progress.next_digest = now.tick);
             self.loading.iter_mut().for_each(|loading| loading.journal = None);
         }
+    }
+
+    /// How long ago the journal was written, or up to one jump of the hybrid clock more. That clock jumps with each restart of
+    /// a member, and the steady clock only when all restart.
+    fn time_since(&self, now: Now, at: JournalTime) -> Millis {
+        let hybrid = self.clock.lock().now(now).saturating_sub(at.hybrid);
+        let steady = self.steady_time(now.tick).since(at.steady);
+        steady.map_or(hybrid, |steady| hybrid.min(steady + limits::CEILING_AHEAD_MILLIS))
     }
 
     /// When loading goes on or ends as things stand: at once when all members have told what they know, and a little later when

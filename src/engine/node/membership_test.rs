@@ -92,6 +92,7 @@ fn a_member_that_was_removed_is_not_heard() {
         lacks: Vec::new(),
         known: Vec::new(),
         status_digest: 0,
+        stale_for: 0,
     };
     for message in [Message::Sync { number: 9, states: vec![state] }, Message::Heartbeat(heartbeat)] {
         nodes.handle(0, Input::Peer { address: address(1), from, message });
@@ -300,6 +301,7 @@ fn a_lease_that_begins_when_a_node_wakes_is_no_longer_for_its_sleep() {
                 lacks: Vec::new(),
                 known: Vec::new(),
                 status_digest: 0,
+                stale_for: 0,
             };
             nodes.handle(0, Input::Peer { address: address(1), from, message: Message::Heartbeat(heartbeat) });
         } else {

@@ -278,7 +278,10 @@ impl Nodes {
     }
 
     pub(super) fn keep(&mut self, index: usize) {
-        self.kept[index] = (JournalTime { hybrid: self.now().wall, leases: self.tick.0 }, self.what_to_keep(index));
+        self.kept[index] = (
+            JournalTime { hybrid: self.now().wall, leases: self.tick.0, ..JournalTime::default() },
+            self.what_to_keep(index),
+        );
     }
 
     /// The story of what happened since the last call.

@@ -137,6 +137,7 @@ impl Counted {
                         lacks,
                         known: Vec::new(),
                         status_digest: 0,
+                        stale_for: 0,
                     }),
                 );
             }
@@ -352,7 +353,10 @@ fn no_hold_of_the_lock_grows_with_the_registry() {
     let mut again = Counted::new(SETTINGS, node.now.wall);
     again.begin("a node starts with what it kept");
     for some in kept.chunks(limits::JOURNAL_BATCH) {
-        again.handle(Input::Restore { at: JournalTime { hybrid: EPOCH, leases: 0 }, states: some.to_vec() });
+        again.handle(Input::Restore {
+            at: JournalTime { hybrid: EPOCH, ..JournalTime::default() },
+            states: some.to_vec(),
+        });
     }
     for node in [2, 3] {
         again.handle(Input::Unlinked { address: address(node), vacant: true });

@@ -116,6 +116,7 @@ fn encode_heartbeat(heartbeat: &Heartbeat) -> proto::Heartbeat {
         lacks: heartbeat.lacks.iter().map(ToString::to_string).collect(),
         known: heartbeat.known.iter().map(encode_gossip).collect(),
         status_digest: heartbeat.status_digest,
+        stale_for: heartbeat.stale_for,
     }
 }
 
@@ -140,7 +141,7 @@ fn decode_heartbeat(heartbeat: &proto::Heartbeat) -> Result<Heartbeat, MessageEr
     let missed = heartbeat.missed.iter().map(|node| decode_node(*node)).collect();
     let lacks = heartbeat.lacks.iter().map(|address| text("an address", address)).collect::<Result<_, _>>()?;
     let known = heartbeat.known.iter().map(decode_gossip).collect::<Result<_, _>>()?;
-    let proto::Heartbeat { time, wall, status_digest, .. } = *heartbeat;
+    let proto::Heartbeat { time, wall, status_digest, stale_for, .. } = *heartbeat;
     Ok(Heartbeat {
         time,
         steady: SteadyTime(heartbeat.steady),
@@ -151,6 +152,7 @@ fn decode_heartbeat(heartbeat: &proto::Heartbeat) -> Result<Heartbeat, MessageEr
         lacks,
         known,
         status_digest,
+        stale_for,
     })
 }
 

@@ -73,6 +73,8 @@ pub struct Heartbeat {
     pub known: Vec<MemberGossip>,
     /// The sum of the hashes of all health statuses that the sender knows.
     pub status_digest: u64,
+    /// For how long its copies from the `missed` members may be incomplete, because of an earlier silence.
+    pub stale_for: Millis,
 }
 
 /// Gossip about a member that the receiver cannot reach.

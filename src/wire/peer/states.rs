@@ -6,7 +6,7 @@ use prost::Message;
 use thiserror::Error;
 
 use crate::{
-    model::{Millis, PublicationState},
+    model::{Millis, PublicationState, SteadyTime},
     proto::peer as proto,
     wire::peer::{
         MessageError,
@@ -15,13 +15,15 @@ use crate::{
 };
 
 /// The first byte. A change of meaning is another version.
-const STATES_VERSION: u8 = 2;
+const STATES_VERSION: u8 = 3;
 
 /// When a record of the journal was written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct JournalTime {
     /// Hybrid time. It tells the next run for how long the node was down.
     pub hybrid: Millis,
+    /// Steady time. It tells the same without the jumps of the hybrid clock, if another node served all the time.
+    pub steady: SteadyTime,
     /// The time of the lease clock, which does not jump. A lease in the journal is its end by this clock.
     pub leases: Millis,
 }
@@ -50,6 +52,7 @@ pub(crate) enum StatesError {
 pub(crate) fn begin_states(at: JournalTime, out: &mut Vec<u8>) {
     out.push(STATES_VERSION);
     out.extend(at.hybrid.to_be_bytes());
+    out.extend(at.steady.0.to_be_bytes());
     out.extend(at.leases.to_be_bytes());
 }
 
@@ -69,7 +72,8 @@ pub(crate) fn decode_states(mut bytes: &[u8]) -> Result<(JournalTime, Vec<Journa
     if version != STATES_VERSION {
         return Err(StatesError::Version(version));
     }
-    let at = JournalTime { hybrid: bytes.try_get_u64().map_err(short)?, leases: bytes.try_get_u64().map_err(short)? };
+    let mut time = || bytes.try_get_u64().map_err(short);
+    let at = JournalTime { hybrid: time()?, steady: SteadyTime(time()?), leases: time()? };
     let mut entries = Vec::new();
     while !bytes.is_empty() {
         let number = bytes.try_get_u32().map_err(short)?;

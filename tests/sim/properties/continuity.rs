@@ -73,7 +73,7 @@ fn follow(
     let wanted = world.clients[client].publishes.get(&service).and_then(|publishing| publishing.wanted.as_ref());
     let Some(wanted) = wanted else { return Ok(None) };
     let (life, held_since) = (world.hosts[host].life, wanted.held_since);
-    let stands = |claim: &Claim| claim.life == life || outlives_restart(world, host, claim);
+    let stands = |claim: &Claim| claim.life == life || outlives_restart(world, (host, service, client), claim);
     let before = before.filter(|claim| claim.held_since == held_since && world.now < claim.until && stands(claim));
     if before.is_some() && !shows(view, client, wanted) {
         return Err("nothing-vanishes");
@@ -97,11 +97,13 @@ fn follow(
 }
 
 /// As in `roster chaos`, the next process of a host must begin with an instance that there was time to store. And as there, no
-/// other host may die before it serves.
-fn outlives_restart(world: &World, host: usize, claim: &Claim) -> bool {
+/// other host may die before it serves. Without its disk it needs a copy at a third host, because it may not hear the owner.
+fn outlives_restart(world: &World, (host, service, client): (usize, u8, usize), claim: &Claim) -> bool {
     let began = world.oracle.began[host];
     let is_stored = claim.since + 2 * DUTY_PERIOD < claim.seen && world.now < claim.everywhere_until;
-    world.plan.theme == Theme::Handover && is_stored && world.oracle.killed_at < began
+    let has_shown = |other: &usize| world.properties.continuity.0.contains_key(&(*other, service, client));
+    let has_copy = world.oracle.wiped_at < Some(claim.seen) || (0..world.hosts.len()).filter(has_shown).count() > 1;
+    world.plan.theme == Theme::Handover && is_stored && has_copy && world.oracle.killed_at < began
 }
 
 /// Whether two hosts took these writes over HTTP within the delay of a message. No clock can order them (decision 10).

@@ -5,7 +5,7 @@ use crate::{
     client::Link,
     event::{Micros, SECOND},
     host::Entry,
-    oracle::Connection,
+    oracle::{Connection, RECOVERY},
     properties::{Views, settles},
     world::World,
 };
@@ -54,7 +54,9 @@ fn replaced(world: &World, host: usize, service: u8, entry: &Entry, connection: 
         publishing.stood?.0 == entry.revision && lost < connected && connected < answered && answered < withdrawn;
     let done = again && publishing.wanted.is_none() && publishing.leftover.is_none();
     // By then the node of the client knew the old instance, and that it was lost.
-    let known = oracle.disturbed_at.max(lost + CONFIRMATION) < withdrawn
+    // If it had not heard the lost node for a while, a third one must first reconnect and tell it.
+    let was_apart = oracle.trouble_from(owner, connection.host) + CONFIRMATION < lost;
+    let known = (oracle.disturbed_at + if was_apart { RECOVERY } else { 0 }).max(lost + CONFIRMATION) < withdrawn
         && oracle.has_majority(owner, lost)
         && !world.network.is_cut(owner, connection.host);
     let bound = if host == owner { 0 } else { settles(world) };

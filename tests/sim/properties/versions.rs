@@ -15,10 +15,10 @@ use crate::{
     world::World,
 };
 
-/// The newest version of each publication in one run of a host, and since when.
+/// The newest version of each publication in one run of a host, since when it is, and whether it is a removal.
 #[derive(Debug, Default)]
 pub struct Versions {
-    newest: BTreeMap<(usize, u32, PublicationId), (Version, Micros)>,
+    newest: BTreeMap<(usize, u32, PublicationId), (Version, Micros, bool)>,
     looked: Micros,
 }
 
@@ -51,7 +51,7 @@ impl Versions {
             for (host, state) in states.iter().enumerate() {
                 let key = (host, world.hosts[host].life, id.clone());
                 let Some(state) = state else {
-                    let forgotten = self.newest.get(&key).is_some_and(|(_, since)| world.now - since >= REMEMBERED);
+                    let forgotten = self.newest.get(&key).is_some_and(|(_, since, _)| world.now - since >= REMEMBERED);
                     // A node without members has no use for tombstones.
                     if forgotten || world.hosts[host].is_alone() {
                         self.newest.remove(&key);
@@ -65,9 +65,10 @@ impl Versions {
                 if owner.is_some_and(|owner| state.version > owner.version && !agrees(owner)) {
                     world.fail("versions", format!("host {host} has {state:?}, its owner {owner:?}"));
                 }
-                let (last, since) = self.newest.entry(key).or_insert((state.version, world.now));
+                let (last, since, was_gone) = self.newest.entry(key).or_insert((state.version, world.now, false));
+                let is_made_up = std::mem::replace(was_gone, state.publication.is_none()) && agrees(state);
                 // It may have been without members since the last look.
-                if *last > state.version && world.hosts[host].alone_until <= looked {
+                if *last > state.version && !is_made_up && world.hosts[host].alone_until <= looked {
                     world.fail("versions", format!("host {host} had {last:?} and has {state:?}"));
                 }
                 if *last != state.version {
