@@ -182,6 +182,48 @@ pub struct FoundClient {
     pub count: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConfigListenersRequest {
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub group: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub data_id: ::prost::alloc::string::String,
+    /// Instead of one config: all that the clients at this address listen to.
+    #[prost(string, optional, tag = "4")]
+    pub address: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ConfigListenersAnswer {
+    #[prost(message, repeated, tag = "1")]
+    pub listeners: ::prost::alloc::vec::Vec<ConfigListener>,
+    /// Whether there are more than one answer has room for.
+    #[prost(bool, tag = "2")]
+    pub cut: bool,
+}
+/// A client, and one config that it listens to.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConfigListener {
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub group: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub data_id: ::prost::alloc::string::String,
+    /// The address and the tag choose its gray release.
+    #[prost(string, tag = "4")]
+    pub address: ::prost::alloc::string::String,
+    #[prost(string, tag = "5")]
+    pub tag: ::prost::alloc::string::String,
+    #[prost(string, tag = "6")]
+    pub agent: ::prost::alloc::string::String,
+    #[prost(string, tag = "7")]
+    pub app: ::prost::alloc::string::String,
+    /// Of the content that it last named or was given. Empty if it has none.
+    #[prost(string, tag = "8")]
+    pub md5: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AuditRequest {
     /// A part of the target. Empty texts match everything.
     #[prost(string, tag = "1")]
@@ -465,6 +507,33 @@ pub mod operator_client {
                 .insert(GrpcMethod::new("roster.operator.v1.Operator", "Clients"));
             self.inner.unary(req, path, codec).await
         }
+        /// Who listens to configs at the called node.
+        pub async fn config_listeners(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ConfigListenersRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ConfigListenersAnswer>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/roster.operator.v1.Operator/ConfigListeners",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("roster.operator.v1.Operator", "ConfigListeners"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
         /// What the audit trail of the called node has.
         pub async fn audit(
             &mut self,
@@ -582,6 +651,14 @@ pub mod operator_server {
             &self,
             request: tonic::Request<super::ClientsRequest>,
         ) -> std::result::Result<tonic::Response<super::ClientsAnswer>, tonic::Status>;
+        /// Who listens to configs at the called node.
+        async fn config_listeners(
+            &self,
+            request: tonic::Request<super::ConfigListenersRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ConfigListenersAnswer>,
+            tonic::Status,
+        >;
         /// What the audit trail of the called node has.
         async fn audit(
             &self,
@@ -922,6 +999,51 @@ pub mod operator_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ClientsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/roster.operator.v1.Operator/ConfigListeners" => {
+                    #[allow(non_camel_case_types)]
+                    struct ConfigListenersSvc<T: Operator>(pub Arc<T>);
+                    impl<
+                        T: Operator,
+                    > tonic::server::UnaryService<super::ConfigListenersRequest>
+                    for ConfigListenersSvc<T> {
+                        type Response = super::ConfigListenersAnswer;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ConfigListenersRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Operator>::config_listeners(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ConfigListenersSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -3,15 +3,16 @@
 use std::{fmt, net::IpAddr, ops::Deref, sync::Arc};
 
 use compact_str::CompactString;
+use serde_json::json;
 
 use crate::{
     auth::{AuthError, AuthMode, Authorizer, TokenError, audit::AuditEntry},
-    cluster::raft::GroupError,
+    cluster::raft::{Consensus, GroupError},
     engine::{
         acl::{AccessTarget, Need, OperationId, Protected, Session, Visibility},
-        node::{Input, Poll},
+        node::{Input, Poll, Reply},
     },
-    model::{ChangedBy, Requester, ServiceKey},
+    model::{ChangedBy, ConfigOperation, PersistentOperation, Proposal, Requester, ServiceKey, limits},
     runtime::{Party, Share},
 };
 
@@ -186,6 +187,39 @@ impl Principal {
     /// Takes one of the places for proposals in progress.
     pub(crate) fn begin_proposal(&self) -> Result<Share, GroupError> {
         self.authorizer.proposals.take(self.party(), 1).ok_or(GroupError::Busy)
+    }
+
+    /// Proposes a change that is authorized. A change of a config and a deregistration get into the audit trail with the sender's
+    /// program `agent`, even if the sender does not wait for the result.
+    pub(crate) async fn propose(
+        &self,
+        group: &Arc<dyn Consensus>,
+        proposal: Proposal,
+        agent: &str,
+    ) -> Result<Reply, GroupError> {
+        let place = self.begin_proposal()?;
+        let (operation, request) = match &proposal {
+            Proposal::Config(ConfigOperation::Publish { config, .. }) => {
+                (OperationId::PublishConfig, json!({"md5": config.md5, "gray": config.audience.gray_name()}))
+            }
+            Proposal::Config(ConfigOperation::Remove { gray, .. }) => {
+                (OperationId::RemoveConfig, json!({"gray": gray}))
+            }
+            Proposal::Instance(PersistentOperation::Deregister { ip, port, .. }) => {
+                (OperationId::DeregisterInstance, json!({"ip": ip, "port": port}))
+            }
+            _ => return group.propose(proposal).await,
+        };
+        let agent = agent.chars().take(limits::CLIENT_WORDS).collect();
+        let entry = AuditEntry { request, agent, ..self.audit_entry(operation, &proposal.target()) };
+        let (group, trail) = (group.clone(), self.authorizer.audit.clone());
+        let audited = tokio::spawn(async move {
+            let (_place, result) = (place, group.propose(proposal).await);
+            let status = result.as_ref().map_or_else(|error| error.status().as_u16(), |_| 200);
+            trail.write(vec![AuditEntry { status, ..entry }]).await;
+            result
+        });
+        audited.await.unwrap_or_else(|error| Err(GroupError::Unknown(error.to_string())))
     }
 
     /// An entry of the audit trail for what the sender does now, without details.

@@ -47,12 +47,18 @@ pub struct ConfigWorkload {
     wait: Duration,
 }
 
-impl ConfigWorkload {
-    fn text(&self, version: u64) -> String {
-        let mut text = version.to_string();
-        text.extend(std::iter::repeat_n('.', self.bytes.saturating_sub(text.len())));
-        text
+/// Lines of properties with usual words and random numbers. They compress about as well as real configs.
+pub(super) fn content(bytes: usize, seed: u64) -> String {
+    const WORDS: &str = "spring datasource redis kafka timeout enabled url pool max min idle retry host port user logging level \
+                         cache size order payment client server";
+    let (words, mut random, mut text) =
+        (Vec::from_iter(WORDS.split(' ')), fastrand::Rng::with_seed(seed), String::new());
+    while text.len() < bytes {
+        let (name, digits) = ([(); 3].map(|()| words[random.usize(..words.len())]).join("."), random.u32(1..9));
+        text += &format!("{name}={}\n", random.u32(..10_u32.pow(digits)));
     }
+    text.truncate(bytes);
+    text
 }
 
 /// Returns one run for the changes of the service, and one for those of the config.
@@ -64,7 +70,7 @@ pub async fn run(session: &BenchSession, args: &ConfigWorkload) -> Result<Vec<Ru
     let memory = session.meter()?;
     session.phase("configs", args.configs as u64);
     for number in 0..args.configs {
-        publisher.publish_config(&session.service(number), &args.text(0)).await?;
+        publisher.publish_config(&session.service(number), &content(args.bytes, number as u64)).await?;
         session.progress.inc(1);
     }
     let service = session.service(0);
@@ -86,7 +92,7 @@ pub async fn run(session: &BenchSession, args: &ConfigWorkload) -> Result<Vec<Ru
             if kind == 0 {
                 publisher.register(&service, &ClientInstance::new(0, 8080, round)).await?;
             } else {
-                publisher.publish_config(&service, &args.text(round)).await?;
+                publisher.publish_config(&service, &content(args.bytes, round)).await?;
             }
             told(session, args, &inbox, kind == 1, times).await;
         }
@@ -98,7 +104,7 @@ pub async fn run(session: &BenchSession, args: &ConfigWorkload) -> Result<Vec<Ru
         runs.push(run.with_latencies(times).headed(name.to_owned()));
     }
     if let (Some(before), Some(after)) = (memory.resident_before, memory.resident_after) {
-        runs[1].count("configs_and_listeners_rss_bytes", after.saturating_sub(before));
+        runs[0].count("configs_and_listeners_rss_bytes", after.saturating_sub(before));
     }
     Ok(runs)
 }

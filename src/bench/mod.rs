@@ -20,6 +20,7 @@ mod hold;
 mod http;
 mod http_query;
 mod http_register;
+mod listen;
 mod persist;
 mod probe;
 mod push;
@@ -91,6 +92,8 @@ enum Workload {
     Convergence(convergence::ConvergenceWorkload),
     /// Change a config and an instance, and compare when clients are told of each
     Config(config::ConfigWorkload),
+    /// Ask over gRPC whether a config has changed, as fast as the server answers
+    Listen(listen::ListenWorkload),
     /// Compare xDS streams with Nacos subscribers on temporary nodes: when they are told of a new instance, and their memory
     Xds(xds::XdsWorkload),
     /// Compare the CPU time of a health check by a temporary node with that of a bare loop that only connects
@@ -121,6 +124,7 @@ impl Workload {
             Self::Push(_) => "push",
             Self::Convergence(_) => "convergence",
             Self::Config(_) => "config",
+            Self::Listen(_) => "listen",
             Self::Xds(_) => "xds",
             Self::Probe(_) => "probe",
             Self::Recorder(_) => "recorder",
@@ -143,6 +147,7 @@ impl Workload {
             Self::Scale(args) => return scale::run(session, args).await,
             Self::Fleet(args) => return fleet::run(session, args).await,
             Self::Register(args) => register::run(session, args).await,
+            Self::Listen(args) => listen::run(session, args).await,
             Self::Query(args) => query::run(session, args).await,
             Self::HttpRegister(args) => http_register::run(session, args).await,
             Self::HttpQuery(args) => http_query::run(session, args).await,

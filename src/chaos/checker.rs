@@ -121,12 +121,13 @@ pub(crate) async fn histories(
     for node in &nodes.all {
         callers.read_all(&node.main).await?;
     }
+    let appends = callers.check_appends(&nodes.all[0].main).await?;
     let (asked, broken) = tokio::task::spawn_blocking(move || callers.histories.check()).await?;
     for ((kind, group, number), _) in broken {
         let what = format!("the history of {kind:?} {number} of chaos-history-{group} is not linearizable");
         journal.violated(Promise::Linearizable, what);
     }
-    Ok(asked.values().sum())
+    Ok(asked.values().sum::<usize>() + appends)
 }
 
 /// Searches the logs of the nodes for errors and panics.

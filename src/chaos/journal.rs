@@ -18,7 +18,7 @@ use super::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Promise {
-    /// No acknowledged persistent write is lost; writes and strong reads are linearizable.
+    /// No acknowledged persistent write or compare-and-set is lost; writes and strong reads are linearizable.
     Linearizable,
     /// In the end all nodes list exactly the registered instances, and have one Raft state.
     OneView,

@@ -16,6 +16,7 @@ mod checker;
 mod child;
 #[cfg_attr(not(feature = "load"), allow(unused, reason = "the load generator uses the rest"))]
 pub(crate) mod client;
+mod compare_and_set;
 mod explanation;
 mod fault;
 mod http_client;

@@ -14,7 +14,7 @@ use hyper::Method;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::{http_client::HttpClient, journal::RunJournal};
+use super::{compare_and_set::Appends, http_client::HttpClient, journal::RunJournal};
 use crate::{
     chaos::{
         client::ListedService,
@@ -60,6 +60,7 @@ pub(crate) struct PersistentWorkload {
     pub http: HttpClient,
     pub journal: Arc<RunJournal>,
     pub histories: Histories<RegisterKey>,
+    pub appends: Appends,
     pub versions: AtomicU64,
     pub answered: AtomicU64,
     pub failed: AtomicU64,
@@ -70,9 +71,8 @@ impl PersistentWorkload {
     pub(crate) async fn act(self: Arc<Self>, mut chance: SeededRng, quiet: CancellationToken) {
         let mut caller = self.histories.caller();
         while !quiet.is_cancelled() {
-            let era = (self.journal.elapsed().as_secs() / ERA.as_secs()) as usize;
             let kind = if chance.below(3) == 0 { RegisterKind::Config } else { RegisterKind::Instance };
-            let key = (kind, era, 1 + chance.below(INSTANCES) as u16);
+            let key = (kind, self.era(), 1 + chance.below(INSTANCES) as u16);
             let node = &self.nodes[chance.below(self.nodes.len())];
             let outcome = match chance.below(10) {
                 0..5 => {
@@ -88,6 +88,11 @@ impl PersistentWorkload {
             }
             sleep(chance.around(PAUSE)).await;
         }
+    }
+
+    /// The number of the service and of the configs that are used now.
+    pub(super) fn era(&self) -> usize {
+        (self.journal.elapsed().as_secs() / ERA.as_secs()) as usize
     }
 
     async fn write(&self, node: &str, key: RegisterKey, caller: usize, operation: RegisterOperation) -> CallOutcome {
@@ -128,12 +133,17 @@ impl PersistentWorkload {
 
     /// Reads the version of a config with a strong read.
     async fn config(&self, node: &str, key: RegisterKey) -> Result<Option<u64>> {
-        let target = target(key, RegisterOperation::Read(None));
-        match self.http.call(Method::GET, node, &target, Bytes::new()).await? {
+        let content = self.content(node, &target(key, RegisterOperation::Read(None))).await?;
+        Ok(content.map(|content| content.parse()).transpose()?)
+    }
+
+    /// Reads a config over the v2 API.
+    pub(super) async fn content(&self, node: &str, target: &str) -> Result<Option<String>> {
+        match self.http.call(Method::GET, node, target, Bytes::new()).await? {
             (404, _) => Ok(None),
             (200, body) => {
                 let answer: serde_json::Value = serde_json::from_slice(&body)?;
-                Ok(Some(answer["data"].as_str().context("a text")?.parse()?))
+                Ok(Some(answer["data"].as_str().context("a text")?.to_owned()))
             }
             (status, _) => bail!("{status}"),
         }
@@ -170,7 +180,7 @@ impl PersistentWorkload {
 }
 
 /// Reads until it succeeds.
-async fn patiently<T>(read: impl AsyncFn() -> Result<T>) -> Result<T> {
+pub(super) async fn patiently<T>(read: impl AsyncFn() -> Result<T>) -> Result<T> {
     for _ in 1..TRIES {
         if let Ok(seen) = read().await {
             return Ok(seen);

@@ -32,6 +32,8 @@ const BEATING: usize = 6;
 const CHURNING: usize = 6;
 const SUBSCRIBERS_A_NODE: usize = 2;
 const CALLERS: usize = 5;
+/// Callers that compete for one config.
+const APPENDERS: usize = 3;
 /// Timeout of a call.
 const PATIENCE: Duration = Duration::from_secs(3);
 /// Mean pause between two actions of a client.
@@ -72,6 +74,7 @@ impl ChaosWorkload {
             http: nodes.http.clone(),
             journal: journal.clone(),
             histories: Default::default(),
+            appends: Default::default(),
             versions: 1.into(),
             answered: 0.into(),
             failed: 0.into(),
@@ -126,6 +129,10 @@ impl ChaosWorkload {
         for number in 0..CALLERS {
             let chance = SeededRng::new(seed, 1_000 + number as u64);
             self.calling.spawn(self.callers.clone().act(chance, self.quiet.clone()).boxed());
+        }
+        for number in 0..APPENDERS {
+            let chance = SeededRng::new(seed, 1_500 + number as u64);
+            self.calling.spawn(self.callers.clone().append(chance, self.quiet.clone()).boxed());
         }
     }
 

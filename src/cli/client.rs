@@ -2,7 +2,7 @@
 
 use std::{path::Path, time::Duration};
 
-use anyhow::{Context, anyhow, bail};
+use anyhow::{Context, anyhow};
 use base64::{Engine, prelude::BASE64_STANDARD};
 use http_body_util::{BodyExt, Full};
 use hyper::{
@@ -56,8 +56,7 @@ impl ApiArgs {
         query: &[(&str, &str)],
         body: Option<&Value>,
     ) -> anyhow::Result<Value> {
-        let (server, query) =
-            (&self.server, form_urlencoded::Serializer::new(String::new()).extend_pairs(query).finish());
+        let (server, query) = (&self.server, self::query(query));
         let uri = server.url(&format!("/roster/v1{path}?{query}"));
         let body = Full::new(Bytes::from(body.map(Value::to_string).unwrap_or_default()));
         let request =
@@ -79,28 +78,46 @@ pub(super) async fn call_account(
 ) -> anyhow::Result<Value> {
     // Nodes serve these paths without a context path too, so the command need not know the context path.
     let uri = server.url(&format!("/v3/auth{path}"));
-    let params = form_urlencoded::Serializer::new(String::new()).extend_pairs(params).finish();
     // The form and not the path, because paths are often logged.
     let request = Request::builder().method(method).uri(uri).header(CONTENT_TYPE, "application/x-www-form-urlencoded");
-    let (status, body) = exchange(CHANGING, server, request.body(Full::new(params.into()))?).await?;
+    nacos_data(exchange(CHANGING, server, request.body(Full::new(query(params).into()))?).await?)
+}
+
+/// Sends a file to `path` of the v3 API of Nacos. Returns its data.
+pub(super) async fn upload(server: &NodeAddress, path: &str, file: &[u8]) -> anyhow::Result<Value> {
+    let boundary = uuid::Uuid::new_v4();
+    let head = format!("--{boundary}\r\nContent-Disposition: form-data; name=\"file\"; filename=\"file\"\r\n\r\n");
+    let body = [head.as_bytes(), file, format!("\r\n--{boundary}--\r\n").as_bytes()].concat();
+    let request =
+        Request::post(server.url(path)).header(CONTENT_TYPE, format!("multipart/form-data; boundary={boundary}"));
+    nacos_data(exchange(http::BATCH_TIMEOUT, server, request.body(Full::new(body.into()))?).await?)
+}
+
+/// Encodes parameters for a query or a form.
+pub(super) fn query(params: &[(&str, &str)]) -> String {
+    form_urlencoded::Serializer::new(String::new()).extend_pairs(params).finish()
+}
+
+/// The data in a response of the v3 API of Nacos. Some of its errors have the status 200.
+fn nacos_data((status, body): (StatusCode, Bytes)) -> anyhow::Result<Value> {
     let mut answer: Value = serde_json::from_slice(&body).unwrap_or_default();
-    if status.is_success() {
-        return Ok(answer["data"].take());
-    }
-    let why = answer["data"].as_str().or(answer["message"].as_str());
-    bail!("refused: {}", why.map_or_else(|| String::from_utf8_lossy(&body).into_owned(), str::to_owned))
+    let is_done = status.is_success() && answer["code"].as_u64().is_none_or(|code| code == 0);
+    if is_done { Ok(answer["data"].take()) } else { Err(refused(status, &body)) }
 }
 
 fn refused(status: StatusCode, body: &[u8]) -> anyhow::Error {
     let answer: Value = serde_json::from_slice(body).unwrap_or_default();
-    answer["message"].as_str().map_or_else(|| anyhow!("the node answered {status}"), |why| anyhow!("refused: {why}"))
+    match answer["data"].as_str().or(answer["message"].as_str()) {
+        Some(why) => anyhow!("refused: {why}"),
+        None => anyhow!("the node answered {status}: {}", super::printable(String::from_utf8_lossy(body).trim())),
+    }
 }
 
 /// Downloads `path` of the node at `server` to a new file and returns its length in bytes. If the download fails, no file is
 /// left.
 pub(super) async fn download(server: &NodeAddress, path: &str, file: &Path) -> anyhow::Result<u64> {
     let mut out = NewFile::create(file, FileAccess::Owner)?;
-    let mut request = Request::get(server.url(&format!("/roster/v1{path}"))).body(Full::<Bytes>::default())?;
+    let mut request = Request::get(server.url(path)).body(Full::<Bytes>::default())?;
     add_login(&mut request)?;
     let client = server.client()?;
     let response = tokio::time::timeout(OPERATION, client.request(request)).await;

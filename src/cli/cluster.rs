@@ -129,7 +129,7 @@ pub(super) async fn run(command: ClusterCommand) -> anyhow::Result<ExitCode> {
         ClusterCommand::Backup { file, target } => {
             let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
             let bytes = tokio::select! {
-                bytes = download(&target.server, "/cluster/backup", &file) => bytes?,
+                bytes = download(&target.server, "/roster/v1/cluster/backup", &file) => bytes?,
                 // The unfinished file is removed.
                 _ = interrupt.recv() => bail!("interrupted; there is no backup"),
                 _ = terminate.recv() => bail!("interrupted; there is no backup"),

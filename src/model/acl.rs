@@ -133,11 +133,11 @@ impl std::str::FromStr for Resource {
 }
 
 /// What a resource has. Nacos also has `ai/` and others.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ResourceKind {
     /// Services: `naming/`.
     Services,
-    /// Configs: `server/settings/`.
+    /// Configs: `config/`.
     Configs,
 }
 

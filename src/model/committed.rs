@@ -36,10 +36,10 @@ pub enum CommittedValue {
     Permission(Permission),
     /// The keys that sign tokens.
     TokenKeys(TokenKeys),
-    /// A config.
+    /// A config, or a gray release of it.
     Config(Box<Config>),
-    /// A config as it was before a change. `until` is the revision of that change.
-    FormerConfig { former: Box<FormerConfig>, until: u64 },
+    /// A config as it was before a change.
+    FormerConfig(Box<FormerConfig>),
     /// An instance that is about to stop. Lists do not show what was registered before `at`.
     Drained { service: ServiceKey, address: Address, at: HybridTime },
 }
@@ -67,8 +67,8 @@ pub enum CommittedKey {
     Permission(Permission),
     /// The keys that sign tokens.
     TokenKeys,
-    /// A config.
-    Config(ConfigKey),
+    /// A config, or its gray release with this name.
+    Config(ConfigKey, CompactString),
     /// A config as it was before the change with this revision.
     FormerConfig(ConfigKey, u64),
     /// An instance that is about to stop.
@@ -80,9 +80,6 @@ pub enum CommittedKey {
 pub enum CommittedChange {
     /// This is new, or replaces the one with the same key.
     Put(CommittedValue),
-    /// A config or a former one is new, or replaces the one with the same key. It stays encoded, because its text may be
-    /// long, and the committed state has the same bytes in memory.
-    PutConfig(CommittedKey, Bytes),
     /// This was removed.
     Gone(CommittedKey),
 }
@@ -98,7 +95,7 @@ impl CommittedChange {
                 | CommittedValue::Drained { service, .. }
                 | CommittedValue::Instance { service, .. },
             ) => Some(service),
-            CommittedChange::Put(_) | CommittedChange::PutConfig(..) => None,
+            CommittedChange::Put(_) => None,
             CommittedChange::Gone(key) => key.service(),
         }
     }
@@ -137,10 +134,20 @@ impl CommittedValue {
             CommittedValue::RoleMember(member) => CommittedKey::RoleMember(member.clone()),
             CommittedValue::Permission(permission) => CommittedKey::Permission(permission.clone()),
             CommittedValue::TokenKeys(_) => CommittedKey::TokenKeys,
-            CommittedValue::Config(config) => CommittedKey::Config(config.key.clone()),
-            CommittedValue::FormerConfig { former, until } => {
-                CommittedKey::FormerConfig(former.config.key.clone(), *until)
+            CommittedValue::Config(config) => CommittedKey::Config(config.key.clone(), config.audience.gray_name()),
+            CommittedValue::FormerConfig(former) => {
+                CommittedKey::FormerConfig(former.config.key.clone(), former.end.revision)
             }
         }
+    }
+
+    /// The same value, which shares a long content with its encoding.
+    pub(crate) fn sharing(mut self, encoded: &Bytes) -> Self {
+        match &mut self {
+            CommittedValue::Config(config) => config.content.share(encoded),
+            CommittedValue::FormerConfig(former) => former.config.content.share(encoded),
+            _ => {}
+        }
+        self
     }
 }

@@ -1,13 +1,15 @@
-//! Configs of applications (Nacos `ConfigInfo`).
+//! Configs of applications (Nacos `ConfigInfo`), their gray releases and their former versions.
 
 use std::net::IpAddr;
 
 use compact_str::{CompactString, format_compact};
-use md5::{Digest, Md5};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::model::{DEFAULT_GROUP, DEFAULT_NAMESPACE, Millis, ParamError, ParamName, check_param, name::or_default};
+use crate::model::{
+    ConfigAttributes, ConfigContent, DEFAULT_GROUP, DEFAULT_NAMESPACE, Millis, ParamError, ParamName, check_param,
+    config_content::md5_of, limits, name::or_default,
+};
 
 /// Names a config.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -30,7 +32,16 @@ impl ConfigKey {
         if id.trim().is_empty() {
             return Err(ParamError::Blank("dataId"));
         }
-        Ok(Self { namespace: namespace.into(), group: group.into(), id: id.into() })
+        // Both are names of files in exports and in the caches of SDKs.
+        match [("dataId", id), ("group", group)].into_iter().find(|(_, name)| matches!(*name, "." | "..")) {
+            Some((param, _)) => Err(ParamError::Characters(param)),
+            None => Ok(Self { namespace: namespace.into(), group: group.into(), id: id.into() }),
+        }
+    }
+
+    /// What comes before all configs of a namespace.
+    pub(crate) fn first(namespace: &str) -> Self {
+        Self { namespace: namespace.into(), ..Self::default() }
     }
 }
 
@@ -40,7 +51,7 @@ impl std::fmt::Display for ConfigKey {
     }
 }
 
-/// When a config was changed, and by whom.
+/// When a config was changed, by whom, and why.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangedBy {
     /// Milliseconds since 1970, by the clock of the node that was asked.
@@ -49,83 +60,227 @@ pub struct ChangedBy {
     pub user: CompactString,
     /// The address that the request came from.
     pub address: CompactString,
+    /// The author that the request names (Nacos `src_user`). Nobody checks it. May be empty.
+    pub author: CompactString,
+    /// The reason for the change. May be empty.
+    pub message: CompactString,
 }
 
 impl ChangedBy {
     /// A change at `at`, asked for from the address `from`. `user` is None if nobody had to log in.
     pub fn new(at: Millis, user: Option<CompactString>, from: IpAddr) -> Self {
-        Self { at, user: user.unwrap_or_default(), address: format_compact!("{from}") }
+        Self { at, user: user.unwrap_or_default(), address: format_compact!("{from}"), ..Self::default() }
+    }
+
+    /// The author, or else the user. None if there is neither.
+    pub(crate) fn name(&self) -> Option<&str> {
+        [&self.author, &self.user].into_iter().find(|name| !name.is_empty()).map(CompactString::as_str)
+    }
+
+    /// Refuses texts that are too long.
+    pub(crate) fn check(&self) -> Result<(), ConfigError> {
+        ConfigError::check_length("src_user", &self.author, limits::CONFIG_WORDS)?;
+        ConfigError::check_length("message", &self.message, limits::CONFIG_MESSAGE)
     }
 }
 
-/// A config: its key, content and version.
+/// The clients that a content is for. A content for some of them is a *gray release*.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Audience {
+    /// All that get no gray release.
+    #[default]
+    All,
+    /// Those with one of these addresses, which are separated by commas (Nacos `betaIps`).
+    Beta(CompactString),
+    /// Those that have this tag, or ask for it.
+    Tag(CompactString),
+}
+
+impl Audience {
+    /// The name of the gray release with addresses. A config has one at most.
+    pub(crate) const BETA: &str = "beta";
+    /// What is before the tag in the name of other gray releases.
+    pub(crate) const TAG_PREFIX: &str = "tag_";
+
+    /// The audience that a request names with one of these, or with none.
+    pub(crate) fn new(addresses: &str, tag: &str) -> Result<Self, ConfigError> {
+        ConfigError::check_length("betaIps", addresses, limits::BETA_ADDRESSES)?;
+        match (addresses.trim(), tag.trim()) {
+            ("", "") => Ok(Self::All),
+            (addresses, "") if addresses.split(',').any(|one| one.trim().contains([' ', '\n', '/', '*', ';'])) => {
+                Err(ConfigError::Invalid("betaIps are single addresses, separated by commas".into()))
+            }
+            (addresses, "") => Ok(Self::Beta(addresses.into())),
+            ("", tag) if check_param(ParamName::Group, tag).is_ok() => Ok(Self::Tag(tag.into())),
+            ("", _) => Err(ConfigError::Invalid(format!("a tag has up to {} letters, digits and _-.:", limits::GROUP))),
+            _ => Err(ConfigError::Invalid("a gray release has either betaIps or a tag".into())),
+        }
+    }
+
+    /// The name of the gray release (Nacos `grayName`). Empty for [`Audience::All`].
+    pub fn gray_name(&self) -> CompactString {
+        match self {
+            Self::All => CompactString::default(),
+            Self::Beta(_) => Self::BETA.into(),
+            Self::Tag(tag) => format_compact!("{}{tag}", Self::TAG_PREFIX),
+        }
+    }
+
+    /// Whether a client is in it.
+    pub(crate) fn includes(&self, client: &Recipient) -> bool {
+        match self {
+            Self::All => true,
+            Self::Beta(addresses) => addresses.split(',').any(|address| address.trim() == client.address),
+            Self::Tag(tag) => *tag == client.tag,
+        }
+    }
+}
+
+/// What decides which content of a config a client gets.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Recipient {
+    /// Its IP address.
+    pub address: CompactString,
+    /// Its tag. May be empty.
+    pub tag: CompactString,
+}
+
+/// One version of a config, or of a gray release of it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Config {
     /// Its name.
     pub key: ConfigKey,
-    /// The format of the text, such as `yaml` (Nacos `type`).
-    pub format: CompactString,
-    /// The MD5 of the text in UTF-8, as 32 hexadecimal digits.
-    pub md5: CompactString,
+    /// Who gets it.
+    pub audience: Audience,
+    /// The revision that created it (Nacos `id`). It stays the same until the config is removed.
+    pub serial: u64,
     /// Grows with each change of any config. 0 until Raft committed it.
     pub revision: u64,
-    /// Its last change.
+    /// The MD5 of the content in UTF-8, as 32 hexadecimal digits.
+    pub md5: CompactString,
+    /// What people and tools say about it.
+    pub attributes: ConfigAttributes,
+    /// The change that made this version.
     pub changed: ChangedBy,
-    /// The content.
-    pub content: String,
+    /// The content. It must be the last field, see [`ConfigContent::share`].
+    pub content: ConfigContent,
 }
 
-/// The formats that Nacos 2.5.1 knows, besides `content`.
-const FORMATS: [&str; 6] = ["json", "xml", "yaml", "html", "properties", "toml"];
-
 impl Config {
-    /// A new text for a config. An unknown format becomes `content`, as in Nacos. So a format always fits into a header.
-    pub fn new(key: ConfigKey, format: &str, content: String, changed: ChangedBy) -> Self {
-        let format = FORMATS.into_iter().find(|known| known.eq_ignore_ascii_case(format.trim())).unwrap_or("text");
-        Self { key, format: format.into(), md5: md5_of(&content), revision: 0, changed, content }
+    /// A new content for all clients.
+    pub fn new(key: ConfigKey, content: &str, attributes: ConfigAttributes, changed: ChangedBy) -> Self {
+        let (md5, content) = (md5_of(content), ConfigContent::new(content));
+        Self { key, audience: Audience::All, serial: 0, revision: 0, md5, attributes, changed, content }
+    }
+
+    /// Refuses an empty content, and attributes that Nacos refuses.
+    pub(crate) fn check(&self) -> Result<(), ConfigError> {
+        if self.content.is_empty() {
+            return Err(ConfigError::Invalid("the content is empty".into()));
+        }
+        self.attributes.check().and_then(|()| self.changed.check())
     }
 }
 
-/// The MD5 of a text in UTF-8, as 32 hexadecimal digits.
-fn md5_of(content: &str) -> CompactString {
-    Md5::digest(content).iter().map(|byte| compact_str::format_compact!("{byte:02x}")).collect()
+/// The change that ended a version of a config.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VersionEnd {
+    /// Its revision.
+    pub revision: u64,
+    /// Who made it.
+    pub by: ChangedBy,
+    /// Whether it removed the config, or stopped the gray release.
+    pub is_removal: bool,
 }
 
 /// A config as it was before a change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FormerConfig {
-    /// What it was.
+    /// That change.
+    pub end: VersionEnd,
+    /// What it was. It must be the last field, see [`ConfigContent::share`].
     pub config: Config,
-    /// The change that ended it.
-    pub ended: ChangedBy,
-    /// Whether that change removed the config.
-    pub removed: bool,
+}
+
+/// What a config must be like for a change (compare-and-set).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Precondition {
+    /// Nothing.
+    #[default]
+    None,
+    /// It has this MD5. Empty: it does not exist.
+    Md5(CompactString),
+    /// It has this MD5, or does not exist (Nacos `casMd5`).
+    Md5OrAbsent(CompactString),
+}
+
+impl Precondition {
+    /// The precondition of a Nacos request. An empty `casMd5` is none.
+    pub(crate) fn of_nacos(md5: &str) -> Self {
+        if md5.is_empty() { Self::None } else { Self::Md5OrAbsent(md5.into()) }
+    }
+
+    /// Whether it holds for a config with this MD5, which is empty if there is none.
+    pub(crate) fn holds(&self, md5: &str) -> bool {
+        match self {
+            Self::None => true,
+            Self::Md5(expected) => expected == md5,
+            Self::Md5OrAbsent(expected) => expected == md5 || md5.is_empty(),
+        }
+    }
 }
 
 /// A change of a config.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "a field has a comment if its name and type do not explain it")]
 pub enum ConfigOperation {
-    /// Sets the content of a config.
-    Publish {
-        config: Box<Config>,
-        /// Refuse the change if the config exists with another MD5.
-        expected: Option<CompactString>,
+    /// Sets the content of a config for its audience.
+    Publish { config: Box<Config>, expected: Precondition },
+    /// Removes a config with its gray releases, or stops one gray release. Former versions stay.
+    Remove {
+        key: ConfigKey,
+        /// The name of the gray release. Empty for the whole config.
+        gray: CompactString,
+        by: Box<ChangedBy>,
+        expected: Precondition,
     },
-    /// Removes a config, if it exists. Its former versions stay.
-    Remove { key: ConfigKey, by: ChangedBy },
+}
+
+impl ConfigOperation {
+    /// Sets a content, whatever was there before.
+    pub fn publish(config: Config) -> Self {
+        Self::Publish { config: Box::new(config), expected: Precondition::None }
+    }
+
+    /// Removes a config or stops a gray release, whatever its content is.
+    pub fn remove(key: ConfigKey, gray: &str, by: ChangedBy) -> Self {
+        Self::Remove { key, gray: gray.into(), by: Box::new(by), expected: Precondition::None }
+    }
+
+    /// The same change with a precondition.
+    pub fn expecting(mut self, precondition: Precondition) -> Self {
+        let (Self::Publish { expected, .. } | Self::Remove { expected, .. }) = &mut self;
+        *expected = precondition;
+        self
+    }
+
+    /// The config that it changes.
+    pub fn key(&self) -> &ConfigKey {
+        match self {
+            Self::Publish { config, .. } => &config.key,
+            Self::Remove { key, .. } => key,
+        }
+    }
 }
 
 /// Why a config is not changed.
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 pub enum ConfigError {
-    /// Somebody else changed it first (Nacos `Cas publish fail`).
-    #[error(
-        "Cas publish fail, server md5 may have changed. {0} has the MD5 {1}. Read it again, and repeat your change."
-    )]
-    Changed(ConfigKey, CompactString),
+    /// The precondition does not hold.
+    #[error("somebody else has changed {0}; read it again, and repeat your change")]
+    Changed(ConfigKey),
     /// Its content is too long.
-    #[error("the config has {0} bytes, and may have {1}; split it, or raise the setting `config_bytes` of the nodes")]
+    #[error("the config has {0} bytes, and may have {1}; split it")]
     TooLong(usize, usize),
     /// All configs together would be too long.
     #[error(
@@ -133,6 +288,19 @@ pub enum ConfigError {
          `config_total_bytes` of the nodes"
     )]
     Full(usize),
+    /// An attribute or a gray release is invalid.
+    #[error("{0}")]
+    Invalid(String),
+}
+
+impl ConfigError {
+    /// The text of Nacos for [`ConfigError::Changed`].
+    pub(crate) const CHANGED_IN_NACOS: &str = "Cas publish fail, server md5 may have changed.";
+
+    /// Refuses a text with more than `most` characters, in the words of Nacos.
+    pub(super) fn check_length(name: &str, text: &str, most: usize) -> Result<(), Self> {
+        if text.chars().count() > most { Err(Self::Invalid(format!("too long {name}, over {most}"))) } else { Ok(()) }
+    }
 }
 
 #[cfg(test)]
@@ -145,19 +313,17 @@ mod tests {
         assert_eq!(key.to_string(), "public:DEFAULT_GROUP:a.yaml");
         assert_eq!(ConfigKey::new("", "", " "), Err(ParamError::Blank("dataId")));
         assert!(ConfigKey::new("", "", "shop.Orders:1.0::provider:shop").is_ok());
-        assert!(ConfigKey::new("", "", "a b").is_err());
+        assert!(
+            [("", "a b"), ("", ".."), ("..", "a")].iter().all(|(group, id)| ConfigKey::new("", group, id).is_err())
+        );
     }
 
     #[test]
-    fn an_unknown_format_becomes_text() {
-        let format = |given| Config::new(ConfigKey::default(), given, String::new(), ChangedBy::default()).format;
-        assert_eq!(["YAML", "", "yml", "ya\nml"].map(format), ["yaml", "text", "text", "text"]);
-    }
-
-    #[test]
-    fn the_md5_is_that_of_the_text_in_utf_8() {
-        let md5 = |content: &str| Config::new(ConfigKey::default(), "", content.into(), ChangedBy::default()).md5;
-        assert_eq!(md5(""), "d41d8cd98f00b204e9800998ecf8427e");
-        assert_eq!(md5("größe: 名"), "24d88bd849e841f014409cd7c5355b37");
+    fn a_beta_is_for_whole_addresses() {
+        let beta = Audience::new("10.0.0.11, 10.0.0.2", "").expect("legal");
+        let includes = |address: &str| beta.includes(&Recipient { address: address.into(), tag: "beta".into() });
+        assert_eq!(["10.0.0.11", "10.0.0.2", "10.0.0.1"].map(includes), [true, true, false]);
+        assert!(Audience::new("10.0.0.1", "blue").is_err() && Audience::new("", "a b").is_err());
+        assert!(Audience::new("10.0.0.0/24", "").is_err());
     }
 }

@@ -26,6 +26,18 @@ pub const SERVICE_NAME: usize = 512;
 pub const GROUP: usize = 128;
 /// Longest name of a config (Nacos `ParamCheckRule`).
 pub const CONFIG: usize = 256;
+/// Characters of the description, the application and the author of a config (Nacos `ParamUtils`).
+pub(crate) const CONFIG_WORDS: usize = 128;
+/// Characters of the message of a change, of all tags of a config, and of its encrypted key.
+pub(crate) const CONFIG_MESSAGE: usize = 1_024;
+/// Characters of the attribute `schema` (Nacos `ParamUtils`).
+pub(crate) const CONFIG_SCHEMA: usize = 32_768;
+/// Tags of a config (Nacos `ParamUtils`).
+pub(crate) const CONFIG_TAGS: usize = 5;
+/// Characters of all addresses of a beta.
+pub(crate) const BETA_ADDRESSES: usize = 4_096;
+/// Gray releases of one config, as in Nacos.
+pub(crate) const GRAY_RELEASES: usize = 10;
 /// Former versions that are kept of each config.
 pub(crate) const FORMER_CONFIGS: usize = 30;
 /// Bytes of all former versions of configs. The oldest are removed first.

@@ -4,7 +4,7 @@
 //!
 //! - Naming: `instance.rs`, `publication.rs` (a client's instances of one service), `service_metadata.rs`, `probe.rs`.
 //! - Raft: `proposal.rs` goes into the log, `committed.rs` comes out of the state machine.
-//! - Configs and access control: `config.rs`, `acl.rs`.
+//! - Configs and access control: `config.rs`, `config_content.rs`, `acl.rs`.
 //! - Clocks: `time.rs` (monotonic and hybrid) and `steady.rs` (orders writes across nodes).
 //! - `limits.rs` has all fixed limits, `switches.rs` the Nacos switches.
 
@@ -15,6 +15,7 @@ mod client_id;
 mod cluster_filter;
 mod committed;
 mod config;
+mod config_content;
 mod consistency;
 mod error;
 mod event;
@@ -47,7 +48,11 @@ pub use client_id::ClientId;
 pub use cluster_filter::ClusterFilter;
 pub use committed::{CommittedChange, CommittedKey, CommittedValue};
 pub(crate) use config::ConfigError;
-pub use config::{ChangedBy, Config, ConfigKey, ConfigOperation, FormerConfig};
+pub use config::{
+    Audience, ChangedBy, Config, ConfigKey, ConfigOperation, FormerConfig, Precondition, Recipient, VersionEnd,
+};
+pub(crate) use config_content::md5_of;
+pub use config_content::{ConfigAttributes, ConfigContent, ConfigFormat};
 pub(crate) use consistency::{CONSISTENCY, Consistency, ConsistencyError};
 pub use error::RegistryError;
 pub use event::{Event, EventKind, InstanceDiff, MemberEvent};
@@ -60,7 +65,7 @@ pub(crate) use language::phrase;
 pub use metadata::Metadata;
 pub(crate) use name::{DEFAULT_CLUSTER, DEFAULT_GROUP, DEFAULT_NAMESPACE, ParamName, check_param, check_port};
 pub use name::{ParamError, ServiceKey};
-pub use name_pattern::NamePattern;
+pub use name_pattern::{NamePattern, WatchedName};
 pub use namespace::{Namespace, NamespaceOperation};
 pub use node_id::{Incarnation, NodeId, NodeIdError};
 pub(crate) use probe::ProbePaceError;

@@ -1,8 +1,31 @@
-//! Patterns for names of services (Nacos fuzzy watch).
+//! Patterns for names of services or configs (Nacos fuzzy watch).
+
+use std::sync::Arc;
 
 use compact_str::CompactString;
 
-use crate::model::ServiceKey;
+use crate::model::{ConfigKey, ResourceKind, ServiceKey};
+
+/// What a pattern may match.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum WatchedName {
+    /// A service.
+    Service(Arc<ServiceKey>),
+    /// A config.
+    Config(Arc<ConfigKey>),
+}
+
+impl From<ServiceKey> for WatchedName {
+    fn from(service: ServiceKey) -> Self {
+        Self::Service(Arc::new(service))
+    }
+}
+
+impl From<ConfigKey> for WatchedName {
+    fn from(config: ConfigKey) -> Self {
+        Self::Config(Arc::new(config))
+    }
+}
 
 /// A pattern such as `public>>DEFAULT_GROUP>>order*`. Patterns of one namespace are neighbours in the order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -11,6 +34,8 @@ pub struct NamePattern {
     pub namespace: CompactString,
     /// The whole pattern as the client wrote it. Messages repeat it.
     pub text: CompactString,
+    /// What it is for.
+    pub kind: ResourceKind,
     group: PatternPart,
     name: PatternPart,
 }
@@ -28,27 +53,31 @@ enum PatternPart {
 
 impl NamePattern {
     /// Reads a pattern. One with too few parts matches nothing, and parts after the third are ignored.
-    pub fn new(text: &str) -> Self {
+    pub fn new(kind: ResourceKind, text: &str) -> Self {
         let mut parts = text.split(">>");
         let (namespace, group, name) = (parts.next(), parts.next(), parts.next());
         let part = |text: Option<&str>| text.map_or(PatternPart::Nothing, PatternPart::new);
         Self {
             namespace: namespace.unwrap_or_default().into(),
             text: text.into(),
+            kind,
             group: part(group),
             name: part(name),
         }
     }
 
-    /// What comes before all patterns of a namespace.
-    pub fn first(namespace: &str) -> Self {
-        let (group, name) = (PatternPart::Anything, PatternPart::Anything);
-        Self { namespace: namespace.into(), text: CompactString::default(), group, name }
+    /// Whether it matches a service or a config.
+    pub fn matches(&self, name: &WatchedName) -> bool {
+        let (kind, namespace, group, name) = match name {
+            WatchedName::Service(key) => (ResourceKind::Services, &key.namespace, &key.group, &key.name),
+            WatchedName::Config(key) => (ResourceKind::Configs, &key.namespace, &key.group, &key.id),
+        };
+        self.kind == kind && self.namespace == *namespace && self.matches_parts(group, name)
     }
 
-    /// Whether it matches a service.
-    pub fn matches(&self, service: &ServiceKey) -> bool {
-        self.namespace == service.namespace && self.group.matches(&service.group) && self.name.matches(&service.name)
+    /// Whether it matches a group and a name in its namespace.
+    pub(crate) fn matches_parts(&self, group: &str, name: &str) -> bool {
+        self.group.matches(group) && self.name.matches(name)
     }
 
     /// The only group that it matches, if there is only one.
@@ -90,7 +119,7 @@ mod tests {
 
     #[test]
     fn patterns_match_as_in_nacos() {
-        let orders = ServiceKey::new("", "", "orders").expect("legal");
+        let orders = WatchedName::from(ServiceKey::new("", "", "orders").expect("legal"));
         for (text, expected) in [
             ("public>>DEFAULT_GROUP>>orders", true),
             ("public>>DEFAULT_GROUP>>order", false),
@@ -107,7 +136,8 @@ mod tests {
             (">>*>>*", false),
             ("dev>>*>>*", false),
         ] {
-            assert_eq!(NamePattern::new(text).matches(&orders), expected, "{text}");
+            assert_eq!(NamePattern::new(ResourceKind::Services, text).matches(&orders), expected, "{text}");
+            assert!(!NamePattern::new(ResourceKind::Configs, text).matches(&orders));
         }
     }
 }

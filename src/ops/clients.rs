@@ -98,7 +98,7 @@ impl Ops {
                 }
                 let ClientDetail { subscribes, .. } = views.client(&client.id)?;
                 let mut subscribes = subscribes.into_iter().filter(|(service, attributes)| {
-                    query.matches(&client, attributes) && rules.shows(&query.visibility, service)
+                    query.matches(&client, attributes) && rules.shows(&query.visibility, &**service)
                 });
                 let (first, attributes) = subscribes.next()?;
                 let mut services = vec![ServiceKey::clone(&first)];

@@ -4,12 +4,14 @@
 //! - `doctor/` finds what is wrong with the cluster and its clients.
 //! - `explain/` tells what happened to instances, from the events in `recorder/`.
 //! - `search/`, `name_patterns.rs`, `clients.rs` and `subscribers.rs` find services and their clients. `watch.rs` streams changes.
+//! - `configs/` has searches, history, imports and listeners of configs.
 //! - `reads.rs` reads the registry for all of them and for the HTTP handlers. Each read takes an authorization proof.
 //!
 //! One node answers for the whole cluster: `scatter_gather.rs` asks the other nodes, and `operator_service.rs` answers there.
 
 pub(crate) mod audit;
 pub(crate) mod clients;
+pub(crate) mod configs;
 pub(crate) mod connections;
 pub(crate) mod doctor;
 pub(crate) mod drain;
@@ -53,6 +55,8 @@ pub struct Ops {
     search: SearchCache,
     /// Allows one scan of all events or all clients at a time.
     scans: FairQueue,
+    /// Allows one search, export or syntax check of configs at a time.
+    config_work: FairQueue,
 }
 
 /// A time in milliseconds since 1970 as text in UTC. The script of the console shows it in the time zone of the browser.
@@ -94,8 +98,8 @@ impl Ops {
         authorizer: Arc<Authorizer>,
         recorder: Option<Arc<FlightRecorder>>,
     ) -> Arc<Self> {
-        let (search, scans) = Default::default();
-        Arc::new(Self { connections, metrics, peers, group, authorizer, recorder, search, scans })
+        let (search, scans, config_work) = Default::default();
+        Arc::new(Self { connections, metrics, peers, group, authorizer, recorder, search, scans, config_work })
     }
 
     /// The members of the cluster.

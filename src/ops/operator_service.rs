@@ -138,6 +138,15 @@ impl Operator for OperatorService {
         Ok(Response::new(proto::ClientsAnswer { clients: clients.collect() }))
     }
 
+    async fn config_listeners(
+        &self,
+        request: Request<proto::ConfigListenersRequest>,
+    ) -> Result<Response<proto::ConfigListenersAnswer>, Status> {
+        let all = self.0.local_listeners(request.into_inner());
+        let (total, listeners) = (all.len(), fitting(all.into_iter(), prost::Message::encoded_len));
+        Ok(Response::new(proto::ConfigListenersAnswer { cut: listeners.len() < total, listeners }))
+    }
+
     async fn audit(&self, request: Request<proto::AuditRequest>) -> Result<Response<proto::AuditAnswer>, Status> {
         let proto::AuditRequest { target, user, operation, within, limit } = request.into_inner();
         let filter = AuditFilter {

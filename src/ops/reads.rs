@@ -1,6 +1,6 @@
 //! Reads of the registry, for operations and HTTP handlers. Each takes the authorization proof for what it returns.
 
-use std::{borrow::Borrow, ops::Range, sync::Arc};
+use std::{borrow::Borrow, sync::Arc};
 
 use compact_str::CompactString;
 
@@ -8,10 +8,11 @@ use crate::{
     auth::Authorized,
     engine::{
         acl::{AccessTarget, Protected, ResourcePath},
+        configs::Configs,
         node::{Input, NodeError, Poll, Reader, Reply},
         registry::{Selection, Service, ServiceView, StateHash, Views},
     },
-    model::{ClientId, Config, ConfigKey, FormerConfig, ParamError, ServiceKey, Switches, matches_pattern},
+    model::{ClientId, ServiceKey, Switches},
     ops::Ops,
     wire::EncodedList,
 };
@@ -19,33 +20,9 @@ use crate::{
 /// All services of a namespace, or of all namespaces.
 pub(crate) struct AllServices(pub(crate) Option<CompactString>);
 
-/// The configs of a namespace whose names match patterns. `*` stands for any text, and an empty pattern for all.
-pub(crate) struct ConfigSearch<'a> {
-    namespace: CompactString,
-    group: &'a str,
-    id: &'a str,
-}
-
 impl Protected for AllServices {
     fn target(&self) -> AccessTarget {
         AccessTarget::Services(self.0.as_deref().map_or_else(ResourcePath::everything, ResourcePath::namespace))
-    }
-}
-
-impl Protected for ConfigSearch<'_> {
-    fn target(&self) -> AccessTarget {
-        AccessTarget::Configs(ResourcePath::namespace(&self.namespace))
-    }
-}
-
-impl<'a> ConfigSearch<'a> {
-    pub(crate) fn new(namespace: &str, group: &'a str, id: &'a str) -> Result<Self, ParamError> {
-        Ok(Self { namespace: ConfigKey::new(namespace, "", "any")?.namespace, group: group.trim(), id: id.trim() })
-    }
-
-    fn matches(&self, key: &ConfigKey) -> bool {
-        let matches = |pattern: &str, name| pattern.is_empty() || matches_pattern(pattern, name);
-        matches(self.group, &key.group) && matches(self.id, &key.id)
     }
 }
 
@@ -110,31 +87,13 @@ impl Ops {
         runtime.list(&polled, usize::MAX)
     }
 
-    pub(crate) fn config(&self, key: &Authorized<ConfigKey>) -> Result<Option<Config>, NodeError> {
-        Ok(self.unchecked().committed_configs()?.get(key))
+    /// All configs. Callers must leave out what their principal may not read.
+    pub(super) fn all_configs(&self) -> Result<Configs, NodeError> {
+        self.unchecked().committed_configs()
     }
 
-    /// The MD5 of a config. Empty if it does not exist.
-    pub(crate) fn md5(&self, key: &Authorized<ConfigKey>) -> Result<CompactString, NodeError> {
-        Ok(self.unchecked().committed_configs()?.md5(key))
-    }
-
-    /// All versions of a config, the newest first.
-    pub(crate) fn versions(&self, key: &Authorized<ConfigKey>) -> Result<Vec<FormerConfig>, NodeError> {
-        let configs = self.unchecked().committed_configs()?;
-        let current = configs.get(key).map(|config| FormerConfig { config, ended: Default::default(), removed: false });
-        Ok(current.into_iter().chain(configs.history(key)).collect())
-    }
-
-    /// The number of configs that match, and those at the positions in `page`.
-    pub(crate) fn configs(
-        &self,
-        search: &Authorized<ConfigSearch<'_>>,
-        page: Range<usize>,
-    ) -> Result<(usize, impl Iterator<Item = Config> + use<>), NodeError> {
-        let configs = self.unchecked().committed_configs()?;
-        let all: Vec<&ConfigKey> = configs.keys(Some(&search.namespace)).filter(|key| search.matches(key)).collect();
-        let (count, keys) = (all.len(), Vec::from_iter(all.into_iter().take(page.end).skip(page.start).cloned()));
-        Ok((count, keys.into_iter().filter_map(move |key| configs.get(&key))))
+    /// Whether an operator has created this namespace.
+    pub(super) fn has_namespace(&self, id: &str) -> Result<bool, NodeError> {
+        Ok(self.unchecked().namespaces()?.contains_key(id))
     }
 }

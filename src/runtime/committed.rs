@@ -68,7 +68,10 @@ mod tests {
         }
         // Configs belong to no service, so they are cut anywhere.
         let configs = (0..2_000).map(|id| {
-            CommittedChange::Gone(CommittedKey::Config(ConfigKey::new("", "", &format!("d{id}")).expect("legal")))
+            CommittedChange::Gone(CommittedKey::Config(
+                ConfigKey::new("", "", &format!("d{id}")).expect("legal"),
+                "".into(),
+            ))
         });
         assert!(super::parts(configs.collect()).iter().all(|part| part.len() <= limits::COMMITTED_AT_ONCE));
         let of_first: Vec<_> = parts[0].iter().filter(|change| change.service() == changes[0].service()).collect();

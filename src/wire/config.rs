@@ -4,7 +4,7 @@ use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    model::{Config, ConfigKey},
+    model::{Audience, ChangedBy, Config, ConfigAttributes, ConfigFormat, ConfigKey, ConfigOperation, Precondition},
     wire::{
         Body, RequestError, RequestType,
         json::{self, Object},
@@ -18,17 +18,13 @@ use crate::{
 #[expect(missing_docs, reason = "a field has a comment if its name and type do not explain it")]
 pub enum ConfigRequest {
     /// Read a config.
-    Query(ConfigKey),
-    /// Set the content of a config.
-    Publish {
+    Query {
         key: ConfigKey,
-        content: String,
-        format: CompactString,
-        /// Only if the config has this MD5, or does not exist.
-        expected: Option<CompactString>,
+        /// Only the gray release for this tag. May be empty.
+        tag: CompactString,
     },
-    /// Remove a config.
-    Remove(ConfigKey),
+    /// Publish or remove a config. Of its author, it has only what the request says.
+    Change(ConfigOperation),
     /// Listen to configs from now on, and ask which of them differ from what the client has.
     Listen(Vec<ListenContext>),
     /// Do not listen to configs any more.
@@ -82,8 +78,22 @@ struct AdditionForm {
     beta_ips: CompactString,
     #[serde(deserialize_with = "json::text")]
     gray_name: CompactString,
-    #[serde(deserialize_with = "json::text")]
-    encrypted_data_key: CompactString,
+    #[serde(deserialize_with = "json::optional_text")]
+    encrypted_data_key: Option<CompactString>,
+    #[serde(deserialize_with = "json::optional_text")]
+    desc: Option<CompactString>,
+    #[serde(deserialize_with = "json::optional_text")]
+    app_name: Option<CompactString>,
+    #[serde(rename = "config_tags", deserialize_with = "json::optional_text")]
+    tags: Option<CompactString>,
+    #[serde(rename = "src_user", deserialize_with = "json::text")]
+    author: CompactString,
+    #[serde(rename = "use", deserialize_with = "json::optional_text")]
+    usage: Option<CompactString>,
+    #[serde(deserialize_with = "json::optional_text")]
+    effect: Option<CompactString>,
+    #[serde(deserialize_with = "json::optional_text")]
+    schema: Option<CompactString>,
 }
 
 #[derive(Default, Deserialize)]
@@ -107,16 +117,15 @@ pub(super) fn decode(request: RequestType, body: &[u8]) -> Result<ConfigRequest,
     Ok(match request {
         RequestType::ConfigPublish => {
             let (key, addition) = (key()?, form.addition_map.0.unwrap_or_default());
-            addition.check()?;
             let content = form.content.filter(|content| !content.is_empty());
             let content =
                 content.ok_or_else(|| RequestError::param("Param 'content' is illegal, it must not be empty."))?;
-            let expected = Some(form.cas_md5).filter(|md5| !md5.is_empty());
-            ConfigRequest::Publish { key, content: content.into(), format: addition.format, expected }
+            let publish = ConfigOperation::publish(addition.into_config(key, &content)?);
+            ConfigRequest::Change(publish.expecting(Precondition::of_nacos(&form.cas_md5)))
         }
         RequestType::ConfigRemove => {
-            AdditionForm { tag: form.tag.clone(), ..AdditionForm::default() }.check()?;
-            ConfigRequest::Remove(key()?)
+            let gray = Audience::new("", &form.tag).map_err(RequestError::param)?.gray_name();
+            ConfigRequest::Change(ConfigOperation::remove(key()?, &gray, ChangedBy::default()))
         }
         RequestType::ConfigBatchListen => {
             let contexts = form.config_listen_contexts.into_iter().flatten().filter_map(|context| context.0);
@@ -124,26 +133,22 @@ pub(super) fn decode(request: RequestType, body: &[u8]) -> Result<ConfigRequest,
             let listens = form.listen != Some(false);
             if listens { ConfigRequest::Listen(contexts) } else { ConfigRequest::Unlisten(contexts) }
         }
-        // No config has a variant with a tag.
-        _ if !form.tag.is_empty() => return Err(absent()),
         // The Python SDK crashes after an error with code 400. A config with an illegal name does not exist.
-        _ => ConfigRequest::Query(key().map_err(|_| absent())?),
+        _ => ConfigRequest::Query { key: key().map_err(|_| absent())?, tag: form.tag.clone() },
     })
 }
 
 impl AdditionForm {
-    /// Refuses what this server would otherwise drop in silence.
-    fn check(&self) -> Result<(), RequestError> {
-        let unknown = [
-            (&self.tag, "configs for some clients only (`tag`)"),
-            (&self.beta_ips, "configs for some clients only (`betaIps`)"),
-            (&self.gray_name, "configs for some clients only (`grayName`)"),
-            (&self.encrypted_data_key, "configs that a plug-in of the client encrypts"),
-        ];
-        match unknown.iter().find(|(value, _)| !value.is_empty()) {
-            None => Ok(()),
-            Some((_, what)) => Err(RequestError::typed(501, format!("This server does not support {what}."))),
+    fn into_config(self, key: ConfigKey, content: &str) -> Result<Config, RequestError> {
+        if !self.gray_name.is_empty() {
+            return Err(RequestError::typed(501, "`grayName` is not supported. Use `betaIps` or `tag`."));
         }
+        let audience = Audience::new(&self.beta_ips, &self.tag).map_err(RequestError::param)?;
+        let Self { desc: description, app_name: app, tags, usage, effect, schema, author, .. } = self;
+        let format = ConfigFormat::named(&self.format).unwrap_or_default();
+        let data_key = self.encrypted_data_key.filter(|key| !key.is_empty());
+        let attributes = ConfigAttributes { format, description, app, tags, data_key, usage, effect, schema };
+        Ok(Config { audience, ..Config::new(key, content, attributes, ChangedBy { author, ..ChangedBy::default() }) })
     }
 }
 
@@ -173,17 +178,23 @@ pub(crate) fn config(config: Option<&Config>) -> Result<Body, RequestError> {
         content_type: &'a str,
         last_modified: u64,
         beta: bool,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        tag: Option<&'a str>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        encrypted_data_key: Option<&'a str>,
     }
     let config = config.ok_or_else(absent)?;
     Ok(response::json(&ConfigQueryBody {
         result_code: 200,
         error_code: 0,
         success: true,
-        content: &config.content,
+        content: &config.content.text(),
         md5: &config.md5,
-        content_type: &config.format,
+        content_type: config.attributes.format.name(),
         last_modified: config.changed.at,
-        beta: false,
+        beta: matches!(config.audience, Audience::Beta(_)),
+        tag: if let Audience::Tag(tag) = &config.audience { Some(tag) } else { None },
+        encrypted_data_key: config.attributes.data_key.as_deref(),
     }))
 }
 
@@ -262,8 +273,8 @@ mod tests {
         assert!(publish(r#""content":"x","casMd5":"0","additionMap":{"type":"yaml","appName":"a"}"#).is_ok());
         assert!(publish(r#""content":"x","additionMap":null"#).is_ok());
         for (more, code) in [
-            (r#""content":"x","additionMap":{"encryptedDataKey":"k"}"#, 501),
-            (r#""content":"x","additionMap":{"tag":"t"}"#, 501),
+            (r#""content":"x","additionMap":{"grayName":"g"}"#, 501),
+            (r#""content":"x","additionMap":{"tag":"t","betaIps":"10.0.0.1"}"#, 400),
             (r#""content":"""#, 400),
             (r#""tenant":"a b","content":"x""#, 400),
         ] {

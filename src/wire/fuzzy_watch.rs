@@ -6,7 +6,7 @@ use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    model::{NamePattern, ServiceKey, limits},
+    model::{ConfigKey, NamePattern, ResourceKind, ServiceKey, WatchedName, limits},
     wire::{Body, RequestError, json, push::Headers, request::unsupported, response},
 };
 
@@ -22,9 +22,9 @@ pub struct FuzzyWatchRequest {
 /// How a client watches a pattern.
 #[derive(Debug)]
 pub struct FuzzyWatchParams {
-    /// The services that it knows already.
-    pub known: Vec<ServiceKey>,
-    /// Whether it waits until it has heard of all services.
+    /// The names that it knows already.
+    pub known: Vec<WatchedName>,
+    /// Whether it waits until it has heard of all names.
     pub initial: bool,
 }
 
@@ -44,7 +44,7 @@ struct FuzzyWatchForm {
 }
 
 /// Reads the JSON `body` of a request.
-pub(super) fn decode(body: &[u8]) -> Result<FuzzyWatchRequest, RequestError> {
+pub(super) fn decode(resources: ResourceKind, body: &[u8]) -> Result<FuzzyWatchRequest, RequestError> {
     let form: FuzzyWatchForm =
         json::read(body).map_err(|_| RequestError::malformed())?.ok_or(RequestError::state(502, "Invalid request"))?;
     let kind = form.watch_type.ok_or(RequestError::thrown(500, "The request has no watchType"))?;
@@ -55,44 +55,69 @@ pub(super) fn decode(body: &[u8]) -> Result<FuzzyWatchRequest, RequestError> {
     let watch = match kind.as_str() {
         "CANCEL_WATCH" => None,
         "WATCH" => {
-            let known = form.received_group_keys.iter().filter_map(|text| service(text)).collect();
+            let known = form.received_group_keys.iter().filter_map(|text| read_name(resources, text)).collect();
             Some(FuzzyWatchParams { known, initial: form.initializing })
         }
         other => return Err(unsupported(other)),
     };
-    Ok(FuzzyWatchRequest { pattern: Arc::new(NamePattern::new(&text)), watch })
+    Ok(FuzzyWatchRequest { pattern: Arc::new(NamePattern::new(resources, &text)), watch })
 }
 
-/// Reads `namespace@@group@@name`. None if that is no legal name, so there is no such service.
-fn service(text: &str) -> Option<ServiceKey> {
+/// Reads `namespace@@group@@name` of a service, or `dataId+group+namespace` of a config. None if that is no legal name, so there
+/// is no such thing.
+fn read_name(resources: ResourceKind, text: &str) -> Option<WatchedName> {
+    if resources == ResourceKind::Configs {
+        let (id, rest) = text.split_once('+')?;
+        let (group, namespace) = rest.split_once('+').unwrap_or((rest, ""));
+        return ConfigKey::new(namespace, group, id).ok().map(WatchedName::from);
+    }
     let (namespace, grouped) = text.split_once("@@")?;
     let (group, name) = grouped.split_once("@@")?;
-    ServiceKey::new(namespace, group, name).ok()
+    ServiceKey::new(namespace, group, name).ok().map(WatchedName::from)
 }
 
 #[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct ServiceChangeJson {
-    service_key: String,
-    changed_type: &'static str,
+#[serde(untagged, rename_all_fields = "camelCase")]
+enum NameChangeJson {
+    Service {
+        service_key: String,
+        changed_type: &'static str,
+    },
+    Config {
+        group_key: String,
+        changed_type: &'static str,
+    },
+    /// In a message of its own, a member has another name.
+    OneConfig {
+        group_key: String,
+        change_type: &'static str,
+    },
 }
 
-impl ServiceChangeJson {
-    fn new(service: &ServiceKey, exists: bool) -> Self {
-        let changed_type = if exists { "ADD_SERVICE" } else { "DELETE_SERVICE" };
-        Self { service_key: service.to_string(), changed_type }
+impl NameChangeJson {
+    fn new(name: &WatchedName, exists: bool) -> Self {
+        match name {
+            WatchedName::Service(service) => {
+                let changed_type = if exists { "ADD_SERVICE" } else { "DELETE_SERVICE" };
+                Self::Service { service_key: service.to_string(), changed_type }
+            }
+            WatchedName::Config(key) => {
+                let changed_type = if exists { "ADD_CONFIG" } else { "DELETE_CONFIG" };
+                Self::Config { group_key: format!("{}+{}+{}", key.id, key.group, key.namespace), changed_type }
+            }
+        }
     }
 }
 
-/// Tells of services that exist: `NamingFuzzyWatchSyncRequest`. Without services it says that the client has heard of all.
-/// `batch` is the number of this message, and how many there are.
+/// Tells of names that exist. Without names it says that the client has heard of all. `batch` is the number of this message, and
+/// how many there are. Returns the type of the message, and its body.
 pub(crate) fn notify_names(
     request_id: u64,
-    pattern: &str,
-    services: &[Arc<ServiceKey>],
+    pattern: &NamePattern,
+    names: &[WatchedName],
     initial: bool,
     (current_batch, total_batch): (usize, usize),
-) -> Body {
+) -> (&'static str, Body) {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
     struct FuzzySyncBody<'a> {
@@ -101,46 +126,56 @@ pub(crate) fn notify_names(
         module: &'a str,
         sync_type: &'a str,
         group_key_pattern: &'a str,
-        contexts: Vec<ServiceChangeJson>,
+        contexts: Vec<NameChangeJson>,
         total_batch: usize,
         current_batch: usize,
     }
-    let sync_type = match (services.is_empty(), initial) {
+    let sync_type = match (names.is_empty(), initial) {
         (true, _) => "FINISH_FUZZY_WATCH_INIT_NOTIFY",
         (false, true) => "FUZZY_WATCH_INIT_NOTIFY",
         (false, false) => "FUZZY_WATCH_DIFF_SYNC_NOTIFY",
     };
-    response::json(&FuzzySyncBody {
+    let (class, module) = match pattern.kind {
+        ResourceKind::Services => ("NamingFuzzyWatchSyncRequest", "naming"),
+        ResourceKind::Configs => ("ConfigFuzzyWatchSyncRequest", "config"),
+    };
+    let body = FuzzySyncBody {
         headers: Headers {},
         request_id: request_id.to_string(),
-        module: "naming",
+        module,
         sync_type,
-        group_key_pattern: pattern,
-        contexts: services.iter().map(|service| ServiceChangeJson::new(service, true)).collect(),
+        group_key_pattern: &pattern.text,
+        contexts: names.iter().map(|name| NameChangeJson::new(name, true)).collect(),
         total_batch,
         current_batch,
-    })
+    };
+    (class, response::json(&body))
 }
 
-/// Tells that a service appeared or disappeared: `NamingFuzzyWatchChangeNotifyRequest`.
-pub(crate) fn notify_name_changed(request_id: u64, service: &ServiceKey, exists: bool) -> Body {
+/// Tells that a service or a config appeared or disappeared. Returns the type of the message, and its body.
+pub(crate) fn notify_name_changed(request_id: u64, name: &WatchedName, exists: bool) -> (&'static str, Body) {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
     struct FuzzyChangeBody<'a> {
         headers: Headers,
         request_id: String,
         module: &'a str,
-        sync_type: &'a str,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        sync_type: Option<&'a str>,
         #[serde(flatten)]
-        service: ServiceChangeJson,
+        change: NameChangeJson,
     }
-    response::json(&FuzzyChangeBody {
-        headers: Headers {},
-        request_id: request_id.to_string(),
-        module: "naming",
-        sync_type: "FUZZY_WATCH_RESOURCE_CHANGED",
-        service: ServiceChangeJson::new(service, exists),
-    })
+    let (class, module, sync_type, change) = match NameChangeJson::new(name, exists) {
+        NameChangeJson::Config { group_key, changed_type: change_type } => (
+            "ConfigFuzzyWatchChangeNotifyRequest",
+            "config",
+            None,
+            NameChangeJson::OneConfig { group_key, change_type },
+        ),
+        service => ("NamingFuzzyWatchChangeNotifyRequest", "naming", Some("FUZZY_WATCH_RESOURCE_CHANGED"), service),
+    };
+    let request_id = request_id.to_string();
+    (class, response::json(&FuzzyChangeBody { headers: Headers {}, request_id, module, sync_type, change }))
 }
 
 #[cfg(test)]
@@ -149,17 +184,24 @@ mod tests {
 
     #[test]
     fn pushes_are_as_recorded() {
-        let service = Arc::new(ServiceKey::new("", "", "fz1").expect("legal"));
+        let service = WatchedName::from(ServiceKey::new("", "", "fz1").expect("legal"));
         let named = r#""serviceKey":"public@@DEFAULT_GROUP@@fz1","changedType""#;
         let head = r#"{"headers":{},"requestId":"2","module":"naming","syncType":"#;
         assert_eq!(
-            notify_names(2, "public>>*>>*", std::slice::from_ref(&service), true, (1, 2)),
+            notify_names(
+                2,
+                &NamePattern::new(ResourceKind::Services, "public>>*>>*"),
+                std::slice::from_ref(&service),
+                true,
+                (1, 2)
+            )
+            .1,
             format!(
                 r#"{head}"FUZZY_WATCH_INIT_NOTIFY","groupKeyPattern":"public>>*>>*","contexts":[{{{named}:"ADD_SERVICE"}}],"totalBatch":2,"currentBatch":1}}"#
             )
         );
         assert_eq!(
-            notify_name_changed(2, &service, false),
+            notify_name_changed(2, &service, false).1,
             format!(r#"{head}"FUZZY_WATCH_RESOURCE_CHANGED",{named}:"DELETE_SERVICE"}}"#)
         );
     }
@@ -170,7 +212,7 @@ mod tests {
             let body = format!(
                 r#"{{"watchType":"WATCH","groupKeyPattern":"{pattern}","receivedGroupKeys":["a@@b@@c","x",null]}}"#
             );
-            decode(body.as_bytes())
+            decode(ResourceKind::Services, body.as_bytes())
         };
         let watch = read("a>>b>>c").expect("legal").watch.expect("watches");
         assert_eq!((watch.known.len(), watch.initial), (1, false));

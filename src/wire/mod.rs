@@ -4,11 +4,14 @@
 //!
 //! - Nacos gRPC payloads: `request.rs`, `response.rs`, `push.rs`, `config.rs`, `fuzzy_watch.rs`, and `error.rs` for refusals.
 //! - `service_info.rs` encodes instance lists, and `udp.rs` wraps them for UDP push. `json.rs` has Jackson's coercions.
+//! - `config_archive.rs` has the zip files of exports, and `config_syntax.rs` checks the content of a config.
 //! - `peer/` has the messages between nodes, and `raft.rs` the encoding of Raft entries.
 
 mod beat;
 pub(crate) mod compress;
 mod config;
+pub(crate) mod config_archive;
+pub(crate) mod config_syntax;
 mod error;
 mod fuzzy_watch;
 mod instance;

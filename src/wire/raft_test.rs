@@ -5,11 +5,11 @@ use serde_json::{Value, json};
 
 use crate::{
     model::{
-        AccessOperation, Action, Address, Amended, AmendedMetadata, Amendment, ChangedBy, ClusterMetadata,
-        CommittedKey, CommittedValue, Config, ConfigKey, ConfigOperation, ExpiredValue, FormerConfig, HealthChecker,
-        Instance, InstanceId, Metadata, MetadataOperation, Namespace, NamespaceOperation, Override, Permission,
-        PersistentOperation, ProbePace, Proposal, ProposalId, RoleMember, Selector, ServiceKey, ServiceMetadata,
-        Switch, TokenKeys, User,
+        AccessOperation, Action, Address, Amended, AmendedMetadata, Amendment, Audience, ChangedBy, ClusterMetadata,
+        CommittedKey, CommittedValue, Config, ConfigAttributes, ConfigFormat, ConfigKey, ConfigOperation, ExpiredValue,
+        FormerConfig, HealthChecker, Instance, InstanceId, Metadata, MetadataOperation, Namespace, NamespaceOperation,
+        Override, Permission, PersistentOperation, Precondition, ProbePace, Proposal, ProposalId, RoleMember, Selector,
+        ServiceKey, ServiceMetadata, Switch, TokenKeys, User, VersionEnd,
     },
     wire::raft::{decode, decode_command, encode, encode_command},
 };
@@ -91,14 +91,21 @@ fn permission() -> Permission {
 
 fn config() -> Config {
     let key = ConfigKey::new("dev", "g", "orders.yaml").expect("legal");
-    let changed = ChangedBy { at: 7, user: "ann".into(), address: "10.0.0.1".into() };
-    Config { revision: 9, ..Config::new(key, "yaml", "port: 80".into(), changed) }
+    let changed =
+        ChangedBy { at: 7, user: "ann".into(), address: "10.0.0.1".into(), author: "ci".into(), message: "m".into() };
+    let attributes =
+        ConfigAttributes { format: ConfigFormat::Yaml, app: Some("shop".into()), ..ConfigAttributes::default() };
+    Config {
+        serial: 8,
+        revision: 9,
+        audience: Audience::Tag("blue".into()),
+        ..Config::new(key, "port: 80", attributes, changed)
+    }
 }
 
 fn config_operations() -> [ConfigOperation; 2] {
-    let Config { key, changed: by, .. } = config();
-    let (config, expected) = (Box::new(config()), Some("0".into()));
-    [ConfigOperation::Publish { config, expected }, ConfigOperation::Remove { key, by }]
+    let remove = ConfigOperation::remove(config().key, "beta", config().changed);
+    [ConfigOperation::publish(config()).expecting(Precondition::Md5("0".into())), remove]
 }
 
 fn access_operations() -> [AccessOperation; 10] {
@@ -173,8 +180,9 @@ fn things() -> Vec<CommittedValue> {
             ..TokenKeys::default()
         }),
     ];
-    let former = FormerConfig { config: config(), ended: config().changed, removed: true };
-    things.push(CommittedValue::FormerConfig { former: Box::new(former), until: 10 });
+    let former =
+        FormerConfig { config: config(), end: VersionEnd { revision: 10, by: config().changed, is_removal: true } };
+    things.push(CommittedValue::FormerConfig(Box::new(former)));
     things.push(CommittedValue::Config(Box::new(config())));
     let of = |checker| CommittedValue::Cluster { service: service(), cluster: "c".into(), metadata: cluster(checker) };
     things.extend(checkers().map(of));
@@ -184,7 +192,7 @@ fn things() -> Vec<CommittedValue> {
 
 /// Whoever changes these bytes makes another format of the store: `cluster/raft/store/record.rs`.
 #[test]
-fn raft_data_has_the_bytes_of_format_3() {
+fn raft_data_has_the_bytes_of_format_5() {
     let id = ProposalId { origin: 1 << 64 | 2, number: 9, oldest: 7 };
     let mut all = Vec::new();
     for proposal in proposals() {
@@ -197,7 +205,7 @@ fn raft_data_has_the_bytes_of_format_3() {
         assert_eq!((decode(&key), decode(&value)), (Ok(thing.key()), Ok(thing)));
         all.extend([key, value].concat());
     }
-    assert_eq!((all.len(), crc32fast::hash(&all)), (3_713, 2_893_059_443));
+    assert_eq!((all.len(), crc32fast::hash(&all)), (3_853, 2_223_388_498));
 }
 
 #[test]

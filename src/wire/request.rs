@@ -4,7 +4,7 @@ use compact_str::CompactString;
 use serde::Deserialize;
 
 use crate::{
-    model::{ClusterFilter, Instance, ParamName, Published, ServiceKey, check_param},
+    model::{ClusterFilter, Instance, ParamName, Published, ResourceKind, ServiceKey, check_param},
     wire::{
         ConfigRequest, FuzzyWatchRequest, RequestError, RequestType, config, fuzzy_watch, instance::InstanceForm, json,
         json::Object,
@@ -142,8 +142,10 @@ pub fn decode(request: RequestType, body: &[u8]) -> Result<Request, RequestError
     if request.is_about_configs() {
         return config::decode(request, body).map(Request::Config);
     }
-    if request == RequestType::NamingFuzzyWatch {
-        return fuzzy_watch::decode(body).map(Request::Names);
+    match request {
+        RequestType::NamingFuzzyWatch => return fuzzy_watch::decode(ResourceKind::Services, body).map(Request::Names),
+        RequestType::ConfigFuzzyWatch => return fuzzy_watch::decode(ResourceKind::Configs, body).map(Request::Names),
+        _ => {}
     }
     let form: RequestForm =
         json::read(body).map_err(|_| RequestError::malformed())?.ok_or(RequestError::state(502, "Invalid request"))?;

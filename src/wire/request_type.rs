@@ -21,6 +21,8 @@ pub enum RequestType {
     SubscribeService,
     /// Watch which services exist.
     NamingFuzzyWatch,
+    /// Watch which configs exist.
+    ConfigFuzzyWatch,
     /// Read a config.
     ConfigQuery,
     /// Set the text of a config.
@@ -36,8 +38,7 @@ pub enum RequestType {
 }
 
 /// Types of clients that expect more than naming, each with the response class its SDK waits for.
-const NOT_IMPLEMENTED: [(&str, &str); 9] = [
-    ("ConfigFuzzyWatchRequest", "ConfigFuzzyWatchResponse"),
+const NOT_IMPLEMENTED: [(&str, &str); 8] = [
     ("LockOperationRequest", "LockOperationResponse"),
     ("QueryMcpServerRequest", "QueryMcpServerResponse"),
     ("ReleaseMcpServerRequest", "ReleaseMcpServerResponse"),
@@ -59,7 +60,7 @@ const CLUSTER_ONLY: [&str; 5] = [
 
 impl RequestType {
     /// The types that this server performs.
-    pub const SERVED: [Self; 13] = [
+    pub const SERVED: [Self; 14] = [
         Self::Instance,
         Self::HealthCheck,
         Self::SubscribeService,
@@ -69,6 +70,7 @@ impl RequestType {
         Self::PersistentInstance,
         Self::ServiceList,
         Self::NamingFuzzyWatch,
+        Self::ConfigFuzzyWatch,
         Self::ConfigQuery,
         Self::ConfigPublish,
         Self::ConfigRemove,
@@ -82,7 +84,7 @@ impl RequestType {
         Self::SERVED.iter().copied().chain(foreign).chain(cluster_only).find(|kind| kind.name() == name)
     }
 
-    /// Whether it is a request of the config module.
+    /// Whether it reads, changes or listens to configs.
     pub fn is_about_configs(self) -> bool {
         matches!(self, Self::ConfigQuery | Self::ConfigPublish | Self::ConfigRemove | Self::ConfigBatchListen)
     }
@@ -108,6 +110,7 @@ impl RequestType {
             Self::ServiceList => ("ServiceListRequest", "ServiceListResponse"),
             Self::SubscribeService => ("SubscribeServiceRequest", "SubscribeServiceResponse"),
             Self::NamingFuzzyWatch => ("NamingFuzzyWatchRequest", "NamingFuzzyWatchResponse"),
+            Self::ConfigFuzzyWatch => ("ConfigFuzzyWatchRequest", "ConfigFuzzyWatchResponse"),
             Self::ConfigQuery => ("ConfigQueryRequest", "ConfigQueryResponse"),
             Self::ConfigPublish => ("ConfigPublishRequest", "ConfigPublishResponse"),
             Self::ConfigRemove => ("ConfigRemoveRequest", "ConfigRemoveResponse"),

@@ -4,7 +4,7 @@ use compact_str::CompactString;
 use serde::Deserialize;
 
 use crate::{
-    model::{Attributes, Metadata},
+    model::{Attributes, Metadata, limits},
     wire::json::{self, Object},
 };
 
@@ -24,6 +24,12 @@ impl Setup {
     /// What listings show of the client.
     pub fn attributes(&self) -> Attributes {
         Attributes::new(&self.client_version, self.labels.get("AppName").unwrap_or_default())
+    }
+
+    /// The tag that chooses gray releases of configs. May be empty.
+    pub(crate) fn tag(&self) -> &str {
+        let mut tags = ["app_Vipserver-Tag", "Vipserver-Tag"].into_iter().filter_map(|label| self.labels.get(label));
+        tags.find(|tag| (1..=limits::GROUP).contains(&tag.len())).unwrap_or_default()
     }
 }
 

@@ -194,7 +194,7 @@ async fn refused_requests_are_counted_as_errors() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn persist_starts_its_own_nodes() {
-    let runs = with_own_nodes("persist --writers 1,8 --duration 1s --snapshot-entries 20", &[]).await;
+    let runs = with_own_nodes("persist --writers 1,8 --count 400 --snapshot-entries 20", &[]).await;
     for (run, writers) in runs.iter().zip([1, 8]) {
         assert_eq!((failures(run), &run["writers"]), ((0, 0, 0), &writers.into()), "{run}");
         for figure in ["ops", "snapshots", "fdatasync_p50_us", "node3_rss_bytes_after"] {

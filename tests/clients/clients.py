@@ -102,8 +102,8 @@ class Java(Client):
     starts_slowly = True
     one_at_a_time = threading.Lock()  # Maven's local repository is not made for two
 
-    def __init__(self, version, **traits):
-        super().__init__(f"java-{version}", "java", maintains=("instances", "services"), keeps=True, **traits)
+    def __init__(self, version, source="java", **traits):
+        super().__init__(f"{source}-{version}", source, maintains=("instances", "services"), keeps=True, **traits)
         self.version = version
 
     def build(self, seconds):
@@ -154,5 +154,7 @@ ALL = [
     Node("node", "node", beats=(1, 12, 14), udp_pushes=True, hears_empty=False, swaps=False),
     Java("1.4.8", beats=(1, 5, 8), udp_pushes=True, swaps=False),
 ]
+# It only manages configs.
+MAINTAINER = Java("3.1.0", "java-maintainer")
 # The client that starts fastest comes first, because it is started for each repeated query.
 OBSERVERS = ["go", "python-http", "node", "python", "java-1.4.8", "java-2.5.1", "java-3.0.3"]

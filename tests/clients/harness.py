@@ -186,11 +186,17 @@ class Node:
     def address(self):
         return f"{HOST}:{self.port}"
 
-    def start(self, seconds=15):
+    def start(self):
+        self.launch()
+        self.wait_until_ready()
+
+    def launch(self, *more):
         argv = [self.binary, "server", "--port", str(self.port), "--data", self.directory / "data", *self.settings]
-        argv += ["--probe-targets", "loopback"]  # the addresses of instances are made up
+        argv += ["--probe-targets", "loopback", *more]  # the addresses of instances are made up
         quiet = {"stdin": subprocess.DEVNULL, "stdout": subprocess.DEVNULL}
         self.process = Process("node", argv, self.directory, self.env, **quiet)
+
+    def wait_until_ready(self, seconds=15):
         deadline = self.clock.deadline(seconds)
         while not self.ready():
             self.must_live()

@@ -1,4 +1,4 @@
-"""Clients that watch which services exist hear of each one, also after a kill of the node."""
+"""Clients that watch which services or configs exist hear of each one, also after a kill of the node."""
 
 from harness import Failure
 
@@ -56,11 +56,28 @@ class Watch:
         self.hears("DELETE", "third")
         self.watching.quit()
 
+    def configs(self):
+        def change(method, name):
+            if not self.node.get(f"/nacos/v1/cs/configs?dataId={name}&content=x", method):
+                raise Failure(f"node: refuses {method} of {name}")
+
+        change("POST", "watched.first")
+        change("POST", "other")
+        watching = self.stage.launch(self.watcher, "config-names", "watched.*", node=self.node)
+        if (known := watching.answer("KNOWN", START)) != "watched.first":
+            raise Failure(f"{watching.name}: knows `{known}`")
+        change("POST", "watched.second")
+        watching.expect("ADD_CONFIG watched.second", HEARD)
+        change("DELETE", "watched.first")
+        watching.expect("DELETE_CONFIG watched.first", HEARD)
+        watching.quit()
+
     def run(self, report):
         scenarios = {
             "a watcher of names knows what exists": self.known,
             "a watcher of names hears of changes": self.changes,
             "a watcher of names hears of changes after the node is killed": self.comes_back,
+            "a watcher of configs knows what exists, and hears of changes": self.configs,
         }
         return all(report.scenario(f"{self.name}: {name}", act) for name, act in scenarios.items())
 

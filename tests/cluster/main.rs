@@ -11,6 +11,7 @@ mod backup;
 mod broken_disk;
 mod certificates;
 mod clocks;
+mod config_commands;
 mod cut_off_node;
 mod deploy;
 mod dev;

@@ -139,6 +139,38 @@ async function restore(page, node) {
   await page.getByRole("button", { name: "Restore" }).click();
   await page.waitForURL((url) => !url.searchParams.has("revision"));
   must((await page.getByRole("textbox", { name: "Content" }).inputValue()).includes("timeout: 5s"), "the old text is back");
+  await editConfig(page);
+}
+
+/** A mistake, a change by somebody else meanwhile, and a gray release. */
+async function editConfig(page) {
+  const content = page.getByRole("textbox", { name: "Content", exact: true });
+  const press = (name) => page.getByRole("button", { name, exact: true }).click();
+  await content.fill("port: 8080\ntimeout: a: b\n");
+  await press("Save");
+  await page.getByText("line 2, column 11").waitFor();
+  await page.evaluate(() => fetch("/nacos/v1/cs/configs?dataId=orders.yaml&type=yaml&content=port:+9090", { method: "POST" }));
+  await content.fill("port: 7070\n");
+  await page.locator("#config").getByLabel("Reason for the change").fill("A free port");
+  await press("Save");
+  await page.getByText("- port: 9090").waitFor();
+  await press("Save");
+  await page.getByRole("cell", { name: "A free port" }).waitFor();
+  for (const [by, clients, end] of [["tag", "blue", "Stop"], ["betaIps", "10.0.0.7", "Promote to all clients"]]) {
+    await page.getByText("Start a gray release").click();
+    await page.getByLabel("Choose clients by").selectOption(by);
+    await page.getByLabel("Addresses or tag").fill(clients);
+    await page.getByLabel("Content for these clients").fill(`port: ${clients}\n`);
+    await press("Start");
+    const release = page.getByRole("heading", { name: clients });
+    await release.waitFor();
+    await press(end);
+    await release.waitFor({ state: "detached" });
+    await page.waitForLoadState();
+    must((await content.inputValue()).includes(clients) === (end !== "Stop"), `${end} has its effect`);
+  }
+  await press("Compare");
+  await page.getByRole("heading", { name: "Changes" }).waitFor();
   PAGES.comparison = await page.getByRole("link", { name: "Compare" }).first().getAttribute("href");
 }
 
@@ -201,6 +233,7 @@ async function main() {
     const context = await browser.newContext({ locale: "en-GB", viewport: DESKTOP });
     const page = await context.newPage();
     page.setDefaultTimeout(10_000);
+    page.on("dialog", (dialog) => dialog.accept());
     const errors = [];
     page.on("pageerror", (error) => errors.push(error.message));
     page.on("console", (message) => /Content Security Policy/.test(message.text()) && errors.push(message.text()));

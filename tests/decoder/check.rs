@@ -8,7 +8,7 @@ use prost::Message;
 use ring::hmac;
 use roster::{
     auth::verify,
-    model::{ConfigKey, Instance, ServiceKey, TokenKeys, limits},
+    model::{ConfigKey, ConfigOperation, Instance, ServiceKey, TokenKeys, WatchedName, limits},
     proto::Payload,
     wire::{
         self, ConfigRequest, InstanceOperation, PersistentInstanceOperation, Request, RequestError, RequestType,
@@ -134,17 +134,20 @@ fn accepted(request: &Request) {
         Request::Config(request) => about_configs(request),
         Request::Names(request) => {
             assert!(request.pattern.text.len() <= limits::PATTERN, "{request:?}");
-            request.watch.iter().flat_map(|watch| &watch.known).for_each(bounded);
+            request.watch.iter().flat_map(|watch| &watch.known).for_each(|name| match name {
+                WatchedName::Service(service) => bounded(service),
+                WatchedName::Config(key) => config(key),
+            });
         }
     }
 }
 
 fn about_configs(request: &ConfigRequest) {
     match request {
-        ConfigRequest::Query(key) | ConfigRequest::Remove(key) => config(key),
-        ConfigRequest::Publish { key, content, .. } => {
-            config(key);
-            assert!(!content.is_empty());
+        ConfigRequest::Query { key, .. } | ConfigRequest::Change(ConfigOperation::Remove { key, .. }) => config(key),
+        ConfigRequest::Change(ConfigOperation::Publish { config: published, .. }) => {
+            config(&published.key);
+            assert!(!published.content.is_empty());
         }
         ConfigRequest::Listen(all) | ConfigRequest::Unlisten(all) => all.iter().for_each(|one| config(&one.key)),
     }

@@ -133,6 +133,8 @@ async fn each_http_operation_needs_its_permission_and_a_refused_one_changes_noth
         if !is_stream && !target.contains("/login") && !target.contains("/logout") {
             // The example names a service, so there is nothing to leave out.
             let needs = if target.contains("/explain") { "read service" } else { &needs };
+            // `config_tools.rs` checks the permission of each config.
+            let needs = if needs.ends_with("each config") { "login" } else { needs };
             users.check(&node, (method, &target), body.as_ref(), needs).await;
         }
     }

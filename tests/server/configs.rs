@@ -67,10 +67,10 @@ async fn a_listener_is_told_of_each_change_and_reads_it() {
 
 #[tokio::test]
 async fn a_refused_publication_changes_nothing() {
-    let node = Node::start_with(|raw| (raw.config_bytes, raw.config_total_bytes) = (Some(1_000), Some(3_000))).await;
+    let node = Node::start_with(|raw| (raw.config_bytes, raw.config_total_bytes) = (Some(1_000), Some(4_000))).await;
     let session = Session::connect(&node).await;
     assert_eq!(publish(&session, "a", "one", "").await, 0);
-    assert_eq!(publish(&session, "a", "two", "0").await, 409, "another MD5");
+    assert_eq!(publish(&session, "a", "two", "0").await, 500, "another MD5");
     assert_eq!(publish(&session, "a", &"x".repeat(1_001), "").await, 400, "too long");
     assert_eq!(query(&session, "a", "").await, (json!(0), json!("one")));
     let mut codes = Vec::new();
@@ -109,7 +109,7 @@ async fn http_clients_read_write_and_wait_for_changes() {
         (&json!("one"), &json!("f97c5d29941bfb1b2fdab0874906ab82"))
     );
     let (status, _) = node.http("POST", &format!("{v1}?{name}&content=two&casMd5=0")).await;
-    assert_eq!(status, 409);
+    assert_eq!(status, 500);
     let page = node.get(&format!("{v1}?search=blur&dataId=*&group=&pageNo=1&pageSize=10")).await;
     assert_eq!((&page["totalCount"], &page["pageItems"][0]["content"]), (&json!(1), &json!("one")));
     assert_eq!(node.http("DELETE", &format!("{v1}?{name}")).await, (200, "true".to_owned()));
@@ -129,15 +129,13 @@ async fn what_changes_the_meaning_of_a_write_is_honored_or_refused() {
         };
         publish(&session, "a", "old", "").await;
         let before = query(&session, "a", "").await;
-        assert_eq!(send("POST", "", Some(("casMd5", "0"))).await, 409);
-        assert_eq!(send("POST", "", Some(("betaIps", "10.0.0.1"))).await, 400);
-        for more in ["beta=true", "tag=blue", "tag=&tag=blue", "delType=ids", "clone=true", "groupName=other"] {
+        assert_eq!(send("POST", "", Some(("casMd5", "0"))).await, 500);
+        assert_eq!(send("POST", "", Some(("betaIps", "10.0.0.1"))).await, 200);
+        assert_eq!((send("POST", "tag=&tag=blue", None).await, send("DELETE", "tag=blue", None).await), (200, 200));
+        for more in ["grayName=a", "tag=a&tag=b", "delType=ids", "clone=true", "import=true", "groupName=other"] {
             assert_eq!((send("POST", more, None).await, send("DELETE", more, None).await), (400, 400), "{more}");
         }
-        assert_eq!(
-            ask(&session, "ConfigRemoveRequest", json!({"dataId": "a", "tag": "blue"})).await.1["errorCode"],
-            501
-        );
+        assert_eq!(send("POST", "beta=true", None).await, 400);
         assert_eq!(query(&session, "a", "").await, before);
         assert_eq!(send("POST", "tag=&beta=false", Some(("casMd5", "149603e6c03516362a8da23f624db945"))).await, 200);
     }

@@ -234,7 +234,7 @@ async fn pages_need_the_permissions_of_the_api() {
     let (ann, admin) = (log_in(&node, "ann", "pw").await, log_in(&node, "nacos", "an admin").await);
     for (target, of_ann) in [
         ("/console/services?namespace=dev", 200),
-        ("/console/configs", 403),
+        ("/console/config?namespace=public&dataId=a", 403),
         ("/console/cluster", 200),
         ("/console/users", 403),
         ("/console/audit", 403),

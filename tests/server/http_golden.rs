@@ -18,7 +18,6 @@ use case::Answer;
 use compare::{Degree, Differences};
 use lists::FIXTURES;
 use run::{Ran, recorded, run};
-use serde_json::Value;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn responses_are_like_those_of_nacos() {
@@ -63,7 +62,7 @@ fn the_recordings_do_not_contradict_themselves() {
         for (place, answer) in answers {
             same.answer(&case, &place, answer, answer);
             let status = if answer.status == 418 { 200 } else { 418 };
-            let refused = Answer { status, headers: Default::default(), body_kind: "empty".into(), body: Value::Null };
+            let refused = Answer { status, body_kind: "empty".into(), ..Answer::default() };
             other.answer(&case, &place, answer, &refused);
         }
         assert_eq!(same.degree(), Degree::Exact, "{}", case.id);

@@ -3,6 +3,7 @@
 
 mod auth;
 mod budget;
+mod config_tools;
 mod configs;
 mod connection;
 mod console;

@@ -8,6 +8,7 @@ use serde_json::{Map, Value, json};
 
 use crate::{
     auth,
+    config_tools::{unzipped, upload},
     support::{HttpRequest, Node},
 };
 
@@ -15,7 +16,12 @@ const ANSWERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/api/http/example
 /// In this order, one example prepares the next one.
 const METHODS: [&str; 5] = ["post", "put", "patch", "get", "delete"];
 /// Members whose values differ between runs.
-const VOLATILE: [&str; 11] = [
+const VOLATILE: [&str; 16] = [
+    "lisentersGroupkeyStatus",
+    "listenersStatus",
+    "createTime",
+    "createdTime",
+    "lastModifiedTime",
     "modifyTime",
     "lastModified",
     "accessToken",
@@ -109,6 +115,7 @@ async fn prepare(node: &Node) {
     node.ok("PUT", cluster).await;
     let config = "/nacos/v1/cs/configs?dataId=orders.yaml&group=DEFAULT_GROUP&type=yaml&content=port%3A+80";
     node.ok("POST", config).await;
+    node.ok("POST", &format!("{config}80&betaIps=10.0.0.1")).await;
     // A role exists only while a user has it.
     for one in ["user?username=bob&password=b", "role?role=shop&username=bob"] {
         node.ok("POST", &format!("/nacos/v3/auth/{one}")).await;
@@ -172,8 +179,12 @@ fn described(path: &str, method: &'static str, operation: &Value) -> Described {
 
 async fn ask(node: &Node, described: &Described) -> Value {
     let target = described.target.replace("8848", &node.http_port().to_string());
-    let answer = HttpRequest::new(described.method, &target).to(node).await;
-    let text = answer.text();
+    let request = match described.key.ends_with("/import") {
+        true => upload(&target, &[], &[("DEFAULT_GROUP/imported.yaml", "port: 80")]),
+        false => HttpRequest::new(described.method, &target),
+    };
+    let answer = request.to(node).await;
+    let text = if unzipped(&answer.body).is_some() { String::new() } else { answer.text() };
     assert_eq!(answer.status, 200, "{} {}: {text}", described.method, described.target);
     let content_type = answer.header("content-type").and_then(|value| value.split(';').next()).unwrap_or_default();
     let text = text.replace(&node.http_port().to_string(), "8848");
@@ -193,7 +204,9 @@ fn steady(value: Value) -> Value {
                 let value = match (VOLATILE.contains(&name.as_str()), &value) {
                     (true, Value::Number(number)) if number.is_f64() => json!(0.5),
                     (true, Value::Number(_)) => json!(1_700_000_000_000_u64),
+                    (true, Value::String(_)) if name.ends_with("Time") => json!("2023-11-14T22:13:20.000+00:00"),
                     (true, Value::String(_)) => json!("eyJhbGciOiJIUzI1NiJ9.…"),
+                    (true, Value::Object(_)) => json!({}),
                     _ => steady(value),
                 };
                 (name, value)

@@ -116,18 +116,6 @@ fn reset_to(session: &Session) -> Option<Value> {
 }
 
 #[tokio::test]
-async fn requests_for_configurations_are_refused() {
-    let node = Node::start().await;
-    for path in ["/nacos/v3/console/cs/config/list", "/v3/console/cs/config", "/nacos/v3/admin/cs/history/list"] {
-        for method in ["GET", "POST"] {
-            let (status, body) = node.http(method, path).await;
-            assert_eq!((status, &parsed(&body)["code"]), (501, &json!(40_001)), "{method} {path}");
-        }
-    }
-    node.stop().await;
-}
-
-#[tokio::test]
 async fn operations_with_a_json_body_also_accept_a_form() {
     let node = Node::start().await;
 

@@ -3,7 +3,6 @@
 use std::{
     borrow::Cow,
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
 };
 
 use bytes::Bytes;
@@ -11,7 +10,7 @@ use compact_str::CompactString;
 use roster::{
     engine::node::{Input, Membership, Node, NodeError, NodeSettings, Output, Reader, Reply},
     model::{
-        ClientId, Event, EventKind, HybridTime, Instance, Millis, NodeId, Now, PublicationState, ServiceKey, Tick,
+        ClientId, Event, EventKind, HybridTime, Instance, Millis, NodeId, Now, PublicationState, Tick, WatchedName,
     },
     ops::explain::NodeEvents,
     wire::peer::{JournalTime, Phase},
@@ -110,7 +109,7 @@ pub struct Session {
     /// Writes that wait for that answer.
     pub waiting: Vec<Request>,
     /// The services that the client knows.
-    pub names: BTreeSet<Arc<ServiceKey>>,
+    pub names: BTreeSet<WatchedName>,
 }
 
 impl Host {

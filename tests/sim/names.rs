@@ -8,18 +8,18 @@ use roster::{
         node::Input,
         push::{FuzzyPush, FuzzyUpdate},
     },
-    model::{ClientId, NamePattern, ServiceKey},
+    model::{ClientId, NamePattern, ResourceKind, WatchedName},
 };
 
 use crate::{event::AtHost, host::Host, world::World};
 
 /// The names that the host shows.
-pub fn shown(host: &Host) -> Option<BTreeSet<Arc<ServiceKey>>> {
+pub fn shown(host: &Host) -> Option<BTreeSet<WatchedName>> {
     Some(host.reader()?.complete().ok()?.matching(&pattern()).collect())
 }
 
 fn pattern() -> NamePattern {
-    NamePattern::new("public>>*>>*")
+    NamePattern::new(ResourceKind::Services, "public>>*>>*")
 }
 
 impl World {
@@ -33,8 +33,8 @@ impl World {
             initial: true,
         };
         self.feed(host, watch);
-        let services = shown(&self.hosts[host]).into_iter().flatten().collect();
-        self.feed(host, Input::FuzzySync { client: client.clone(), pattern, services, last: true });
+        let names = shown(&self.hosts[host]).into_iter().flatten().collect();
+        self.feed(host, Input::FuzzySync { client: client.clone(), pattern, names, last: true });
     }
 
     /// The client learns from a message, and answers it.
@@ -48,9 +48,9 @@ impl World {
             return;
         }
         match &push.news {
-            FuzzyUpdate::Exist { services, .. } => session.names.extend(services.iter().cloned()),
-            FuzzyUpdate::Changed { service, exists: true } => drop(session.names.insert(service.clone())),
-            FuzzyUpdate::Changed { service, exists: false } => drop(session.names.remove(service)),
+            FuzzyUpdate::Exist { names, .. } => session.names.extend(names.iter().cloned()),
+            FuzzyUpdate::Changed { name, exists: true } => drop(session.names.insert(name.clone())),
+            FuzzyUpdate::Changed { name, exists: false } => drop(session.names.remove(name)),
             FuzzyUpdate::Complete(_) => {}
         }
         let (after, connection) = (client.delay(), *connection);

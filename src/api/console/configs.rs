@@ -1,7 +1,6 @@
-//! Configs with their versions.
+//! Configs with their versions, gray releases and listeners.
 
 use askama::Template;
-use imara_diff::{Algorithm, Diff, InternedInput, Token};
 use serde::Deserialize;
 
 use crate::{
@@ -10,30 +9,34 @@ use crate::{
         namespaces::{NamespaceRow, all_namespaces},
         visit::{PageError, PageResult, Visit},
     },
-    model::{DEFAULT_GROUP, Millis},
+    model::{ConfigFormat, DEFAULT_GROUP, Millis},
+    ops::configs::compare::compare,
 };
 
-/// Unchanged lines around each change.
-const CONTEXT_LINES: usize = 3;
-
 /// A version of a config, as the API returns it.
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
 struct ConfigVersionRow {
     group: String,
     data_id: String,
+    /// The name of the gray release, and its addresses or its tag. Empty for the config itself.
+    gray: String,
+    gray_clients: String,
     format: String,
+    description: String,
+    app: String,
+    tags: String,
     md5: String,
     revision: u64,
     bytes: usize,
     changed_at: Millis,
     user: String,
     address: String,
+    message: String,
     /// Only [`text`] answers it.
-    #[serde(default)]
     content: String,
-    /// The change that removed the config.
-    removed: Option<serde::de::IgnoredAny>,
+    /// Only the list of versions has it.
+    current: bool,
 }
 
 impl ConfigVersionRow {
@@ -57,29 +60,38 @@ struct ConfigsPage<'a> {
     frame: Frame<'a>,
     namespaces: Vec<NamespaceRow>,
     namespace: &'a str,
-    name: &'a str,
-    group: &'a str,
+    /// The fields of the search: label, name and value.
+    filters: [(&'a str, &'a str, &'a str); 5],
     total: String,
     rows: Vec<ConfigVersionRow>,
     pager: Pager,
 }
 
-/// `GET /console/configs?namespace=&name=&group=&page=`
+/// `GET /console/configs?namespace=&name=&group=&app=&tags=&text=&page=`
 pub(super) async fn list(visit: &Visit) -> PageResult {
-    let (namespace, name, group) = (visit.namespace(), visit.param("name"), visit.param("group"));
-    let pattern = |part: &str| if part.is_empty() { String::new() } else { format!("*{part}*") };
-    let (names, groups) = (pattern(name), pattern(group));
-    let query = [("namespace", namespace), ("dataId", names.as_str()), ("group", &groups)];
+    let (namespace, text) = (visit.namespace(), visit.text);
+    let filters = [
+        (text.name, "name"),
+        (text.group, "group"),
+        (text.application, "app"),
+        (text.tags, "tags"),
+        (text.content, "text"),
+    ]
+    .map(|(label, name)| (label, name, visit.param(name)));
+    let pattern = |name| if visit.param(name).is_empty() { String::new() } else { format!("*{}*", visit.param(name)) };
+    let [names, groups, contents] = ["name", "group", "text"].map(pattern);
+    let query = [("namespace", namespace), ("dataId", &names), ("group", &groups), ("text", &contents)];
+    let query = query.into_iter().chain(["app", "tags"].map(|name| (name, visit.param(name))));
     let (all, namespaces) =
         tokio::join!(visit.ask::<Vec<ConfigVersionRow>>("/roster/v1/configs", query), all_namespaces(visit));
     let (all, number) = (all?, visit.page_number());
-    let shared = [("namespace", visit.param("namespace")), ("name", name), ("group", group)];
+    let mut shared = Vec::from(filters.map(|(_, name, value)| (name, value)));
+    shared.push(("namespace", visit.param("namespace")));
     let page = ConfigsPage {
-        frame: visit.frame(Section::Configs, visit.text.configs),
+        frame: visit.frame(Section::Configs, text.configs),
         namespaces: namespaces?,
         namespace,
-        name,
-        group,
+        filters,
         total: grouped(all.len()),
         pager: Pager::new("/console/configs", &shared, number, all.len()),
         rows: all.into_iter().skip((number - 1).saturating_mul(PAGE_SIZE)).take(PAGE_SIZE).collect(),
@@ -87,35 +99,21 @@ pub(super) async fn list(visit: &Visit) -> PageResult {
     Ok(page.render()?)
 }
 
-/// A line of a diff.
-struct DiffLine {
-    /// The class of its color. Empty for an unchanged line.
-    class: &'static str,
-    /// What happened to it, for people who do not see the color.
-    sign: &'static str,
-    text: String,
+/// The listeners of a config, as the API returns them.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct ListenerList {
+    listeners: Vec<ListenerRow>,
+    silent_nodes: Vec<String>,
 }
 
-/// The changed lines with some lines around them.
-fn compare(before: &str, after: &str) -> Vec<DiffLine> {
-    let input = InternedInput::new(before, after);
-    let mut diff = Diff::compute(Algorithm::Myers, &input);
-    diff.postprocess_lines(&input);
-    let (mut lines, mut shown) = (Vec::new(), 0);
-    let mut add = |class, sign, tokens: &[Token]| {
-        let text = |token: &Token| input.interner[*token].trim_end_matches(['\r', '\n']).to_owned();
-        lines.extend(tokens.iter().map(|token| DiffLine { class, sign, text: text(token) }));
-    };
-    let mut hunks = diff.hunks().peekable();
-    while let Some(hunk) = hunks.next() {
-        let (start, end) = (hunk.before.start as usize, hunk.before.end as usize);
-        add("", " ", &input.before[start.saturating_sub(CONTEXT_LINES).max(shown)..start]);
-        add("removed", "-", &input.before[start..end]);
-        add("added", "+", &input.after[hunk.after.start as usize..hunk.after.end as usize]);
-        shown = hunks.peek().map_or(input.before.len(), |next| next.before.start as usize).min(end + CONTEXT_LINES);
-        add("", " ", &input.before[end..shown]);
-    }
-    lines
+#[derive(Deserialize)]
+struct ListenerRow {
+    address: String,
+    app: String,
+    agent: String,
+    node: String,
+    current: bool,
 }
 
 #[derive(Template)]
@@ -125,32 +123,53 @@ struct ConfigPage<'a> {
     namespace: &'a str,
     group: &'a str,
     data_id: &'a str,
-    /// The version that is shown. None for a new config, and for one that was removed.
-    shown: Option<ConfigVersionRow>,
-    is_current: bool,
-    /// The changes from the shown version to the current one.
-    compared: Option<Vec<DiffLine>>,
+    /// The version that is shown. Its revision is 0 for a new config, and for one that was removed.
+    shown: ConfigVersionRow,
+    /// Whether a version was chosen. Otherwise the current one is shown, in the editor.
+    is_chosen: bool,
+    /// The revision of a second version, and the changes from the shown one to it.
+    compared: Option<(u64, Vec<String>)>,
     versions: Vec<ConfigVersionRow>,
+    listeners: ListenerList,
 }
 
 impl ConfigPage<'_> {
-    fn is_format(&self, format: &str) -> bool {
-        self.shown.as_ref().is_some_and(|shown| shown.format == format)
+    fn formats(&self) -> [&'static str; 7] {
+        ConfigFormat::ALL.map(ConfigFormat::name)
     }
 
-    fn version(&self, revision: &u64, compare: &str) -> String {
-        let revision = revision.to_string();
+    /// The gray releases that run.
+    fn grays(&self) -> impl Iterator<Item = &ConfigVersionRow> {
+        self.versions.iter().filter(|one| one.current && !one.gray.is_empty())
+    }
+
+    /// The revision of the config itself. None if it was removed.
+    fn current(&self) -> Option<u64> {
+        self.versions.iter().find(|one| one.current && one.gray.is_empty()).map(|one| one.revision)
+    }
+
+    /// The page of a version. With a second one, of the changes from the first to it.
+    fn version(&self, revisions: &[u64]) -> String {
+        let revisions: Vec<String> = revisions.iter().map(u64::to_string).collect();
         let names = [("namespace", self.namespace), ("group", self.group), ("dataId", self.data_id)];
-        url("/console/config", names.into_iter().chain([("revision", revision.as_str()), ("compare", compare)]))
+        url(
+            "/console/config",
+            names.into_iter().chain(["revision", "compare"].into_iter().zip(revisions.iter().map(String::as_str))),
+        )
+    }
+
+    /// The page with the changes between a version and the current one. For a gray release: what it would change.
+    fn comparison(&self, one: &ConfigVersionRow) -> Option<String> {
+        let current = self.current().filter(|current| *current != one.revision)?;
+        Some(self.version(&if one.current { [current, one.revision] } else { [one.revision, current] }))
     }
 }
 
-/// A version with its content. None if there is no such config.
-async fn text(visit: &Visit, names: [(&str, &str); 3], revision: &str) -> Result<Option<ConfigVersionRow>, PageError> {
+/// A version with its content. Without a revision the current one, which may be missing.
+async fn text(visit: &Visit, names: [(&str, &str); 3], revision: &str) -> Result<ConfigVersionRow, PageError> {
     match visit.ask("/roster/v1/configs/content", names.into_iter().chain([("revision", revision)])).await {
-        Ok(version) => Ok(Some(version)),
-        Err(error) if error.is_not_found() && revision.is_empty() => Ok(None),
-        Err(error) => Err(error),
+        Err(error) if error.is_not_found() && revision.is_empty() => Ok(ConfigVersionRow::default()),
+        found => found,
     }
 }
 
@@ -159,34 +178,18 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
     let group = Some(visit.param("group")).filter(|group| !group.is_empty()).unwrap_or(DEFAULT_GROUP);
     let (namespace, data_id, revision) = (visit.namespace(), visit.param("dataId"), visit.param("revision"));
     let names = [("namespace", namespace), ("group", group), ("dataId", data_id)];
-    let (mut versions, mut shown, mut is_current, mut compared) = (Vec::new(), None, true, None);
+    let (mut versions, mut shown, mut compared, mut listeners) = Default::default();
     if !data_id.is_empty() {
         versions = visit.ask("/roster/v1/configs/versions", names).await?;
-        shown = text(visit, names, revision).await?;
-        let current = if revision.is_empty() { None } else { text(visit, names, "").await? };
-        if let (Some(shown), Some(current)) = (&shown, &current) {
-            is_current = shown.revision == current.revision;
-            compared = (!visit.param("compare").is_empty()).then(|| compare(&shown.content, &current.content));
-        } else {
-            is_current = revision.is_empty();
+        listeners = visit.ask("/roster/v1/configs/listeners", names).await?;
+        let first = text(visit, names, revision).await?;
+        if !visit.param("compare").is_empty() {
+            let second = text(visit, names, visit.param("compare")).await?;
+            compared = Some((second.revision, compare(&first.content, &second.content)));
         }
+        shown = first;
     }
-    let title = if data_id.is_empty() { visit.text.new_config } else { data_id };
-    let frame = visit.frame(Section::Configs, title);
-    let page = ConfigPage { frame, namespace, group, data_id, shown, is_current, compared, versions };
-    Ok(page.render()?)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_comparison_has_the_changed_lines_and_some_around_them() {
-        let many: String = (0..20).map(|line| format!("{line}\n")).collect();
-        let signs = |before: &str, after: &str| compare(before, after).iter().map(|line| line.sign).collect::<String>();
-        assert_eq!(signs("a\nb\n", "a\nb\n"), "");
-        assert_eq!(signs("a\nb\r\nc", "a\nx\nc"), " -+ ");
-        assert_eq!(signs(&many, &many.replace("10\n", "x\n")), "   -+   ");
-    }
+    let frame = visit.frame(Section::Configs, if data_id.is_empty() { visit.text.new_config } else { data_id });
+    let is_chosen = !revision.is_empty();
+    Ok(ConfigPage { frame, namespace, group, data_id, shown, is_chosen, compared, versions, listeners }.render()?)
 }

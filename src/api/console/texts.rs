@@ -198,7 +198,27 @@ texts! {
     current: "current", "当前";
     compare: "Compare", "对比";
     restore: "Restore", "恢复";
-    compared: "Changes from this version to the current one", "从此版本到当前版本的变化";
+    compared: "Changes", "变化";
+    from_version: "From version", "起始版本";
+    to_version: "To version", "目标版本";
+    edit: "Edit", "编辑";
+    tags: "Tags", "标签";
+    by_name: "by extension", "按扩展名";
+    message: "Reason for the change", "变更说明";
+    skip_check: "Accept invalid syntax", "允许语法错误";
+    conflict: "Somebody else has changed this configuration. Your draft would change the new one as shown below. Save again to replace it.", "此配置已被他人修改。你的草稿与最新内容的差异如下。再次保存将覆盖最新内容。";
+    gray_releases: "Gray releases", "灰度发布";
+    start_gray: "Start a gray release", "开始灰度发布";
+    clients_by: "Choose clients by", "客户端选择方式";
+    by_addresses: "IP addresses, with commas", "IP 地址，以逗号分隔";
+    by_tag: "tag", "标签";
+    gray_clients: "Addresses or tag", "地址或标签";
+    gray_content: "Content for these clients", "这些客户端的内容";
+    start: "Start", "开始";
+    promote: "Promote to all clients", "全量发布";
+    stop: "Stop", "停止";
+    listeners: "Listeners", "监听者";
+    outdated: "outdated", "未更新";
     same_content: "Both have the same content.", "两个版本内容相同。";
     was_removed: "This configuration was removed. Its versions can be restored.", "此配置已被删除，可以恢复其历史版本。";
     // Namespaces, users and the audit trail.

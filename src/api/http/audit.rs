@@ -93,6 +93,7 @@ fn current_state(Context { api, operation, .. }: &Context, params: Params) -> Va
     // The text of a config may contain passwords. Its history has the text.
     if let Some(shown) = shown.as_object_mut() {
         shown.remove("content");
+        shown.remove("encryptedDataKey");
     }
     shown
 }

@@ -18,11 +18,12 @@ use parking_lot::Mutex;
 use crate::{
     api::{
         http::{
-            Api, BODY_BYTES,
+            Api,
             audit::AuditedChange,
             caller,
             caller::{CallerHeaders, ClientAddress},
             params::{BodyFormat, Params, ParamsError},
+            route::Route,
             status_of,
         },
         nacos::http,
@@ -67,11 +68,11 @@ impl Context {
     /// Reads a request. Refuses it if it has no login, or if the operation is not for its sender whatever the parameters are.
     pub(crate) async fn open(
         api: Arc<Api>,
-        operation: OperationId,
+        route: &Route,
         request: Request,
         format: Option<BodyFormat>,
     ) -> Result<Self, Response> {
-        let (mut head, body) = request.into_parts();
+        let ((mut head, body), operation) = (request.into_parts(), route.operation);
         // Pages of other sites must be kept away while no login protects the node.
         if api.authorizer.mode() != AuthMode::On
             && let Err(why) = api.settings.browsers.check(operation.need(), &head.uri, &head.headers)
@@ -80,23 +81,23 @@ impl Context {
         }
         let params = Params::of_head(&mut head).await.map_err(IntoResponse::into_response)?;
         let (caller, address) = (CallerHeaders::read(&head.uri, &head.headers), ClientAddress::of(&head.extensions));
-        let login = credentials(&caller, &params, operation.need());
+        let login = credentials(&caller, &params, route);
         let may_be_in_body = login == Credentials::None && format.is_some_and(|format| format != BodyFormat::Json);
         let principal = api.authorizer.authenticate(login, address).await;
         let mut this = Self::new(api, operation, (head, caller), params, principal);
         if !may_be_in_body {
             this.principal.require_login(operation).map_err(|why| this.refusal(&why))?;
         }
-        if body.size_hint().lower() > BODY_BYTES as u64 {
-            return Err(ParamsError::TooLong.into_response());
+        if body.size_hint().lower() > route.body_bytes as u64 {
+            return Err(ParamsError::TooLong(route.body_bytes).into_response());
         }
         // No operation for everybody has a JSON body.
         if let Some(format) = format.filter(|format| *format != BodyFormat::Json || operation.need() != Need::Nothing) {
             // Boxed, because most requests have no body, and the future for reading one is large.
-            Box::pin(this.read_body(body, format)).await.map_err(IntoResponse::into_response)?;
+            Box::pin(this.read_body(body, format, route.body_bytes)).await.map_err(IntoResponse::into_response)?;
         }
         if may_be_in_body {
-            let login = credentials(&this.caller, &this.params, operation.need());
+            let login = credentials(&this.caller, &this.params, route);
             this.principal = this.api.authorizer.authenticate(login, address).await;
         }
         let authorized = match operation.need() {
@@ -108,7 +109,7 @@ impl Context {
     }
 
     /// Reserves memory for the bytes as they arrive.
-    async fn read_body(&mut self, mut body: Body, format: BodyFormat) -> Result<(), ParamsError> {
+    async fn read_body(&mut self, mut body: Body, format: BodyFormat, most: usize) -> Result<(), ParamsError> {
         let mut bytes = BytesMut::new();
         let connection = self.head.extensions.get::<Arc<Connection>>();
         let reading = connection.map(|connection| (connection, connection.begin_reading()));
@@ -119,8 +120,8 @@ impl Context {
             }
             let Some(frame) = body.frame().await else { break };
             bytes.extend_from_slice(&frame?.into_data().unwrap_or_default());
-            if bytes.len() > BODY_BYTES {
-                return Err(ParamsError::TooLong);
+            if bytes.len() > most {
+                return Err(ParamsError::TooLong(most));
             }
         }
         self.params.read_body(Bytes::from(bytes), format, &self.head.headers).await
@@ -139,6 +140,12 @@ impl Context {
             self.audit(&*value);
         }
         Ok(value)
+    }
+
+    /// The sender, for operations on several configs. They decide for each config whether the sender may read or change it.
+    pub(crate) fn authorize_each(&self) -> Principal {
+        self.is_authorized.store(true, Relaxed);
+        self.principal.clone()
     }
 
     fn audit(&self, value: &impl Protected) {
@@ -196,15 +203,13 @@ impl Drop for Context {
 }
 
 /// The login of a request: from its headers, or from its parameters. The Node SDK sends the password with each request.
-fn credentials<'a>(caller: &'a CallerHeaders, params: &'a Params, need: Need) -> Credentials<'a> {
+fn credentials<'a>(caller: &'a CallerHeaders, params: &'a Params, route: &Route) -> Credentials<'a> {
     let (token, user, password) = (params.text("accessToken"), params.text("username"), params.text("password"));
+    let is_about_users = || route.params.iter().any(|param| ["username", "password"].contains(&param.name));
     match caller.login.credentials() {
-        _ if need == Need::Nothing => Credentials::None,
+        _ if route.operation.need() == Need::Nothing => Credentials::None,
         Credentials::None if !token.is_empty() => Credentials::Token(token),
-        // Operations on users have parameters with these names.
-        Credentials::None
-            if !user.is_empty() && !password.is_empty() && !matches!(need, Need::Admin | Need::OwnAccount) =>
-        {
+        Credentials::None if !user.is_empty() && !password.is_empty() && !is_about_users() => {
             Credentials::Password { user, password }
         }
         login => login,

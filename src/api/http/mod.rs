@@ -59,6 +59,10 @@ use crate::{
 
 /// Largest body of an HTTP request, in bytes. A batch of thousands of instances fits.
 pub(crate) const BODY_BYTES: usize = 1024 * 1024;
+/// The same for a config in a form, where each byte may take three, and for a zip of configs.
+pub(crate) const CONFIG_BODY_BYTES: usize = 16 * 1024 * 1024;
+/// Timeout for thousands of configs in one request.
+pub(crate) const BATCH_TIMEOUT: Duration = Duration::from_secs(300);
 /// Timeout for operations on the cluster. It is longer than [`OPERATION_TIMEOUT`], so that the caller gets the error of the
 /// operation.
 pub(crate) const OPERATION: Duration = OPERATION_TIMEOUT.saturating_add(Duration::from_secs(5));
@@ -208,17 +212,6 @@ pub(super) fn json_bytes(body: Bytes) -> Response {
     response
 }
 
-/// The status of a failed Raft operation, in responses and in the audit trail.
-pub(super) fn group_status(error: &GroupError) -> StatusCode {
-    match error {
-        GroupError::Rejected(NodeError::Registry(_) | NodeError::TooLong(_)) => StatusCode::CONFLICT,
-        GroupError::Rejected(NodeError::Recovering | NodeError::Late)
-        | GroupError::Unavailable(_)
-        | GroupError::Busy => StatusCode::SERVICE_UNAVAILABLE,
-        GroupError::Unknown(_) => StatusCode::GATEWAY_TIMEOUT,
-    }
-}
-
 /// The status of a refusal.
 pub(super) fn status_of(why: &AuthError) -> StatusCode {
     match why {
@@ -242,7 +235,7 @@ impl IntoResponse for ApiError {
 
 impl From<GroupError> for ApiError {
     fn from(error: GroupError) -> Self {
-        Self(group_status(&error), error.to_string())
+        Self(error.status(), error.to_string())
     }
 }
 

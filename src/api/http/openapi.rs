@@ -102,8 +102,17 @@ fn common(id: OperationId, path: &str, tag: &str, params: &[Value], responses: &
 }
 
 fn nacos_operation(route: &Route, version: ApiVersion, faults: &[u16]) -> Value {
-    let params: Vec<Value> = params(route, version).map(|param| parameter(route.path, param)).collect();
-    common(route.operation, route.path, &tag(route, version), &params, &responses(route, version, faults))
+    let (files, others): (Vec<&Param>, Vec<&Param>) =
+        params(route, version).partition(|param| param.kind == ParamKind::File);
+    let params: Vec<Value> = others.into_iter().map(|param| parameter(route.path, param)).collect();
+    let mut operation =
+        common(route.operation, route.path, &tag(route, version), &params, &responses(route, version, faults));
+    for Param { name, about, .. } in files {
+        let file = json!({"type": "string", "contentMediaType": "application/zip", "description": about});
+        let schema = json!({"type": "object", "properties": {*name: file}, "required": [name]});
+        operation["requestBody"] = json!({"content": {"multipart/form-data": {"schema": schema}}});
+    }
+    operation
 }
 
 fn native_operation(route: &Route) -> Value {
@@ -144,7 +153,7 @@ fn tag(route: &Route, version: ApiVersion) -> String {
 /// The JSON type of a parameter in a query, and its example.
 fn typed(param: &Param) -> (&'static str, Value) {
     match param.kind {
-        ParamKind::Text | ParamKind::Json => ("string", json!(param.example)),
+        ParamKind::Text | ParamKind::Json | ParamKind::File => ("string", json!(param.example)),
         ParamKind::Integer => ("integer", read(param.example)),
         ParamKind::Number => ("number", read(param.example)),
         ParamKind::Boolean => ("boolean", read(param.example)),
@@ -175,8 +184,8 @@ fn responses(route: &Route, version: ApiVersion, faults: &[u16]) -> Value {
             let varies = params(route, version).any(|param| param.reshapes);
             let schema = if varies { json!({}) } else { shape(&example.body) };
             let body = json!({"schema": schema, "example": example.body});
-            // With other parameters, a text may become JSON.
-            let mut content = if varies { json!({"application/json": {"schema": {}}}) } else { json!({}) };
+            // With other parameters, the response may be JSON, a text or a file.
+            let mut content = if varies { json!({"*/*": {}}) } else { json!({}) };
             content[&example.content_type] = body;
             json!({"description": "Done.", "content": content})
         }
@@ -201,14 +210,27 @@ fn refusal(version: ApiVersion) -> Value {
     json!({"description": "Refused, with the reason.", "content": content})
 }
 
-/// Members that are a string or null.
-const MAYBE_NULL: [&str; 2] = ["data", "namespaceDesc"];
+/// Members that may be null although their example is not.
+const MAYBE_NULL: [&str; 11] = [
+    "appName",
+    "configTags",
+    "createUser",
+    "data",
+    "desc",
+    "effect",
+    "encryptedDataKey",
+    "namespaceDesc",
+    "schema",
+    "srcUser",
+    "use",
+];
 
 fn member_shape(name: &str, example: &Value) -> Value {
-    match example {
-        Value::String(_) if MAYBE_NULL.contains(&name) => json!({"type": ["string", "null"]}),
-        example => shape(example),
+    let mut schema = shape(example);
+    if let Some(kind) = schema.get_mut("type").filter(|_| MAYBE_NULL.contains(&name)) {
+        *kind = json!([kind, "null"]);
     }
+    schema
 }
 
 /// Derives a JSON schema from an example.

@@ -1,5 +1,4 @@
-//! Pages that need no login: the metrics, the actuator of Spring Boot, the list of servers, and the refusal of the parts of the
-//! configuration API that Roster does not have.
+//! Pages that need no login: the metrics, the actuator of Spring Boot, and the list of servers.
 
 use axum::{
     extract::Request,
@@ -13,12 +12,8 @@ use serde_json::{Value, json};
 
 use crate::{
     api::http::{
-        Api, json_response,
-        route::{
-            Method::{Any, Get},
-            Route,
-            RouteHandler::Public,
-        },
+        Api,
+        route::{Method::Get, Route, RouteHandler::Public},
     },
     cluster::raft,
     engine::{acl::OperationId, membership::Cluster, node::Stats},
@@ -34,8 +29,6 @@ pub(super) const ROUTES: &[Route] = &[
     Route::new(Get, "/actuator", OperationId::GetDescription, Public(actuator)),
     Route::new(Get, "/actuator/health", OperationId::IsReady, Public(health)),
     Route::new(Get, "/actuator/prometheus", OperationId::GetMetricsPage, Public(metrics_as_nacos)),
-    Route::new(Any, "/v3/console/cs/{*any}", OperationId::GetServerState, Public(no_configurations)),
-    Route::new(Any, "/v3/admin/cs/{*any}", OperationId::GetServerState, Public(no_configurations)),
 ];
 
 /// `GET /metrics`, for Prometheus.
@@ -96,12 +89,6 @@ fn health_of(status: &str, cluster: &Cluster) -> Value {
 
 fn as_actuator(body: &Value) -> Response {
     ([(CONTENT_TYPE, "application/vnd.spring-boot.actuator.v3+json")], body.to_string()).into_response()
-}
-
-fn no_configurations(_: &Api, _: &Request) -> Response {
-    let data = "Current functionMode is `naming`, config module is disabled";
-    let body = json!({"code": 40_001, "message": "API function disabled.", "data": data});
-    (StatusCode::NOT_IMPLEMENTED, json_response(&body)).into_response()
 }
 
 #[cfg(test)]

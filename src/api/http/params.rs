@@ -3,7 +3,7 @@
 use axum::{
     body::{Body, Bytes},
     extract::{
-        FromRequest, FromRequestParts, Multipart, RawPathParams, Request,
+        DefaultBodyLimit, FromRequest, FromRequestParts, Multipart, RawPathParams, Request,
         multipart::{MultipartError, MultipartRejection},
     },
     http::{HeaderMap, StatusCode, header::CONTENT_TYPE, request::Parts},
@@ -14,14 +14,15 @@ use serde_json::Value;
 use thiserror::Error;
 
 use crate::{
-    api::http::{ApiError, BODY_BYTES, bad_request, overloaded},
+    api::http::{ApiError, bad_request, overloaded},
     runtime::connection::BudgetError,
 };
 
 /// Limit for the number of parameters. No operation has more than twenty.
 const MOST: usize = 1_000;
 /// Parameters that nobody may read. The text of a config may contain passwords.
-const SECRETS: [&str; 7] = ["password", "oldPassword", "newPassword", "accessToken", "key", "content", "text"];
+const SECRETS: [&str; 8] =
+    ["encryptedDataKey", "password", "oldPassword", "newPassword", "accessToken", "key", "content", "text"];
 /// Most requests have at most this many parameters.
 const EXPECTED: usize = 16;
 
@@ -31,6 +32,8 @@ pub(crate) struct Params {
     pairs: Vec<(CompactString, CompactString)>,
     /// The body if it is JSON, or why it cannot be parsed.
     json: Option<Result<Value, String>>,
+    /// The part `file` of a multipart body.
+    file: Option<Bytes>,
 }
 
 /// How a body is read.
@@ -68,8 +71,8 @@ pub(crate) enum ParamsError {
     /// A part of a multipart body is too long or broken.
     #[error(transparent)]
     Part(#[from] MultipartError),
-    #[error("the body has more than {BODY_BYTES} bytes")]
-    TooLong,
+    #[error("the body has more than {0} bytes")]
+    TooLong(usize),
     #[error("the request has more than {MOST} parameters")]
     TooMany,
 }
@@ -80,7 +83,7 @@ impl IntoResponse for ParamsError {
             ParamsError::Budget(full) => overloaded(full),
             ParamsError::Parts(fault) => fault.into_response(),
             ParamsError::Part(fault) => fault.into_response(),
-            ParamsError::TooLong => ApiError(StatusCode::PAYLOAD_TOO_LARGE, self.to_string()).into_response(),
+            ParamsError::TooLong(_) => ApiError(StatusCode::PAYLOAD_TOO_LARGE, self.to_string()).into_response(),
             ParamsError::Body(_) | ParamsError::TooMany => bad_request(self).into_response(),
         }
     }
@@ -100,6 +103,11 @@ impl Params {
     /// The value of the parameter `name`, or an empty string if it is missing.
     pub(crate) fn text(&self, name: &str) -> &str {
         self.get(name).unwrap_or_default()
+    }
+
+    /// The part `file` of a multipart body.
+    pub(crate) fn file(&self) -> Option<Bytes> {
+        self.file.clone()
     }
 
     /// The parsed JSON body. `None` if there is no body or it is not JSON.
@@ -152,7 +160,7 @@ impl Params {
 
     /// The parameters in the path and in the query.
     pub(crate) async fn of_head(head: &mut Parts) -> Result<Self, ParamsError> {
-        let mut params = Self { pairs: Vec::with_capacity(EXPECTED), json: None };
+        let mut params = Self { pairs: Vec::with_capacity(EXPECTED), ..Self::default() };
         // A path that cannot be decoded has no parameters.
         if let Ok(path) = RawPathParams::from_request_parts(head, &()).await {
             path.iter().try_for_each(|(name, value)| params.push(name.into(), value.into()))?;
@@ -175,6 +183,8 @@ impl Params {
             BodyFormat::Multipart => {
                 let mut request = Request::new(Body::from(body));
                 request.headers_mut().clone_from(headers);
+                // The body has passed the limit of its route.
+                DefaultBodyLimit::disable().apply(&mut request);
                 self.read_parts(Multipart::from_request(request, &()).await?).await?;
             }
         }
@@ -187,9 +197,10 @@ impl Params {
 
     async fn read_parts(&mut self, mut parts: Multipart) -> Result<(), ParamsError> {
         while let Some(part) = parts.next_field().await? {
-            if let Some(name) = part.name().map(CompactString::from) {
-                let value = part.text().await?;
-                self.push(name, value.into())?;
+            match part.name().map(CompactString::from) {
+                Some(name) if name == "file" => self.file = Some(part.bytes().await?),
+                Some(name) => self.push(name, part.text().await?.into())?,
+                None => {}
             }
         }
         Ok(())

@@ -8,13 +8,14 @@ use futures_util::future::BoxFuture;
 
 use crate::{
     api::{
-        http::{Api, ApiResult, context::Context},
+        http::{Api, ApiResult, BODY_BYTES, context::Context},
         nacos::http::{ApiVersion, Operation},
     },
     engine::acl::OperationId,
 };
 
 /// An operation at its path.
+#[derive(Clone, Copy)]
 pub(crate) struct Route {
     pub(crate) method: Method,
     /// Paths of the Nacos API are below the context path.
@@ -24,6 +25,8 @@ pub(crate) struct Route {
     pub(crate) handler: RouteHandler,
     /// How long it may take, if that is longer than the usual timeout.
     pub(crate) timeout: Duration,
+    /// The largest body, in bytes.
+    pub(crate) body_bytes: usize,
     /// Roster's own API: the media type of the response.
     pub(crate) content_type: &'static str,
     /// Roster's own API: whether it is served while the node is loading. For the Nacos API, its `guard.rs` decides.
@@ -45,7 +48,17 @@ impl Route {
     /// A route without parameters and with the usual timeout.
     pub(crate) const fn new(method: Method, path: &'static str, operation: OperationId, handler: RouteHandler) -> Self {
         let (timeout, content_type) = (Duration::ZERO, "application/json");
-        Self { method, path, operation, params: &[], handler, timeout, content_type, while_loading: false }
+        Self {
+            method,
+            path,
+            operation,
+            params: &[],
+            handler,
+            timeout,
+            body_bytes: BODY_BYTES,
+            content_type,
+            while_loading: false,
+        }
     }
 
     /// A route of the Nacos API.
@@ -106,6 +119,8 @@ pub(crate) enum ParamKind {
     Boolean,
     /// JSON: a string in a query or a form, and an object in a JSON body.
     Json,
+    /// A file in a multipart body.
+    File,
 }
 
 /// A parameter in the query or in a form.
@@ -134,7 +149,7 @@ macro_rules! constructors {
 }
 
 impl Param {
-    constructors!(text: Text, integer: Integer, number: Number, boolean: Boolean, json: Json);
+    constructors!(text: Text, integer: Integer, number: Number, boolean: Boolean, json: Json, file: File);
 
     /// Makes the parameter required.
     pub(crate) const fn required(self) -> Self {

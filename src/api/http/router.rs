@@ -8,7 +8,7 @@ use axum::{
     handler::Handler,
     http::{Method as HttpMethod, Uri},
     response::{IntoResponse, Response},
-    routing::{any, on},
+    routing::on,
 };
 use futures_util::future::BoxFuture;
 use tokio::time::timeout;
@@ -82,10 +82,7 @@ pub fn router(api: &Arc<Api>) -> Router {
             if let RouteHandler::Nacos(ApiVersion::V1 | ApiVersion::V2, _) = route.handler {
                 router = handler.mount(router, route.method, &format!("{path}/"));
             }
-            router = match route.method {
-                Method::Any if is_public => router.route(&path, any(handler.clone())),
-                method => handler.mount(router, method, &path),
-            };
+            router = handler.mount(router, route.method, &path);
         }
     }
     // Without `with_state`, axum would turn the handler into a service for each request.
@@ -124,7 +121,7 @@ async fn serve(api: Arc<Api>, route: &'static Route, request: Request) -> Respon
             Err(error) => return error.into_response(),
         },
     };
-    let context = match Context::open(api, route.operation, request, format).await {
+    let context = match Context::open(api, route, request, format).await {
         Ok(context) => context,
         Err(refusal) => return refusal,
     };

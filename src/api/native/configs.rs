@@ -1,4 +1,4 @@
-//! Configs in Roster's own API, which the command line uses: also their former versions.
+//! Configs in Roster's own API, which the console and the command line use.
 
 use compact_str::CompactString;
 use serde::Deserialize;
@@ -7,111 +7,218 @@ use serde_json::{Value, json};
 use crate::{
     api::http::{Api, ApiError, ApiResult, bad_request, context::Context, json_response},
     auth::Authorized,
-    model::{Config, ConfigKey, ConfigOperation, FormerConfig, Proposal},
-    ops::reads::ConfigSearch,
+    model::{
+        Audience, ChangedBy, Config, ConfigAttributes, ConfigFormat, ConfigKey, ConfigOperation, Precondition, Proposal,
+    },
+    ops::configs::{compare::compare, search::ConfigFilter},
+    proto::operator::ConfigListener,
+    wire::config_syntax,
 };
 
 /// A version of a config, without its content.
-fn version(Config { key, format, md5, revision, changed, content }: &Config) -> Value {
+fn version(Config { key, audience, md5, revision, attributes, changed, content, .. }: &Config) -> Value {
+    let clients = match audience {
+        Audience::All => "",
+        Audience::Beta(clients) | Audience::Tag(clients) => clients,
+    };
     json!({
         "namespace": key.namespace,
         "group": key.group,
         "dataId": key.id,
-        "format": format,
+        "gray": audience.gray_name(),
+        "grayClients": clients,
+        "format": attributes.format.name(),
+        "description": attributes.description.as_deref().unwrap_or_default(),
+        "app": attributes.app.as_deref().unwrap_or_default(),
+        "tags": attributes.tags.as_deref().unwrap_or_default(),
         "md5": md5,
         "revision": revision,
         "bytes": content.len(),
         "changedAt": changed.at,
         "user": changed.user,
         "address": changed.address,
+        "author": changed.author,
+        "message": changed.message,
     })
 }
 
-fn find(api: &Api, key: &Authorized<ConfigKey>, revision: Option<u64>) -> Result<Config, ApiError> {
-    let found = match revision {
-        None => api.config(key)?,
+/// A version of a config. Without a revision: the current one, or that of the gray release `gray`.
+fn find(api: &Api, key: &Authorized<ConfigKey>, gray: &str, revision: Option<u64>) -> Result<Config, ApiError> {
+    let (found, what) = match revision {
+        None if gray.is_empty() => (api.config(key, gray)?, String::new()),
+        None => (api.config(key, gray)?, format!(" with the gray release {gray}")),
         Some(revision) => {
-            api.versions(key)?.into_iter().map(|version| version.config).find(|config| config.revision == revision)
+            let found =
+                api.versions(key)?.into_iter().map(|(config, _)| config).find(|config| config.revision == revision);
+            (found, format!(" with revision {revision}"))
         }
     };
-    let what = revision.map_or_else(String::new, |revision| format!(" with revision {revision}"));
     found.ok_or_else(|| ApiError::not_found(format!("there is no config {key}{what}")))
 }
 
-/// `GET /roster/v1/configs?namespace=&group=&dataId=`: lists configs. `*` in a name stands for any text, and an empty name
-/// for all.
+/// `GET /roster/v1/configs`: finds configs.
 pub(crate) async fn list(context: &Context) -> ApiResult {
     let Context { api, params, .. } = context;
-    let search = ConfigSearch::new(params.text("namespace"), params.text("group"), params.text("dataId"));
-    let (_, found) = api.configs(&context.authorize(search.map_err(bad_request)?)?, 0..usize::MAX)?;
-    Ok(json_response(&found.map(|config| version(&config)).collect()))
+    let [group, id, app, tags, formats, content] =
+        ["group", "dataId", "app", "tags", "format", "text"].map(|name| params.text(name).trim().into());
+    let all = ConfigFilter::all_of(params.text("namespace")).map_err(bad_request)?;
+    let (principal, filter) =
+        (context.authorize_each(), ConfigFilter { group, id, app, tags, formats, content, ..all });
+    let (_, found) = api.find_configs(&principal, filter, 0..usize::MAX).await?;
+    Ok(api.work_on_configs(&principal, move || json_response(&found.iter().map(version).collect())).await?)
 }
 
-/// `GET /roster/v1/configs/content?namespace=&group=&dataId=&revision=`: returns a config, or a version of it.
+/// `GET /roster/v1/configs/content`: returns a config, a gray release or a former version.
 pub(crate) async fn get(context: &Context) -> ApiResult {
     let Context { api, params, .. } = context;
-    let revision = params.number("revision")?;
-    let config = find(api, &context.config()?, revision)?;
+    let config = find(api, &context.config()?, params.text("gray"), params.number("revision")?)?;
     let mut shown = version(&config);
-    shown["content"] = config.content.into();
+    shown["content"] = config.content.text().into();
     Ok(json_response(&shown))
 }
 
-/// `GET /roster/v1/configs/versions?namespace=&group=&dataId=`: lists the versions of a config, the newest first.
+/// `GET /roster/v1/configs/versions`: lists the versions of a config and of its gray releases, the newest first.
 pub(crate) async fn history(context: &Context) -> ApiResult {
-    let key = context.config()?;
-    let all = context.api.versions(&key)?;
-    let shown = all.iter().map(|FormerConfig { config, ended, removed }| {
+    let all = context.api.versions(&context.config()?)?;
+    let shown = all.iter().map(|(config, end)| {
         let mut shown = version(config);
-        if *removed {
-            shown["removed"] = json!(ended);
+        shown["current"] = end.is_none().into();
+        if let Some(end) = end.as_ref().filter(|end| end.is_removal) {
+            shown["removed"] = json!(end.by);
         }
         shown
     });
     Ok(json_response(&shown.collect()))
 }
 
-/// A change of a config.
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct ConfigChangeBody {
-    content: Option<String>,
-    #[serde(default)]
-    format: String,
-    expected_md5: Option<CompactString>,
-    /// The version to restore.
-    revision: Option<u64>,
+/// `GET /roster/v1/configs/listeners`: the listeners on all nodes. Those without their current content come first.
+pub(crate) async fn listeners(context: &Context) -> ApiResult {
+    let mut all = context.api.config_listeners(&context.config()?).await?;
+    all.entries.sort_by(|(_, (a, is_a)), (_, (b, is_b))| (is_a, &a.address).cmp(&(is_b, &b.address)));
+    let shown = all.entries.into_iter().map(|(node, (ConfigListener { address, tag, agent, app, md5, .. }, current))| {
+        json!({"address": address, "tag": tag, "agent": agent, "app": app, "md5": md5, "current": current, "node": node})
+    });
+    Ok(json_response(&json!({"listeners": shown.collect::<Value>(), "silentNodes": all.silent, "downNodes": all.down})))
 }
 
-/// `POST /roster/v1/configs/content`: sets the content of a config, if it has the MD5 `expectedMd5` or does not exist.
+/// A change of a config.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct ConfigChangeBody {
+    content: String,
+    format: String,
+    description: Option<CompactString>,
+    app: Option<CompactString>,
+    tags: Option<CompactString>,
+    beta_ips: String,
+    tag: String,
+    skip_check: bool,
+    expected_md5: Option<CompactString>,
+    message: CompactString,
+    /// The version to restore.
+    revision: Option<u64>,
+    /// The gray release to promote.
+    gray: String,
+}
+
+fn precondition(md5: Option<impl Into<CompactString>>) -> Precondition {
+    md5.map_or(Precondition::None, |md5| Precondition::Md5(md5.into()))
+}
+
+impl Context {
+    /// The config that the request is for, and its change.
+    fn config_change(&self) -> Result<(Authorized<ConfigKey>, ConfigChangeBody, ChangedBy), ApiError> {
+        let (key, change) = (self.config()?, self.body::<ConfigChangeBody>()?);
+        let by = ChangedBy { message: change.message.clone(), ..self.principal.author() };
+        Ok((key, change, by))
+    }
+
+    async fn change_config(&self, key: &Authorized<ConfigKey>, operation: ConfigOperation) -> Result<(), ApiError> {
+        Ok(self.propose(key.clone().map(|_| Proposal::Config(operation))).await.map(drop)?)
+    }
+}
+
+/// `POST /roster/v1/configs/content`: sets the content of a config, or starts a gray release. Attributes that it does not name stay.
 pub(crate) async fn publish(context: &Context) -> ApiResult {
-    let change: ConfigChangeBody = context.body()?;
-    let key = context.config()?;
-    let content =
-        change.content.filter(|content| !content.is_empty()).ok_or_else(|| bad_request("content is missing"))?;
-    let config = Box::new(Config::new(ConfigKey::clone(&key), &change.format, content, context.principal.author()));
-    let (published, expected) = (json!({"published": key.to_string(), "md5": config.md5}), change.expected_md5);
-    context.propose(key.map(|_| Proposal::Config(ConfigOperation::Publish { config, expected }))).await?;
+    let (key, change, by) = context.config_change()?;
+    let ConfigChangeBody { content, description, app, tags, skip_check, .. } = change;
+    let audience = Audience::new(&change.beta_ips, &change.tag).map_err(bad_request)?;
+    let known = context.api.config(&key, "")?.map(|known| known.attributes);
+    let known =
+        known.unwrap_or(ConfigAttributes { format: ConfigFormat::of_file(&key.id), ..ConfigAttributes::default() });
+    let names = ConfigFormat::ALL.map(ConfigFormat::name).join(", ");
+    let format = if change.format.is_empty() { Some(known.format) } else { ConfigFormat::named(&change.format) };
+    let format = format.ok_or_else(|| bad_request(format!("format must be one of {names}")))?;
+    let description = description.or(known.description).filter(|text| !text.is_empty());
+    let (attributes, named) =
+        (ConfigAttributes { format, description, app, tags, data_key: None, ..known }, ConfigKey::clone(&key));
+    let check = move || {
+        let checked = if skip_check { Ok(()) } else { config_syntax::check(format, &content) };
+        checked.map(|()| Config { audience, ..Config::new(named, &content, attributes, by) })
+    };
+    let config = context.api.work_on_configs(&context.principal, check).await?.map_err(bad_request)?;
+    config.check().map_err(bad_request)?;
+    let published = json!({"published": key.to_string(), "gray": config.audience.gray_name(), "md5": config.md5});
+    context.change_config(&key, ConfigOperation::publish(config).expecting(precondition(change.expected_md5))).await?;
     Ok(json_response(&published))
 }
 
-/// `POST /roster/v1/configs/restore`: gives a config the content that it had at `revision`. It may be removed meanwhile.
-pub(crate) async fn restore(context: &Context) -> ApiResult {
-    let Context { api, .. } = context;
-    let change: ConfigChangeBody = context.body()?;
-    let key = context.config()?;
-    let revision = change.revision.ok_or_else(|| bad_request("revision is missing"))?;
-    let former = find(api, &key, Some(revision))?;
-    let config = Box::new(Config { changed: context.principal.author(), ..former });
-    let restored = json!({"restored": key.to_string(), "revision": revision});
-    context.propose(key.map(|_| Proposal::Config(ConfigOperation::Publish { config, expected: None }))).await?;
-    Ok(json_response(&restored))
+/// `POST /roster/v1/configs/compare`: how a draft differs from a config, and the MD5 that the config has now.
+pub(crate) async fn compare_draft(context: &Context) -> ApiResult {
+    let (key, change, _) = context.config_change()?;
+    let (md5, content) = context.api.config(&key, "")?.map(|config| (config.md5, config.content)).unzip();
+    let compare = move || compare(&content.map(|content| content.text()).unwrap_or_default(), &change.content);
+    let lines = context.api.work_on_configs(&context.principal, compare).await?;
+    Ok(json_response(&json!({"md5": md5.unwrap_or_default(), "lines": lines})))
 }
 
-/// `DELETE /roster/v1/configs/content?namespace=&group=&dataId=`: removes a config. Its versions stay.
+/// `POST /roster/v1/configs/restore`: makes a former version the current one. The config may have been removed meanwhile.
+pub(crate) async fn restore(context: &Context) -> ApiResult {
+    let (key, change, changed) = context.config_change()?;
+    let revision = change.revision.ok_or_else(|| bad_request("revision is missing"))?;
+    let former = find(&context.api, &key, "", Some(revision))?;
+    if former.audience != Audience::All {
+        return Err(bad_request(format!("revision {revision} is of a gray release; start a new one with its content")));
+    }
+    context.change_config(&key, ConfigOperation::publish(Config { changed, ..former })).await?;
+    Ok(json_response(&json!({"restored": key.to_string(), "revision": revision})))
+}
+
+/// `POST /roster/v1/configs/promote`: first publishes and then stops the gray release, so its clients never get the old content.
+pub(crate) async fn promote(context: &Context) -> ApiResult {
+    let (key, change, by) = context.config_change()?;
+    if change.gray.is_empty() {
+        return Err(bad_request("gray is missing"));
+    }
+    context.api.group.catch_up().await?;
+    let gray = find(&context.api, &key, &change.gray, None)?;
+    let (md5, data_key) = (gray.md5.clone(), gray.attributes.data_key.clone());
+    if change.expected_md5.is_some_and(|expected| expected != md5) {
+        return Err(ApiError(
+            axum::http::StatusCode::CONFLICT,
+            "the gray release has changed; look at it again".into(),
+        ));
+    }
+    let attributes = context.api.config(&key, "")?.map_or(gray.attributes, |known| known.attributes);
+    let attributes = ConfigAttributes { data_key, ..attributes };
+    let promoted = Config { audience: Audience::All, attributes, changed: by.clone(), ..gray };
+    context.change_config(&key, ConfigOperation::publish(promoted)).await?;
+    let stop = ConfigOperation::remove(ConfigKey::clone(&key), &change.gray, by);
+    context.change_config(&key, stop.expecting(Precondition::Md5OrAbsent(md5.clone()))).await?;
+    Ok(json_response(&json!({"published": key.to_string(), "md5": md5})))
+}
+
+/// `DELETE /roster/v1/configs/content`: removes a config, or stops a gray release. Its versions stay.
 pub(crate) async fn remove(context: &Context) -> ApiResult {
-    let key = context.config()?;
-    let (existed, by) = (context.api.config(&key)?.is_some(), context.principal.author());
-    context.propose(key.map(|key| Proposal::Config(ConfigOperation::Remove { key, by }))).await?;
+    let (Context { api, params, .. }, key) = (context, context.config()?);
+    let (gray, by) =
+        (params.text("gray"), ChangedBy { message: params.text("message").into(), ..context.principal.author() });
+    api.group.catch_up().await?;
+    let is_meant = |config: &Config| gray.is_empty() || config.audience.gray_name() == gray;
+    let (existed, remove) = (
+        api.versions(&key)?.iter().any(|(config, end)| end.is_none() && is_meant(config)),
+        ConfigOperation::remove(ConfigKey::clone(&key), gray, by),
+    );
+    context.change_config(&key, remove.expecting(precondition(params.get("expectedMd5")))).await?;
     Ok(json_response(&json!({"removed": existed})))
 }

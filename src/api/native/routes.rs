@@ -3,7 +3,7 @@
 use crate::{
     api::{
         http::{
-            OPERATION, openapi,
+            CONFIG_BODY_BYTES, OPERATION, openapi,
             route::{
                 Method, Param, Route, RouteHandler, param,
                 param::{ENABLED, EPHEMERAL, HEALTHY, HEALTHY_ONLY, IP, PAGE, PAGE_SIZE, PORT, STRONG, WEIGHT},
@@ -45,8 +45,19 @@ const DATA_ID: Param = Param::text("dataId", "orders.yaml", "Name of the config.
 const PATTERN: Param = Param::text("dataId", "orders*", "`*` stands for any text, here and in `group`.");
 const REVISION: Param = Param::integer("revision", "1", "A version of the config.");
 const CONTENT: Param = Param::text("content", "port: 80", "Content of the config.").required();
-const FORMAT: Param = Param::text("format", "yaml", "Format of the text.");
-const EXPECTED: Param = Param::text("expectedMd5", "", "Only if the config does not exist, or has this MD5.");
+const FORMAT: Param = Param::text("format", "yaml", "Format of the content. Default: as before, or by the name.");
+const FORMATS: Param = Param { about: "Only these formats, separated by commas.", ..FORMAT };
+const DESCRIPTION: Param = Param::text("description", "Settings of orders", "What the config is for.");
+const APP: Param = Param::text("app", "", "Its application.");
+const TAGS: Param = Param::text("tags", "", "Its tags, separated by commas. A search needs one of them.");
+const CONTAINS: Param = Param::text("text", "*", "Only this content. `*` stands for any text.");
+const BETA: Param = Param::text("betaIps", "", "A gray release for clients at these addresses, separated by commas.");
+const TAG: Param = Param::text("tag", "", "A gray release for clients with this tag.");
+const GRAY: Param = Param::text("gray", "beta", "Name of a gray release: `beta`, or `tag_` and its tag.");
+const SKIP_CHECK: Param = Param::boolean("skipCheck", "false", "Save the content even if its syntax is invalid.");
+const MESSAGE: Param = Param::text("message", "More time for the bank", "The reason for the change.");
+const EXPECTED: Param =
+    Param::text("expectedMd5", "", "Only if the content has this MD5. Empty: only if there is none.");
 const NODE: Param = Param::text("address", "127.0.0.1:1", "Main address of a node.");
 const HERE: Param = Param::boolean("here", "true", "Ask no other nodes.");
 const RECORDED: Param = Param::boolean("recorded", "true", "Also look at the events of the last hour.");
@@ -95,12 +106,18 @@ routes! {
     Get "/explain" Explain diagnostics::explain, [NAMESPACE, GROUP, ANY_SERVICE, ANY_IP, ANY_PORT, WITHIN, LIMIT];
     Get "/clients" FindClients diagnostics::clients, [WORDS, ANY_IP];
 
-    Get "/configs" ListConfigs configs::list, [NAMESPACE, GROUP, PATTERN];
-    Get "/configs/content" GetConfig configs::get, [NAMESPACE, GROUP, DATA_ID, REVISION];
-    Post "/configs/content" PublishConfig configs::publish, [NAMESPACE, GROUP, DATA_ID, CONTENT, FORMAT, EXPECTED];
-    Delete "/configs/content" RemoveConfig configs::remove, [NAMESPACE, GROUP, DATA_ID];
+    Get "/configs" ListConfigs configs::list, [NAMESPACE, GROUP, PATTERN, APP, TAGS, FORMATS, CONTAINS];
+    Get "/configs/content" GetConfig configs::get, [NAMESPACE, GROUP, DATA_ID, Param { example: "", ..GRAY }, REVISION];
+    Post "/configs/content" PublishConfig configs::publish,
+        [NAMESPACE, GROUP, DATA_ID, CONTENT, FORMAT, DESCRIPTION, APP, TAGS, BETA, TAG, SKIP_CHECK, EXPECTED, MESSAGE],
+        body_bytes: CONFIG_BODY_BYTES;
+    Delete "/configs/content" RemoveConfig configs::remove,
+        [NAMESPACE, GROUP, DATA_ID, Param { example: "", ..GRAY }, EXPECTED, MESSAGE];
+    Post "/configs/compare" CompareConfig configs::compare_draft, [NAMESPACE, GROUP, DATA_ID, CONTENT], body_bytes: CONFIG_BODY_BYTES;
+    Post "/configs/promote" PromoteGrayRelease configs::promote, [NAMESPACE, GROUP, DATA_ID, GRAY.required(), EXPECTED, MESSAGE];
     Get "/configs/versions" ListConfigVersions configs::history, [NAMESPACE, GROUP, DATA_ID];
-    Post "/configs/restore" RestoreConfig configs::restore, [NAMESPACE, GROUP, DATA_ID, REVISION.required()];
+    Post "/configs/restore" RestoreConfig configs::restore, [NAMESPACE, GROUP, DATA_ID, REVISION.required(), MESSAGE];
+    Get "/configs/listeners" ListConfigListeners configs::listeners, [NAMESPACE, GROUP, DATA_ID];
 
     Get "/cluster" GetCluster cluster_status::show, [], while_loading: true;
     Post "/cluster/members" JoinCluster cluster_admin::join, [NODE.required()], while_loading: true, timeout: OPERATION;

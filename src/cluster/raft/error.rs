@@ -1,5 +1,6 @@
 //! The errors of the raft group.
 
+use hyper::StatusCode;
 use thiserror::Error;
 
 use crate::engine::node::NodeError;
@@ -20,4 +21,17 @@ pub enum GroupError {
     /// Too many requests are under way. Nothing changed. Try again after a moment.
     #[error("too many changes are under way; nothing was changed, try again")]
     Busy,
+}
+
+impl GroupError {
+    /// The HTTP status, in responses and in the audit trail.
+    pub(crate) fn status(&self) -> StatusCode {
+        match self {
+            Self::Rejected(NodeError::Registry(_) | NodeError::TooLong(_)) => StatusCode::CONFLICT,
+            Self::Rejected(NodeError::Recovering | NodeError::Late) | Self::Unavailable(_) | Self::Busy => {
+                StatusCode::SERVICE_UNAVAILABLE
+            }
+            Self::Unknown(_) => StatusCode::GATEWAY_TIMEOUT,
+        }
+    }
 }

@@ -15,7 +15,7 @@ pub(crate) enum Scope {
     Everything,
     /// One config.
     Config,
-    /// All configs of a namespace.
+    /// Any number of configs. Each needs its permission. A list leaves out what the user may not read.
     Configs,
 }
 
@@ -47,13 +47,13 @@ impl Need {
             Self::Read(Scope::Namespace) => "read namespace",
             Self::Read(Scope::Everything) => "read everything",
             Self::Read(Scope::Config) => "read config",
-            Self::Read(Scope::Configs) => "read configs of namespace",
+            Self::Read(Scope::Configs) => "read each config",
             Self::Write(Scope::Service) => "write service",
             Self::Write(Scope::Group) => "write group",
             Self::Write(Scope::Namespace) => "write namespace",
             Self::Write(Scope::Everything) => "write everything",
             Self::Write(Scope::Config) => "write config",
-            Self::Write(Scope::Configs) => "write configs of namespace",
+            Self::Write(Scope::Configs) => "write each config",
             Self::OwnAccount => "own account",
             Self::Admin => "admin",
         }
@@ -287,11 +287,33 @@ operations! {
     GetConfig "getConfig" Read(Config);
     /// Creates a config, or replaces its text. With `casMd5` only if the config still has that MD5.
     PublishConfig "publishConfig" Write(Config), Audited GetConfig;
-    /// Removes a config. It is not an error if the config does not exist. Its former versions stay.
+    /// Removes a config with its gray releases, or stops one gray release. It is not an error if there is none. Former versions stay.
     RemoveConfig "removeConfig" Write(Config), Audited GetConfig;
+    /// Removes the configs with these ids. Unknown ids are skipped.
+    RemoveConfigs "removeConfigs" Write(Configs);
+    /// Changes the description and the tags of a config.
+    DescribeConfig "describeConfig" Write(Config), Audited GetConfig;
+    /// Gives the content of a gray release to all clients, and stops the gray release.
+    PromoteGrayRelease "promoteGrayRelease" Write(Config), Audited GetConfig;
+    /// Returns the gray release of a config for some addresses.
+    GetBeta "getBeta" Read(Config);
+    /// Compares a config with a draft.
+    CompareConfig "compareConfig" Read(Config);
+    /// Returns configs as a zip file.
+    ExportConfigs "exportConfigs" Read(Configs);
+    /// Creates configs from a zip file.
+    ImportConfigs "importConfigs" Write(Configs);
+    /// Copies configs.
+    CloneConfigs "cloneConfigs" Write(Configs);
+    /// Lists the clients on all nodes that listen to a config, with the MD5 of their content.
+    ListConfigListeners "listConfigListeners" Read(Config);
+    /// Lists the configs that the clients at an address listen to, with the MD5 of their content.
+    ListListenedConfigs "listListenedConfigs" Read(Configs);
+    /// Returns an entry of the history of a config.
+    GetConfigVersion "getConfigVersion" Read(Config);
     /// Waits until one of some configs changes. Only those are named that the user may read.
     ListenToConfigs "listenToConfigs" Login;
-    /// Lists configs in pages. `*` in a name or a group stands for any text.
+    /// Finds configs by name, attributes and content.
     ListConfigs "listConfigs" Read(Configs);
     /// Lists the versions of a config, the newest first. A removed config has them, too.
     ListConfigVersions "listConfigVersions" Read(Config);

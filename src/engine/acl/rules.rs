@@ -10,7 +10,7 @@ use crate::{
     engine::acl::{AccessTarget, Need, OperationId, Protected, ResourcePath},
     model::{
         ADMIN_ROLE, Action, CommittedChange, CommittedKey, CommittedValue, Fingerprint, Permission, ResourceKind,
-        RoleMember, ServiceKey, TokenId, TokenKeys, User,
+        RoleMember, TokenId, TokenKeys, User,
     },
     wire::raft::encode,
 };
@@ -111,10 +111,10 @@ impl AccessRules {
     }
 
     /// Whether a service is visible.
-    pub fn shows(&self, visibility: &Visibility, service: &ServiceKey) -> bool {
+    pub fn shows(&self, visibility: &Visibility, value: impl Protected) -> bool {
         match visibility {
             Visibility::Nothing => false,
-            Visibility::User(user) => self.allows(user, OperationId::Subscribe, &service.target()),
+            Visibility::User(user) => self.allows(user, OperationId::Subscribe, &value.target()),
             Visibility::Everything => true,
         }
     }

@@ -6,8 +6,8 @@ use compact_str::CompactString;
 
 use crate::{
     model::{
-        AccessOperation, ConfigKey, ConfigOperation, MetadataOperation, PersistentOperation, Proposal, ResourceKind,
-        ServiceKey,
+        AccessOperation, ConfigKey, MetadataOperation, PersistentOperation, Proposal, ResourceKind, ServiceKey,
+        WatchedName,
     },
     wire::{ConfigRequest, Request},
 };
@@ -109,6 +109,15 @@ impl Protected for ConfigKey {
     }
 }
 
+impl Protected for WatchedName {
+    fn target(&self) -> AccessTarget {
+        match self {
+            Self::Service(service) => service.target(),
+            Self::Config(config) => config.target(),
+        }
+    }
+}
+
 impl Protected for Proposal {
     fn target(&self) -> AccessTarget {
         use MetadataOperation::{Create, Drain, HealthCheck, Override, Protect, Remove, Update, UpdateCluster};
@@ -125,8 +134,7 @@ impl Protected for Proposal {
                 | Override { service, .. }
                 | Drain { service, .. },
             ) => service.target(),
-            Self::Config(ConfigOperation::Publish { config, .. }) => config.key.target(),
-            Self::Config(ConfigOperation::Remove { key, .. }) => key.target(),
+            Self::Config(operation) => operation.key().target(),
             Self::Access(AccessOperation::SetPassword(user)) => AccessTarget::Account(user.name.clone()),
             Self::Access(AccessOperation::LogOut(user, _)) => AccessTarget::Account(user.clone()),
             Self::Access(_) | Self::Namespace(_) | Self::Switch(_) | Self::Forget(_) => AccessTarget::Server,
@@ -143,9 +151,8 @@ impl Protected for Request {
             | Self::Subscribe { service, subscribe: true, .. }
             | Self::Query { service, .. }
             | Self::List { group: service, .. } => service.target(),
-            Self::Config(
-                ConfigRequest::Query(key) | ConfigRequest::Publish { key, .. } | ConfigRequest::Remove(key),
-            ) => key.target(),
+            Self::Config(ConfigRequest::Query { key, .. }) => key.target(),
+            Self::Config(ConfigRequest::Change(operation)) => operation.key().target(),
             // Their answers leave out what the user may not read.
             Self::Subscribe { subscribe: false, .. }
             | Self::Config(ConfigRequest::Listen(_) | ConfigRequest::Unlisten(_))

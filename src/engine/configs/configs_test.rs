@@ -1,47 +1,50 @@
 //! What readers see of configs, and which texts are too long.
 
 use super::*;
-use crate::{model::ChangedBy, wire::raft::encode};
+use crate::model::{ChangedBy, ConfigAttributes};
 
-fn key(namespace: &str, id: &str) -> ConfigKey {
-    ConfigKey::new(namespace, "", id).expect("legal")
+fn config(namespace: &str, id: &str, content: &str) -> Config {
+    let key = ConfigKey::new(namespace, "", id).expect("legal");
+    Config::new(key, content, ConfigAttributes::default(), ChangedBy::default())
 }
 
-fn put(configs: &mut Configs, key: ConfigKey, text: &str) {
-    let config = CommittedValue::Config(Box::new(Config::new(key, "", text.into(), ChangedBy::default())));
-    assert!(configs.change(&CommittedChange::PutConfig(config.key(), encode(&config))));
+fn put(configs: &mut Configs, config: Config) -> ConfigChange {
+    configs.change(&CommittedChange::Put(CommittedValue::Config(Box::new(config)))).expect("about configs")
 }
 
-fn publish(id: &str, bytes: usize) -> ConfigOperation {
-    let config = Box::new(Config::new(key("", id), "", "x".repeat(bytes), ChangedBy::default()));
-    ConfigOperation::Publish { config, expected: None }
-}
-
-#[test]
-fn configs_are_listed_by_namespace() {
-    let mut configs = Configs::default();
-    for (namespace, id) in [("dev", "b"), ("dev", "a"), ("dev2", "a"), ("", "c")] {
-        put(&mut configs, key(namespace, id), "text");
-    }
-    let ids = |namespace| configs.keys(namespace).map(|key| key.id.as_str()).collect::<Vec<_>>();
-    assert_eq!((ids(Some("dev")), ids(Some("public")), ids(Some("de"))), (vec!["a", "b"], vec!["c"], vec![]));
-    assert_eq!(configs.keys(None).count(), 4);
+fn empty() -> Configs {
+    Configs::new(ConfigLimits { one: 1_000, all: 5_000 })
 }
 
 #[test]
-fn a_text_must_fit_into_both_limits() {
-    let limits = ConfigLimits { one: 1_000, all: 3_000 };
-    let mut configs = Configs::default();
-    assert_eq!(configs.check_limits(&publish("a", 1_001), &limits), Err(ConfigError::TooLong(1_001, 1_000)));
-    let mut count = 0;
-    while configs.check_limits(&publish(&count.to_string(), 500), &limits).is_ok() {
-        put(&mut configs, key("", &count.to_string()), &"x".repeat(500));
-        count += 1;
+fn configs_are_listed_and_counted_by_namespace() {
+    let mut configs = empty();
+    for (namespace, id) in [("dev", "b"), ("dev", "a"), ("dev", "a"), ("dev2", "a"), ("", "c")] {
+        put(&mut configs, config(namespace, id, "text"));
     }
-    assert!((2..6).contains(&count), "{count} configs");
-    assert_eq!(configs.check_limits(&publish("new", 500), &limits), Err(ConfigError::Full(3_000)));
-    // Who has too much may still shorten and remove.
-    assert!(configs.check_limits(&publish("0", 100), &limits).is_ok());
-    assert!(configs.change(&CommittedChange::Gone(CommittedKey::Config(key("", "0")))));
-    assert!(configs.check_limits(&publish("new", 500), &limits).is_ok());
+    let ids = |namespace| configs.of_namespace(namespace).map(|config| config.key.id.as_str()).collect::<Vec<_>>();
+    assert_eq!((ids("dev"), ids("public"), ids("de")), (vec!["a", "b"], vec!["c"], vec![]));
+    assert_eq!(["dev", "public", "de"].map(|namespace| configs.count(namespace)), [2, 1, 0]);
+}
+
+#[test]
+fn clients_are_told_only_of_what_they_get() {
+    let (mut configs, one) = (empty(), config("", "a", "one"));
+    let beta = |addresses: &str| Config { audience: Audience::Beta(addresses.into()), ..one.clone() };
+    let content = ConfigChange::Content(one.key.clone());
+    assert_eq!(put(&mut configs, one.clone()), ConfigChange::Existence(one.key.clone()));
+    assert_eq!(put(&mut configs, Config { revision: 2, ..one.clone() }), ConfigChange::Unnoticed);
+    for changed in [config("", "a", "two"), beta("10.0.0.1"), beta("10.0.0.2")] {
+        assert_eq!(put(&mut configs, changed), content);
+    }
+}
+
+#[test]
+fn contents_must_fit_into_both_limits() {
+    let (mut configs, sized) = (empty(), |id: usize, bytes| config("", &id.to_string(), &"x".repeat(bytes)));
+    assert_eq!(configs.check([&sized(0, 1_001)]), Err(ConfigError::TooLong(1_001, 1_000)));
+    assert_eq!(configs.check(&[0, 1, 2, 3].map(|id| sized(id, 500))), Err(ConfigError::Full(5_000)));
+    (0..5).for_each(|id| drop(put(&mut configs, sized(id, 500))));
+    assert_eq!(configs.check([&sized(9, 500)]), Err(ConfigError::Full(5_000)));
+    assert_eq!(configs.check([&sized(0, 100)]), Ok(()), "who has too much may still shorten");
 }

@@ -1,128 +1,194 @@
 //! The configs that Raft committed, for readers (Nacos `ConfigInfoPersistService`).
 //!
-//! Texts stay encoded until somebody reads them. The committed state has the same bytes, so they are in memory once.
+//! Only [`ConfigContent::text`](crate::model::ConfigContent::text) takes longer for a long content.
 
 #[cfg(test)]
 mod configs_test;
 
-use std::mem::size_of;
+use std::{cmp::Reverse, mem::size_of, sync::Arc};
 
-use bytes::Bytes;
 use compact_str::CompactString;
 use imbl::OrdMap;
 
-use crate::{
-    model::{
-        CommittedChange, CommittedKey, CommittedValue, Config, ConfigError, ConfigKey, ConfigOperation, FormerConfig,
-    },
-    wire::raft::decode,
+use crate::model::{
+    Audience, CommittedChange, CommittedKey, CommittedValue, Config, ConfigError, ConfigKey, FormerConfig, Recipient,
+    VersionEnd,
 };
 
 /// Size limits of configs. Nodes may have different ones.
 #[derive(Clone, Copy, Debug)]
 pub struct ConfigLimits {
-    /// Bytes of one text.
+    /// Bytes of one content.
     pub one: usize,
     /// Bytes of all configs together, with their names. Former versions do not count.
     pub all: usize,
 }
 
 /// All configs and their former versions. A copy shares its data.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct Configs {
-    current: OrdMap<ConfigKey, Bytes>,
+    limits: ConfigLimits,
+    current: OrdMap<ConfigKey, Arc<Config>>,
+    by_serial: OrdMap<u64, Arc<Config>>,
+    /// The number of configs in each namespace that has one.
+    counts: OrdMap<CompactString, usize>,
+    /// By the name of the gray release. So a beta comes before the tags.
+    gray: OrdMap<(ConfigKey, CompactString), Arc<Config>>,
     /// By the revision of the change that ended them.
-    former: OrdMap<(ConfigKey, u64), Bytes>,
-    /// Bytes of all current configs.
+    former: OrdMap<(ConfigKey, u64), Arc<FormerConfig>>,
+    /// Bytes of all configs and gray releases.
     bytes: usize,
 }
 
+/// What a change means for clients.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum ConfigChange {
+    /// Nothing: it is about attributes or former versions.
+    Unnoticed,
+    /// Some clients get another content.
+    Content(ConfigKey),
+    /// The config appeared or disappeared.
+    Existence(ConfigKey),
+}
+
 impl Configs {
-    /// Applies a change. Returns false if it is about something else.
-    pub fn change(&mut self, change: &CommittedChange) -> bool {
-        match change {
-            CommittedChange::PutConfig(CommittedKey::Config(key), value) => self.set(key, Some(value.clone())),
-            CommittedChange::Gone(CommittedKey::Config(key)) => self.set(key, None),
-            CommittedChange::PutConfig(CommittedKey::FormerConfig(key, until), value) => {
-                self.former.insert((key.clone(), *until), value.clone());
-            }
-            CommittedChange::Gone(CommittedKey::FormerConfig(key, until)) => {
-                self.former.remove(&(key.clone(), *until));
-            }
-            _ => return false,
-        }
-        true
+    /// No configs.
+    pub(crate) fn new(limits: ConfigLimits) -> Self {
+        let (current, by_serial, counts, gray, former) = Default::default();
+        Self { limits, current, by_serial, counts, gray, former, bytes: 0 }
     }
 
-    fn set(&mut self, key: &ConfigKey, value: Option<Bytes>) {
-        let size = |value: &Option<Bytes>| value.as_ref().map_or(0, |value| value.len() + ENTRY_BYTES);
-        let new = size(&value);
-        let old = match value {
-            Some(value) => self.current.insert(key.clone(), value),
+    /// Applies a change. `None` if it is about something else.
+    pub(crate) fn change(&mut self, change: &CommittedChange) -> Option<ConfigChange> {
+        match change {
+            CommittedChange::Put(CommittedValue::Config(config)) => {
+                return Some(self.set(&config.key, config.audience.gray_name(), Some(Arc::new(Config::clone(config)))));
+            }
+            CommittedChange::Gone(CommittedKey::Config(key, gray)) => return Some(self.set(key, gray.clone(), None)),
+            CommittedChange::Put(CommittedValue::FormerConfig(former)) => {
+                self.former.insert((former.config.key.clone(), former.end.revision), Arc::new((**former).clone()))
+            }
+            CommittedChange::Gone(CommittedKey::FormerConfig(key, until)) => self.former.remove(&(key.clone(), *until)),
+            _ => return None,
+        };
+        Some(ConfigChange::Unnoticed)
+    }
+
+    fn set(&mut self, key: &ConfigKey, gray: CompactString, new: Option<Arc<Config>>) -> ConfigChange {
+        let is_gray = !gray.is_empty();
+        let old = match new.clone() {
+            Some(new) if is_gray => self.gray.insert((key.clone(), gray), new),
+            None if is_gray => self.gray.remove(&(key.clone(), gray)),
+            Some(new) => self.current.insert(key.clone(), new),
             None => self.current.remove(key),
         };
-        self.bytes = self.bytes + new - size(&old);
+        self.bytes = self.bytes + size(new.as_deref()) - size(old.as_deref());
+        if !is_gray {
+            old.iter().for_each(|old| drop(self.by_serial.remove(&old.serial)));
+            self.by_serial.extend(new.iter().map(|new| (new.serial, new.clone())));
+            match self.count(&key.namespace) + usize::from(new.is_some()) - usize::from(old.is_some()) {
+                0 => self.counts.remove(&key.namespace),
+                count => self.counts.insert(key.namespace.clone(), count),
+            };
+        }
+        match (old, new) {
+            (Some(old), Some(new)) if (&old.md5, &old.audience) == (&new.md5, &new.audience) => ConfigChange::Unnoticed,
+            (Some(_), None) | (None, Some(_)) if !is_gray => ConfigChange::Existence(key.clone()),
+            _ => ConfigChange::Content(key.clone()),
+        }
     }
 
     /// How many configs there are.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.current.len()
     }
 
-    /// About the memory of all configs.
-    pub fn bytes(&self) -> usize {
+    /// How many configs a namespace has.
+    pub(crate) fn count(&self, namespace: &str) -> usize {
+        self.counts.get(namespace).copied().unwrap_or_default()
+    }
+
+    /// About the memory of all configs, without compression.
+    pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// A config, if it exists.
-    pub fn get(&self, key: &ConfigKey) -> Option<Config> {
-        self.current.get(key).and_then(config)
+    /// A config, or its gray release with the name `gray`.
+    pub(crate) fn get(&self, key: &ConfigKey, gray: &str) -> Option<&Config> {
+        let found = if gray.is_empty() { self.current.get(key) } else { self.gray.get(&(key.clone(), gray.into())) };
+        found.map(Arc::as_ref)
     }
 
-    /// The MD5 of a config. Empty if it does not exist.
-    pub fn md5(&self, key: &ConfigKey) -> CompactString {
-        self.get(key).map(|config| config.md5).unwrap_or_default()
+    /// The config with this serial number.
+    pub(crate) fn with_serial(&self, serial: u64) -> Option<&Config> {
+        self.by_serial.get(&serial).map(Arc::as_ref)
     }
 
-    /// The names of all configs of a namespace, or of all namespaces, in order.
-    pub fn keys(&self, namespace: Option<&str>) -> impl Iterator<Item = &ConfigKey> {
-        let first = ConfigKey { namespace: namespace.unwrap_or_default().into(), ..ConfigKey::default() };
-        let all = self.current.range(first..).map(|(key, _)| key);
-        all.take_while(move |key| namespace.is_none_or(|namespace| key.namespace == namespace))
+    /// The gray releases of a config. A beta is the first.
+    fn gray_releases(&self, key: &ConfigKey) -> impl Iterator<Item = &Config> + use<'_> {
+        let key = key.clone();
+        let all = self.gray.range((key.clone(), CompactString::default())..).map(|(_, config)| &**config);
+        all.take_while(move |config| config.key == key)
     }
 
-    /// The former versions of a config, the newest first. A removed config has them, too.
-    pub fn history(&self, key: &ConfigKey) -> Vec<FormerConfig> {
-        let all = self.former.range((key.clone(), 0)..=(key.clone(), u64::MAX)).rev();
-        all.filter_map(|(_, value)| former(value)).collect()
+    /// What a client gets of a config: the first gray release that is for it, or else the content for all.
+    pub(crate) fn served(&self, key: &ConfigKey, client: &Recipient) -> Option<&Config> {
+        self.gray_releases(key).find(|config| config.audience.includes(client)).or_else(|| self.get(key, ""))
     }
 
-    /// Refuses a text that is too long, or for which there is no room.
-    pub(crate) fn check_limits(&self, operation: &ConfigOperation, limits: &ConfigLimits) -> Result<(), ConfigError> {
-        let ConfigOperation::Publish { config, .. } = operation else { return Ok(()) };
-        let (new, old) = (config.content.len(), self.current.get(&config.key).map_or(0, Bytes::len));
-        if new > limits.one {
-            return Err(ConfigError::TooLong(new, limits.one));
+    /// The MD5 of what a client gets of a config. Empty if it gets nothing.
+    pub(crate) fn served_md5(&self, key: &ConfigKey, client: &Recipient) -> &str {
+        self.served(key, client).map_or("", |config| &config.md5)
+    }
+
+    /// The answer to a query, with the format of the config also for a gray release. A client that asks for a `tag` gets
+    /// nothing if there is no gray release for it.
+    pub(crate) fn query(&self, key: &ConfigKey, client: &Recipient, tag: &str) -> Option<Config> {
+        let mut config = match tag {
+            "" => self.served(key, client),
+            tag => self
+                .served(key, &Recipient { tag: tag.into(), ..client.clone() })
+                .filter(|config| config.audience != Audience::All),
+        }?
+        .clone();
+        self.get(key, "").into_iter().for_each(|normal| config.attributes.format = normal.attributes.format);
+        Some(config)
+    }
+
+    /// The configs of a namespace, in the order of their names.
+    pub(crate) fn of_namespace<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = &'a Config> {
+        let all = self.current.range(ConfigKey::first(namespace)..).map(|(_, config)| &**config);
+        all.take_while(move |config| config.key.namespace == namespace)
+    }
+
+    /// All versions of a config and of its gray releases, the newest first, each with its end. A removed config has them, too.
+    pub(crate) fn versions(&self, key: &ConfigKey) -> Vec<(&Config, Option<&VersionEnd>)> {
+        let current = self.get(key, "").into_iter().chain(self.gray_releases(key)).map(|config| (config, None));
+        let former = self.former.range((key.clone(), 0)..=(key.clone(), u64::MAX));
+        let mut all: Vec<_> = current.chain(former.map(|(_, former)| (&former.config, Some(&former.end)))).collect();
+        all.sort_by_key(|(config, _)| Reverse(config.revision));
+        all
+    }
+
+    /// Refuses new versions that are invalid or too long, or for which there is no room.
+    pub(crate) fn check<'a>(&self, new: impl IntoIterator<Item = &'a Config>) -> Result<(), ConfigError> {
+        let mut bytes = self.bytes;
+        for config in new {
+            config.check()?;
+            if config.content.len() > self.limits.one {
+                return Err(ConfigError::TooLong(config.content.len(), self.limits.one));
+            }
+            bytes =
+                (bytes + size(Some(config))).saturating_sub(size(self.get(&config.key, &config.audience.gray_name())));
         }
-        let is_full = new > old && self.bytes + new + ENTRY_BYTES - old > limits.all;
-        if is_full { Err(ConfigError::Full(limits.all)) } else { Ok(()) }
+        if bytes > self.bytes.max(self.limits.all) { Err(ConfigError::Full(self.limits.all)) } else { Ok(()) }
     }
 }
 
-/// About the memory of a config without its value.
-const ENTRY_BYTES: usize = 4 * size_of::<(ConfigKey, Bytes)>();
-
-/// Decodes the value of a config. All values were checked when they were committed.
-fn config(value: &Bytes) -> Option<Config> {
-    match decode(value) {
-        Ok(CommittedValue::Config(config)) => Some(*config),
-        _ => None,
-    }
-}
-
-fn former(value: &Bytes) -> Option<FormerConfig> {
-    match decode(value) {
-        Ok(CommittedValue::FormerConfig { former, .. }) => Some(*former),
-        _ => None,
-    }
+/// About the memory of a config, without compression.
+fn size(config: Option<&Config>) -> usize {
+    config.map_or(0, |config| {
+        let schema = config.attributes.schema.as_ref().map_or(0, CompactString::len);
+        2 * size_of::<Config>() + config.content.len() + schema
+    })
 }

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use crate::{
     engine::node::{Input, Node, NodeError, Poll, Reply},
     model::{
-        Cause, CommittedChange, CommittedKey, CommittedValue, MetadataOperation, Now, PersistentOperation, Proposal,
-        RegistryError, SteadyTime, Switches,
+        Cause, CommittedChange, CommittedKey, CommittedValue, ConfigOperation, MetadataOperation, Now,
+        PersistentOperation, Proposal, RegistryError, SteadyTime, Switches,
     },
 };
 
@@ -24,7 +24,7 @@ impl Node {
                 CommittedChange::Put(CommittedValue::Switch(switch)) => self.switch(|all| all.set(switch)),
                 CommittedChange::Gone(CommittedKey::Switch(name)) => self.switch(|all| all.reset(&name)),
                 change if self.reader.change_access(&change) => {}
-                change if self.reader.change_configs(&change) => self.config_changed(now, change),
+                change if let Some(change) = self.reader.change_configs(&change) => self.config_changed(now, change),
                 change => {
                     let cause = if self.reader.is_recovering() { Cause::Loaded } else { Cause::Committed };
                     self.change(now, cause, |registry| registry.apply_committed(change));
@@ -35,9 +35,12 @@ impl Node {
 
     /// Checks a proposal. If it registers an instance that needs a generated id, the instance gets it now.
     pub(super) fn validate(&mut self, now: Now, mut proposal: Box<Proposal>) -> Result<Reply, NodeError> {
-        if let Proposal::Config(operation) = &*proposal {
-            self.reader.configs().check_limits(operation, &self.config_limits).map_err(RegistryError::from)?;
+        match &*proposal {
+            Proposal::Config(ConfigOperation::Publish { config, .. }) => self.reader.configs().check([&**config]),
+            Proposal::Config(ConfigOperation::Remove { by, .. }) => by.check(),
+            _ => Ok(()),
         }
+        .map_err(RegistryError::from)?;
         if !self.registry.validate(&proposal)? {
             return Ok(Reply::Validated(None));
         }

@@ -3,8 +3,11 @@
 use compact_str::CompactString;
 
 use crate::{
-    engine::node::{Node, NodeError, Output},
-    model::{Cause, ClientId, CommittedChange, CommittedKey, ConfigKey, Now},
+    engine::{
+        configs::ConfigChange,
+        node::{Node, NodeError, Output},
+    },
+    model::{Cause, ClientId, ConfigKey, Now},
 };
 
 impl Node {
@@ -23,15 +26,12 @@ impl Node {
         self.change(now, Cause::Client, |registry| configs.iter().for_each(|key| registry.unlisten(client, key)));
     }
 
-    /// Readers see another text of a config, or another former version.
-    pub(super) fn config_changed(&mut self, now: Now, change: CommittedChange) {
-        let (CommittedChange::PutConfig(CommittedKey::Config(key), _)
-        | CommittedChange::Gone(CommittedKey::Config(key))) = change
-        else {
-            return;
-        };
-        let configs = self.reader.configs();
-        self.config_size = (configs.len(), configs.bytes());
+    /// Tells listeners and watchers of a change that readers see.
+    pub(super) fn config_changed(&mut self, now: Now, change: ConfigChange) {
+        if let ConfigChange::Existence(key) = &change {
+            self.names.changed(|| key.clone().into());
+        }
+        let (ConfigChange::Content(key) | ConfigChange::Existence(key)) = change else { return };
         self.change(now, Cause::Committed, |registry| registry.config_changed(&key));
         self.outputs.push(Output::ConfigChanged(key));
     }

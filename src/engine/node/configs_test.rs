@@ -50,10 +50,9 @@ impl Scene {
         self.versions += 1;
         let by = ChangedBy::default();
         let operation = if removes {
-            ConfigOperation::Remove { key: key(config), by }
+            ConfigOperation::remove(key(config), "", by)
         } else {
-            let config = Box::new(Config::new(key(config), "", self.versions.to_string(), by));
-            ConfigOperation::Publish { config, expected: None }
+            ConfigOperation::publish(Config::new(key(config), &self.versions.to_string(), Default::default(), by))
         };
         let (_, changes) = self.machine.propose(Proposal::Config(operation));
         self.handle(Input::Committed(changes));
@@ -61,7 +60,7 @@ impl Scene {
 
     fn text(&self, config: usize) -> Option<String> {
         let configs = self.node.reader().committed_configs().expect("not recovering");
-        configs.get(&key(config)).map(|config| config.content)
+        configs.get(&key(config), "").map(|config| config.content.text())
     }
 
     /// Lets time pass until the next deadline, and returns the pushes.

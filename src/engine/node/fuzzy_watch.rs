@@ -1,4 +1,4 @@
-//! Fuzzy watch: clients watch which services match a pattern.
+//! Fuzzy watch: clients watch which services or configs match a pattern.
 
 use std::sync::Arc;
 
@@ -35,11 +35,11 @@ impl Node {
         Reply::Acked(delay)
     }
 
-    /// Tells watchers which services appeared or disappeared.
+    /// Tells watchers which services or configs appeared or disappeared.
     pub(super) fn push_fuzzy_updates(&mut self, now: Now, out: &mut Vec<Output>) {
         if self.names.next_due().is_some_and(|due| due <= now.tick) {
-            let rules = self.reader.access();
-            let watched = WatchedSource { registry: &self.registry, rules: &rules };
+            let (rules, configs) = (self.reader.access(), self.reader.configs());
+            let watched = WatchedSource { registry: &self.registry, configs: &configs, rules: &rules };
             self.names.poll(now.tick, watched, || self.push.take_number(), out);
         }
     }

@@ -15,7 +15,7 @@ use crate::{
     },
     model::{
         Attributes, CommittedChange, CommittedValue, Instance, NamePattern, Permission, Published, RegistryError,
-        Resource, RoleMember, ServiceKey, User, limits,
+        Resource, ResourceKind, RoleMember, ServiceKey, User, limits,
     },
 };
 
@@ -32,11 +32,11 @@ fn service(number: usize) -> ServiceKey {
 }
 
 fn pattern(number: usize) -> Arc<NamePattern> {
-    Arc::new(NamePattern::new(PATTERNS[number]))
+    Arc::new(NamePattern::new(ResourceKind::Services, PATTERNS[number]))
 }
 
 /// A client that watches names like the Java SDK. By pattern: the services that it knows.
-type Seen = BTreeMap<Arc<NamePattern>, BTreeSet<ServiceKey>>;
+type Seen = BTreeMap<Arc<NamePattern>, BTreeSet<WatchedName>>;
 
 struct Scene {
     node: Node,
@@ -75,10 +75,10 @@ impl Scene {
             (user.map_or(Visibility::Everything, |user| Visibility::User(user.into())), known.is_empty());
         self.handle(Input::FuzzyWatch { client: client.clone(), pattern: pattern.clone(), visibility, initial });
         let all: BTreeSet<_> = self.node.reader().complete().expect("complete").matching(&pattern).collect();
-        let gone = known.iter().filter(|service| !all.contains(*service)).cloned().map(Arc::new);
-        let services = all.iter().filter(|service| !known.contains(&***service)).cloned().chain(gone).collect();
+        let gone = known.iter().filter(|service| !all.contains(*service)).cloned();
+        let services = all.iter().filter(|service| !known.contains(*service)).cloned().chain(gone).collect();
         late(self);
-        self.handle(Input::FuzzySync { client, pattern, services, last: true });
+        self.handle(Input::FuzzySync { client, pattern, names: services, last: true });
     }
 
     fn disconnect(&mut self, number: usize) {
@@ -101,19 +101,19 @@ impl Scene {
     fn take(&mut self, push: &FuzzyPush) {
         if let Some(seen) = self.seen.get_mut(&push.client) {
             match &push.news {
-                FuzzyUpdate::Exist { pattern, services, .. } => {
+                FuzzyUpdate::Exist { pattern, names: services, .. } => {
                     assert!(services.len() <= 10, "as many as in Nacos");
                     if let Some(seen) = seen.get_mut(pattern) {
-                        seen.extend(services.iter().map(|service| (**service).clone()));
+                        seen.extend(services.iter().cloned());
                     }
                 }
                 FuzzyUpdate::Complete(_) => {}
-                FuzzyUpdate::Changed { service, exists } => {
+                FuzzyUpdate::Changed { name: service, exists } => {
                     for (_, seen) in seen.iter_mut().filter(|(pattern, _)| pattern.matches(service)) {
                         if *exists {
-                            seen.insert((**service).clone())
+                            seen.insert(service.clone())
                         } else {
-                            seen.remove(&**service)
+                            seen.remove(service)
                         };
                     }
                 }
@@ -149,7 +149,7 @@ fn the_end_comes_after_all_services_are_acknowledged() {
     let batches: Vec<_> = pushes
         .iter()
         .map(|push| match &push.news {
-            FuzzyUpdate::Exist { services, initial: true, batch, .. } => (services.len(), *batch),
+            FuzzyUpdate::Exist { names: services, initial: true, batch, .. } => (services.len(), *batch),
             other => panic!("{other:?}"),
         })
         .collect();
@@ -158,7 +158,7 @@ fn the_end_comes_after_all_services_are_acknowledged() {
     scene.ack(&pushes[0], false);
     let rest = scene.settle();
     let kinds = rest.iter().map(|push| match &push.news {
-        FuzzyUpdate::Exist { services, .. } => services.len(),
+        FuzzyUpdate::Exist { names: services, .. } => services.len(),
         FuzzyUpdate::Complete(_) => 0,
         FuzzyUpdate::Changed { .. } => panic!("nothing changed"),
     });
@@ -172,7 +172,7 @@ fn a_service_that_disappears_while_a_client_asks_is_not_announced() {
     scene.publish(2, true);
     scene.watch(0, &pattern(0), None, |scene| scene.publish(1, false));
     scene.settle();
-    assert_eq!(scene.seen[&client(0)][&pattern(0)], [service(2)].into());
+    assert_eq!(scene.seen[&client(0)][&pattern(0)], [service(2).into()].into());
 }
 
 #[test]
@@ -200,11 +200,11 @@ fn nobody_hears_of_services_that_the_user_may_not_read() {
     scene.handle(Input::Committed(rules.map(CommittedChange::Put).into()));
     scene.publish(3, true);
     // The client knows a name that its user may not read any more.
-    scene.seen.entry(client(0)).or_default().entry(pattern(0)).or_default().insert(service(4));
+    scene.seen.entry(client(0)).or_default().entry(pattern(0)).or_default().insert(service(4).into());
     scene.watch(0, &pattern(0), Some("ann"), |_| {});
     (0..3).for_each(|number| scene.publish(number, true));
     let told = scene.settle();
-    assert_eq!(scene.seen[&client(0)][&pattern(0)], [service(1)].into());
+    assert_eq!(scene.seen[&client(0)][&pattern(0)], [service(1).into()].into());
     scene.publish(2, false);
     assert!(scene.settle().is_empty() && told.len() <= 3, "{told:?}");
 }
@@ -215,7 +215,7 @@ fn a_client_has_a_limit_of_its_own() {
     scene.handle(Input::Connect(client(0), Attributes::default()));
     scene.handle(Input::Connect(client(1), Attributes::default()));
     let watch = |scene: &mut Scene, number: usize, text: usize| {
-        let pattern = Arc::new(NamePattern::new(&format!("public>>*>>{text}")));
+        let pattern = Arc::new(NamePattern::new(ResourceKind::Services, &format!("public>>*>>{text}")));
         scene.node.handle(
             scene.now,
             Input::FuzzyWatch { client: client(number), pattern, visibility: Visibility::Everything, initial: true },
@@ -235,7 +235,7 @@ fn one_user_cannot_take_all_patterns() {
     let Scene { mut node, now, .. } = Scene::new();
     let mut watch = |user: &str, number: usize| {
         let (client, visibility) = (client(number / limits::PATTERNS_PER_CLIENT), Visibility::User(user.into()));
-        let pattern = Arc::new(NamePattern::new(&format!("public>>*>>{number}")));
+        let pattern = Arc::new(NamePattern::new(ResourceKind::Services, &format!("public>>*>>{number}")));
         node.handle(now, Input::Connect(client.clone(), Attributes::default())).expect("never refused");
         node.handle(now, Input::FuzzyWatch { client, pattern, visibility, initial: true }).is_ok()
     };
@@ -291,7 +291,7 @@ proptest! {
         for (client, seen) in &scene.seen {
             for (pattern, services) in seen {
                 let all = scene.node.reader().complete().expect("complete").matching(pattern);
-                let all: BTreeSet<ServiceKey> = all.map(|service| (*service).clone()).collect();
+                let all: BTreeSet<WatchedName> = all.collect();
                 prop_assert_eq!(services, &all, "{} of {}", client, &pattern.text);
             }
         }

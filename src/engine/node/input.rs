@@ -14,7 +14,7 @@ use crate::{
     },
     model::{
         Attributes, ClientId, CloseReason, CommittedChange, ConfigKey, HybridTime, Incarnation, Millis, NamePattern,
-        ProbeResult, Proposal, PublicationId, PublicationState, ServiceKey, SteadyTime, Switch, Tick,
+        ProbeResult, Proposal, PublicationId, PublicationState, ServiceKey, SteadyTime, Switch, Tick, WatchedName,
     },
     wire::peer::{JournalTime, Message},
 };
@@ -50,10 +50,10 @@ pub enum Input {
     Listen { client: ClientId, configs: Vec<(ConfigKey, CompactString)> },
     /// A client does not listen to configs any more.
     Unlisten { client: ClientId, configs: Vec<ConfigKey> },
-    /// Starts a fuzzy watch. An `initial` request waits until the client has received all matching services.
+    /// Starts a fuzzy watch. An `initial` request waits until the client has received all matching names.
     FuzzyWatch { client: ClientId, pattern: Arc<NamePattern>, visibility: Visibility, initial: bool },
-    /// A batch of services to send to the client of [`Input::FuzzyWatch`].
-    FuzzySync { client: ClientId, pattern: Arc<NamePattern>, services: Vec<Arc<ServiceKey>>, last: bool },
+    /// A batch of names to send to the client of [`Input::FuzzyWatch`].
+    FuzzySync { client: ClientId, pattern: Arc<NamePattern>, names: Vec<WatchedName>, last: bool },
     /// Cancels a fuzzy watch.
     CancelFuzzyWatch { client: ClientId, pattern: Arc<NamePattern> },
     /// An operator sets a switch on this node alone.

@@ -81,7 +81,7 @@ use crate::{
     },
     model::{
         Cause, ClientId, CloseReason, HybridClock, HybridTime, Incarnation, Millis, NodeId, Now, SharedClock,
-        SteadyTime, Tick, Version,
+        SteadyTime, Tick, Version, WatchedName, limits,
     },
     wire::peer::Phase,
 };
@@ -116,7 +116,7 @@ impl NodeSettings {
         },
         push: PushSettings::DEFAULT,
         member: MemberSettings::DEFAULT,
-        configs: ConfigLimits { one: 100 << 10, all: 256 << 20 },
+        configs: ConfigLimits { one: limits::CONFIG_BYTES, all: 256 << 20 },
         // A shorter wait would leave out clients that may still come back.
         loading_limit: LONGEST_LEASE_MILLIS,
         self_preservation: None,
@@ -192,9 +192,6 @@ pub struct Node {
     pause: Pause,
     /// When the write was received that is being done, if it had to wait.
     received: Option<SteadyTime>,
-    config_limits: ConfigLimits,
-    /// How many configs there are, and their bytes.
-    config_size: (usize, usize),
     /// Whether the node leaves, and `Output::Left` is still to come.
     leaving: bool,
     /// For the next poll.
@@ -223,8 +220,6 @@ impl Node {
         let loading = (joins || !peers.is_empty()).then(|| Loading::new(until, now.tick));
         Self {
             loading_limit: settings.loading_limit,
-            config_limits: settings.configs,
-            config_size: (0, 0),
             members: Members::new(settings.member, this, address, &peers, joins),
             distro: Distro::new(this),
             preservation: SelfPreservation::new(settings.self_preservation),
@@ -233,7 +228,7 @@ impl Node {
             received: None,
             leaving: false,
             outputs: Vec::new(),
-            reader: Arc::new(Reader::new(registry.views().clone(), clock.clone())),
+            reader: Arc::new(Reader::new(registry.views().clone(), clock.clone(), settings.configs)),
             registry,
             push: PushEngine::new(settings.push),
             names: FuzzyWatches::new(settings.push),
@@ -270,9 +265,9 @@ impl Node {
             Input::FuzzyWatch { client, pattern, visibility, initial } => {
                 self.fuzzy_watch(&client, &pattern, visibility, initial)?;
             }
-            Input::FuzzySync { client, pattern, services, last } => {
+            Input::FuzzySync { client, pattern, names, last } => {
                 if let Some(client) = self.registry.client_no(&client) {
-                    self.names.differ(now.tick, client, &pattern, services, last);
+                    self.names.differ(now.tick, client, &pattern, names, last);
                 }
             }
             Input::CancelFuzzyWatch { client, pattern } => {
@@ -379,8 +374,8 @@ impl Node {
     pub fn stats(&self) -> Stats {
         Stats {
             size: self.registry.size(),
-            configs: self.config_size.0,
-            config_bytes: self.config_size.1,
+            configs: self.reader.configs().len(),
+            config_bytes: self.reader.configs().bytes(),
             pushes: self.push.counts(),
             pending_pushes: self.push.pending(),
             health: self.beats.counts(),
@@ -436,7 +431,7 @@ impl Node {
                     self.outputs.push(Output::ServiceChanged(self.registry.service(service).key.clone()));
                 }
                 Change::ServiceAppeared(service) | Change::ServiceDisappeared(service) => {
-                    self.names.changed(&self.registry.service(service).key);
+                    self.names.changed(|| WatchedName::Service(self.registry.service(service).key.clone()));
                 }
                 Change::ServiceRemoved(service) => self.preservation.forget(service),
                 Change::ClientUnsubscribed { service, client } => drop(self.polling.remove((service, client))),

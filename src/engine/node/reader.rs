@@ -15,7 +15,7 @@ use parking_lot::RwLock;
 use crate::{
     engine::{
         acl::AccessRules,
-        configs::Configs,
+        configs::{ConfigChange, ConfigLimits, Configs},
         node::{Input, NodeError},
         push::EncodeTask,
         registry::{CaseInsensitiveMatch, ClientDetail, EncodedHosts, Selection, Service, ServiceView, Views},
@@ -58,14 +58,14 @@ impl ListSnapshot {
 }
 
 impl Reader {
-    pub(super) fn new(views: Arc<Views>, clock: SharedClock) -> Self {
+    pub(super) fn new(views: Arc<Views>, clock: SharedClock, limits: ConfigLimits) -> Self {
         Self {
             views,
             clock,
             switches: RwLock::default(),
             namespaces: RwLock::default(),
             access: RwLock::default(),
-            configs: RwLock::default(),
+            configs: RwLock::new(Configs::new(limits)),
             recovering: AtomicBool::new(false),
             watched: Arc::new(()),
         }
@@ -110,8 +110,8 @@ impl Reader {
         self.complete().map(|_| self.configs())
     }
 
-    /// Applies a change of a config. Returns false if the change is about something else.
-    pub(super) fn change_configs(&self, change: &CommittedChange) -> bool {
+    /// Applies a change of a config. `None` if the change is about something else.
+    pub(super) fn change_configs(&self, change: &CommittedChange) -> Option<ConfigChange> {
         self.configs.write().change(change)
     }
 

@@ -263,7 +263,7 @@ impl Counted {
 
     /// Clients watch all names. Then a service appears, and all of them hear of it.
     fn fuzzy_watch(&mut self) {
-        let pattern = Arc::new(NamePattern::new("public>>*>>*"));
+        let pattern = Arc::new(NamePattern::new(crate::model::ResourceKind::Services, "public>>*>>*"));
         for number in 0..5_000 {
             let client = ClientId::from(format!("names{number}").as_str());
             self.handle(Input::Connect(client.clone(), Attributes::default()));

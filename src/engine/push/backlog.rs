@@ -55,8 +55,8 @@ impl QueuedPush for FuzzyPush {
     }
 
     fn bytes(&self) -> usize {
-        let services = if let FuzzyUpdate::Exist { services, .. } = &self.news { services.as_slice() } else { &[] };
-        NAME_BYTES * services.len().max(1)
+        let names = if let FuzzyUpdate::Exist { names, .. } = &self.news { names.as_slice() } else { &[] };
+        NAME_BYTES * names.len().max(1)
     }
 }
 

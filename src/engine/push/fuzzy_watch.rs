@@ -1,7 +1,7 @@
-//! Fuzzy watch: pushes the names of services that match a pattern.
+//! Fuzzy watch: pushes the names of services or configs that match a pattern.
 //!
-//! A client names a pattern. It first hears of all services that match, and then of each that appears or disappears. The log has
-//! only names. Whether a service exists is read when the message is made, so a late message is never wrong.
+//! A client names a pattern. It first hears of all names that match, and then of each that appears or disappears. The log has
+//! only names. Whether a name exists is read when the message is made, so a late message is never wrong.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,15 +12,16 @@ use std::{
 use crate::{
     engine::{
         acl::{AccessRules, Visibility},
+        configs::Configs,
         push::{
             FuzzyPush, PushNo, PushSettings,
             fuzzy_watcher::{ClientKnowledge, FuzzyWatcher},
-            name_log::ServiceNameLog,
+            name_log::NameLog,
         },
         registry::{ClientNo, Registry},
         task::{DelayedTasks, steps},
     },
-    model::{NamePattern, RegistryError, ServiceKey, Tick, limits},
+    model::{NamePattern, RegistryError, Tick, WatchedName, limits},
 };
 
 /// All fuzzy watchers, and their pending notifications.
@@ -33,8 +34,8 @@ pub(crate) struct FuzzyWatches {
     owners: BTreeMap<Arc<NamePattern>, Visibility>,
     owned: BTreeMap<Visibility, usize>,
     watchers: BTreeMap<ClientNo, FuzzyWatcher>,
-    /// Services that appeared or disappeared.
-    log: ServiceNameLog,
+    /// Names that appeared or disappeared.
+    log: NameLog,
     /// The last change in the log for which all clients were woken.
     woken: u64,
     waking: Option<WakeRound>,
@@ -58,18 +59,19 @@ const COMPARED: usize = 16;
 pub(crate) struct WatchedSource<'a> {
     /// All services.
     pub registry: &'a Registry,
+    /// All configs.
+    pub configs: &'a Configs,
     /// What users may read.
     pub rules: &'a AccessRules,
 }
 
 impl WatchedSource<'_> {
-    fn known(&self, visibility: &Visibility, service: &ServiceKey) -> ClientKnowledge {
-        if !self.rules.shows(visibility, service) {
-            ClientKnowledge::Hidden
-        } else if self.registry.is_published(service) {
-            ClientKnowledge::Exists
-        } else {
-            ClientKnowledge::Absent
+    fn known(&self, visibility: &Visibility, name: &WatchedName) -> ClientKnowledge {
+        match name {
+            _ if !self.rules.shows(visibility, name) => ClientKnowledge::Hidden,
+            WatchedName::Service(service) if self.registry.is_published(service) => ClientKnowledge::Exists,
+            WatchedName::Config(key) if self.configs.get(key, "").is_some() => ClientKnowledge::Exists,
+            _ => ClientKnowledge::Absent,
         }
     }
 }
@@ -83,7 +85,7 @@ impl FuzzyWatches {
             settings,
             patterns: BTreeMap::new(),
             watchers: BTreeMap::new(),
-            log: ServiceNameLog::default(),
+            log: NameLog::default(),
             woken: 0,
             waking: None,
             due: DelayedTasks::default(),
@@ -95,7 +97,7 @@ impl FuzzyWatches {
         self.watchers.values().map(|watcher| watcher.patterns.len()).sum()
     }
 
-    /// A client watches a pattern from now on. It then hears of the services that [`FuzzyWatches::differ`] names. An `initial`
+    /// A client watches a pattern from now on. It then hears of the names that [`FuzzyWatches::differ`] names. An `initial`
     /// request waits for the end of that.
     pub(crate) fn watch(
         &mut self,
@@ -125,17 +127,17 @@ impl FuzzyWatches {
         Ok(())
     }
 
-    /// The client differs from this node in these services. `last` if there are no more.
+    /// The client differs from this node in these names. `last` if there are no more.
     pub(crate) fn differ(
         &mut self,
         now: Tick,
         client: ClientNo,
         pattern: &NamePattern,
-        services: Vec<Arc<ServiceKey>>,
+        names: Vec<WatchedName>,
         last: bool,
     ) {
         if let Some(watcher) = self.watchers.get_mut(&client) {
-            watcher.differ(pattern, services, last);
+            watcher.differ(pattern, names, last);
             // The client gets the response to its request first.
             self.due.add(client, (), now + self.settings.window);
         }
@@ -177,10 +179,10 @@ impl FuzzyWatches {
         }
     }
 
-    /// A service appeared or disappeared.
-    pub(crate) fn changed(&mut self, service: &Arc<ServiceKey>) {
+    /// A name appeared or disappeared.
+    pub(crate) fn changed(&mut self, name: impl FnOnce() -> WatchedName) {
         if !self.patterns.is_empty() {
-            self.log.add(service);
+            self.log.add(&name());
         }
     }
 
@@ -216,7 +218,7 @@ impl FuzzyWatches {
             let Some(watcher) = self.watchers.get_mut(&client) else { continue };
             watcher.time_out(now, &self.settings);
             let visibility = watcher.visibility.clone();
-            let known = |service: &ServiceKey| watched.known(&visibility, service);
+            let known = |name: &WatchedName| watched.known(&visibility, name);
             while let Some(news) = watcher.next(now, &self.log, known, &mut cost) {
                 let number = number();
                 watcher.mark_in_flight(now, number, news.clone());
@@ -245,7 +247,7 @@ impl FuzzyWatches {
             }
             let mut compared = 0;
             let mut names = self.log.between(self.woken, until).inspect(|_| compared += 1);
-            let is_affected = names.any(|service| pattern.matches(service));
+            let is_affected = names.any(|name| pattern.matches(name));
             *cost += 1 + compared / COMPARED;
             let after = after.take().filter(|(at, _)| at == pattern).and_then(|(_, after)| after);
             let start = after.map_or(Bound::Unbounded, Bound::Excluded);

@@ -8,22 +8,22 @@ use std::{
 use crate::{
     engine::{
         acl::Visibility,
-        push::{FuzzyUpdate, PushNo, PushSettings, name_log::ServiceNameLog, retry::Retry},
+        push::{FuzzyUpdate, PushNo, PushSettings, name_log::NameLog, retry::Retry},
     },
-    model::{NamePattern, ServiceKey, Tick, limits},
+    model::{NamePattern, Tick, WatchedName, limits},
 };
 
-/// Services in one message, as in Nacos.
+/// Names in one message, as in Nacos.
 const BATCH: usize = 10;
-/// Messages to one client that may wait for acks. So a distant client hears of many services within a few round trips.
+/// Messages to one client that may wait for acks. So a distant client hears of many names within a few round trips.
 const IN_FLIGHT: usize = 16;
 
-/// What a client may know of a service.
+/// What a client may know of a name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ClientKnowledge {
     Exists,
     Absent,
-    /// The user may not read the service.
+    /// The user may not read the name.
     Hidden,
 }
 
@@ -34,18 +34,18 @@ pub(super) struct FuzzyWatcher {
     pub(super) patterns: BTreeMap<Arc<NamePattern>, InitialSync>,
     /// The last change in the log that was read for this client.
     read: u64,
-    /// Services that the client has to hear of apart from the log. It knows their names.
-    again: BTreeSet<Arc<ServiceKey>>,
+    /// Names that the client has to hear of apart from the log. It knows them.
+    again: BTreeSet<WatchedName>,
     sent: BTreeMap<PushNo, (Tick, FuzzyUpdate)>,
     retry: Retry,
     /// Nothing is sent before that, because the client failed to answer.
     paused: Tick,
 }
 
-/// The answer to a client that asked for all services that match a pattern.
+/// The answer to a client that asked for all names that match a pattern.
 #[derive(Debug, Default)]
 pub(super) struct InitialSync {
-    waiting: BTreeSet<Arc<ServiceKey>>,
+    waiting: BTreeSet<WatchedName>,
     /// Messages so far.
     batches: usize,
     /// Whether the client waits for the end of the answer.
@@ -63,34 +63,34 @@ impl FuzzyWatcher {
         Self { visibility: Visibility::Nothing, patterns, read, again, sent, retry: Retry::NAMES, paused: Tick(0) }
     }
 
-    /// The client asks again for all services of a pattern.
-    pub(super) fn ask(&mut self, pattern: &Arc<NamePattern>, initial: bool, log: &ServiceNameLog) {
+    /// The client asks again for all names of a pattern.
+    pub(super) fn ask(&mut self, pattern: &Arc<NamePattern>, initial: bool, log: &NameLog) {
         let answer = self.patterns.entry(pattern.clone()).or_default();
         answer.initial |= initial;
         (answer.batches, answer.complete, answer.asked) = (0, false, log.last());
     }
 
-    /// Adds services in which the client differs from this node. `last` if there are no more.
-    pub(super) fn differ(&mut self, pattern: &NamePattern, services: Vec<Arc<ServiceKey>>, last: bool) {
+    /// Adds names in which the client differs from this node. `last` if there are no more.
+    pub(super) fn differ(&mut self, pattern: &NamePattern, names: Vec<WatchedName>, last: bool) {
         let Some(answer) = self.patterns.get_mut(pattern) else { return };
-        answer.waiting.extend(services);
+        answer.waiting.extend(names);
         answer.complete |= last;
     }
 
     /// When there is something to do.
-    pub(super) fn due(&self, now: Tick, log: &ServiceNameLog, settings: &PushSettings) -> Option<Tick> {
+    pub(super) fn due(&self, now: Tick, log: &NameLog, settings: &PushSettings) -> Option<Tick> {
         let overdue = self.sent.values().map(|(at, _)| *at + settings.ack_timeout).min();
         let next = (self.sent.len() < IN_FLIGHT && self.has_news(log)).then_some(now.max(self.paused));
         [overdue, next].into_iter().flatten().min()
     }
 
-    fn has_news(&self, log: &ServiceNameLog) -> bool {
+    fn has_news(&self, log: &NameLog) -> bool {
         self.read < log.last()
             || !self.again.is_empty()
             || self.patterns.iter().any(|(pattern, answer)| !answer.waiting.is_empty() || self.ends(pattern, answer))
     }
 
-    /// Whether the client has acknowledged all services of the answer, and waits for its end.
+    /// Whether the client has acknowledged all names of the answer, and waits for its end.
     fn ends(&self, pattern: &Arc<NamePattern>, answer: &InitialSync) -> bool {
         let is_about = |news: &FuzzyUpdate| match news {
             FuzzyUpdate::Exist { pattern: of, .. } | FuzzyUpdate::Complete(of) => of == pattern,
@@ -104,8 +104,8 @@ impl FuzzyWatcher {
     pub(super) fn next(
         &mut self,
         now: Tick,
-        log: &ServiceNameLog,
-        known: impl Fn(&ServiceKey) -> ClientKnowledge,
+        log: &NameLog,
+        known: impl Fn(&WatchedName) -> ClientKnowledge,
         steps: &mut usize,
     ) -> Option<FuzzyUpdate> {
         if now < self.paused || self.sent.len() >= IN_FLIGHT {
@@ -113,31 +113,31 @@ impl FuzzyWatcher {
         }
         while *steps < limits::PUSHES_PER_POLL {
             *steps += 1;
-            if let Some(service) = self.again.pop_first() {
-                let exists = known(&service) == ClientKnowledge::Exists;
-                return Some(FuzzyUpdate::Changed { service, exists });
+            if let Some(name) = self.again.pop_first() {
+                let exists = known(&name) == ClientKnowledge::Exists;
+                return Some(FuzzyUpdate::Changed { name, exists });
             }
             if self.read < log.last() {
                 // A client that is too far behind misses something. It asks again every 3 minutes.
                 self.read = (self.read + 1).max(log.first());
                 let mut patterns = self.patterns.iter().filter(|(_, answer)| answer.asked < self.read);
                 let changed = log.get(self.read);
-                let service = changed.filter(|service| patterns.any(|(pattern, _)| pattern.matches(service)));
-                // The name of a service that the user may not read is a secret.
-                let Some((service, state)) = service.map(|service| (service.clone(), known(service))) else { continue };
+                let name = changed.filter(|name| patterns.any(|(pattern, _)| pattern.matches(name)));
+                // What the user may not read is a secret.
+                let Some((name, state)) = name.map(|name| (name.clone(), known(name))) else { continue };
                 if state != ClientKnowledge::Hidden {
-                    return Some(FuzzyUpdate::Changed { service, exists: state == ClientKnowledge::Exists });
+                    return Some(FuzzyUpdate::Changed { name, exists: state == ClientKnowledge::Exists });
                 }
                 continue;
             }
             let waiting = self.patterns.iter_mut().find(|(_, answer)| !answer.waiting.is_empty());
             let Some((pattern, answer)) = waiting else { break };
-            let services = answer.take(&known, steps, &mut self.again);
-            if !services.is_empty() {
+            let names = answer.take(&known, steps, &mut self.again);
+            if !names.is_empty() {
                 answer.batches += 1;
                 let all = answer.batches + answer.waiting.len().div_ceil(BATCH);
                 let batch = (answer.batches, all);
-                return Some(FuzzyUpdate::Exist { pattern: pattern.clone(), services, initial: answer.initial, batch });
+                return Some(FuzzyUpdate::Exist { pattern: pattern.clone(), names, initial: answer.initial, batch });
             }
         }
         let ended = self.patterns.iter().find(|(pattern, answer)| self.ends(pattern, answer));
@@ -183,9 +183,9 @@ impl FuzzyWatcher {
             }
         }
         match news {
-            FuzzyUpdate::Exist { pattern, services, .. } => self.differ(&pattern, services, false),
+            FuzzyUpdate::Exist { pattern, names, .. } => self.differ(&pattern, names, false),
             FuzzyUpdate::Complete(_) => {}
-            FuzzyUpdate::Changed { service, .. } => drop(self.again.insert(service)),
+            FuzzyUpdate::Changed { name, .. } => drop(self.again.insert(name)),
         }
     }
 
@@ -197,26 +197,26 @@ impl FuzzyWatcher {
 }
 
 impl InitialSync {
-    /// The next services for one message. Those that do not exist any more go to `again`: the Java SDK only removes a name
+    /// The next names for one message. Those that do not exist any more go to `again`: the Java SDK only removes a name
     /// when it is told of a change.
     fn take(
         &mut self,
-        known: impl Fn(&ServiceKey) -> ClientKnowledge,
+        known: impl Fn(&WatchedName) -> ClientKnowledge,
         steps: &mut usize,
-        again: &mut BTreeSet<Arc<ServiceKey>>,
-    ) -> Vec<Arc<ServiceKey>> {
-        let mut services = Vec::new();
-        while services.len() < BATCH
+        again: &mut BTreeSet<WatchedName>,
+    ) -> Vec<WatchedName> {
+        let mut names = Vec::new();
+        while names.len() < BATCH
             && *steps < limits::PUSHES_PER_POLL
-            && let Some(service) = self.waiting.pop_first()
+            && let Some(name) = self.waiting.pop_first()
         {
             *steps += 1;
-            if known(&service) == ClientKnowledge::Exists {
-                services.push(service);
+            if known(&name) == ClientKnowledge::Exists {
+                names.push(name);
             } else {
-                again.insert(service);
+                again.insert(name);
             }
         }
-        services
+        names
     }
 }

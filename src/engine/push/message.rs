@@ -5,7 +5,7 @@ use std::sync::Arc;
 use compact_str::CompactString;
 
 use crate::{
-    model::{ClientId, ConfigKey, NamePattern, ServiceKey},
+    model::{ClientId, ConfigKey, NamePattern, ServiceKey, WatchedName},
     wire::{EncodedList, ServiceInfo},
 };
 
@@ -66,23 +66,23 @@ pub struct FuzzyPush {
 /// The content of a fuzzy watch notification.
 #[derive(Clone, Debug)]
 pub enum FuzzyUpdate {
-    /// These services exist. The client asked for all that match the pattern.
+    /// These names exist. The client asked for all that match the pattern.
     Exist {
         /// The pattern.
         pattern: Arc<NamePattern>,
-        /// Some of the services.
-        services: Vec<Arc<ServiceKey>>,
-        /// Whether the client has not heard of all services yet.
+        /// Some of the names.
+        names: Vec<WatchedName>,
+        /// Whether the client has not heard of all names yet.
         initial: bool,
         /// Which message this is, and how many there are as far as known.
         batch: (usize, usize),
     },
-    /// The client has heard of all services that match the pattern.
+    /// The client has heard of all names that match the pattern.
     Complete(Arc<NamePattern>),
-    /// A service appeared or disappeared.
+    /// A name appeared or disappeared.
     Changed {
-        /// The service.
-        service: Arc<ServiceKey>,
+        /// The name.
+        name: WatchedName,
         /// Whether it exists now.
         exists: bool,
     },

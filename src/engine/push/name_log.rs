@@ -1,26 +1,23 @@
-//! A log of recently created and removed services. Each fuzzy watcher has a cursor into it, and no queue.
+//! A log of recently created and removed services and configs. Each fuzzy watcher has a cursor into it, and no queue.
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    sync::Arc,
-};
+use std::collections::{BTreeMap, VecDeque};
 
-use crate::model::{ServiceKey, limits};
+use crate::model::{WatchedName, limits};
 
 /// The last changes, [`limits::NAME_CHANGES`] at most. They are counted from 1.
 #[derive(Debug, Default)]
-pub(super) struct ServiceNameLog {
-    names: VecDeque<Arc<ServiceKey>>,
+pub(super) struct NameLog {
+    names: VecDeque<WatchedName>,
     last: u64,
     /// The last change of each of these names.
-    newest: BTreeMap<Arc<ServiceKey>, u64>,
+    newest: BTreeMap<WatchedName, u64>,
 }
 
-impl ServiceNameLog {
-    pub(super) fn add(&mut self, service: &Arc<ServiceKey>) {
+impl NameLog {
+    pub(super) fn add(&mut self, name: &WatchedName) {
         self.last += 1;
-        self.names.push_back(service.clone());
-        self.newest.insert(service.clone(), self.last);
+        self.names.push_back(name.clone());
+        self.newest.insert(name.clone(), self.last);
         if self.names.len() > limits::NAME_CHANGES
             && let Some(oldest) = self.names.pop_front()
             && self.newest.get(&oldest).is_some_and(|newest| *newest < self.first())
@@ -40,13 +37,13 @@ impl ServiceNameLog {
     }
 
     /// The name that changed, unless it changed again later.
-    pub(super) fn get(&self, number: u64) -> Option<&Arc<ServiceKey>> {
+    pub(super) fn get(&self, number: u64) -> Option<&WatchedName> {
         let name = self.names.get(usize::try_from(number.checked_sub(self.first())?).ok()?)?;
         (self.newest.get(name) == Some(&number)).then_some(name)
     }
 
     /// The names that changed after a change, up to another one.
-    pub(super) fn between(&self, after: u64, last: u64) -> impl Iterator<Item = &Arc<ServiceKey>> {
+    pub(super) fn between(&self, after: u64, last: u64) -> impl Iterator<Item = &WatchedName> {
         let from = after.saturating_sub(self.first() - 1);
         let count = last.saturating_sub(after.max(self.first() - 1));
         self.names.iter().skip(from as usize).take(count as usize)
@@ -72,8 +69,10 @@ mod tests {
 
     #[test]
     fn the_log_is_bounded_and_knows_the_last_change_of_each_name() {
-        let name = |number: usize| Arc::new(ServiceKey::new("", "", &format!("s{number}")).expect("legal"));
-        let mut log = ServiceNameLog::default();
+        let name = |number: usize| {
+            WatchedName::from(crate::model::ServiceKey::new("", "", &format!("s{number}")).expect("legal"))
+        };
+        let mut log = NameLog::default();
         [1, 2, 1].into_iter().for_each(|number| log.add(&name(number)));
         assert_eq!((1..=4).map(|number| log.get(number).is_some()).collect::<Vec<_>>(), [false, true, true, false]);
         assert_eq!(log.between(1, 3).count(), 2);

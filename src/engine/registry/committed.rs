@@ -66,7 +66,7 @@ impl Registry {
             }
             CommittedChange::Gone(key) => self.unset(&key),
             // The registry does not keep these.
-            CommittedChange::Put(_) | CommittedChange::PutConfig(..) => {}
+            CommittedChange::Put(_) => {}
         }
     }
 

@@ -18,7 +18,7 @@ use crate::{
         Client, ClientNo, Service, ServiceNo, ServiceView, StateHash, directory::Directory, encodings::Encodings,
         history::ChangeHistory,
     },
-    model::{Attributes, ClientId, Millis, NamePattern, Published, ServiceKey, Tick},
+    model::{Attributes, ClientId, Millis, NamePattern, Published, ServiceKey, Tick, WatchedName},
 };
 
 /// The most services or clients that are searched while the index is locked once.
@@ -196,14 +196,18 @@ impl Views {
     }
 
     /// The names of published services that match a pattern, in order.
-    pub fn matching(&self, pattern: &NamePattern) -> impl Iterator<Item = Arc<ServiceKey>> {
+    pub fn matching(&self, pattern: &NamePattern) -> impl Iterator<Item = WatchedName> {
         let group = pattern.group().unwrap_or_default();
         let first = ServiceKey { namespace: pattern.namespace.clone(), group: group.into(), ..ServiceKey::default() };
         let within = |key: &ServiceKey| {
             key.namespace == pattern.namespace && pattern.group().is_none_or(|group| key.group == group)
         };
-        let matching = self.services_behind(first, within).filter(|service| pattern.matches(&service.key));
-        matching.filter(|service| !service.lock().publications.is_empty()).map(|service| service.key.clone())
+        let matching = self
+            .services_behind(first, within)
+            .filter(|service| pattern.matches_parts(&service.key.group, &service.key.name));
+        matching
+            .filter(|service| !service.lock().publications.is_empty())
+            .map(|service| WatchedName::Service(service.key.clone()))
     }
 
     /// How many services of a group lists show, and the names on one page. The first page is 1.

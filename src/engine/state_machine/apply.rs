@@ -223,8 +223,8 @@ impl Edit<'_> {
 
     pub(super) fn put(&mut self, thing: CommittedValue) {
         let (key, value) = (thing.key(), encode(&thing));
-        if self.set(PairKey::Thing(key.clone()), Some(value.clone())) {
-            self.changes.push(put(&key, &value, || thing));
+        if self.set(PairKey::Thing(key), Some(value.clone())) {
+            self.changes.push(put(thing, &value));
         }
     }
 

@@ -2,13 +2,14 @@
 
 use std::mem::size_of;
 
+use compact_str::CompactString;
 use imbl::OrdMap;
 
 use crate::{
     engine::state_machine::{apply::Edit, state::PairKey},
     model::{
         ChangedBy, CommittedKey, CommittedValue, Config, ConfigError, ConfigKey, ConfigOperation, FormerConfig,
-        Outcome, limits,
+        Outcome, Precondition, VersionEnd, limits,
     },
 };
 
@@ -24,7 +25,7 @@ impl FormerConfigs {
     /// Follows a pair whose value had `old` bytes and has `new` ones. 0 if there is none.
     pub(super) fn follow(&mut self, key: &PairKey, old: usize, new: usize) {
         let PairKey::Thing(CommittedKey::FormerConfig(config, until)) = key else { return };
-        let size = |value| if value == 0 { 0 } else { value + size_of::<PairKey>() };
+        let size = |value| if value == 0 { 0 } else { value + size_of::<(PairKey, FormerConfig)>() };
         self.bytes = self.bytes + size(new) - size(old);
         if new == 0 {
             self.by_age.remove(until);
@@ -36,32 +37,55 @@ impl FormerConfigs {
 
 impl Edit<'_> {
     pub(super) fn config(&mut self, operation: ConfigOperation) -> Outcome {
-        match operation {
-            ConfigOperation::Publish { config, expected } => self.publish(config, expected.as_deref()),
-            ConfigOperation::Remove { key, by } => {
-                if let Some(known) = self.known_config(&key) {
-                    self.remove(CommittedKey::Config(key));
-                    self.add_former_version(known, by, true);
-                }
-                Outcome::Done
-            }
-        }
+        let changed = match operation {
+            ConfigOperation::Publish { config, expected } => self.publish(config, &expected),
+            ConfigOperation::Remove { key, gray, by, expected } => self.remove_config(&key, &gray, &by, &expected),
+        };
+        changed.map_or_else(|refusal| Outcome::Refused(refusal.into()), |()| Outcome::Done)
     }
 
-    fn publish(&mut self, mut config: Box<Config>, expected: Option<&str>) -> Outcome {
+    fn publish(&mut self, mut config: Box<Config>, expected: &Precondition) -> Result<(), ConfigError> {
+        let gray = config.audience.gray_name();
+        let known = self.expected_config(&config.key, &gray, expected)?;
         config.revision = self.next_revision();
-        if let Some(known) = self.known_config(&config.key) {
-            if expected.is_some_and(|expected| known.md5 != expected) {
-                return Outcome::Refused(ConfigError::Changed(config.key, known.md5).into());
+        config.serial = known.as_ref().map_or(config.revision, |known| known.serial);
+        config.attributes.inherit(known.as_ref().map(|known| &known.attributes));
+        // An export has no key, and the same encrypted content is useless without it.
+        if let Some(known) = known.as_ref().filter(|known| known.md5 == config.md5) {
+            config.attributes.data_key = config.attributes.data_key.or_else(|| known.attributes.data_key.clone());
+        }
+        match known {
+            // Some applications publish the same at each start.
+            Some(known) if is_same(&known, &config) => return Ok(()),
+            Some(known) => self.add_former_version(known, config.changed.clone(), false),
+            None if !gray.is_empty() && self.gray_names(&config.key).len() >= limits::GRAY_RELEASES => {
+                let most = limits::GRAY_RELEASES;
+                return Err(ConfigError::Invalid(format!("a config has {most} gray releases at most; stop one first")));
             }
-            if (&known.content, &known.format) == (&config.content, &config.format) {
-                // Some applications publish the same content at each start.
-                return Outcome::Done;
-            }
-            self.add_former_version(known, config.changed.clone(), false);
+            None => {}
         }
         self.put(CommittedValue::Config(config));
-        Outcome::Done
+        Ok(())
+    }
+
+    fn remove_config(
+        &mut self,
+        key: &ConfigKey,
+        gray: &str,
+        by: &ChangedBy,
+        expected: &Precondition,
+    ) -> Result<(), ConfigError> {
+        let known = self.expected_config(key, gray, expected)?;
+        let with_it = if gray.is_empty() { self.gray_names(key) } else { Vec::new() };
+        let all: Vec<Config> =
+            with_it.into_iter().filter_map(|name| self.known_config(key, &name)).chain(known).collect();
+        for (index, config) in all.into_iter().enumerate() {
+            // Each has a revision of its own.
+            self.state.turn += u64::from(index > 0);
+            self.remove(CommittedKey::Config(key.clone(), config.audience.gray_name()));
+            self.add_former_version(config, by.clone(), true);
+        }
+        Ok(())
     }
 
     /// The revision of what this proposal changes.
@@ -69,17 +93,39 @@ impl Edit<'_> {
         self.state.turn + 1
     }
 
-    fn known_config(&self, key: &ConfigKey) -> Option<Config> {
-        match self.state.get(&CommittedKey::Config(key.clone())) {
+    fn known_config(&self, key: &ConfigKey, gray: &str) -> Option<Config> {
+        match self.state.get(&CommittedKey::Config(key.clone(), gray.into())) {
             Some(CommittedValue::Config(config)) => Some(*config),
             _ => None,
         }
     }
 
+    /// The same, if the precondition holds.
+    fn expected_config(
+        &self,
+        key: &ConfigKey,
+        gray: &str,
+        expected: &Precondition,
+    ) -> Result<Option<Config>, ConfigError> {
+        let known = self.known_config(key, gray);
+        let holds = expected.holds(known.as_ref().map_or("", |known| &known.md5));
+        if holds { Ok(known) } else { Err(ConfigError::Changed(key.clone())) }
+    }
+
+    /// The names of the gray releases of a config.
+    fn gray_names(&self, key: &ConfigKey) -> Vec<CompactString> {
+        let all = self.state.keys_like(CommittedKey::Config(key.clone(), CompactString::default()));
+        let names = all.map_while(|one| match one {
+            CommittedKey::Config(of, gray) if of == key => Some(gray.clone()),
+            _ => None,
+        });
+        names.filter(|name| !name.is_empty()).collect()
+    }
+
     /// Keeps a version that this proposal ends, and removes the oldest ones if there are too many.
-    fn add_former_version(&mut self, config: Config, ended: ChangedBy, removed: bool) {
-        let (key, until) = (config.key.clone(), self.next_revision());
-        self.put(CommittedValue::FormerConfig { former: Box::new(FormerConfig { config, ended, removed }), until });
+    fn add_former_version(&mut self, config: Config, by: ChangedBy, is_removal: bool) {
+        let (key, end) = (config.key.clone(), VersionEnd { revision: self.next_revision(), by, is_removal });
+        self.put(CommittedValue::FormerConfig(Box::new(FormerConfig { end, config })));
         let mut all = self.state.former_configs(&key);
         let excess = all.nth_back(limits::FORMER_CONFIGS).cloned();
         drop(all);
@@ -91,4 +137,8 @@ impl Edit<'_> {
             self.remove(CommittedKey::FormerConfig(key, until));
         }
     }
+}
+
+fn is_same(one: &Config, other: &Config) -> bool {
+    (&one.content, &one.attributes, &one.audience) == (&other.content, &other.attributes, &other.audience)
 }

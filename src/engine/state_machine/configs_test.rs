@@ -3,16 +3,16 @@
 use crate::{
     engine::{
         configs::Configs,
+        node::NodeSettings,
         state_machine::{StandaloneMachine, State},
     },
     model::{
-        ChangedBy, CommittedChange, Config, ConfigError, ConfigKey, ConfigOperation, FormerConfig, Outcome, Proposal,
-        ProposalId, limits,
+        Audience, ChangedBy, Config, ConfigAttributes, ConfigError, ConfigKey, ConfigOperation, Outcome, Precondition,
+        Proposal, ProposalId, limits, md5_of,
     },
 };
 
 /// All nodes see the same configs as this one.
-#[derive(Default)]
 struct Scene {
     machine: StandaloneMachine,
     configs: Configs,
@@ -23,86 +23,92 @@ fn key(id: &str) -> ConfigKey {
 }
 
 fn by(user: &str) -> ChangedBy {
-    ChangedBy { at: 5, user: user.into(), address: "10.0.0.1".into() }
+    ChangedBy { user: user.into(), ..ChangedBy::default() }
+}
+
+fn config(id: &str, content: &str) -> Config {
+    Config::new(key(id), content, ConfigAttributes::default(), by("ann"))
 }
 
 impl Scene {
+    fn new() -> Self {
+        Self { machine: StandaloneMachine::default(), configs: Configs::new(NodeSettings::DEFAULT.configs) }
+    }
+
     fn change(&mut self, operation: ConfigOperation) -> Outcome {
         let (outcome, changes) = self.machine.propose(Proposal::Config(operation));
-        assert!(changes.iter().all(|change| self.configs.change(change)), "changes of configs");
+        assert!(changes.iter().all(|change| self.configs.change(change).is_some()), "changes of configs");
         outcome
     }
 
-    fn publish(&mut self, id: &str, content: impl Into<String>, expected: Option<&str>) -> Outcome {
-        let content = content.into();
-        // The real MD5 of long texts would take seconds without optimizations.
-        let config = Config {
-            md5: content[..content.len().min(8)].into(),
-            content,
-            ..Config::new(key(id), "", String::new(), by("ann"))
-        };
-        self.change(ConfigOperation::Publish { config: Box::new(config), expected: expected.map(Into::into) })
+    fn publish(&mut self, config: Config) -> Outcome {
+        self.change(ConfigOperation::publish(config))
     }
 
-    fn content(&self, id: &str) -> Option<String> {
-        self.configs.get(&key(id)).map(|config| config.content)
-    }
-
-    fn history(&self, id: &str) -> Vec<FormerConfig> {
-        self.configs.history(&key(id))
+    /// Each content, with the user who ended it.
+    fn versions(&self, id: &str) -> Vec<String> {
+        let all = self.configs.versions(&key(id)).into_iter();
+        all.map(|(config, end)| format!("{} {}", config.content.text(), end.map_or("-", |end| &end.by.user))).collect()
     }
 }
 
 #[test]
-fn a_config_is_replaced_only_if_it_has_the_expected_md5() {
-    let mut scene = Scene::default();
-    assert_eq!(scene.publish("a", "one", Some("0")), Outcome::Done, "nothing is there yet");
-    let md5 = scene.configs.md5(&key("a"));
-    let refused = ConfigError::Changed(key("a"), md5.clone());
-    assert_eq!(scene.publish("a", "two", Some("0")), Outcome::Refused(refused.into()));
-    assert_eq!(scene.content("a").as_deref(), Some("one"));
-    assert_eq!(scene.publish("a", "two", Some(&md5)), Outcome::Done);
-    assert_eq!(scene.content("a").as_deref(), Some("two"));
+fn a_config_is_changed_only_if_its_precondition_holds() {
+    let (mut scene, refused) = (Scene::new(), Outcome::Refused(ConfigError::Changed(key("a")).into()));
+    let mut publish =
+        |content, expected| scene.change(ConfigOperation::publish(config("a", content)).expecting(expected));
+    assert_eq!(publish("one", Precondition::Md5("0".into())), refused);
+    assert_eq!(publish("one", Precondition::of_nacos("0")), Outcome::Done, "nothing is there yet");
+    assert_eq!(publish("two", Precondition::of_nacos("0")), refused);
+    assert_eq!(publish("two", Precondition::Md5("".into())), refused);
+    assert_eq!(publish("two", Precondition::Md5(md5_of("one"))), Outcome::Done);
+    let remove = ConfigOperation::remove(key("a"), "", by("bob")).expecting(Precondition::Md5(md5_of("one")));
+    assert_eq!((scene.change(remove), scene.versions("a")), (refused, vec!["two -".into(), "one ann".into()]));
 }
 
 #[test]
-fn the_history_has_each_text_and_who_ended_it_also_after_a_removal() {
-    let mut scene = Scene::default();
+fn a_removal_ends_the_gray_releases_and_keeps_all_versions() {
+    let mut scene = Scene::new();
     for content in ["one", "one", "two"] {
-        scene.publish("a", content, None);
+        scene.publish(config("a", content));
     }
-    scene.publish("ab", "other", None);
-    scene.change(ConfigOperation::Remove { key: key("a"), by: by("bob") });
-    scene.change(ConfigOperation::Remove { key: key("a"), by: by("eve") });
-    assert_eq!(scene.content("a"), None);
-    let history = scene.history("a");
-    let shown = history.iter().map(|one| (one.config.content.as_str(), one.ended.user.as_str(), one.removed));
-    assert_eq!(shown.collect::<Vec<_>>(), [("two", "bob", true), ("one", "ann", false)]);
-    assert!(history[0].config.revision > history[1].config.revision);
-    assert_eq!(scene.history("ab"), []);
+    for (id, tag) in [("a", "red"), ("a", "blue"), ("ab", "red")] {
+        scene.publish(Config { audience: Audience::Tag(tag.into()), ..config(id, tag) });
+    }
+    scene.change(ConfigOperation::remove(key("a"), "", by("bob")));
+    scene.change(ConfigOperation::remove(key("a"), "", by("eve")));
+    assert_eq!(scene.versions("a"), ["blue bob", "red bob", "two bob", "one ann"]);
+    assert_eq!(scene.versions("ab"), ["red -"]);
+}
+
+#[test]
+fn a_config_has_few_gray_releases() {
+    let mut scene = Scene::new();
+    let mut tagged = |tag: usize, content| {
+        scene.publish(Config { audience: Audience::Tag(tag.to_string().into()), ..config("a", content) })
+    };
+    assert!((0..limits::GRAY_RELEASES).all(|tag| tagged(tag, "x") == Outcome::Done));
+    assert!(tagged(99, "x") != Outcome::Done && tagged(0, "y") == Outcome::Done);
 }
 
 #[test]
 fn the_oldest_versions_go_first() {
-    let mut scene = Scene::default();
+    let mut scene = Scene::new();
     for number in 0..limits::FORMER_CONFIGS + 5 {
-        scene.publish("a", number.to_string(), None);
+        scene.publish(config("a", &number.to_string()));
     }
-    let history = scene.history("a");
-    assert_eq!((history.len(), history.last().expect("some").config.content.as_str()), (limits::FORMER_CONFIGS, "4"));
-    // Long texts push out the versions of all configs, and never a current content.
-    scene.publish("long", "x", None);
-    for number in 0..limits::FORMER_CONFIG_BYTES / limits::CONFIG_BYTES + 2 {
-        let id = format!("long{}", number % 9);
-        scene.publish(&id, format!("{number}{}", "x".repeat(limits::CONFIG_BYTES)), None);
-    }
-    scene.publish("long1", "short", None);
-    assert_eq!(scene.history("a").len(), limits::FORMER_CONFIGS, "there is still room");
-    for number in 0..12 {
-        scene.publish("long2", format!("{number}{}", "y".repeat(limits::CONFIG_BYTES)), None);
-    }
-    assert_eq!(scene.history("a"), []);
-    assert!(scene.content("a").is_some() && scene.content("long").is_some());
+    let versions = scene.versions("a");
+    assert_eq!((versions.len(), versions.last().expect("some").as_str()), (1 + limits::FORMER_CONFIGS, "4 ann"));
+    // Long versions push out those of all configs, and never a current one.
+    let mut publish_long = |count: usize, letter: &str| {
+        for number in 0..count {
+            let mut long = config(&format!("long{}", number % 4), &format!("{letter}{number}"));
+            long.attributes.schema = Some(letter.repeat(limits::FORMER_CONFIG_BYTES / 64).into());
+            scene.publish(long);
+        }
+        scene.versions("a").len()
+    };
+    assert_eq!([publish_long(60, "x"), publish_long(10, "y")], [1 + limits::FORMER_CONFIGS, 1]);
 }
 
 /// Snapshots and the disk have the pairs only.
@@ -110,8 +116,7 @@ fn the_oldest_versions_go_first() {
 fn a_restored_state_keeps_the_same_versions() {
     let mut one = State::default();
     let publish = |state: &mut State, number: u64| {
-        let config = Box::new(Config::new(key("a"), "", number.to_string(), by("ann")));
-        let proposal = Proposal::Config(ConfigOperation::Publish { config, expected: None });
+        let proposal = Proposal::Config(ConfigOperation::publish(config("a", &number.to_string())));
         state.apply(&ProposalId { origin: 1, number, oldest: number }, proposal)
     };
     (0..20).for_each(|number| drop(publish(&mut one, number)));
@@ -123,9 +128,14 @@ fn a_restored_state_keeps_the_same_versions() {
         assert_eq!(publish(&mut one, number).pairs, publish(&mut two, number).pairs);
     }
     assert_eq!(one.hash(), two.hash());
-    let mut configs = Configs::default();
-    for change in State::default().differences(&two).into_iter().chain(two.changes()) {
-        assert!(matches!(change, CommittedChange::PutConfig(..)) && configs.change(&change));
-    }
-    assert_eq!(configs.history(&key("a")).len(), limits::FORMER_CONFIGS);
+    let mut configs = Scene::new().configs;
+    assert!(
+        State::default()
+            .differences(&two)
+            .into_iter()
+            .chain(two.changes())
+            .all(|change| configs.change(&change).is_some())
+    );
+    assert_eq!(configs.versions(&key("a")).len(), 1 + limits::FORMER_CONFIGS);
+    assert_eq!(configs.with_serial(1).map(|config| config.content.text()), Some("59".into()));
 }

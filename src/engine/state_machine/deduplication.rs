@@ -34,7 +34,7 @@ pub(super) struct AppliedProposal {
     outcome: Outcome,
     /// The oldest number of the same origin that somebody waited for when this proposal was made.
     oldest: u64,
-    /// How many proposals were applied up to this one, over all origins.
+    /// The turn of the state after this proposal.
     pub(super) turn: u64,
 }
 

@@ -32,7 +32,7 @@ pub struct State {
     pub(super) pairs: OrdMap<Arc<PairKey>, Bytes>,
     /// The sum of the hashes of all pairs.
     hash: u64,
-    /// How many proposals were applied so far.
+    /// Grows with each proposal. It numbers the revisions of configs.
     pub(super) turn: u64,
     pub(super) former: FormerConfigs,
 }
@@ -70,7 +70,7 @@ impl State {
 
     /// The changes that make an empty registry equal to this state, by key.
     pub fn changes(&self) -> impl Iterator<Item = CommittedChange> + '_ {
-        self.encoded_things().map(|(key, value)| put(key, value, || decoded(value)))
+        self.encoded_things().map(|(_, value)| put(decoded(value), value))
     }
 
     /// The former versions of a config, the oldest first.
@@ -110,7 +110,7 @@ impl State {
         let news = newer.encoded_things().filter(|(key, value)| before(key) != Some(*value));
         // First what is gone, because something new may need the same address.
         let gone = gone.map(|(key, _)| CommittedChange::Gone(key.clone()));
-        gone.chain(news.map(|(key, value)| put(key, value, || decoded(value)))).collect()
+        gone.chain(news.map(|(_, value)| put(decoded(value), value))).collect()
     }
 
     /// The keys from `first` on that are of the same kind, and of the same service if they belong to one.
@@ -136,14 +136,9 @@ impl State {
     }
 }
 
-/// The change that adds a thing with this key and encoded value.
-pub(super) fn put(key: &CommittedKey, value: &Bytes, thing: impl FnOnce() -> CommittedValue) -> CommittedChange {
-    match key {
-        CommittedKey::Config(_) | CommittedKey::FormerConfig(..) => {
-            CommittedChange::PutConfig(key.clone(), value.clone())
-        }
-        _ => CommittedChange::Put(thing()),
-    }
+/// The change that adds a thing with this encoding.
+pub(super) fn put(thing: CommittedValue, encoded: &Bytes) -> CommittedChange {
+    CommittedChange::Put(thing.sharing(encoded))
 }
 
 /// Decodes a value of a state. All values were encoded here, or checked when they were restored.

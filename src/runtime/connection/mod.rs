@@ -9,6 +9,7 @@
 mod budget;
 mod idle_ejector;
 mod listen;
+mod listener_table;
 mod login;
 mod outbound;
 mod request_id;
@@ -32,6 +33,7 @@ use tokio::sync::Notify;
 pub(crate) use budget::{BudgetError, ReadGuard, Reservation};
 pub use idle_ejector::Liveness;
 pub(crate) use listen::listen;
+pub(crate) use listener_table::{ListenerEntry, ListenerTable, ListeningClient};
 pub use login::ConnectionLogin;
 pub use outbound::Outbound;
 pub(crate) use outbound::{OutboundBody, payload};
@@ -39,7 +41,7 @@ pub use table::{ConnectionSettings, Connections, Limits, SetupError, TransportGu
 pub use watches::{KeyWatch, KeyWatches};
 pub(crate) use xds_acks::{DiscoveryReader, DiscoveryReaders};
 
-use crate::model::{Attributes, ClientId, CloseReason, Tick};
+use crate::model::{Attributes, ClientId, CloseReason, Recipient, Tick};
 
 /// One accepted transport (a TCP connection). It identifies the client: all calls on it come from the same client.
 #[derive(Debug)]
@@ -71,7 +73,14 @@ enum ConnectionPhase {
     /// Not set up yet.
     New,
     /// Set up. Pushes are sent on this stream.
-    Registered { outbound: Arc<Outbound>, client: Attributes },
+    Registered {
+        outbound: Arc<Outbound>,
+        client: Attributes,
+        /// Chooses gray releases of configs. May be empty.
+        tag: CompactString,
+        /// None until the client listens to a config.
+        listener: Option<Arc<ListenerEntry>>,
+    },
     /// Closed. Requests are refused.
     Closed(CloseReason),
 }
@@ -131,6 +140,26 @@ impl Connection {
             ConnectionPhase::Registered { client, .. } => client.agent.clone(),
             ConnectionPhase::New | ConnectionPhase::Closed(_) => CompactString::default(),
         }
+    }
+
+    /// What decides which gray releases the client gets. As in Nacos, the address that it names as its own counts.
+    pub(crate) fn recipient(&self) -> Recipient {
+        let (address, tag) = match &*self.phase.lock() {
+            ConnectionPhase::Registered { client, tag, .. } => (client.host.clone(), tag.clone()),
+            ConnectionPhase::New | ConnectionPhase::Closed(_) => Default::default(),
+        };
+        Recipient { address: if address.is_empty() { self.id.host_port().0.into() } else { address }, tag }
+    }
+
+    /// The entry of the client in the table of config listeners. With a `table` it is added if it has none.
+    pub(crate) fn listener(&self, table: Option<&Arc<ListenerTable>>) -> Option<Arc<ListenerEntry>> {
+        let recipient = self.recipient();
+        let ConnectionPhase::Registered { client, listener, .. } = &mut *self.phase.lock() else { return None };
+        if let Some(table) = table.filter(|_| listener.is_none()) {
+            let client = ListeningClient { recipient, agent: client.agent.clone(), app: client.app.clone() };
+            *listener = Some(Arc::new(table.add(client)));
+        }
+        listener.clone()
     }
 
     /// Counts a message or a stream as unfinished, until the result is dropped.

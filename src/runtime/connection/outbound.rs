@@ -111,16 +111,11 @@ impl Outbound {
             StreamPush::Names(push) => {
                 let id = request_id::of_push(push.number);
                 match &push.news {
-                    FuzzyUpdate::Exist { pattern, services, initial, batch } => {
-                        let body = wire::notify_names(id, &pattern.text, services, *initial, *batch);
-                        ("NamingFuzzyWatchSyncRequest", body)
+                    FuzzyUpdate::Exist { pattern, names, initial, batch } => {
+                        wire::notify_names(id, pattern, names, *initial, *batch)
                     }
-                    FuzzyUpdate::Complete(pattern) => {
-                        ("NamingFuzzyWatchSyncRequest", wire::notify_names(id, &pattern.text, &[], true, (1, 1)))
-                    }
-                    FuzzyUpdate::Changed { service, exists } => {
-                        ("NamingFuzzyWatchChangeNotifyRequest", wire::notify_name_changed(id, service, *exists))
-                    }
+                    FuzzyUpdate::Complete(pattern) => wire::notify_names(id, pattern, &[], true, (1, 1)),
+                    FuzzyUpdate::Changed { name, exists } => wire::notify_name_changed(id, name, *exists),
                 }
             }
         })

@@ -24,7 +24,8 @@ use crate::{
     runtime::{
         Party, Runtime,
         connection::{
-            BudgetError, Connection, ConnectionPhase, DiscoveryReaders, KeyWatches, Liveness, Outbound, Reservation,
+            BudgetError, Connection, ConnectionPhase, DiscoveryReaders, KeyWatches, ListenerTable, Liveness, Outbound,
+            Reservation,
             budget::Budget,
             idle_ejector::{IdleAction, idle_action},
             request_id,
@@ -90,6 +91,7 @@ pub struct Connections {
     /// Budget for requests and responses in progress on all connections.
     budget: Budget,
     config_watches: Arc<KeyWatches<ConfigKey>>,
+    listeners: Arc<ListenerTable>,
     service_watches: Arc<KeyWatches<Arc<ServiceKey>>>,
     discovery_readers: Arc<DiscoveryReaders>,
 }
@@ -134,6 +136,7 @@ impl Connections {
             detection_of_all: Mutex::default(),
             budget,
             config_watches: Arc::default(),
+            listeners: Arc::default(),
             service_watches: Arc::default(),
             discovery_readers: Arc::default(),
         })
@@ -157,6 +160,11 @@ impl Connections {
     /// What the clients of xDS streams have acknowledged.
     pub(crate) fn discovery_readers(&self) -> &Arc<DiscoveryReaders> {
         &self.discovery_readers
+    }
+
+    /// Which contents the listeners of configs have.
+    pub(crate) fn listeners(&self) -> &Arc<ListenerTable> {
+        &self.listeners
     }
 
     /// Who waits until a config changes.
@@ -213,6 +221,7 @@ impl Connections {
         &self,
         connection: &Arc<Connection>,
         client: Attributes,
+        tag: &str,
         outbound: &Arc<Outbound>,
     ) -> Result<(), SetupError> {
         let mut phase = connection.phase.lock();
@@ -226,7 +235,7 @@ impl Connections {
         debug_assert!(connected.is_ok(), "the node never refuses a connect");
         connection.touch(self.runtime.clock().tick());
         tracing::debug!(connection = %connection.id, version = client.agent.as_str(), "connected");
-        *phase = ConnectionPhase::Registered { outbound: outbound.clone(), client };
+        *phase = ConnectionPhase::Registered { outbound: outbound.clone(), client, tag: tag.into(), listener: None };
         drop(phase);
         connection.changed.notify_waiters();
         Ok(())
@@ -251,7 +260,7 @@ impl Connections {
             // Plain HTTP connections are not counted.
             ::metrics::counter!(names::DISCONNECTIONS, "reason" => reason.name()).increment(1);
         }
-        if let ConnectionPhase::Registered { outbound, client } = before {
+        if let ConnectionPhase::Registered { outbound, client, .. } = before {
             self.table.write().remove(connection);
             let gone = self.runtime.handle(Input::Disconnect(connection.id.clone(), reason));
             debug_assert!(gone.is_ok(), "the node never refuses a disconnect");

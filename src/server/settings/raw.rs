@@ -213,8 +213,8 @@ settings! {
     client_bytes: usize = 64 * 1024 * 1024, BYTES;
     /// Limit for the metadata of one instance, in bytes of UTF-8 (keys and values); Nacos allows 1024 characters [default: 65536]
     metadata_bytes: usize = 64 * 1024, BYTES;
-    /// Limit for the content of one config, in bytes; at most 1048576 [default: 102400]
-    config_bytes: usize = 100 * 1024, 1..=limits::CONFIG_BYTES;
+    /// Limit for the content of one config, in bytes; at most 1048576 [default: 1048576]
+    config_bytes: usize = limits::CONFIG_BYTES, 1..=limits::CONFIG_BYTES;
     /// Limit for all configs together, in bytes; former versions take up to 64 MiB more [default: 268435456]
     config_total_bytes: usize = 256 * 1024 * 1024, BYTES;
     /// Size of the cache for encoded instance lists, in bytes [default: 67108864]

@@ -11,7 +11,7 @@
     <nacos.version>2.5.1</nacos.version>
     <build>target</build>
     <!-- Needs 3.x. For that, set this to `none`. -->
-    <skipped>Names.java</skipped>
+    <skipped>*Names.java</skipped>
     <maven.compiler.release>17</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
   </properties>

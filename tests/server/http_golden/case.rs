@@ -71,6 +71,17 @@ pub struct Request {
     /// Placeholders that get their values from the response, and where.
     #[serde(default)]
     pub capture: BTreeMap<String, String>,
+    /// The same for values that stay in later responses.
+    #[serde(default)]
+    pub take: BTreeMap<String, String>,
+    /// Names and texts of files, which are sent as one zip.
+    pub upload: Option<Vec<(String, String)>>,
+    /// Nobody waits for the response.
+    #[serde(default)]
+    pub background: bool,
+    /// Headers of the response that count like its body.
+    #[serde(default)]
+    pub check_headers: Vec<String>,
     pub expect_status: Option<u16>,
     target: Option<String>,
 }
@@ -93,12 +104,15 @@ pub struct Followup {
 }
 
 /// A recorded response or one of Roster, with placeholders.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Answer {
     /// 0 if the connection failed.
     pub status: u16,
     pub headers: BTreeMap<String, String>,
+    /// `None` for a header that is missing.
+    #[serde(default)]
+    pub checked_headers: BTreeMap<String, Option<String>>,
     pub body_kind: String,
     pub body: Value,
 }
@@ -149,8 +163,8 @@ pub fn read(version: &str) -> (usize, Vec<Case>) {
     (files.len(), cases)
 }
 
-/// The values of the placeholders in one case.
-pub struct Placeholders(BTreeMap<String, String>);
+/// The values of the placeholders in one case, and those that are not turned back in responses.
+pub struct Placeholders(BTreeMap<String, String>, BTreeMap<String, String>);
 
 impl Placeholders {
     /// Creates values that no other case has.
@@ -165,7 +179,7 @@ impl Placeholders {
             ("IP", format!("10.77.{high}.{low}")),
             ("IP2", format!("10.77.{}.{low}", high + 100)),
         ];
-        Self(values.map(|(name, value)| (name.to_owned(), value)).into())
+        Self(values.map(|(name, value)| (name.to_owned(), value)).into(), BTreeMap::new())
     }
 
     /// Sets a value from a response.
@@ -173,10 +187,18 @@ impl Placeholders {
         self.0.insert(name.to_owned(), value.to_owned());
     }
 
+    /// Sets a value that is not turned back.
+    pub fn take(&mut self, name: &str, value: &str) {
+        self.1.insert(name.to_owned(), value.to_owned());
+    }
+
     /// Replaces the placeholders by their values.
     pub fn fill(&self, text: &str) -> String {
         // No value contains a placeholder, so one pass is enough.
-        self.0.iter().fold(text.to_owned(), |text, (name, value)| text.replace(&format!("${{{name}}}"), value))
+        self.0
+            .iter()
+            .chain(&self.1)
+            .fold(text.to_owned(), |text, (name, value)| text.replace(&format!("${{{name}}}"), value))
     }
 
     /// The same for JSON, including member names.

@@ -22,6 +22,9 @@ const UNREAD: [&str; 12] = [
     "lastRefTime",
 ];
 
+/// Members with JSON in a string. The order of its members does not count.
+const JSON_IN_TEXT: [&str; 2] = ["/extInfo", "/grayRule"];
+
 /// How similar two bodies must be.
 #[derive(Clone, Copy, PartialEq)]
 enum Likeness {
@@ -103,6 +106,10 @@ impl Differences {
         if !is_any(&case.volatile, &format!("{place}/status")) && recorded.status != ours.status {
             self.status.push(format!("{place}/status: recorded {}, ours {}", recorded.status, ours.status));
         }
+        if recorded.checked_headers != ours.checked_headers {
+            self.status
+                .push(format!("{place}: recorded {:?}, ours {:?}", recorded.checked_headers, ours.checked_headers));
+        }
         let (theirs, own) = (recorded.media_type(), ours.media_type());
         if theirs != own && !is_any(&case.volatile, &format!("{place}/headers/content-type")) {
             self.media_type.push(format!("{place}: media type recorded '{theirs}', ours '{own}'"));
@@ -176,6 +183,14 @@ impl Comparison<'_> {
             (Value::Array(theirs), Value::Array(own)) => {
                 let pairs = theirs.iter().zip(own).enumerate();
                 pairs.flat_map(|(at, (theirs, own))| self.differences(theirs, own, &format!("{here}/{at}"))).collect()
+            }
+            (Value::String(theirs), Value::String(own)) if JSON_IN_TEXT.iter().any(|name| here.ends_with(name)) => {
+                let parsed = |text| serde_json::from_str::<Value>(text).expect("JSON");
+                Self { likeness: Likeness::Exact, ..*self }.differences(
+                    &parsed(theirs),
+                    &parsed(own),
+                    &format!("{here}/json"),
+                )
             }
             _ if is_same(recorded, ours) => Vec::new(),
             _ => vec![format!("{here}: recorded {}, ours {}", short(recorded), short(ours))],
@@ -268,7 +283,7 @@ mod tests {
 
     fn answer(status: u16, kind: &str, body: Value) -> Answer {
         let headers = [("content-type".to_owned(), "a/b;c=d".to_owned())];
-        Answer { status, headers: headers.into(), body_kind: kind.to_owned(), body }
+        Answer { status, headers: headers.into(), body_kind: kind.to_owned(), body, ..Answer::default() }
     }
 
     fn degree((status, kind, body): (u16, &str, Value), ours: (u16, &str, Value)) -> Degree {

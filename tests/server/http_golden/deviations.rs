@@ -26,7 +26,6 @@ const LONG_NAME: &str = "Names may be as long as the check allows";
 const ONE_SERVER: &str = "One server serves all versions and the console, with and without the context path";
 const SERVED: &str = "The older versions are always served";
 const NAMING_ONLY: &str = "The server reports that it only has the naming module";
-const CONFIG_TOOLS: &str = "Roster does not have all operations for managing configs";
 const PAGE: &str = "Roster has its own page for browsers";
 const NO_SUCH_PATH: &str = "An unknown path is answered with 404";
 const REPORT: &str = "Nodes do not report to each other over HTTP";
@@ -66,7 +65,27 @@ const FIRST_ADMIN: &str = "If there is an admin, only admins may call this";
 const ADMINS: &str = "There may be several admins";
 const SILENT: &str = "A refused change has an error. Nacos 3.0.3 answers with 200 and nothing";
 
+const REPEATED: &str =
+    "The same content again is no change. Otherwise restarts of applications would push out the history";
+const OWN_ENTRY: &str =
+    "An entry of the history is only found under its own name. Status 403 would reveal those of others";
+const DEFECT: &str = "The recording shows a defect of Nacos, and names the better response";
+
 pub const DEVIATIONS: &[Deviation] = &[
+    Deviation { id: "v1-history/same-text", why: REPEATED },
+    Deviation { id: "v2-config/history-entry-of-other", why: OWN_ENTRY },
+    Deviation { id: "v1-cas/parameter", why: DEFECT },
+    Deviation { id: "v1-gray/beta-after-delete", why: DEFECT },
+    Deviation { id: "v1-gray/tag-delete-name", why: DEFECT },
+    Deviation { id: "v1-publish/namespace-public-read", why: DEFECT },
+    Deviation { id: "v1-zip/import-abort", why: DEFECT },
+    Deviation { id: "v1-zip/import-skip", why: DEFECT },
+    Deviation { id: "v3-admin-gray/rule-parameters", why: DEFECT },
+    Deviation { id: "v3-admin-history/unknown-entry", why: DEFECT },
+    Deviation { id: "v3-console-config/zip-import-old", why: DEFECT },
+    Deviation { id: "v1-compat/closed", why: SERVED },
+    Deviation { id: "v1-publish/missing-parameters", why: CALLER },
+    Deviation { id: "root-misc/path-get-nacos-v1-cs-configs", why: CALLER },
     Deviation { id: "v1-instance/update-nothing-but-the-key-resets", why: ONLY_SET },
     Deviation { id: "v2-instance/update-nothing-but-the-key-resets", why: ONLY_SET },
     Deviation { id: "v3-admin-instance/partial-nothing", why: ONLY_SET },
@@ -157,7 +176,6 @@ pub const DEVIATIONS: &[Deviation] = &[
     Deviation { id: "v3-client-instance/register-metadata-json-numbers-and-null", why: LABEL },
     Deviation { id: "root-misc/path-get", why: PAGE },
     Deviation { id: "root-misc/path-post-nacos-v3-auth-user-login", why: ONE_SERVER },
-    Deviation { id: "root-misc/path-get-nacos-v1-cs-configs", why: CONFIG_TOOLS },
     Deviation { id: "v1-console-state/state-server-state", why: NAMING_ONLY },
     Deviation { id: "v1-console-state/health-v1-post-liveness", why: METHOD },
     Deviation { id: "v1-console-state/health-v1-post-readiness", why: METHOD },
@@ -209,7 +227,6 @@ pub const DEVIATIONS: &[Deviation] = &[
     Deviation { id: "v3-admin-ops/switch-set-pushcachemillis=500", why: CALLER },
     Deviation { id: "v3-admin-ops/switch-set-limitedurlmap=broken", why: CALLER },
     Deviation { id: "v3-console-state/state-state", why: NAMING_ONLY },
-    Deviation { id: "v3-console-state/state-config-list-refused-or-not", why: CONFIG_TOOLS },
     Deviation { id: "v3-console-state/path-get-next", why: NO_SUCH_PATH },
     Deviation { id: "v3-console-state/path-get-v3-console-zzz", why: NO_SUCH_PATH },
     Deviation { id: "v3-console-state/path-get-v1-auth-login", why: NO_SUCH_PATH },

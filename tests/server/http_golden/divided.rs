@@ -67,7 +67,7 @@ fn writes_that_need_the_raft_group_fail_with_the_reason() {
 }
 
 /// Parts of paths that are always served. They are about the node itself or about ephemeral instances.
-const INDEPENDENT: [&str; 18] = [
+const INDEPENDENT: [&str; 20] = [
     "/roster/v1/cluster",
     "/roster/v1/access/",
     "/openapi.json",
@@ -86,6 +86,8 @@ const INDEPENDENT: [&str; 18] = [
     "/ns/client",
     "/client/publish/list",
     "/client/subscribe/list",
+    "/cs/listener",
+    "/listener/ip",
 ];
 
 #[test]

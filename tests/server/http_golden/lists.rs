@@ -17,7 +17,9 @@ pub struct Fixtures {
     pub slow: usize,
 }
 
-pub const FIXTURES: [Fixtures; 2] = [
+pub const FIXTURES: [Fixtures; 4] = [
+    Fixtures { version: "config-2.5.1", files: 12, cases: 79, slow: 0 },
+    Fixtures { version: "config-3.0.3", files: 14, cases: 71, slow: 0 },
     Fixtures { version: "2.5.1", files: 34, cases: 1_359, slow: 24 },
     Fixtures { version: "3.0.3", files: 22, cases: 947, slow: 24 },
 ];

@@ -8,7 +8,7 @@ use super::{
     case::{Answer, Case, Placeholders, Request, read},
     compare::{Degree, Differences},
     lists,
-    send::{Target, send},
+    send::{Target, send, wire},
 };
 use crate::{auth, support::Node};
 
@@ -91,7 +91,13 @@ pub async fn run_one(to: &Target, number: usize, case: Arc<Case>) -> Ran {
         answers += &format!("    {} {} → {} {}\n", request.method, request.path, ours.status, ours.body);
     };
     let mut values = Placeholders::new(number);
+    let mut polls = JoinSet::new();
     for (at, request) in case.setup.iter().enumerate() {
+        if request.background {
+            let (to, poll) = (to.clone(), wire(request, &values));
+            polls.spawn(async move { to.send(&poll).await });
+            continue;
+        }
         let ours = send(to, request, &mut values).await;
         note(request, &ours);
         differences.setup(at, request.expect_status, &ours);
@@ -133,7 +139,8 @@ async fn read_settled(
         let ours = send(to, request, values).await;
         let mut differences = Differences::default();
         differences.answer(case, place, recorded, &ours);
-        let is_due = request.method != "GET" || after_ms < REAL_WAIT || lists::deviation(&case.id).is_some();
+        let has_waited = after_ms >= REAL_WAIT || case.setup.iter().any(|request| request.background);
+        let is_due = request.method != "GET" || !has_waited || lists::deviation(&case.id).is_some();
         if is_due || differences.degree() >= Degree::wanted(case) || Instant::now() > deadline {
             return ours;
         }

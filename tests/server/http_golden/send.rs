@@ -1,13 +1,16 @@
 //! Sends recorded requests, and converts responses to the format of the recordings.
 
-use std::{fmt::Write as _, io};
+use std::{collections::BTreeMap, fmt::Write as _, io};
 
 use axum::Router;
 use base64::{Engine, prelude::BASE64_STANDARD};
 use serde_json::Value;
 
 use super::case::{Answer, Pairs, Placeholders, Request};
-use crate::support::{HttpAnswer, HttpRequest};
+use crate::{
+    config_tools::{unzipped, upload},
+    support::{HttpAnswer, HttpRequest},
+};
 
 /// The headers that were recorded.
 const HEADERS: [&str; 6] =
@@ -46,21 +49,26 @@ pub async fn send(to: &Target, request: &Request, values: &mut Placeholders) -> 
             let text = String::from_utf8(answer.body.clone())
                 .unwrap_or_else(|fault| format!("base64:{}", BASE64_STANDARD.encode(fault.as_bytes())));
             capture(request, &text, values);
-            normal(to, &answer, &text, values)
+            let checked =
+                request.check_headers.iter().map(|name| (name.clone(), answer.header(name).map(str::to_owned)));
+            Answer { checked_headers: checked.collect(), ..normal(to, &answer, &text, values) }
         }
-        Err(fault) => {
-            Answer { status: 0, headers: Default::default(), body_kind: "error".into(), body: fault.to_string().into() }
-        }
+        Err(fault) => Answer { body_kind: "error".into(), body: fault.to_string().into(), ..Answer::default() },
     }
 }
 
 /// The request with values instead of placeholders.
-fn wire(request: &Request, values: &Placeholders) -> HttpRequest {
+pub fn wire(request: &Request, values: &Placeholders) -> HttpRequest {
     let mut target = quoted(&values.fill(&request.path));
     match (&request.rawquery, &request.query) {
         (Some(raw), _) => target += &format!("?{}", values.fill(raw)),
         (None, Some(pairs)) if pairs.iter().next().is_some() => target += &format!("?{}", encoded(pairs, values)),
         _ => {}
+    }
+    if let Some(files) = &request.upload {
+        let fields =
+            request.form.iter().flat_map(Pairs::iter).map(|(name, value)| (name.to_owned(), values.fill(value)));
+        return upload(&target, &fields.collect::<Vec<_>>(), files);
     }
     let mut headers = vec![("User-Agent".to_owned(), "conformance/1.0".to_owned()), ("Accept".into(), "*/*".into())];
     let mut of_type = |media_type: &str| headers.push(("Content-Type".into(), media_type.into()));
@@ -118,6 +126,26 @@ fn capture(request: &Request, text: &str, values: &mut Placeholders) {
             values.set(name, value);
         }
     }
+    for (name, pointer) in &request.take {
+        values.take(name, json.pointer(pointer).and_then(Value::as_str).unwrap_or_default());
+    }
+}
+
+/// A file of an export. An index becomes a sorted list, without empty values.
+fn exported((name, text): (String, String)) -> (String, Value) {
+    let mut entries: Vec<Value> = match name.as_str() {
+        ".meta.yml" => text.lines().map(Value::from).collect(),
+        ".metadata.yml" => {
+            let mut index: BTreeMap<String, Vec<BTreeMap<String, Option<String>>>> =
+                serde_saphyr::from_str(&text).expect("YAML");
+            let entries = index.remove("metadata").expect("a list").into_iter();
+            let given = |(name, text): (String, Option<String>)| Some((name, text.filter(|text| !text.is_empty())?));
+            entries.map(|entry| entry.into_iter().filter_map(given).collect()).collect()
+        }
+        _ => return (name, text.into()),
+    };
+    entries.sort_by_key(|entry| format!("{} {} {entry}", entry["group"], entry["dataId"]));
+    (name, entries.into())
 }
 
 /// The response with placeholders instead of values. A JSON body is parsed.
@@ -128,11 +156,12 @@ fn normal(to: &Target, answer: &HttpAnswer, text: &str, values: &Placeholders) -
     let text = turned_back(text);
     let is_json = answer.header("content-type").is_some_and(|media_type| media_type.contains("json"));
     let (kind, body) = match serde_json::from_str::<Value>(&text) {
+        _ if let Some(files) = unzipped(&answer.body) => ("zip", files.into_iter().map(exported).collect()),
         _ if text.is_empty() => ("empty", Value::Null),
         Ok(json) if json.is_object() || json.is_array() || json.is_boolean() || is_json => ("json", json),
         _ => ("text", Value::String(text)),
     };
-    Answer { status: answer.status, headers, body_kind: kind.to_owned(), body }
+    Answer { status: answer.status, headers, body_kind: kind.to_owned(), body, ..Answer::default() }
 }
 
 #[test]

@@ -4,6 +4,7 @@
 const main = document.querySelector("main");
 const texts = document.body.dataset;
 const offline = document.querySelector("#offline");
+const JSON_BODY = { "content-type": "application/json" };
 
 /** Shows times in the time zone of the visitor. */
 function localize(root) {
@@ -133,20 +134,36 @@ function result(answer) {
   return `${texts.used} ${[...new Set([...clients, ...answer.silentNodes])].join(", ")}`;
 }
 
-/** Sends a form to the public API. Returns whether that worked. */
-async function send(form) {
+/** Somebody else has changed a config. Shows what the draft would change now, and lets the next request replace the new content. */
+async function showConflict(form, conflict) {
+  const { namespace, group, dataId, content } = Object.fromEntries(new FormData(form));
+  const body = JSON.stringify({ namespace, group, dataId, content });
+  const response = await fetch("/roster/v1/configs/compare", { method: "POST", headers: JSON_BODY, body });
+  const { md5, lines } = await response.json();
+  if (!response.ok || md5 === form.elements.expectedMd5.value) return;
+  form.elements.expectedMd5.value = md5;
+  conflict.querySelector("pre").replaceChildren(...lines.flatMap((line) => {
+    const span = Object.assign(document.createElement("span"), { textContent: line });
+    span.dataset.sign = line[0];
+    return [span, "\n"];
+  }));
+  conflict.hidden = false;
+}
+
+/** Sends a form to the public API. Its button may name another operation. Returns whether that worked. */
+async function send(form, button) {
   const output = [...form.elements].find((element) => element.nodeName === "OUTPUT");
-  const { method, json } = form.dataset;
+  const { method, json } = { ...form.dataset, ...button?.dataset };
   const fields = [...new FormData(form)];
   const options = { method };
-  let url = form.getAttribute("action");
+  let url = button?.getAttribute("formaction") ?? form.getAttribute("action");
   if (method === "DELETE") {
     url += `?${new URLSearchParams(fields)}`;
   } else if (json === undefined) {
     options.body = new URLSearchParams(fields);
   } else {
-    const value = ([name, text]) => [name, "number" in form.elements[name].dataset ? Number(text) : text];
-    options.headers = { "content-type": "application/json" };
+    const value = ([name, text]) => [name, "literal" in form.elements[name].dataset ? JSON.parse(text) : text];
+    options.headers = JSON_BODY;
     options.body = JSON.stringify(Object.fromEntries(fields.map(value)));
   }
   output.className = "";
@@ -155,6 +172,8 @@ async function send(form) {
     const response = await fetch(url, options);
     // Without a login, the page leads to it.
     if (response.status === 403 && (await fetch(location.href)).redirected) return location.reload();
+    const conflict = form.querySelector("#conflict");
+    if (response.status === 409 && conflict) await showConflict(form, conflict);
     const text = await response.text();
     const answer = text.startsWith("{") ? JSON.parse(text) : { message: text };
     const isRefused = !response.ok || (answer.code ?? 0) !== 0;
@@ -181,7 +200,7 @@ document.addEventListener("submit", async (event) => {
   if ("sure" in form.dataset && !confirm(`${label} ${chosen}`.trim() + "?")) return;
   const all = main.querySelector("[data-submit-all]");
   if (all) return all.click();
-  if (!(await send(form))) return;
+  if (!(await send(form, event.submitter))) return;
   if (form.dataset.then) {
     const names = [...new FormData(form)].filter(([name]) => ["namespace", "group", "dataId"].includes(name));
     location.assign(`${form.dataset.then}?${new URLSearchParams(names)}`);
@@ -198,10 +217,15 @@ document.addEventListener("click", async ({ target }) => {
     const forms = [...main.querySelectorAll("form.request")];
     if (!forms.every((form) => form.reportValidity())) return;
     target.disabled = true;
-    const worked = await Promise.all(forms.map(send));
+    const worked = await Promise.all(forms.map((form) => send(form)));
     target.disabled = worked.every((one) => one);
   }
 });
+
+// A select may choose which parameter a field is.
+const nameField = (select) => (document.getElementById(select.dataset.names).name = select.value);
+document.addEventListener("change", ({ target }) => target.dataset.names && nameField(target));
+window.addEventListener("pageshow", () => document.querySelectorAll("[data-names]").forEach(nameField));
 
 localize(document);
 withoutSpace(document);

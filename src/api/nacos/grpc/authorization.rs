@@ -57,7 +57,7 @@ fn operation(kind: RequestType) -> OperationId {
         RequestType::ConfigQuery => OperationId::GetConfig,
         RequestType::ConfigPublish => OperationId::PublishConfig,
         RequestType::ConfigRemove => OperationId::RemoveConfig,
-        RequestType::ConfigBatchListen => OperationId::ListenToConfigs,
+        RequestType::ConfigBatchListen | RequestType::ConfigFuzzyWatch => OperationId::ListenToConfigs,
         RequestType::ServerCheck
         | RequestType::HealthCheck
         | RequestType::NotImplemented(..)

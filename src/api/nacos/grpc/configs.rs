@@ -1,14 +1,14 @@
 //! Requests that read, publish, remove and listen to configs.
 
 use crate::{
-    api::nacos::grpc::request::{UnaryService, failed},
+    api::nacos::grpc::request::{AGENT, UnaryService, failed},
     auth::Principal,
     cluster::raft::GroupError,
     engine::{
         acl::OperationId,
         node::{Input, NodeError},
     },
-    model::{Config, ConfigError, ConfigOperation, Proposal, RegistryError, limits},
+    model::{ChangedBy, ConfigError, ConfigOperation, Proposal, RegistryError, limits},
     runtime::{Runtime, connection::Connection},
     wire,
     wire::{Body, ConfigRequest, ListenContext, RequestError},
@@ -23,20 +23,23 @@ impl UnaryService {
         principal: &Principal,
     ) -> Result<Body, RequestError> {
         match request {
-            ConfigRequest::Query(key) => {
-                let ask = |runtime: &Runtime| Ok(runtime.reader().committed_configs()?.get(&key));
+            ConfigRequest::Query { key, tag } => {
+                let ask = |runtime: &Runtime| {
+                    Ok(runtime.reader().committed_configs()?.query(&key, &connection.recipient(), &tag))
+                };
                 let config = self.read(ask).await.map_err(|rejection| refused(&rejection))?;
+                if let Some(listener) = connection.listener(None).filter(|_| tag.is_empty()) {
+                    listener.given(&key, config.as_ref().map_or("", |config| &config.md5));
+                }
                 wire::config(config.as_ref())
             }
-            ConfigRequest::Publish { key, content, format, expected } => {
-                let config = Box::new(Config::new(key, &format, content, principal.author()));
-                self.change(principal, ConfigOperation::Publish { config, expected }).await
-            }
-            ConfigRequest::Remove(key) => {
-                self.change(principal, ConfigOperation::Remove { key, by: principal.author() }).await
-            }
+            ConfigRequest::Change(operation) => self.change(principal, operation).await,
             ConfigRequest::Listen(configs) => self.listen(configs, connection, principal).await,
             ConfigRequest::Unlisten(configs) => {
+                connection
+                    .listener(None)
+                    .iter()
+                    .for_each(|listener| configs.iter().for_each(|one| listener.unlisten(&one.key)));
                 for some in configs.chunks(limits::LISTENED_AT_ONCE) {
                     let configs = some.iter().map(|one| one.key.clone()).collect();
                     self.handle(Input::Unlisten { client: connection.id().clone(), configs })?;
@@ -46,8 +49,13 @@ impl UnaryService {
         }
     }
 
-    async fn change(&self, principal: &Principal, operation: ConfigOperation) -> Result<Body, RequestError> {
-        let changed = self.propose(principal, Proposal::Config(operation)).await;
+    async fn change(&self, principal: &Principal, mut operation: ConfigOperation) -> Result<Body, RequestError> {
+        let by = match &mut operation {
+            ConfigOperation::Publish { config, .. } => &mut config.changed,
+            ConfigOperation::Remove { by, .. } => &mut **by,
+        };
+        *by = ChangedBy { author: by.author.clone(), ..principal.author() };
+        let changed = principal.propose(&self.group, Proposal::Config(operation), AGENT).await;
         changed.map_err(|failure| match failure {
             GroupError::Rejected(rejection) => refused(&rejection),
             other => failed(other),
@@ -68,10 +76,12 @@ impl UnaryService {
         for some in configs.chunks(limits::LISTENED_AT_ONCE) {
             let configs = some.iter().map(|one| (one.key.clone(), one.namespace.clone())).collect();
             self.handle(Input::Listen { client: connection.id().clone(), configs })?;
+            let listener = connection.listener(Some(self.connections.listeners()));
+            listener.iter().for_each(|listener| some.iter().for_each(|one| listener.listen(&one.key, &one.md5)));
         }
         let known = self.read(|runtime| runtime.reader().committed_configs()).await;
-        let known = known.map_err(|rejection| refused(&rejection))?;
-        Ok(wire::changed_configs(configs.iter().filter(|one| known.md5(&one.key) != one.md5)))
+        let (known, client) = (known.map_err(|rejection| refused(&rejection))?, connection.recipient());
+        Ok(wire::changed_configs(configs.iter().filter(|one| known.served_md5(&one.key, &client) != one.md5)))
     }
 }
 
@@ -81,7 +91,7 @@ fn refused(rejection: &NodeError) -> RequestError {
         // Not 300, which means that the config does not exist. SDKs try again after this type of response.
         NodeError::Recovering | NodeError::Late => RequestError::state(503, rejection.to_string()),
         NodeError::Registry(RegistryError::Config(ConfigError::Changed(..))) => {
-            RequestError::typed(409, rejection.to_string())
+            RequestError::typed(500, ConfigError::CHANGED_IN_NACOS)
         }
         _ => RequestError::typed(400, rejection.to_string()),
     }

@@ -1,22 +1,25 @@
-//! Requests to watch which services exist (Nacos fuzzy watch).
+//! Requests to watch which services or configs exist (Nacos fuzzy watch).
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::collections::BTreeSet;
 
 use crate::{
     api::nacos::grpc::request::{UnaryService, refusal},
     auth::Principal,
-    engine::node::{Input, NodeError},
-    model::{NamePattern, RegistryError, ServiceKey, limits},
+    engine::{
+        acl::OperationId,
+        node::{Input, NodeError},
+    },
+    model::{NamePattern, RegistryError, ResourceKind, WatchedName, limits},
     runtime::{Runtime, connection::Connection},
     wire,
     wire::{Body, FuzzyWatchParams, FuzzyWatchRequest, RequestError},
 };
 
-/// The code of Nacos if too many services match a pattern.
+/// The code of Nacos if too many names match a pattern.
 const TOO_MANY_MATCHES: i32 = 50311;
 
-/// The services in which a client differs from this node, and whether there are more than it may hear of.
-type FuzzyWatchDiff = (Vec<Arc<ServiceKey>>, bool);
+/// The names in which a client differs from this node, and whether there are more than it may hear of.
+type FuzzyWatchDiff = (Vec<WatchedName>, bool);
 
 impl UnaryService {
     /// First watches and then compares, so that no change between the two is missed. Clients repeat their request every few
@@ -44,14 +47,14 @@ impl UnaryService {
             }
             _ => refusal(&rejection),
         })?;
-        let known: BTreeSet<ServiceKey> = known.into_iter().collect();
+        let known: BTreeSet<WatchedName> = known.into_iter().collect();
         let compare = |runtime: &Runtime| self.differences(runtime, &pattern, &known, principal);
         let (differences, is_full) = self.read(compare).await.map_err(|rejection| refusal(&rejection))?;
         let mut rest = differences.chunks(limits::LISTENED_AT_ONCE).peekable();
         loop {
-            let services = rest.next().map(<[_]>::to_vec).unwrap_or_default();
+            let names = rest.next().map(<[_]>::to_vec).unwrap_or_default();
             let last = rest.peek().is_none();
-            self.handle(Input::FuzzySync { client: client.clone(), pattern: pattern.clone(), services, last })?;
+            self.handle(Input::FuzzySync { client: client.clone(), pattern: pattern.clone(), names, last })?;
             if last {
                 break;
             }
@@ -66,21 +69,28 @@ impl UnaryService {
         &self,
         runtime: &Runtime,
         pattern: &NamePattern,
-        known: &BTreeSet<ServiceKey>,
+        known: &BTreeSet<WatchedName>,
         principal: &Principal,
     ) -> Result<FuzzyWatchDiff, NodeError> {
-        let may_read = |service: &Arc<ServiceKey>| principal.may_read(service);
-        let all = runtime.reader().complete()?.matching(pattern).filter(may_read).take(limits::MATCHES + 1);
-        let mut all: BTreeSet<Arc<ServiceKey>> = all.collect();
+        let may_read = |name: &WatchedName| principal.filter(OperationId::Subscribe, name).is_some();
+        let first =
+            |all: &mut dyn Iterator<Item = WatchedName>| all.filter(may_read).take(limits::MATCHES + 1).collect();
+        let mut all: BTreeSet<WatchedName> = match pattern.kind {
+            ResourceKind::Services => first(&mut runtime.reader().complete()?.matching(pattern)),
+            ResourceKind::Configs => {
+                let configs = runtime.reader().committed_configs()?;
+                let keys = configs.of_namespace(&pattern.namespace).map(|config| &config.key);
+                first(&mut keys.filter(|key| pattern.matches_parts(&key.group, &key.id)).map(|key| key.clone().into()))
+            }
+        };
         let is_full = all.len() > limits::MATCHES;
         if is_full {
             all.pop_last();
         }
-        // Behind the last service nobody knows which ones are gone.
+        // Behind the last name nobody knows which ones are gone.
         let end = all.last().filter(|_| is_full).cloned();
-        let is_gone =
-            |service: &&ServiceKey| !all.contains(*service) && end.as_deref().is_none_or(|end| *service < end);
-        let gone: Vec<_> = known.iter().filter(is_gone).take(limits::MATCHES).cloned().map(Arc::new).collect();
-        Ok((all.into_iter().filter(|service| !known.contains(service)).chain(gone).collect(), is_full))
+        let is_gone = |name: &&WatchedName| !all.contains(*name) && end.as_ref().is_none_or(|end| *name < end);
+        let gone: Vec<_> = known.iter().filter(is_gone).take(limits::MATCHES).cloned().collect();
+        Ok((all.into_iter().filter(|name| !known.contains(name)).chain(gone).collect(), is_full))
     }
 }

@@ -2,25 +2,20 @@
 
 use std::{sync::Arc, time::Duration};
 
-use serde_json::json;
 use tokio::time::{Instant, timeout};
 use tonic::{Response, Status};
 
 use crate::{
-    api::{
-        http::group_status,
-        nacos::grpc::{authorization, status},
-    },
-    auth::{Authorized, Authorizer, Principal, audit::AuditEntry},
+    api::nacos::grpc::{authorization, status},
+    auth::{Authorized, Authorizer, Principal},
     cluster::raft::{Consensus, GroupError},
     engine::{
-        acl::{OperationId, Protected},
         node::{Input, ListSnapshot, NodeError, Reply, WriteOperation},
         registry::Selection,
     },
     model::{
-        CONSISTENCY, ClusterFilter, ConfigOperation, Consistency, ConsistencyError, PersistentOperation, Proposal,
-        Published, RegistryError, ServiceKey,
+        CONSISTENCY, ClusterFilter, Consistency, ConsistencyError, PersistentOperation, Proposal, Published,
+        RegistryError, ServiceKey,
     },
     proto::Payload,
     runtime::{
@@ -36,6 +31,9 @@ use crate::{
 
 /// The header of a payload with the name of the application. Python clients name it only there.
 const APP: &str = "app";
+
+/// The program of a client in the audit trail.
+pub(super) const AGENT: &str = "gRPC";
 
 /// How long a read waits for a node that is still catching up with the cluster. SDKs time out after 3 s and then try again.
 const CATCHING_UP: Duration = Duration::from_secs(2);
@@ -145,31 +143,6 @@ impl UnaryService {
         self.perform(request, connection, principal, app).await
     }
 
-    /// Proposes a change. It gets into the audit trail even if the client does not wait for the result.
-    pub(crate) async fn propose(&self, principal: &Principal, proposal: Proposal) -> Result<Reply, GroupError> {
-        let place = principal.begin_proposal()?;
-        let (operation, request) = match &proposal {
-            Proposal::Config(ConfigOperation::Publish { config, .. }) => {
-                (OperationId::PublishConfig, json!({"md5": config.md5}))
-            }
-            Proposal::Config(ConfigOperation::Remove { .. }) => (OperationId::RemoveConfig, json!({})),
-            Proposal::Instance(PersistentOperation::Deregister { ip, port, .. }) => {
-                (OperationId::DeregisterInstance, json!({"ip": ip, "port": port}))
-            }
-            _ => return self.group.propose(proposal).await,
-        };
-        let entry =
-            AuditEntry { request, agent: "gRPC".into(), ..principal.audit_entry(operation, &proposal.target()) };
-        let (group, trail) = (self.group.clone(), self.authorizer.audit.clone());
-        let audited = tokio::spawn(async move {
-            let (_place, result) = (place, group.propose(proposal).await);
-            let status = result.as_ref().map_or_else(|error| group_status(error).as_u16(), |_| 200);
-            trail.write(vec![AuditEntry { status, ..entry }]).await;
-            result
-        });
-        audited.await.unwrap_or_else(|error| Err(GroupError::Unknown(error.to_string())))
-    }
-
     /// Proposes a change of a persistent instance to the Raft group.
     async fn persist(
         &self,
@@ -185,7 +158,7 @@ impl UnaryService {
                 (PersistentOperation::Deregister { service, ip, port }, wire::deregistered())
             }
         };
-        self.propose(principal, Proposal::Instance(operation)).await.map_err(failed)?;
+        principal.propose(&self.group, Proposal::Instance(operation), AGENT).await.map_err(failed)?;
         Ok(answer)
     }
 

@@ -76,7 +76,7 @@ impl TestClient {
         let connection = transport.connection();
         let outbound = connections.outbound(connection);
         let setup = Setup { client_version: "test".into(), labels: Default::default(), negotiates: false };
-        connections.register(connection, setup.attributes(), &outbound).expect("set up");
+        connections.register(connection, setup.attributes(), "", &outbound).expect("set up");
         let group = Arc::new(PartitionedGroup { failure, caught_up: Mutex::default(), recovers: Mutex::default() });
         let (runtime, own) = (connections.runtime().clone(), group.clone());
         let authorizer = Authorizer::new(AuthMode::Off, runtime, own, directory.path()).expect("random numbers");

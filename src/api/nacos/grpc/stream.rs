@@ -113,7 +113,7 @@ impl InboundStream {
         };
         let first = !self.connection.is_registered();
         let client = setup.attributes().on_host(client_ip);
-        if let Err(refused) = self.connections.register(&self.connection, client, &self.outbound) {
+        if let Err(refused) = self.connections.register(&self.connection, client, setup.tag(), &self.outbound) {
             tracing::info!(connection = %self.connection.id(), %refused, "set-up refused");
             self.outbound.end(None);
             self.connections.close(&self.connection, CloseReason::Refused);

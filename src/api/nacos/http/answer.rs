@@ -1,11 +1,14 @@
 //! The result of an operation, and its response in each version of the API.
 
-use std::borrow::Cow;
+use std::{
+    borrow::Cow,
+    time::{Duration, UNIX_EPOCH},
+};
 
 use axum::{
     body::Bytes,
-    http::header::CONTENT_TYPE,
-    response::{IntoResponse, Response},
+    http::header::{CONTENT_DISPOSITION, CONTENT_TYPE},
+    response::{AppendHeaders, IntoResponse, Response},
 };
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -15,7 +18,7 @@ use crate::{
         http::json_bytes,
         nacos::http::{ApiVersion, NextStep},
     },
-    model::Config,
+    model::{Audience, Config},
 };
 
 /// The result of a successful operation.
@@ -28,8 +31,10 @@ pub(super) enum NacosAnswer {
     Bare(Bytes),
     /// Text that no version wraps.
     Text(Cow<'static, str>),
-    /// The text of a config, without a wrapper.
+    /// The content of a config, with headers that describe it.
     Config(Box<Config>),
+    /// An export of configs.
+    Zip(Vec<u8>),
 }
 
 impl NacosAnswer {
@@ -66,9 +71,10 @@ impl NacosAnswer {
             (NacosAnswer::Data(body), ApiVersion::V1) | (NacosAnswer::Bare(body), _) => json_bytes(body),
             (NacosAnswer::Data(body), _) => json_bytes(enveloped(&body)),
             (NacosAnswer::Text(body), _) => text(body),
-            (NacosAnswer::Config(config), _) => {
-                let headers = [("Config-Type", config.format.as_str()), ("Content-MD5", &config.md5)];
-                (headers, text(config.content.into())).into_response()
+            (NacosAnswer::Config(config), ApiVersion::V1) => described(&config, text(config.content.text().into())),
+            (NacosAnswer::Config(config), _) => described(&config, Self::of(&config.content.text()).render(version)),
+            (NacosAnswer::Zip(zip), _) => {
+                ([(CONTENT_DISPOSITION, "attachment;filename=configs.zip")], zip).into_response()
             }
         }
     }
@@ -77,6 +83,21 @@ impl NacosAnswer {
 /// The wrapper that some v1 operations use.
 pub(super) fn rest(data: &Value) -> Value {
     json!({"code": 200, "message": null, "data": data})
+}
+
+/// Adds the headers that describe the content of a config.
+fn described(config: &Config, response: Response) -> Response {
+    let modified = httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_millis(config.changed.at));
+    let headers = [
+        ("Config-Type", Some(config.attributes.format.name())),
+        ("Content-MD5", Some(&config.md5)),
+        ("Last-Modified", Some(&modified)),
+        ("Cache-Control", Some("no-cache,no-store")),
+        ("Encrypted-Data-Key", config.attributes.data_key.as_deref()),
+        ("isBeta", matches!(config.audience, Audience::Beta(_)).then_some("true")),
+        ("Vipserver-Tag", if let Audience::Tag(tag) = &config.audience { Some(tag) } else { None }),
+    ];
+    (AppendHeaders(headers.into_iter().filter_map(|(name, value)| Some((name, value?)))), response).into_response()
 }
 
 fn encoded(data: &impl Serialize) -> Bytes {

@@ -9,13 +9,14 @@ use serde_json::json;
 
 use crate::{
     api::{
-        http::{STARTING, group_status, json_response},
+        http::{STARTING, json_response},
         nacos::http::ApiVersion,
     },
     auth::AuthError,
     cluster::raft::GroupError,
     engine::node::NodeError,
     model::{ConfigError, DEFAULT_NAMESPACE, IdGeneratorError, InstanceError, ParamError, RegistryError, ServiceKey},
+    ops::OpsError,
 };
 
 /// Why an operation failed.
@@ -221,7 +222,17 @@ impl From<GroupError> for NacosError {
     fn from(failure: GroupError) -> Self {
         match failure {
             GroupError::Rejected(rejection) => rejection.into(),
-            _ => Self::Refused(group_status(&failure), 30_000, "server error", failure.to_string()),
+            _ => Self::Refused(failure.status(), 30_000, "server error", failure.to_string()),
+        }
+    }
+}
+
+impl From<OpsError> for NacosError {
+    fn from(error: OpsError) -> Self {
+        match error {
+            OpsError::Node(error) => error.into(),
+            OpsError::Auth(error) => error.into(),
+            error => Self::server_error(error.to_string()),
         }
     }
 }
@@ -248,9 +259,13 @@ impl From<NodeError> for NacosError {
             | RegistryError::LabelsTooLong(..)
             | RegistryError::TooManyLabels(_) => Self::bad_request(rejection.to_string()),
             RegistryError::ClientGone(_) | RegistryError::TooManyPatterns => Self::server_error(rejection.to_string()),
-            RegistryError::Config(ConfigError::Changed(..)) => {
-                Self::Refused(StatusCode::CONFLICT, 20_005, "resource conflict", refused.to_string())
-            }
+            RegistryError::Config(ConfigError::Changed(..)) => Self::Refused(
+                StatusCode::INTERNAL_SERVER_ERROR,
+                20_005,
+                "resource conflict",
+                ConfigError::CHANGED_IN_NACOS.into(),
+            ),
+            RegistryError::Config(ConfigError::Invalid(why)) => Self::validation(why),
             RegistryError::Config(ConfigError::TooLong(..)) => bad(5_034, "content is over limit"),
             RegistryError::Config(ConfigError::Full(_)) => bad(5_031, "cluster quota is over limit"),
             // Nacos has no code for these. In the v1 API the text is the same.

@@ -96,7 +96,7 @@ const DELETE: Operation = Operation::new(OperationId::DeleteNamespace, delete).p
 
 fn list(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let all = call.context.reader()?.namespaces()?;
-    let default = shown_default(if call.version == V3 { DEFAULT_NAMESPACE } else { "" });
+    let default = shown_default(call, if call.version == V3 { DEFAULT_NAMESPACE } else { "" });
     let all: Value = [default].into_iter().chain(all.values().map(|namespace| to_json(call, namespace))).collect();
     Ok(NacosAnswer::wrapped(call.version, &all))
 }
@@ -114,7 +114,7 @@ fn list_or_one(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
 fn detail(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let id = call.checked(ID.name, call.single(ID.name, "String")?)?;
     if is_default(id) {
-        return Ok(NacosAnswer::json(&shown_default(if call.version == V3 { id } else { "" })));
+        return Ok(NacosAnswer::json(&shown_default(call, if call.version == V3 { id } else { "" })));
     }
     let namespace = call.namespace(id)?.ok_or_else(|| NacosError::no_namespace(id))?;
     Ok(NacosAnswer::json(&to_json(call, &namespace)))
@@ -201,24 +201,24 @@ fn description(call: &NacosCall<'_>) -> Result<Option<compact_str::CompactString
     }
 }
 
-fn shown_default(id: &str) -> Value {
-    entry(id, DEFAULT_NAMESPACE, Some("Default Namespace"), 0)
+fn shown_default(call: &NacosCall<'_>, id: &str) -> Value {
+    entry(call, id, DEFAULT_NAMESPACE, Some("Default Namespace"), 0)
 }
 
 fn to_json(call: &NacosCall<'_>, namespace: &Namespace) -> Value {
     // Both numbers mean that an operator created the namespace.
     let kind = if call.version == V3 { 1 } else { 2 };
-    entry(&namespace.id, &namespace.name, namespace.description.as_deref(), kind)
+    entry(call, &namespace.id, &namespace.name, namespace.description.as_deref(), kind)
 }
 
-/// A namespace as JSON. Its quota and its number of configs are constants.
-fn entry(id: &str, name: &str, description: Option<&str>, kind: u8) -> Value {
+/// A namespace as JSON. Its quota is a constant.
+fn entry(call: &NacosCall<'_>, id: &str, name: &str, description: Option<&str>, kind: u8) -> Value {
     json!({
         "namespace": id,
         "namespaceShowName": name,
         "namespaceDesc": description,
         "quota": 200,
-        "configCount": 0,
+        "configCount": call.api.count_configs(if is_default(id) { DEFAULT_NAMESPACE } else { id }).unwrap_or_default(),
         "type": kind,
     })
 }

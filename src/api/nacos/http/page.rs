@@ -47,6 +47,11 @@ impl<T> PagedList<T> {
         let available = if count == 0 { 0 } else { count / page.size + 1 };
         Self { total_count: count, page_number: page.number, pages_available: available, page_items: items }
     }
+
+    /// The same with the true number of pages, as in the config API.
+    pub(super) fn exact(page: PageRange, count: usize, items: Vec<T>) -> Self {
+        Self { pages_available: count.div_ceil(page.size), ..Self::new(page, count, items) }
+    }
 }
 
 impl NacosCall<'_> {

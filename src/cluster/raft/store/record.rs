@@ -12,7 +12,7 @@ use crate::cluster::raft::store::{
 };
 
 /// The format of the whole store and of snapshots. Any change of what is in them needs another number.
-pub(super) const FORMAT: u8 = 4;
+pub(super) const FORMAT: u8 = 5;
 const HEAD: usize = 1 + 4 + 4;
 /// The most bytes of content in a part. With its head a part has 4 KiB.
 pub(super) const PART: usize = 4_096 - HEAD;

@@ -33,6 +33,10 @@ public class Client {
                 new Configs(server).run();
                 System.exit(0);
             }
+            if (args[1].equals("config-names")) {
+                Class.forName("ConfigNames").getMethod("watch", Properties.class, String.class).invoke(null, server, args[2]);
+                System.exit(0);
+            }
             String service = args[2];
             NamingService naming = NamingFactory.createNamingService(server);
             switch (args[1]) {

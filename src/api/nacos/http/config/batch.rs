@@ -1,0 +1,189 @@
+//! Exports, imports, copies and removes several configs.
+
+use compact_str::CompactString;
+use serde_json::{Value, json};
+
+use super::{
+    super::{answer::rest, json_body, prelude::*},
+    NAMESPACE,
+    read::{self, ANY_GROUP, APP, PATTERN},
+};
+use crate::{
+    model::ConfigKey,
+    ops::configs::{
+        batch::{BatchError, BatchSender, ConflictPolicy, ImportReport},
+        search::ConfigFilter,
+    },
+    wire::config_archive::{self, IndexFormat},
+};
+
+const IDS: Param = Param::text("ids", "", "Ids of configs, separated by commas.");
+const POLICY: Param = Param::text("policy", "SKIP", "If a config exists: `ABORT` (default), `SKIP` or `OVERWRITE`.");
+const TARGET: Param = Param { name: "targetNamespaceId", about: "Namespace of the copies.", ..NAMESPACE };
+const SOURCES: Param = Param::json(
+    "configs",
+    r#"[{"configId":"2","targetDataId":"copy.yaml","targetGroupName":"DEFAULT_GROUP"}]"#,
+    "The configs to copy, or the same as the body. The members may also be `cfgId`, `dataId` and `group`.",
+)
+.required();
+
+pub(super) const EXPORT: Operation = Operation::new(OperationId::ExportConfigs, |call| export(call, IndexFormat::Yaml))
+    .params(&[PATTERN, ANY_GROUP, NAMESPACE, APP, IDS]);
+
+pub(super) const IMPORT: Operation = Operation::new(OperationId::ImportConfigs, import)
+    .params(&[
+        NAMESPACE,
+        POLICY,
+        Param::file("file", "", "An export of Nacos or Roster, with either index.").required(),
+    ])
+    .faults(&[503, 504]);
+
+pub(super) const CLONE: Operation = Operation::new(OperationId::CloneConfigs, |call| {
+    clone(call, call.agreed(&[NAMESPACE.name, "tenant", TARGET.name])?)
+})
+.params(&[Param { name: NAMESPACE.name, ..TARGET }, POLICY, SOURCES])
+.faults(&[503, 504]);
+
+pub(super) const CLONE_IN_CONSOLE: Operation =
+    Operation { params: &[TARGET, POLICY, SOURCES], run: |call| clone(call, call.present(TARGET.name)?), ..CLONE };
+
+pub(super) const REMOVE: Operation = Operation::new(OperationId::RemoveConfigs, remove)
+    .params(&[Param { example: "987654321", ..IDS }.required()])
+    .faults(&[503, 504]);
+
+impl From<BatchError> for NacosError {
+    fn from(error: BatchError) -> Self {
+        match error {
+            BatchError::Auth(error) => error.into(),
+            BatchError::Group(error) => error.into(),
+            BatchError::NoNamespace | BatchError::Invalid(_) => Self::validation(error),
+            BatchError::Interrupted(.., ref why) => {
+                Self::Refused(why.status(), 30_000, "server error", error.to_string())
+            }
+        }
+    }
+}
+
+impl NacosCall<'_> {
+    /// The serial numbers in `ids`, sorted.
+    fn serials(&self) -> Result<Vec<u64>, NacosError> {
+        let given = self.params.all(IDS.name).flat_map(|ids| ids.split(',')).map(str::trim).filter(|id| !id.is_empty());
+        let mut serials: Vec<u64> = given.map(NacosError::parsed).collect::<Result<_, _>>()?;
+        serials.sort_unstable();
+        serials.dedup();
+        Ok(serials)
+    }
+
+    fn policy(&self) -> Result<ConflictPolicy, NacosError> {
+        match self.agreed(&[POLICY.name])?.to_ascii_uppercase().as_str() {
+            "" | "ABORT" => Ok(ConflictPolicy::Abort),
+            "SKIP" => Ok(ConflictPolicy::Skip),
+            "OVERWRITE" => Ok(ConflictPolicy::Overwrite),
+            _ => Err(NacosError::validation("policy must be ABORT, SKIP or OVERWRITE")),
+        }
+    }
+
+    /// The sender of a batch. `mode` is the parameter that chooses the operation in the v1 API.
+    fn sender(&self, mode: &str) -> Result<BatchSender, NacosError> {
+        self.refuse_other_modes(&[mode])?;
+        Ok(BatchSender {
+            principal: self.context.authorize_each(),
+            agent: self.context.caller.agent.clone(),
+            by: self.author()?,
+        })
+    }
+}
+
+pub(super) fn export(call: &NacosCall<'_>, format: IndexFormat) -> Result<NextStep, NacosError> {
+    call.refuse_other_modes(&["export", "exportV2"])?;
+    let filter = ConfigFilter { serials: call.serials()?, ..read::filter(call)? };
+    let (api, principal) = (call.context.api.clone(), call.context.authorize_each());
+    Ok(NextStep::wait(async move {
+        let (_, configs) = api.find_configs(&principal, filter, 0..usize::MAX).await?;
+        let zip = api.work_on_configs(&principal, move || config_archive::write(&configs, format)).await?;
+        Ok(NacosAnswer::Zip(zip.map_err(|error| NacosError::server_error(error.to_string()))?))
+    }))
+}
+
+pub(super) fn import(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
+    let (api, sender, policy, version) =
+        (call.context.api.clone(), call.sender("import")?, call.policy()?, call.version);
+    let namespace =
+        ConfigFilter::all_of(call.agreed(&["namespace", NAMESPACE.name, "tenant", TARGET.name])?)?.namespace;
+    let zip = call.params.file().ok_or_else(|| NacosError::lacking("file"))?;
+    let (into, by) = (namespace.clone(), sender.by.clone());
+    Ok(NextStep::wait(async move {
+        let archive = api.work_on_configs(&sender.principal, move || config_archive::read(&zip, &into, &by)).await?;
+        let archive = archive.map_err(|error| NacosError::validation(format!("{error}; nothing was imported")))?;
+        if archive.configs.is_empty() {
+            return Err(NacosError::validation(
+                "the zip has no file GROUP/dataId that its index names; nothing was imported",
+            ));
+        }
+        let imported = api.import_configs(&sender, &namespace, archive.configs, policy).await;
+        report(imported, &archive.unrecognized, "import success", version)
+    }))
+}
+
+fn clone(call: &NacosCall<'_>, namespace: &str) -> Result<NextStep, NacosError> {
+    let (api, sender, policy, version) =
+        (call.context.api.clone(), call.sender("clone")?, call.policy()?, call.version);
+    let namespace = ConfigFilter::all_of(namespace)?.namespace;
+    let sources = json_body::value(call, SOURCES.name)?.ok_or_else(json_body::missing)?;
+    let wanted = sources.as_array().filter(|all| !all.is_empty()).and_then(|all| all.iter().map(source).collect());
+    let wanted =
+        wanted.ok_or_else(|| NacosError::validation("the body must be a list of configs, each with its id"))?;
+    Ok(NextStep::wait(async move {
+        let imported = api.clone_configs(&sender, &namespace, wanted, policy).await;
+        report(imported, &[], "Clone Completed Successfully", version)
+    }))
+}
+
+/// The serial number of a config to copy, and the group and the name of the copy.
+fn source(given: &Value) -> Option<(u64, CompactString, CompactString)> {
+    let member = |names: [&str; 2]| names.into_iter().find_map(|name| given.get(name).filter(|value| !value.is_null()));
+    let text = |names| member(names).map_or(Some(""), Value::as_str).map(|text| text.trim().into());
+    let serial = member(["configId", "cfgId"])?;
+    let serial = serial.as_u64().or_else(|| serial.as_str()?.parse().ok())?;
+    Some((serial, text(["targetGroupName", "group"])?, text(["targetDataId", "dataId"])?))
+}
+
+pub(super) fn remove(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
+    let (api, sender, serials, version) =
+        (call.context.api.clone(), call.sender("delType")?, call.serials()?, call.version);
+    call.required_single(IDS.name, "List")?;
+    Ok(NextStep::wait(async move {
+        api.remove_configs(&sender, &serials).await?;
+        Ok(if version == V1 { NacosAnswer::bare(&rest(&true.into())) } else { NacosAnswer::of(&true) })
+    }))
+}
+
+/// `done` is the message of the v1 API. Nacos answers with status 200 if the namespace does not exist.
+fn report(
+    imported: Result<ImportReport, BatchError>,
+    unrecognized: &[String],
+    done: &str,
+    version: ApiVersion,
+) -> Result<NacosAnswer, NacosError> {
+    let ImportReport { imported, skipped, failed } = match imported {
+        Err(BatchError::NoNamespace) => {
+            let (code, message) =
+                if version == V1 { (100_001, "目标 namespace 不存在") } else { (22_001, "namespace not exist") };
+            return Ok(NacosAnswer::bare(&json!({"code": code, "message": message, "data": {"succCount": 0}})));
+        }
+        other => other?,
+    };
+    let mut data = json!({"succCount": imported, "skipCount": skipped.len()});
+    for (name, keys) in [("skipData", skipped), ("failData", failed)].into_iter().filter(|(_, keys)| !keys.is_empty()) {
+        data[name] = keys.iter().map(|ConfigKey { group, id, .. }| json!({"dataId": id, "group": group})).collect();
+    }
+    if !unrecognized.is_empty() {
+        data["unrecognizedCount"] = unrecognized.len().into();
+        data["unrecognizedData"] = unrecognized.iter().map(|name| json!({"itemName": name})).collect();
+    }
+    Ok(if version == V1 {
+        NacosAnswer::bare(&json!({"code": 200, "message": done, "data": data}))
+    } else {
+        NacosAnswer::of(&data)
+    })
+}

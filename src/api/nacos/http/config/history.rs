@@ -1,0 +1,140 @@
+//! The history of a config. As in Nacos, the entry of a change has the content *before* it, unless it is the first.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use serde_json::{Map, Value, json};
+
+use super::{
+    super::{page::PagedList, prelude::*},
+    json, with_key,
+};
+use crate::{
+    model::{Audience, Config},
+    ops::configs::{ChangeKind, ConfigHistoryEntry},
+};
+
+const NUMBER: Param = Param::integer("nid", "2", "Id of an entry of the history.").required();
+const SERIAL: Param = Param::integer("id", "2", "Id of the config.").required().reshaping();
+
+pub(super) const LIST: Operation =
+    Operation::new(OperationId::ListConfigVersions, list).params(with_key![param::PAGE, param::PAGE_SIZE]);
+
+pub(super) const ENTRY: Operation = Operation::new(OperationId::GetConfigVersion, |call| {
+    answer(call, entry(call)?.map(|entry| shown(&entry, call.version, true)))
+})
+.params(with_key![NUMBER])
+.faults(&[404]);
+
+pub(super) const LIST_OR_ENTRY: Operation = Operation {
+    params: with_key![
+        Param { required: false, about: "Only this entry, with its content.", ..NUMBER }.reshaping(),
+        param::PAGE,
+        param::PAGE_SIZE
+    ],
+    run: |call| if call.given(NUMBER.name).is_some() { (ENTRY.run)(call) } else { list(call) },
+    ..LIST
+};
+
+pub(super) const PREVIOUS: Operation = Operation::new(OperationId::GetConfigVersion, |call| {
+    let (all, serial) = (history(call)?, NacosError::parsed::<u64>(call.required_single(SERIAL.name, "Long")?)?);
+    answer(call, all.iter().find(|entry| entry.config.serial == serial).map(|entry| shown(entry, call.version, true)))
+})
+.params(with_key![SERIAL])
+.faults(&[404]);
+
+pub(super) const BEFORE_AND_AFTER: Operation = Operation { run: before_and_after, ..ENTRY };
+
+fn history(call: &NacosCall<'_>) -> Result<Vec<ConfigHistoryEntry>, NacosError> {
+    Ok(call.api.config_history(&call.config_key(&[])?)?)
+}
+
+fn entry(call: &NacosCall<'_>) -> Result<Option<ConfigHistoryEntry>, NacosError> {
+    let (all, revision) = (history(call)?, NacosError::parsed::<u64>(call.required_single(NUMBER.name, "Long")?)?);
+    Ok(all.into_iter().find(|entry| entry.revision == revision))
+}
+
+fn answer(call: &NacosCall<'_>, entry: Option<Value>) -> Result<NextStep, NacosError> {
+    match (entry, call.version) {
+        (None, V1) => Ok(NacosAnswer::Text("".into()).into()),
+        (None, V3) => Err(NacosError::not_found("the history of this config has no such entry")),
+        (entry, _) => Ok(NacosAnswer::json(&entry)),
+    }
+}
+
+fn list(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
+    let (all, page) = (history(call)?, call.page()?);
+    let (count, items) = (all.len(), page.of(all).iter().map(|entry| shown(entry, call.version, false)).collect());
+    Ok(NacosAnswer::json(&PagedList::exact(page, count, items)))
+}
+
+fn before_and_after(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
+    let Some(entry) = entry(call)? else { return answer(call, None) };
+    let versions = call.api.versions(&call.config_key(&[])?)?;
+    let after = versions.iter().map(|(config, _)| config).find(|config| config.revision == entry.revision);
+    let before = (entry.kind != ChangeKind::Insert).then_some(&entry.config);
+    let side = |[content, md5, more]: [&str; 3], config: Option<&Config>| match config {
+        Some(config) => json!({content: config.content.text(), md5: config.md5, more: extra_attributes(config)}),
+        None => json!({content: "", md5: "", more: ""}),
+    };
+    let before = side(["originalContent", "originalMd5", "originalExtInfo"], before);
+    let after = side(["updatedContent", "updatedMd5", "updateExtInfo"], after);
+    answer(call, Some(json::merged(shown(&entry, call.version, false), json::merged(before, after))))
+}
+
+/// `extInfo`: JSON in a string.
+fn extra_attributes(Config { audience, attributes, changed, .. }: &Config) -> String {
+    let rule = json::gray_rule(audience).map(|(kind, expression, priority)| {
+        format!(r#"{{"type":"{kind}","expr":{},"version":"1.0.0","priority":"{priority}"}}"#, json!(expression))
+    });
+    let name = audience.gray_name();
+    let all = match &rule {
+        Some(rule) => vec![("gray_name", Some(name.as_str())), ("gray_rule", Some(rule)), ("src_user", changed.name())],
+        None => vec![
+            ("type", Some(attributes.format.name())),
+            ("config_tags", attributes.tags.as_deref()),
+            ("src_user", changed.name()),
+            ("c_desc", attributes.description.as_deref()),
+            ("c_use", attributes.usage.as_deref()),
+            ("effect", attributes.effect.as_deref()),
+            ("c_schema", attributes.schema.as_deref()),
+        ],
+    };
+    let given =
+        all.into_iter().filter_map(|(name, text)| Some((name.into(), text.filter(|text| !text.is_empty())?.into())));
+    Value::Object(Map::from_iter(given)).to_string()
+}
+
+fn shown(
+    ConfigHistoryEntry { revision, kind, by, config }: &ConfigHistoryEntry,
+    version: ApiVersion,
+    is_whole: bool,
+) -> Value {
+    let is_gray = config.audience != Audience::All;
+    let operation = match kind {
+        ChangeKind::Insert => "I",
+        ChangeKind::Update => "U",
+        ChangeKind::Delete => "D",
+    };
+    let user = by.name().or((is_gray && *kind == ChangeKind::Delete).then_some(""));
+    let publish_type = if is_gray { "gray" } else { "formal" };
+    let change = json!({"srcIp": by.address, "srcUser": user, "opType": operation, "publishType": publish_type});
+    let entry = json::merged(json::named(*revision, config, version), change);
+    let details = || {
+        json!({
+            "content": is_whole.then(|| config.content.text()),
+            "encryptedDataKey": json::data_key(config),
+            "grayName": config.audience.gray_name(),
+            "extInfo": extra_attributes(config),
+        })
+    };
+    if version == V3 {
+        let entry = json::merged(
+            entry,
+            json!({"type": config.attributes.format.name(), "createTime": by.at, "modifyTime": by.at}),
+        );
+        return if is_whole { json::merged(entry, details()) } else { entry };
+    }
+    let time =
+        humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(by.at)).to_string().replace('Z', "+00:00");
+    json::merged(json::merged(entry, details()), json!({"lastId": -1, "createdTime": time, "lastModifiedTime": time}))
+}

@@ -1,0 +1,113 @@
+//! A config in the responses of each version. Ids are strings, because JavaScript would round those of Nacos.
+
+use serde_json::{Value, json};
+
+use super::{ApiVersion, V3};
+use crate::model::{Audience, Config, ConfigKey, DEFAULT_NAMESPACE};
+
+/// Adds the members of `more` to an object.
+pub(super) fn merged(mut object: Value, more: Value) -> Value {
+    if let (Value::Object(members), Value::Object(more)) = (&mut object, more) {
+        members.extend(more);
+    }
+    object
+}
+
+/// The id of a namespace. Before v3 that of the default namespace is empty.
+pub(super) fn namespace(id: &str, version: ApiVersion) -> &str {
+    if id == DEFAULT_NAMESPACE && version != V3 { "" } else { id }
+}
+
+/// What all forms have. `id` is the serial number of a config, or the revision of a change.
+pub(super) fn named(id: u64, Config { key, md5, attributes, .. }: &Config, version: ApiVersion) -> Value {
+    let ConfigKey { namespace: of, group, id: data_id } = key;
+    let [group_name, namespace_name] = if version == V3 { ["groupName", "namespaceId"] } else { ["group", "tenant"] };
+    json!({
+        "id": id.to_string(),
+        "dataId": data_id,
+        group_name: group,
+        namespace_name: namespace(of, version),
+        "md5": md5,
+        "appName": attributes.app.as_deref().unwrap_or_default(),
+    })
+}
+
+/// The key of a content that a client has encrypted.
+pub(super) fn data_key(config: &Config) -> &str {
+    config.attributes.data_key.as_deref().unwrap_or_default()
+}
+
+/// A config in a list. Before v3 it has the content.
+pub(super) fn listed(config: &Config, version: ApiVersion, has_content: bool) -> Value {
+    let (format, at) = (config.attributes.format.name(), config.changed.at);
+    let more = match version {
+        V3 => json!({"type": format, "createTime": at, "modifyTime": at}),
+        _ => {
+            json!({"type": format, "content": has_content.then(|| config.content.text()), "encryptedDataKey": data_key(config)})
+        }
+    };
+    merged(named(config.serial, config, version), more)
+}
+
+/// The attributes of a config. As in Nacos, the time and the user of its creation are those of its last change.
+pub(super) fn attributes(Config { attributes, changed, .. }: &Config, version: ApiVersion) -> Value {
+    let all = json!({
+        "type": attributes.format.name(),
+        "createTime": changed.at,
+        "modifyTime": changed.at,
+        "createUser": changed.name(),
+        "createIp": changed.address,
+        "desc": attributes.description,
+        "configTags": attributes.tags,
+    });
+    match version {
+        V3 => all,
+        _ => merged(all, json!({"use": attributes.usage, "effect": attributes.effect, "schema": attributes.schema})),
+    }
+}
+
+/// A config with its content and its attributes.
+pub(super) fn detail(config: &Config, version: ApiVersion) -> Value {
+    let content = json!({"content": config.content.text(), "encryptedDataKey": data_key(config)});
+    merged(merged(listed(config, version, false), attributes(config, version)), content)
+}
+
+/// The kind, the expression and the priority of the rule of a gray release (Nacos `GrayRule`).
+pub(super) fn gray_rule(audience: &Audience) -> Option<(&str, &str, i32)> {
+    match audience {
+        Audience::All => None,
+        Audience::Beta(addresses) => Some(("beta", addresses, i32::MAX)),
+        Audience::Tag(tag) => Some(("tag", tag, i32::MAX - 1)),
+    }
+}
+
+/// A gray release for some addresses.
+pub(super) fn beta(config: &Config, version: ApiVersion) -> Value {
+    let (kind, addresses, priority) = gray_rule(&config.audience).unwrap_or_default();
+    if version != V3 {
+        return merged(listed(config, version, true), json!({"betaIps": addresses}));
+    }
+    let rule = json!({"type": kind, "version": "1.0.0", "expr": addresses, "priority": priority}).to_string();
+    merged(
+        detail(config, version),
+        json!({"grayName": config.audience.gray_name(), "grayRule": rule, "createIp": null}),
+    )
+}
+
+/// The content for a client in the v3 API: the response of the gRPC API.
+pub(super) fn served(config: &Config) -> Value {
+    json!({
+        "resultCode": 200,
+        "errorCode": 0,
+        "message": null,
+        "requestId": null,
+        "success": true,
+        "content": config.content.text(),
+        "encryptedDataKey": data_key(config),
+        "contentType": config.attributes.format.name(),
+        "md5": config.md5,
+        "lastModified": config.changed.at,
+        "tag": if let Audience::Tag(tag) = &config.audience { Some(tag) } else { None },
+        "beta": matches!(config.audience, Audience::Beta(_)),
+    })
+}

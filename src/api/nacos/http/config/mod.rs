@@ -1,0 +1,172 @@
+//! The config API. All versions share the operations in `ops/configs`, and differ in names and envelopes.
+//!
+//! This file has the routes, and reads the parameters that name a config. `json.rs` has the forms of a config in responses. The v1
+//! API has several operations at one path, and chooses among them by parameters such as `export=true`.
+
+mod batch;
+mod history;
+mod json;
+mod listen;
+mod read;
+mod write;
+
+use std::time::Duration;
+
+use super::prelude::*;
+use crate::{
+    api::http::{BATCH_TIMEOUT, CONFIG_BODY_BYTES},
+    auth::Authorized,
+    model::{ChangedBy, ConfigKey, Recipient},
+};
+
+/// A route for a content, or for many configs.
+const fn large(route: Route) -> Route {
+    Route { timeout: BATCH_TIMEOUT, body_bytes: CONFIG_BODY_BYTES, ..route }
+}
+
+/// The first route of an operation is the one whose response the audit trail shows.
+pub(super) const ROUTES: &[Route] = &[
+    Route::nacos(Get, "/v1/cs/configs", V1, &read::GET_V1),
+    large(Route::nacos(Post, "/v1/cs/configs", V1, &write::PUBLISH_V1)),
+    large(Route::nacos(Delete, "/v1/cs/configs", V1, &write::REMOVE_V1)),
+    Route::nacos(Get, "/v1/cs/configs/catalog", V1, &read::CATALOG),
+    Route {
+        timeout: listen::LONGEST_POLL.saturating_add(Duration::from_secs(5)),
+        ..Route::nacos(Post, "/v1/cs/configs/listener", V1, &listen::POLL)
+    },
+    Route::nacos(Get, "/v1/cs/configs/listener", V1, &listen::OF_CONFIG),
+    Route::nacos(Get, "/v1/cs/listener", V1, &listen::AT_ADDRESS),
+    Route::nacos(Get, "/v1/cs/history", V1, &history::LIST_OR_ENTRY),
+    Route::nacos(Get, "/v1/cs/history/previous", V1, &history::PREVIOUS),
+    Route::nacos(Get, "/v1/cs/history/configs", V1, &read::NAMES),
+    Route::nacos(Get, "/v2/cs/config", V2, &read::CONTENT),
+    large(Route::nacos(Post, "/v2/cs/config", V2, &write::PUBLISH)),
+    Route::nacos(Delete, "/v2/cs/config", V2, &write::REMOVE),
+    Route::nacos(Get, "/v2/cs/config/searchDetail", V2, &read::SEARCH),
+    Route::nacos(Get, "/v2/cs/history", V2, &history::ENTRY),
+    Route::nacos(Get, "/v2/cs/history/detail", V2, &history::BEFORE_AND_AFTER),
+    Route::nacos(Get, "/v2/cs/history/list", V2, &history::LIST),
+    Route::nacos(Get, "/v2/cs/history/previous", V2, &history::PREVIOUS),
+    Route::nacos(Get, "/v2/cs/history/configs", V2, &read::NAMES),
+    Route::nacos(Get, "/v3/admin/cs/config", V3, &read::DETAIL),
+    large(Route::nacos(Post, "/v3/admin/cs/config", V3, &write::PUBLISH)),
+    Route::nacos(Delete, "/v3/admin/cs/config", V3, &write::REMOVE),
+    Route::nacos(Put, "/v3/admin/cs/config/metadata", V3, &write::DESCRIBE),
+    Route::nacos(Get, "/v3/admin/cs/config/list", V3, &read::SEARCH),
+    Route::nacos(Get, "/v3/admin/cs/config/beta", V3, &read::BETA),
+    Route::nacos(Delete, "/v3/admin/cs/config/beta", V3, &write::STOP_BETA),
+    Route::nacos(Get, "/v3/admin/cs/config/listener", V3, &listen::OF_CONFIG),
+    Route::nacos(Get, "/v3/admin/cs/listener", V3, &listen::AT_ADDRESS),
+    large(Route::nacos(Delete, "/v3/admin/cs/config/batch", V3, &batch::REMOVE)),
+    large(Route::nacos(Get, "/v3/admin/cs/config/export", V3, &batch::EXPORT)),
+    large(Route::nacos(Post, "/v3/admin/cs/config/import", V3, &batch::IMPORT)),
+    large(Route::nacos(Post, "/v3/admin/cs/config/clone", V3, &batch::CLONE)),
+    Route::nacos(Get, "/v3/admin/cs/history", V3, &history::ENTRY),
+    Route::nacos(Get, "/v3/admin/cs/history/list", V3, &history::LIST),
+    Route::nacos(Get, "/v3/admin/cs/history/previous", V3, &history::PREVIOUS),
+    Route::nacos(Get, "/v3/admin/cs/history/configs", V3, &read::NAMES),
+    Route::nacos(Get, "/v3/client/cs/config", V3, &read::CONTENT),
+    Route::nacos(Get, "/v3/console/cs/config", V3, &read::DETAIL_OR_NULL),
+    large(Route::nacos(Post, "/v3/console/cs/config", V3, &write::PUBLISH)),
+    Route::nacos(Delete, "/v3/console/cs/config", V3, &write::REMOVE),
+    Route::nacos(Get, "/v3/console/cs/config/list", V3, &read::SEARCH),
+    Route::nacos(Get, "/v3/console/cs/config/searchDetail", V3, &read::SEARCH),
+    Route::nacos(Get, "/v3/console/cs/config/beta", V3, &read::BETA_OR_NULL),
+    Route::nacos(Delete, "/v3/console/cs/config/beta", V3, &write::STOP_BETA),
+    Route::nacos(Get, "/v3/console/cs/config/listener", V3, &listen::OF_CONFIG),
+    Route::nacos(Get, "/v3/console/cs/config/listener/ip", V3, &listen::AT_ADDRESS),
+    large(Route::nacos(Delete, "/v3/console/cs/config/batchDelete", V3, &batch::REMOVE)),
+    large(Route::nacos(Get, "/v3/console/cs/config/export2", V3, &batch::EXPORT)),
+    large(Route::nacos(Post, "/v3/console/cs/config/import", V3, &batch::IMPORT)),
+    large(Route::nacos(Post, "/v3/console/cs/config/clone", V3, &batch::CLONE_IN_CONSOLE)),
+    Route::nacos(Get, "/v3/console/cs/history", V3, &history::ENTRY),
+    Route::nacos(Get, "/v3/console/cs/history/list", V3, &history::LIST),
+    Route::nacos(Get, "/v3/console/cs/history/previous", V3, &history::PREVIOUS),
+    Route::nacos(Get, "/v3/console/cs/history/configs", V3, &read::NAMES),
+];
+
+const ID: Param = Param::text("dataId", "orders.yaml", "Name of the config.").required();
+const GROUP: Param = param::GROUP.required().only(&[V3]);
+const OLD_GROUP: Param = Param { name: "group", ..GROUP }.only(&[V1, V2]);
+const NAMESPACE: Param = param::NAMESPACE.only(&[V2, V3]);
+const TENANT: Param = Param { name: "tenant", ..NAMESPACE }.only(&[V1]);
+const TAG: Param = Param::text("tag", "", "Not the config, but its gray release for clients with this tag.");
+
+/// The parameters that name a config in each version, and then these.
+macro_rules! with_key {
+    ($($param:expr),* $(,)?) => {
+        &[super::ID, super::GROUP, super::OLD_GROUP, super::NAMESPACE, super::TENANT, $($param),*]
+    };
+}
+use with_key;
+
+/// Parameters with which Nacos reads or changes something else than the config itself.
+const MODES: [&str; 10] =
+    ["tag", "beta", "betaIps", "grayName", "grayRuleExp", "import", "clone", "delType", "export", "exportV2"];
+/// Parameters that Nacos takes from headers. Both places work here.
+const IN_HEADERS: [&str; 2] = ["betaIps", "casMd5"];
+
+impl<'a> NacosCall<'a> {
+    /// The trimmed value of a parameter with several names. Empty if it is missing. If it is there twice, the values must agree.
+    fn agreed(&self, names: &[&str]) -> Result<&'a str, NacosError> {
+        let mut known = "";
+        for name in names {
+            let headers = self.context.head.headers.get_all(*name).iter().filter(|_| IN_HEADERS.contains(name));
+            for value in self.params.all(name).map(Ok).chain(headers.map(|value| value.to_str())) {
+                match value.map_err(|_| NacosError::validation(format!("the header {name} is not ASCII")))?.trim() {
+                    "" => {}
+                    value if known.is_empty() || known == value => known = value,
+                    _ => {
+                        return Err(NacosError::validation(format!("the request has two different values for {name}")));
+                    }
+                }
+            }
+        }
+        Ok(known)
+    }
+
+    /// Whether one of the [`MODES`] is switched on.
+    fn has_mode(&self, name: &str) -> bool {
+        !matches!(self.agreed(&[name]), Ok("")) && (name == TAG.name || self.agreed(&[name]) != Ok("false"))
+    }
+
+    /// Refuses the [`MODES`] that an operation does not have, so that it never does something else than was asked.
+    fn refuse_other_modes(&self, own: &[&str]) -> Result<(), NacosError> {
+        match MODES.into_iter().find(|name| !own.contains(name) && self.has_mode(name)) {
+            Some(name) => Err(NacosError::disabled(&format!("this operation has no `{name}`; nothing was changed"))),
+            None => Ok(()),
+        }
+    }
+
+    fn config_namespace(&self) -> Result<&'a str, NacosError> {
+        self.agreed(&[NAMESPACE.name, TENANT.name])
+    }
+
+    fn config_group(&self) -> Result<&'a str, NacosError> {
+        self.agreed(&[GROUP.name, OLD_GROUP.name])
+    }
+
+    /// The config that the request is for. `modes` are those of the operation.
+    fn config_key(&self, modes: &[&str]) -> Result<Authorized<ConfigKey>, NacosError> {
+        self.refuse_other_modes(modes)?;
+        let (id, group) = (self.required(ID.name, "String")?, self.config_group()?);
+        if group.is_empty() && self.version != V1 {
+            return Err(NacosError::Missing {
+                name: if self.version == V3 { GROUP } else { OLD_GROUP }.name,
+                kind: "String",
+            });
+        }
+        self.authorize(ConfigKey::new(self.config_namespace()?, group, id)?)
+    }
+
+    /// The sender as the author of a change.
+    fn author(&self) -> Result<ChangedBy, NacosError> {
+        Ok(ChangedBy { author: self.agreed(&["srcUser", "src_user"])?.into(), ..self.principal.author() })
+    }
+
+    /// The sender as a client that may get a gray release.
+    fn recipient(&self) -> Recipient {
+        let address = compact_str::format_compact!("{}", self.principal.address());
+        Recipient { address, tag: self.context.header("Vipserver-Tag").into() }
+    }
+}

@@ -1,0 +1,70 @@
+//! Callers that append numbers to shared configs with compare-and-set. In the end each config must have all numbers whose change
+//! was acknowledged, and none whose change was refused.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
+
+use anyhow::Result;
+use hyper::Method;
+use parking_lot::Mutex;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    journal::Promise,
+    persistent::{PersistentWorkload, patiently},
+    random::SeededRng,
+};
+use crate::model::md5_of;
+
+const PAUSE: Duration = Duration::from_millis(40);
+
+/// By the era of its config and by its number: whether a change was made. Changes with an unknown outcome are not here.
+#[derive(Default)]
+pub(crate) struct Appends(Mutex<BTreeMap<usize, BTreeMap<u64, bool>>>);
+
+fn target(era: usize) -> String {
+    format!("/nacos/v2/cs/config?group=chaos-appends&dataId={era}")
+}
+
+impl PersistentWorkload {
+    /// Appends one number after the other until `quiet`. It reads at one node, which may be behind, and writes at another one.
+    pub(crate) async fn append(self: Arc<Self>, mut chance: SeededRng, quiet: CancellationToken) {
+        while !quiet.is_cancelled() {
+            let ([from, to], era) = ([(); 2].map(|()| &self.nodes[chance.below(self.nodes.len())]), self.era());
+            if let Ok(before) = self.content(from, &target(era)).await {
+                let (before, number) = (before.unwrap_or_default(), self.versions.fetch_add(1, Relaxed));
+                let form = format!("casMd5={}&content={before}.{number}", md5_of(&before));
+                let is_made = match self.http.call(Method::POST, to, &target(era), form.into()).await {
+                    Ok((200, _)) => Some(true),
+                    Ok((500 | 503, _)) => Some(false),
+                    _ => None,
+                };
+                self.appends.0.lock().entry(era).or_default().extend(is_made.map(|is_made| (number, is_made)));
+            }
+            sleep(chance.around(PAUSE)).await;
+        }
+    }
+
+    /// Compares the configs at a node with what the callers were told. Returns the number of changes.
+    pub(crate) async fn check_appends(&self, node: &str) -> Result<usize> {
+        let all = self.appends.0.lock().clone();
+        for (era, changes) in &all {
+            let target = format!("{}&consistency=strong", target(*era));
+            let content = patiently(async || self.content(node, &target).await).await?.unwrap_or_default();
+            for (number, is_made) in changes {
+                let count = content.split('.').filter(|part| part.parse() == Ok(*number)).count();
+                if count != usize::from(*is_made) {
+                    let told = if *is_made { "acknowledged" } else { "refused" };
+                    let what =
+                        format!("compare-and-set {number} of config {era} was {told}, and is there {count} times");
+                    self.journal.violated(Promise::Linearizable, what);
+                }
+            }
+        }
+        Ok(all.values().map(BTreeMap::len).sum())
+    }
+}

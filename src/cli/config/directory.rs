@@ -1,0 +1,198 @@
+//! Compares a directory with the configs, and applies it. Each config is a file `GROUP/dataId`, as in an unpacked export.
+//!
+//! Both commands note in `.roster/` which MD5 each config had. `apply` replaces only that content. So it does not overwrite a
+//! change by somebody else that no `diff` has shown.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    path::{Path, PathBuf},
+    process::ExitCode,
+};
+
+use anyhow::{Context, bail, ensure};
+use clap::Args;
+use serde_json::{Value, json};
+
+use super::{ChangeOptions, ConfigNames, comparison, content, read};
+use crate::{
+    cli::{ApiArgs, items, text},
+    model::{ConfigFormat, ConfigKey, DEFAULT_NAMESPACE, md5_of},
+    ops::configs::compare::compare,
+    runtime::terminal::say,
+    wire::config_syntax,
+};
+
+#[derive(Args)]
+pub(in crate::cli) struct DirectoryArgs {
+    /// Directory with the files GROUP/dataId. Hidden files, and files outside of a group, are ignored.
+    dir: PathBuf,
+    /// Namespace of the configs.
+    #[arg(long, default_value = DEFAULT_NAMESPACE)]
+    namespace: String,
+    /// Also remove the configs without a file, in the groups that have a directory.
+    #[arg(long)]
+    prune: bool,
+    #[command(flatten)]
+    target: ApiArgs,
+}
+
+/// The MD5 of each config by `GROUP/dataId`. Empty if there was none.
+type SeenContents = BTreeMap<String, String>;
+
+/// A config that differs from its file.
+struct PlannedChange {
+    key: ConfigKey,
+    /// The content of the file. None if there is none.
+    content: Option<String>,
+    /// Of the config. Empty if there is none.
+    md5: String,
+    format: ConfigFormat,
+}
+
+impl PlannedChange {
+    fn path(&self) -> String {
+        format!("{}/{}", self.key.group, self.key.id)
+    }
+
+    fn names(&self) -> ConfigNames<'_> {
+        ConfigNames::new(&self.key.namespace, &self.key.group, &self.key.id)
+    }
+
+    fn action(&self) -> &'static str {
+        match self.content {
+            None => "remove",
+            Some(_) if self.md5.is_empty() => "create",
+            Some(_) => "change",
+        }
+    }
+
+    /// Refuses a file that no node would accept.
+    fn check(&self, skip_syntax: bool) -> anyhow::Result<()> {
+        let Some(content) = &self.content else { return Ok(()) };
+        let sizes = 1..=crate::model::limits::CONFIG_BYTES;
+        ensure!(sizes.contains(&content.len()), "a config has 1 to {} bytes", sizes.end());
+        if skip_syntax { Ok(()) } else { Ok(config_syntax::check(self.format, content)?) }
+    }
+}
+
+/// The names and paths in a directory, without hidden ones.
+fn entries(dir: &Path) -> anyhow::Result<Vec<(String, PathBuf)>> {
+    let all = fs::read_dir(dir).and_then(Iterator::collect::<Result<Vec<_>, _>>);
+    let all = all.with_context(|| format!("cannot read {}", dir.display()))?;
+    let named = all.into_iter().map(|entry| (entry.file_name().to_string_lossy().into_owned(), entry.path()));
+    Ok(named.filter(|(name, _)| !name.starts_with('.')).collect())
+}
+
+/// Notes what the configs are like. Version control ignores the note.
+fn remember(file: &Path, seen: &SeenContents) {
+    let written = fs::create_dir_all(file.with_file_name(""))
+        .and_then(|()| fs::write(file.with_file_name(".gitignore"), "*\n"))
+        .and_then(|()| fs::write(file, json!(seen).to_string()));
+    if let Err(error) = written {
+        say(format_args!("cannot write {}: {error}; the next apply will not notice changes by others", file.display()));
+    }
+}
+
+impl DirectoryArgs {
+    /// What differs, and the MD5 of all configs that the directory is about.
+    async fn plan(&self) -> anyhow::Result<(Vec<PlannedChange>, SeenContents)> {
+        let (mut files, mut groups) = (BTreeMap::new(), BTreeSet::new());
+        for (group, dir) in entries(&self.dir)?.into_iter().filter(|(_, path)| path.is_dir()) {
+            for (id, path) in entries(&dir)? {
+                let key = ConfigKey::new(&self.namespace, &group, &id).with_context(|| path.display().to_string())?;
+                files.insert(key, Some(read(&path)?));
+            }
+            groups.insert(group);
+        }
+        ensure!(!groups.is_empty(), "{} has no group; put each config into a file GROUP/dataId", self.dir.display());
+        let all = self.target.get("/configs", &[("namespace", &self.namespace)]).await?;
+        let key = |one: &Value| ConfigKey::new(&self.namespace, &text(one, "group"), &text(one, "dataId")).ok();
+        let known: BTreeMap<ConfigKey, &Value> = items(&all).iter().filter_map(|one| Some((key(one)?, one))).collect();
+        for key in
+            known.keys().filter(|key| self.prune && groups.contains(key.group.as_str()) && !key.id.starts_with('.'))
+        {
+            files.entry(key.clone()).or_default();
+        }
+        let (mut changes, mut current) = (Vec::new(), SeenContents::new());
+        for (key, content) in files {
+            let member = |name| known.get(&key).map(|one| text(one, name)).unwrap_or_default();
+            let format = ConfigFormat::named(&member("format")).unwrap_or_else(|| ConfigFormat::of_file(&key.id));
+            let change = PlannedChange { md5: member("md5"), format, key, content };
+            current.insert(change.path(), change.md5.clone());
+            if change.content.as_deref().is_none_or(|content| md5_of(content) != change.md5) {
+                changes.push(change);
+            }
+        }
+        Ok((changes, current))
+    }
+
+    /// The file of the note. It is the same through each node of a cluster.
+    async fn seen_file(&self) -> anyhow::Result<PathBuf> {
+        let name = format!("{} {}", text(&self.target.get("/cluster", &[]).await?["raft"], "group"), self.namespace);
+        Ok(self
+            .dir
+            .join(".roster")
+            .join(name.replace(|c: char| !c.is_ascii_alphanumeric(), "-"))
+            .with_extension("json"))
+    }
+
+    pub(super) async fn diff(&self) -> anyhow::Result<ExitCode> {
+        let (changes, current) = self.plan().await?;
+        let (mut shown, mut listed) = (Vec::new(), Vec::new());
+        for change in &changes {
+            let before = match change.md5.as_str() {
+                "" => Value::Null,
+                _ => self.target.get("/configs/content", &change.names().0).await?,
+            };
+            let lines = compare(content(&before), change.content.as_deref().unwrap_or_default());
+            let problem = change.check(false).err().map(|error| error.to_string());
+            let warning = problem.as_ref().map(|problem| format!(" ({problem})")).unwrap_or_default();
+            shown.push(format!("{} {}{warning}\n{}", change.action(), change.path(), comparison(&lines)));
+            listed
+                .push(json!({"config": change.path(), "action": change.action(), "lines": lines, "problem": problem}));
+        }
+        remember(&self.seen_file().await?, &current);
+        self.target
+            .report(&listed.into(), &if shown.is_empty() { "no differences".into() } else { shown.join("\n\n") })?;
+        Ok(if changes.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    }
+
+    pub(super) async fn apply(&self, skip_check: bool, options: &ChangeOptions) -> anyhow::Result<ExitCode> {
+        let (changes, mut current) = self.plan().await?;
+        let file = self.seen_file().await?;
+        let seen = fs::read(&file).ok().map(|bytes| serde_json::from_slice::<SeenContents>(&bytes)).transpose();
+        let seen = seen.with_context(|| format!("remove {}", file.display()))?;
+        for change in &changes {
+            change.check(skip_check).with_context(|| format!("nothing was changed: {}", change.path()))?;
+            if seen.as_ref().is_some_and(|seen| seen.get(&change.path()).map_or("", String::as_str) != change.md5) {
+                bail!(
+                    "nothing was changed: {} is not as the last diff or apply here saw it; run `roster config diff`",
+                    change.path()
+                );
+            }
+        }
+        let mut done = Vec::new();
+        for change in &changes {
+            let sent = self.send(change, &options.message).await;
+            sent.inspect_err(|_| remember(&file, &current)).with_context(|| {
+                format!("{} of {} changes were made, but not {}", done.len(), changes.len(), change.path())
+            })?;
+            current.insert(change.path(), change.content.as_deref().map(md5_of).unwrap_or_default().into());
+            done.push(format!("{}d {}", change.action(), change.path()));
+        }
+        remember(&file, &current);
+        self.target.report(&json!(done), &if done.is_empty() { "nothing to do".into() } else { done.join("\n") })?;
+        options.wait.until_delivered(&self.target, &changes.iter().map(PlannedChange::names).collect::<Vec<_>>()).await
+    }
+
+    /// Changes a config if it is still as it was planned. The syntax is checked already.
+    async fn send(&self, change: &PlannedChange, message: &str) -> anyhow::Result<Value> {
+        let Some(content) = &change.content else {
+            let query = change.names().and(&[("expectedMd5", &change.md5), ("message", message)]);
+            return self.target.delete("/configs/content", &query).await;
+        };
+        let members = json!({"content": content, "expectedMd5": change.md5, "message": message, "skipCheck": true});
+        self.target.post("/configs/content", &change.names().body(members)).await
+    }
+}

@@ -1,0 +1,177 @@
+//! Imports, copies and removes several configs. All of them are checked before the first is changed. Each is one proposal, and one
+//! entry in the audit trail.
+
+use std::collections::BTreeSet;
+
+use compact_str::CompactString;
+use futures_util::{StreamExt, stream};
+use thiserror::Error;
+
+use crate::{
+    auth::{AuthError, Principal},
+    cluster::raft::GroupError,
+    engine::{acl::OperationId, node::NodeError},
+    model::{
+        ChangedBy, Config, ConfigAttributes, ConfigError, ConfigKey, ConfigOperation, DEFAULT_NAMESPACE, Precondition,
+        Proposal, RegistryError,
+    },
+    ops::Ops,
+};
+
+/// Proposals in progress at a time. They share one write to the disk.
+const AT_ONCE: usize = 16;
+
+/// What happens to a config that exists already (Nacos `SameConfigPolicy`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ConflictPolicy {
+    /// It stays, and all later ones are skipped. The earlier ones are imported.
+    Abort,
+    /// It stays.
+    Skip,
+    /// It is replaced.
+    Overwrite,
+}
+
+/// What an import did.
+#[derive(Debug, Default)]
+pub(crate) struct ImportReport {
+    pub(crate) imported: usize,
+    pub(crate) skipped: Vec<ConfigKey>,
+    /// With [`ConflictPolicy::Abort`], the configs that existed.
+    pub(crate) failed: Vec<ConfigKey>,
+}
+
+/// Why a batch failed. Nothing was changed, unless it was interrupted.
+#[derive(Debug, Error)]
+pub(crate) enum BatchError {
+    #[error(transparent)]
+    Auth(#[from] AuthError),
+    #[error(transparent)]
+    Group(#[from] GroupError),
+    #[error("the namespace does not exist; create it first")]
+    NoNamespace,
+    #[error("{0}; nothing was changed")]
+    Invalid(String),
+    #[error("{0} of {1} configs were changed, perhaps a few more, and then: {2}")]
+    Interrupted(usize, usize, GroupError),
+}
+
+impl From<NodeError> for BatchError {
+    fn from(error: NodeError) -> Self {
+        Self::Group(error.into())
+    }
+}
+
+/// The sender of a batch.
+#[derive(Clone)]
+pub(crate) struct BatchSender {
+    pub(crate) principal: Principal,
+    /// Its program, for the audit trail.
+    pub(crate) agent: CompactString,
+    /// For the history.
+    pub(crate) by: ChangedBy,
+}
+
+impl Ops {
+    /// Creates configs in a namespace.
+    pub(crate) async fn import_configs(
+        &self,
+        sender: &BatchSender,
+        namespace: &str,
+        configs: Vec<Config>,
+        policy: ConflictPolicy,
+    ) -> Result<ImportReport, BatchError> {
+        let mut keys = BTreeSet::new();
+        for config in &configs {
+            sender.principal.authorize(OperationId::PublishConfig, &config.key)?;
+            if !keys.insert(&config.key) {
+                return Err(BatchError::Invalid(format!("{} is there twice", config.key)));
+            }
+        }
+        self.group.catch_up().await?;
+        if namespace != DEFAULT_NAMESPACE && !self.has_namespace(namespace)? {
+            return Err(BatchError::NoNamespace);
+        }
+        let (known, mut report, mut new) = (self.all_configs()?, ImportReport::default(), Vec::new());
+        for config in configs {
+            known.check([&config]).map_err(|error| BatchError::Invalid(format!("{}: {error}", config.key)))?;
+            match policy {
+                _ if !report.failed.is_empty() => report.skipped.push(config.key),
+                _ if policy == ConflictPolicy::Overwrite || known.get(&config.key, "").is_none() => new.push(config),
+                _ => report.conflicts(policy).push(config.key),
+            }
+        }
+        known.check(&new).map_err(|error| BatchError::Invalid(error.to_string()))?;
+        let expected =
+            if policy == ConflictPolicy::Overwrite { Precondition::None } else { Precondition::Md5("".into()) };
+        let operations = new.into_iter().map(|config| ConfigOperation::publish(config).expecting(expected.clone()));
+        let (imported, created_meanwhile) = self.change_all(sender, operations.collect()).await?;
+        report.imported = imported;
+        report.conflicts(policy).extend(created_meanwhile);
+        Ok(report)
+    }
+
+    /// Copies configs into a namespace. Each has its serial number, and its new group and name: empty if they stay.
+    pub(crate) async fn clone_configs(
+        &self,
+        sender: &BatchSender,
+        namespace: &str,
+        wanted: Vec<(u64, CompactString, CompactString)>,
+        policy: ConflictPolicy,
+    ) -> Result<ImportReport, BatchError> {
+        self.group.catch_up().await?;
+        let (known, mut copies) = (self.all_configs()?, Vec::new());
+        for (serial, group, id) in wanted {
+            // Whether it exists is nothing that a sender without the permission may learn.
+            let source = known.with_serial(serial);
+            let source = source.filter(|source| sender.principal.filter(OperationId::GetConfig, &source.key).is_some());
+            let source =
+                source.ok_or_else(|| BatchError::Invalid(format!("there is no config with the id {serial}")))?;
+            let or = |given: CompactString, own: &CompactString| if given.is_empty() { own.clone() } else { given };
+            let key = ConfigKey::new(namespace, &or(group, &source.key.group), &or(id, &source.key.id));
+            let key = key.map_err(|error| BatchError::Invalid(error.to_string()))?;
+            let attributes = ConfigAttributes { tags: None, ..source.attributes.clone() };
+            copies.push(Config { key, attributes, changed: sender.by.clone(), ..source.clone() });
+        }
+        self.import_configs(sender, namespace, copies, policy).await
+    }
+
+    /// Removes the configs with these serial numbers. Unknown ones are skipped.
+    pub(crate) async fn remove_configs(&self, sender: &BatchSender, serials: &[u64]) -> Result<(), BatchError> {
+        self.group.catch_up().await?;
+        let (known, mut operations) = (self.all_configs()?, Vec::new());
+        for config in serials.iter().filter_map(|serial| known.with_serial(*serial)) {
+            sender.principal.authorize(OperationId::RemoveConfig, &config.key)?;
+            operations.push(ConfigOperation::remove(config.key.clone(), "", sender.by.clone()));
+        }
+        self.change_all(sender, operations).await.map(drop)
+    }
+
+    /// Returns how many changes were made, and the configs whose precondition failed.
+    async fn change_all(
+        &self,
+        BatchSender { principal, agent, .. }: &BatchSender,
+        operations: Vec<ConfigOperation>,
+    ) -> Result<(usize, Vec<ConfigKey>), BatchError> {
+        let (all, mut done, mut conflicts) = (operations.len(), 0, Vec::new());
+        let propose = |operation| principal.propose(&self.group, Proposal::Config(operation), agent);
+        let mut results = stream::iter(operations).map(propose).buffered(AT_ONCE);
+        while let Some(result) = results.next().await {
+            match result {
+                Ok(_) => done += 1,
+                Err(GroupError::Rejected(NodeError::Registry(RegistryError::Config(ConfigError::Changed(key))))) => {
+                    conflicts.push(key);
+                }
+                Err(error) => return Err(BatchError::Interrupted(done, all, error)),
+            }
+        }
+        Ok((done, conflicts))
+    }
+}
+
+impl ImportReport {
+    /// The list for configs that exist already.
+    fn conflicts(&mut self, policy: ConflictPolicy) -> &mut Vec<ConfigKey> {
+        if policy == ConflictPolicy::Abort { &mut self.failed } else { &mut self.skipped }
+    }
+}

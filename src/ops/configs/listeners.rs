@@ -1,0 +1,74 @@
+//! Asks all nodes which clients listen to configs, and which content they have.
+
+use crate::{
+    auth::{Authorized, Principal},
+    engine::{acl::OperationId, node::NodeError},
+    model::{ConfigKey, Recipient},
+    ops::{Gathered, Ops},
+    proto::operator::{ConfigListener, ConfigListenersAnswer, ConfigListenersRequest},
+};
+
+impl ConfigListener {
+    fn key(&self) -> ConfigKey {
+        ConfigKey { namespace: (&self.namespace).into(), group: (&self.group).into(), id: (&self.data_id).into() }
+    }
+}
+
+impl Ops {
+    /// The listeners of a config, each with whether it has the content that this node would give it.
+    pub(crate) async fn config_listeners(
+        &self,
+        key: &Authorized<ConfigKey>,
+    ) -> Result<Gathered<(ConfigListener, bool)>, NodeError> {
+        let [namespace, group, data_id] = [&key.namespace, &key.group, &key.id].map(|name| name.to_string());
+        let Gathered { entries, silent, down } =
+            self.gather_listeners(ConfigListenersRequest { namespace, group, data_id, address: None }).await;
+        let configs = self.all_configs()?;
+        let entries = entries.into_iter().map(|(node, listener)| {
+            let client = Recipient { address: (&listener.address).into(), tag: (&listener.tag).into() };
+            let is_current = configs.served_md5(key, &client) == listener.md5;
+            (node, (listener, is_current))
+        });
+        Ok(Gathered { entries: entries.collect(), silent, down })
+    }
+
+    /// What the clients at an address listen to, as far as the principal may read it.
+    pub(crate) async fn listened_configs(&self, principal: &Principal, address: String) -> Vec<ConfigListener> {
+        let all = self.gather_listeners(ConfigListenersRequest { address: Some(address), ..Default::default() }).await;
+        let may_read = |one: &ConfigListener| principal.filter(OperationId::GetConfig, one.key()).is_some();
+        all.entries.into_iter().map(|(_, listener)| listener).filter(may_read).collect()
+    }
+
+    async fn gather_listeners(&self, request: ConfigListenersRequest) -> Gathered<ConfigListener> {
+        let others = self.other_nodes();
+        let whole = |answer: ConfigListenersAnswer| (!answer.cut).then_some(answer.listeners);
+        let call = |mut node: crate::proto::operator::operator_client::OperatorClient<_>, request| async move {
+            node.config_listeners(request).await
+        };
+        let responses = others.gather(request.clone(), call, whole).await;
+        others.merge(self.local_listeners(request), responses)
+    }
+
+    /// The listeners of this node.
+    pub(in crate::ops) fn local_listeners(&self, request: ConfigListenersRequest) -> Vec<ConfigListener> {
+        let (table, ConfigListenersRequest { namespace, group, data_id, address }) =
+            (self.connections.listeners(), request);
+        let all = match address {
+            Some(address) => table.at_address(&address),
+            None => {
+                table.of_config(&ConfigKey { namespace: namespace.into(), group: group.into(), id: data_id.into() })
+            }
+        };
+        let encoded = all.into_iter().map(|(client, key, md5)| ConfigListener {
+            namespace: key.namespace.to_string(),
+            group: key.group.to_string(),
+            data_id: key.id.to_string(),
+            address: client.recipient.address.to_string(),
+            tag: client.recipient.tag.to_string(),
+            agent: client.agent.to_string(),
+            app: client.app.to_string(),
+            md5: md5.into(),
+        });
+        encoded.collect()
+    }
+}

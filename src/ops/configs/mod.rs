@@ -1,0 +1,104 @@
+//! Operations on configs, for all APIs.
+//!
+//! `search.rs` finds configs, `batch.rs` imports, copies and removes several, `listeners.rs` asks all nodes who has which content,
+//! and `compare.rs` shows how two contents differ.
+
+pub(crate) mod batch;
+pub(crate) mod compare;
+pub(crate) mod listeners;
+pub(crate) mod search;
+
+use std::cmp::Reverse;
+
+use tokio::task::spawn_blocking;
+
+use crate::{
+    auth::{Authorized, Principal},
+    engine::node::NodeError,
+    model::{ChangedBy, Config, ConfigKey, Recipient, VersionEnd},
+    ops::{Ops, OpsError},
+};
+
+/// What a change did to a config (Nacos `opType`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ChangeKind {
+    Insert,
+    Update,
+    Delete,
+}
+
+/// A change of a config, as the history of Nacos has it.
+#[derive(Clone, Debug)]
+pub(crate) struct ConfigHistoryEntry {
+    /// The revision of the change (Nacos `nid`).
+    pub(crate) revision: u64,
+    pub(crate) kind: ChangeKind,
+    pub(crate) by: ChangedBy,
+    /// The version that it created. After the first change: the version that it *ended*.
+    pub(crate) config: Config,
+}
+
+impl Ops {
+    /// A config, or its gray release with the name `gray`.
+    pub(crate) fn config(&self, key: &Authorized<ConfigKey>, gray: &str) -> Result<Option<Config>, NodeError> {
+        Ok(self.all_configs()?.get(key, gray).cloned())
+    }
+
+    /// What a client gets of a config. With a `tag`, only a gray release.
+    pub(crate) fn query_config(
+        &self,
+        key: &Authorized<ConfigKey>,
+        client: &Recipient,
+        tag: &str,
+    ) -> Result<Option<Config>, NodeError> {
+        Ok(self.all_configs()?.query(key, client, tag))
+    }
+
+    /// Whether a client would get another content than the one with this MD5.
+    pub(crate) fn is_outdated(
+        &self,
+        key: &Authorized<ConfigKey>,
+        client: &Recipient,
+        md5: &str,
+    ) -> Result<bool, NodeError> {
+        Ok(self.all_configs()?.served_md5(key, client) != md5)
+    }
+
+    /// How many configs a namespace has.
+    pub(crate) fn count_configs(&self, namespace: &str) -> Result<usize, NodeError> {
+        Ok(self.all_configs()?.count(namespace))
+    }
+
+    /// All versions of a config and of its gray releases, the newest first, each with its end.
+    pub(crate) fn versions(&self, key: &Authorized<ConfigKey>) -> Result<Vec<(Config, Option<VersionEnd>)>, NodeError> {
+        Ok(self.all_configs()?.versions(key).into_iter().map(|(config, end)| (config.clone(), end.cloned())).collect())
+    }
+
+    /// The changes of a config and of its gray releases, the newest first.
+    pub(crate) fn config_history(&self, key: &Authorized<ConfigKey>) -> Result<Vec<ConfigHistoryEntry>, NodeError> {
+        let mut all = Vec::new();
+        for (config, end) in self.versions(key)? {
+            if let Some(VersionEnd { revision, by, is_removal }) = end {
+                let kind = if is_removal { ChangeKind::Delete } else { ChangeKind::Update };
+                all.push(ConfigHistoryEntry { revision, kind, by, config: config.clone() });
+            }
+            if config.serial == config.revision {
+                let (revision, by) = (config.revision, config.changed.clone());
+                all.push(ConfigHistoryEntry { revision, kind: ChangeKind::Insert, by, config });
+            }
+        }
+        all.sort_by_key(|entry| Reverse(entry.revision));
+        Ok(all)
+    }
+
+    /// Does work that grows with the number or the size of configs on another thread, for one caller at a time.
+    pub(crate) async fn work_on_configs<T: Send + 'static>(
+        &self,
+        principal: &Principal,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, OpsError> {
+        let turn = self.config_work.turn(principal.party()).await;
+        // The turn lasts as long as the work, also if its caller hangs up.
+        spawn_blocking(move || (work(), turn).0).await.map_err(|_| OpsError::Search)
+    }
+}

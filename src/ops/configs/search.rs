@@ -1,0 +1,70 @@
+//! Finds configs by their names, attributes and contents.
+
+use std::ops::Range;
+
+use compact_str::CompactString;
+
+use crate::{
+    auth::Principal,
+    engine::acl::OperationId,
+    model::{Config, ConfigKey, ParamError, matches_pattern},
+    ops::{Ops, OpsError},
+};
+
+/// Which configs of a namespace to find. An empty field matches all. In names, tags and contents `*` stands for any text.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ConfigFilter {
+    pub(crate) namespace: CompactString,
+    pub(crate) group: CompactString,
+    pub(crate) id: CompactString,
+    pub(crate) app: CompactString,
+    /// Any of these tags, separated by commas.
+    pub(crate) tags: CompactString,
+    /// Any of these formats, separated by commas.
+    pub(crate) formats: CompactString,
+    pub(crate) content: CompactString,
+    /// Any of these serial numbers, sorted.
+    pub(crate) serials: Vec<u64>,
+}
+
+impl ConfigFilter {
+    /// Matches all configs of a namespace. A blank one is the default.
+    pub(crate) fn all_of(namespace: &str) -> Result<Self, ParamError> {
+        Ok(Self { namespace: ConfigKey::new(namespace, "", "any")?.namespace, ..Self::default() })
+    }
+
+    fn matches_attributes(&self, Config { key, attributes, serial, .. }: &Config) -> bool {
+        let matches = |pattern: &str, name| pattern.is_empty() || matches_pattern(pattern, name);
+        let any = |list: &str, test: &dyn Fn(&str) -> bool| list.is_empty() || list.split(',').map(str::trim).any(test);
+        matches(&self.group, &key.group)
+            && matches(&self.id, &key.id)
+            && (self.app.is_empty() || attributes.app.as_ref() == Some(&self.app))
+            && any(&self.tags, &|pattern| attributes.each_tag().any(|tag| matches_pattern(pattern, tag)))
+            && any(&self.formats, &|format| format.eq_ignore_ascii_case(attributes.format.name()))
+            && (self.serials.is_empty() || self.serials.binary_search(serial).is_ok())
+    }
+
+    fn matches_content(&self, config: &Config) -> bool {
+        self.content.is_empty() || matches_pattern(&self.content, &config.content.text())
+    }
+}
+
+impl Ops {
+    /// The number of configs that match and that the principal may read, and those at the positions in `page`, by name.
+    pub(crate) async fn find_configs(
+        &self,
+        principal: &Principal,
+        filter: ConfigFilter,
+        page: Range<usize>,
+    ) -> Result<(usize, Vec<Config>), OpsError> {
+        let (configs, reader) = (self.all_configs()?, principal.clone());
+        let search = move || {
+            let may_read = |config: &Config| reader.filter(OperationId::GetConfig, &config.key).is_some();
+            let matches =
+                |one: &&Config| filter.matches_attributes(one) && may_read(one) && filter.matches_content(one);
+            let all: Vec<&Config> = configs.of_namespace(&filter.namespace).filter(matches).collect();
+            (all.len(), all.into_iter().take(page.end).skip(page.start).cloned().collect())
+        };
+        self.work_on_configs(principal, search).await
+    }
+}

@@ -1,0 +1,87 @@
+//! `roster config` against real nodes.
+
+use std::{fs, path::Path};
+
+use serde_json::json;
+use tokio::process::Command;
+
+use crate::support::{Cluster, Node};
+
+/// Runs `roster config` in a directory. Returns whether it succeeded, and all that it printed.
+async fn config(node: &Node, dir: &Path, words: &str) -> (bool, String) {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_roster"));
+    command.arg("config").args(words.split(' ')).args(["--server", &node.address]).current_dir(dir);
+    let output = command.output().await.expect("it starts");
+    (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+}
+
+/// Checks how a command ends, and that it prints these texts.
+async fn expect(node: &Node, dir: &Path, words: &str, succeeds: bool, texts: &[&str]) {
+    let (succeeded, said) = config(node, dir, words).await;
+    assert!(succeeded == succeeds && texts.iter().all(|text| said.contains(text)), "roster config {words}:\n{said}");
+}
+
+#[tokio::test]
+async fn configs_are_managed_from_the_command_line() {
+    let (cluster, dir) = (Cluster::start().await, tempfile::tempdir().expect("a directory"));
+    fs::create_dir_all(dir.path().join("repo/SHOP")).expect("created");
+    waits_for_listeners_of_other_nodes(&cluster, dir.path()).await;
+    applies_a_directory(&cluster.nodes[1], dir.path()).await;
+
+    let run =
+        async |words, succeeds, texts: &[&str]| expect(&cluster.nodes[2], dir.path(), words, succeeds, texts).await;
+    run("export all.zip --namespace copy", false, &["no configs"]).await;
+    run("export all.zip", true, &["wrote"]).await;
+    run("import all.zip --namespace copy", false, &["namespace not exist"]).await;
+    run("remove a.yaml", true, &["removed"]).await;
+    run("import all.zip", true, &["imported 1 configs", "skipped SHOP/b.json"]).await;
+    run("get a.yaml", true, &["a: 2"]).await;
+}
+
+async fn waits_for_listeners_of_other_nodes(cluster: &Cluster, dir: &Path) {
+    let run = async |words, succeeds, texts: &[&str]| expect(&cluster.nodes[0], dir, words, succeeds, texts).await;
+    let listener = cluster.nodes[2].connect("Slow-Client").await;
+    let listen = json!({"configListenContexts": [{"dataId": "a.yaml", "md5": ""}]});
+    listener.call("ConfigBatchListenRequest", listen).await.expect("it listens");
+    for (name, content) in [("bad", "a: 1\nb: c: d\n"), ("one", "a: 1\n"), ("two", "a: 2\n")] {
+        fs::write(dir.join(name), content).expect("written");
+    }
+    run("set a.yaml bad", false, &["line 2, column 5"]).await;
+    run("set a.yaml one -m first --wait --timeout 200ms", false, &["do not have"]).await;
+    run("listeners a.yaml", true, &["Slow-Client", "outdated"]).await;
+    let reads = async {
+        loop {
+            listener.call("ConfigQueryRequest", json!({"dataId": "a.yaml"})).await.expect("it reads");
+        }
+    };
+    tokio::select! {
+        () = reads => {}
+        () = run("set a.yaml two --tag blue --wait", true, &["1 of 1 listeners have"]) => {}
+    }
+    run("get a.yaml", true, &["a: 1"]).await;
+    run("promote a.yaml --tag blue -m works", true, &[]).await;
+    run("history a.yaml", true, &["first", "tag_blue", "works"]).await;
+    let all: serde_json::Value =
+        serde_json::from_str(&config(&cluster.nodes[0], dir, "history a.yaml --json").await.1).expect("JSON");
+    expect(&cluster.nodes[0], dir, &format!("compare a.yaml {}", all[2]["revision"]), true, &["- a: 1\n+ a: 2"]).await;
+}
+
+async fn applies_a_directory(node: &Node, dir: &Path) {
+    let run = async |words, succeeds, texts: &[&str]| expect(node, dir, words, succeeds, texts).await;
+    let write = |name: &str, content| fs::write(dir.join("repo/SHOP").join(name), content).expect("written");
+    write("a.txt", "a");
+    write("b.json", "{");
+    run("apply repo", false, &["nothing was changed", "SHOP/b.json", "line 1"]).await;
+    write("b.json", "1");
+    run("diff repo", false, &["create SHOP/a.txt\n+ a"]).await;
+    run("apply repo", true, &["created SHOP/a.txt", "created SHOP/b.json"]).await;
+    run("diff repo", true, &["no differences"]).await;
+    node.ok("POST", "/nacos/v1/cs/configs?group=SHOP&dataId=b.json&content=2", "").await;
+    fs::remove_file(dir.join("repo/SHOP/a.txt")).expect("removed");
+    run("apply repo --prune", false, &["SHOP/b.json is not as"]).await;
+    run("diff repo", false, &["change SHOP/b.json\n- 2\n+ 1"]).await;
+    run("apply repo --prune", false, &["SHOP/a.txt is not as"]).await;
+    run("diff repo --prune", false, &["remove SHOP/a.txt"]).await;
+    run("apply repo --prune", true, &["removed SHOP/a.txt", "changed SHOP/b.json"]).await;
+    run("list", true, &["a.yaml", "b.json"]).await;
+}
