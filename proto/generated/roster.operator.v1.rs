@@ -181,6 +181,72 @@ pub struct FoundClient {
     #[prost(uint64, tag = "5")]
     pub count: u64,
 }
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DependenciesRequest {
+    #[prost(message, repeated, tag = "1")]
+    pub services: ::prost::alloc::vec::Vec<super::super::peer::v1::Service>,
+    /// Whether callees are wanted, too.
+    #[prost(bool, tag = "2")]
+    pub callees: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DependenciesAnswer {
+    /// In the order of the request.
+    #[prost(message, repeated, tag = "1")]
+    pub services: ::prost::alloc::vec::Vec<ServiceDependencies>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ServiceDependencies {
+    #[prost(uint64, tag = "1")]
+    pub subscribers: u64,
+    /// Those with the most connections.
+    #[prost(message, repeated, tag = "2")]
+    pub callers: ::prost::alloc::vec::Vec<Dependency>,
+    #[prost(message, repeated, tag = "3")]
+    pub callees: ::prost::alloc::vec::Vec<Dependency>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Dependency {
+    /// Absent for callers that register no service. These have an application or an IP address.
+    #[prost(message, optional, tag = "1")]
+    pub service: ::core::option::Option<super::super::peer::v1::Service>,
+    #[prost(string, tag = "2")]
+    pub app: ::prost::alloc::string::String,
+    /// The number of connections.
+    #[prost(uint64, tag = "3")]
+    pub clients: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LoadRequest {
+    /// Milliseconds since 1970.
+    #[prost(uint64, tag = "1")]
+    pub since: u64,
+    /// Milliseconds that one sample stands for.
+    #[prost(uint64, tag = "2")]
+    pub step: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LoadAnswer {
+    #[prost(message, repeated, tag = "1")]
+    pub samples: ::prost::alloc::vec::Vec<LoadSample>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LoadSample {
+    /// Milliseconds since 1970.
+    #[prost(uint64, tag = "1")]
+    pub at: u64,
+    #[prost(uint64, tag = "2")]
+    pub instances: u64,
+    #[prost(uint64, tag = "3")]
+    pub connections: u64,
+    /// Acknowledged pushes since the sample before, with the sum and the maximum of their delays in milliseconds.
+    #[prost(uint64, tag = "4")]
+    pub pushes: u64,
+    #[prost(uint64, tag = "5")]
+    pub push_millis: u64,
+    #[prost(uint64, tag = "6")]
+    pub slowest_push: u64,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ConfigListenersRequest {
     #[prost(string, tag = "1")]
@@ -507,6 +573,53 @@ pub mod operator_client {
                 .insert(GrpcMethod::new("roster.operator.v1.Operator", "Clients"));
             self.inner.unary(req, path, codec).await
         }
+        /// Which services the clients of the called node register and subscribe to together.
+        pub async fn dependencies(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DependenciesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DependenciesAnswer>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/roster.operator.v1.Operator/Dependencies",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("roster.operator.v1.Operator", "Dependencies"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// The load of the called node over time.
+        pub async fn load(
+            &mut self,
+            request: impl tonic::IntoRequest<super::LoadRequest>,
+        ) -> std::result::Result<tonic::Response<super::LoadAnswer>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/roster.operator.v1.Operator/Load",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("roster.operator.v1.Operator", "Load"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Who listens to configs at the called node.
         pub async fn config_listeners(
             &mut self,
@@ -651,6 +764,19 @@ pub mod operator_server {
             &self,
             request: tonic::Request<super::ClientsRequest>,
         ) -> std::result::Result<tonic::Response<super::ClientsAnswer>, tonic::Status>;
+        /// Which services the clients of the called node register and subscribe to together.
+        async fn dependencies(
+            &self,
+            request: tonic::Request<super::DependenciesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DependenciesAnswer>,
+            tonic::Status,
+        >;
+        /// The load of the called node over time.
+        async fn load(
+            &self,
+            request: tonic::Request<super::LoadRequest>,
+        ) -> std::result::Result<tonic::Response<super::LoadAnswer>, tonic::Status>;
         /// Who listens to configs at the called node.
         async fn config_listeners(
             &self,
@@ -999,6 +1125,94 @@ pub mod operator_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ClientsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/roster.operator.v1.Operator/Dependencies" => {
+                    #[allow(non_camel_case_types)]
+                    struct DependenciesSvc<T: Operator>(pub Arc<T>);
+                    impl<
+                        T: Operator,
+                    > tonic::server::UnaryService<super::DependenciesRequest>
+                    for DependenciesSvc<T> {
+                        type Response = super::DependenciesAnswer;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DependenciesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Operator>::dependencies(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DependenciesSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/roster.operator.v1.Operator/Load" => {
+                    #[allow(non_camel_case_types)]
+                    struct LoadSvc<T: Operator>(pub Arc<T>);
+                    impl<T: Operator> tonic::server::UnaryService<super::LoadRequest>
+                    for LoadSvc<T> {
+                        type Response = super::LoadAnswer;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::LoadRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Operator>::load(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = LoadSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -5,7 +5,7 @@
 //! entries of others out of the trail.
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeSet, HashMap},
     fs::{self, File},
     io::{self, BufRead, BufReader, BufWriter, Write},
     net::IpAddr,
@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::model::Millis;
+use crate::model::{Language, Millis, phrase};
 
 /// A full file has this many bytes. There are two files.
 const FILE_BYTES: u64 = 16 * 1024 * 1024;
@@ -45,7 +45,7 @@ pub struct AuditEntry {
     pub target: CompactString,
     /// The parameters of the request, without passwords and keys.
     pub request: Value,
-    /// What was there before, as far as it changed. Null if that is unknown or nothing changed.
+    /// What was there before, as far as it changed. Null if that is unknown.
     pub before: Value,
     /// What was there afterwards, as far as it changed.
     pub after: Value,
@@ -53,6 +53,33 @@ pub struct AuditEntry {
     pub status: u16,
     /// The number of requests.
     pub count: u64,
+}
+
+impl AuditEntry {
+    /// What was applied, in a line. If nobody knows that, what was asked for.
+    pub(crate) fn summary(&self, language: Language) -> String {
+        let Self { request, before, after, status, count, .. } = self;
+        let asked = request.as_object().into_iter().flatten().map(|(name, value)| format!("{name}={value}"));
+        let asked = asked.collect::<Vec<_>>().join(" ");
+        let members = |value: &Value| value.as_object().cloned().unwrap_or_default();
+        let (old, new) = (members(before), members(after));
+        if before == after || (400..500).contains(status) {
+            return match status {
+                _ if *count > 1 => phrase!(language, "refused {count} times: {asked}", "被拒绝 {count} 次：{asked}"),
+                400..500 => phrase!(language, "refused: {asked}", "被拒绝：{asked}"),
+                500.. => phrase!(language, "failed, or unknown: {asked}", "失败或结果未知：{asked}"),
+                _ if before.is_null() => asked,
+                _ => phrase!(language, "nothing changed", "没有变化"),
+            };
+        } else if old.is_empty() && new.is_empty() {
+            return format!("{before} -> {after}");
+        }
+        let names: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
+        let shown = |value: Option<&Value>| value.map_or_else(|| phrase!(language, "nothing", "无"), Value::to_string);
+        let changes =
+            names.into_iter().map(|name| format!("{name}: {} -> {}", shown(old.get(name)), shown(new.get(name))));
+        changes.collect::<Vec<_>>().join(", ")
+    }
 }
 
 /// Which entries to read. Texts that are empty match everything.
@@ -231,9 +258,6 @@ fn fair_share(mut sizes: Vec<u64>, mut room: u64) -> u64 {
 
 /// The members in which two JSON objects differ. Other values are returned whole.
 pub(crate) fn differences(before: Value, after: Value) -> (Value, Value) {
-    if before == after {
-        return (Value::Null, Value::Null);
-    }
     match (before, after) {
         (Value::Object(mut before), Value::Object(mut after)) => {
             let all = before.clone();
@@ -322,10 +346,22 @@ mod tests {
     }
 
     #[test]
+    fn a_summary_says_what_was_applied() {
+        let of =
+            |before, after, status| AuditEntry { before, after, status, ..entry(0, "a") }.summary(Language::English);
+        assert_eq!(of(json!({"weight": 1}), json!({"weight": 2}), 200), "weight: 1 -> 2");
+        assert_eq!(of(Value::Null, json!({"name": "s"}), 200), r#"name: nothing -> "s""#);
+        assert_eq!(of(json!(["n1"]), json!(["n1", "n2"]), 200), r#"["n1"] -> ["n1","n2"]"#);
+        assert_eq!(of(json!({}), json!({}), 200), "nothing changed");
+        assert_eq!(of(json!({}), json!({}), 400), r#"refused: serviceName="a""#);
+        assert_eq!(of(Value::Null, Value::Null, 200), r#"serviceName="a""#);
+    }
+
+    #[test]
     fn only_what_changed_is_shown() {
         let (before, after) = (json!({"weight": 1, "ip": "a"}), json!({"weight": 2, "ip": "a", "new": true}));
         assert_eq!(differences(before.clone(), after), (json!({"weight": 1}), json!({"weight": 2, "new": true})));
-        assert_eq!(differences(before.clone(), before.clone()), (Value::Null, Value::Null));
+        assert_eq!(differences(before.clone(), before.clone()), (json!({}), json!({})));
         assert_eq!(differences(Value::Null, before.clone()), (Value::Null, before));
     }
 }

@@ -28,6 +28,7 @@ pub(crate) use first_admin::FirstAdmin;
 pub use first_admin::PASSWORD_FILE;
 pub use password::PasswordError;
 pub(crate) use password::check_new_password;
+pub(crate) use permission_check::COMMAND_LINE_AGENT;
 pub use permission_check::{Authorized, Principal};
 pub use refusals::Refusal;
 use refusals::Refusals;
@@ -240,26 +241,27 @@ impl Authorizer {
             AuthMode::Off => PrincipalKind::Trusted,
             _ => session().map_or_else(|why| PrincipalKind::Anonymous(Box::new(why)), PrincipalKind::User),
         };
-        Principal { authorizer: self.clone(), identity, address: address.to_canonical() }
+        Principal { authorizer: self.clone(), identity, address: address.to_canonical(), is_interactive: false }
     }
 
     /// A node of the cluster. It may do everything, because it has authorized the request that it works for.
     pub fn node(self: &Arc<Self>) -> Principal {
-        Principal { authorizer: self.clone(), identity: PrincipalKind::Trusted, address: Ipv4Addr::UNSPECIFIED.into() }
+        let (identity, address) = (PrincipalKind::Trusted, Ipv4Addr::UNSPECIFIED.into());
+        Principal { authorizer: self.clone(), identity, address, is_interactive: false }
     }
 
-    /// Records that a request lacks a permission. Returns the error if permissions are needed.
+    /// Records that a request lacks a permission. `sender` is its address, and whether it is interactive. Returns the error if permissions are needed.
     fn refuse(
         &self,
         error: AuthError,
         operation: OperationId,
         target: &AccessTarget,
-        from: IpAddr,
+        sender: (IpAddr, bool),
     ) -> Result<(), AuthError> {
         if self.mode == AuthMode::On {
             self.runtime.reader().committed_access()?;
         }
-        self.refusals.note(self.runtime.clock().now(), &error, operation, target, from);
+        self.refusals.note(self.runtime.clock().now(), &error, operation, target, sender);
         if self.mode == AuthMode::On { Err(error) } else { Ok(()) }
     }
 
@@ -275,14 +277,15 @@ impl Authorizer {
 
     /// Issues a token for a user. The token is genuine even while no permissions are needed, so that it stays valid when they
     /// are. Unknown users then get a text instead, because their clients must work, too.
-    pub async fn log_in(&self, user: &str, password: &str, from: IpAddr) -> Result<IssuedToken, AuthError> {
+    pub async fn log_in(&self, user: &str, password: &str, sender: &Principal) -> Result<IssuedToken, AuthError> {
+        let from = sender.address;
         let error = match self.issue_token(user, password, from).await {
             Ok(login) => return Ok(login),
             Err(error) => error,
         };
         if self.mode != AuthMode::Off {
             let name = &user[..user.floor_char_boundary(limits::ACCOUNT_NAME)];
-            self.refuse(error, OperationId::Login, &AccessTarget::Account(name.into()), from)?;
+            self.refuse(error, OperationId::Login, &AccessTarget::Account(name.into()), (from, sender.is_interactive))?;
         }
         Ok(IssuedToken { token: NO_TOKEN.into(), is_admin: true })
     }

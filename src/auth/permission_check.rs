@@ -12,9 +12,15 @@ use crate::{
         acl::{AccessTarget, Need, OperationId, Protected, Session, Visibility},
         node::{Input, Poll, Reply},
     },
-    model::{ChangedBy, ConfigOperation, PersistentOperation, Proposal, Requester, ServiceKey, limits},
+    model::{
+        Action, ChangedBy, ConfigOperation, HostPort, Permission, PersistentOperation, Proposal, Requester,
+        ResourceKind, ServiceKey, limits,
+    },
     runtime::{Party, Share},
 };
+
+/// How the command line names itself in the header `User-Agent`.
+pub(crate) const COMMAND_LINE_AGENT: &str = concat!("roster-cli/", env!("CARGO_PKG_VERSION"));
 
 /// A value that its sender may read or execute. Only a [`Principal`] can create this, and nobody can change its target.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -82,13 +88,31 @@ pub struct Principal {
     pub(super) authorizer: Arc<Authorizer>,
     pub(super) identity: PrincipalKind,
     pub(super) address: IpAddr,
+    /// Whether it is a person with a browser or the command line. This only decides how refusals are reported.
+    pub(super) is_interactive: bool,
 }
 
 impl Principal {
+    /// The same sender, with the program that its header `User-Agent` names.
+    pub(crate) fn with_agent(self, agent: &str) -> Self {
+        Self { is_interactive: agent.starts_with("Mozilla/") || agent.starts_with(COMMAND_LINE_AGENT), ..self }
+    }
+
+    /// Whether the sender may read or change some services or configs of a namespace. Without a namespace: of any.
+    pub(crate) fn may_some(&self, action: Action, kind: ResourceKind, namespace: Option<&str>) -> bool {
+        let permits = |one: &Permission| one.action.includes(action) && one.resource.touches(kind, namespace);
+        self.is_admin() || self.user().is_some_and(|user| self.authorizer.rules().permissions_of(&user).any(permits))
+    }
+
+    /// [`Principal::may_some`] for reading.
+    pub(crate) fn reads_some(&self, kind: ResourceKind, namespace: Option<&str>) -> bool {
+        self.may_some(Action::Read, kind, namespace)
+    }
+
     /// Decides whether the sender may perform an operation on a value. A refusal is recorded.
     pub fn authorize<T: Protected>(&self, operation: OperationId, value: T) -> Result<Authorized<T>, AuthError> {
         if let Err(error) = self.decide(operation, &value) {
-            self.authorizer.refuse(error, operation, &value.target(), self.address)?;
+            self.authorizer.refuse(error, operation, &value.target(), (self.address, self.is_interactive))?;
         }
         Ok(Authorized { value })
     }
@@ -211,7 +235,10 @@ impl Principal {
             _ => return group.propose(proposal).await,
         };
         let agent = agent.chars().take(limits::CLIENT_WORDS).collect();
-        let entry = AuditEntry { request, agent, ..self.audit_entry(operation, &proposal.target()) };
+        let mut entry = AuditEntry { request, agent, ..self.audit_entry(operation, &proposal.target()) };
+        if let Proposal::Instance(PersistentOperation::Deregister { ip, port, .. }) = &proposal {
+            entry.target = format!("{} {}", entry.target, HostPort { host: ip.clone(), port: *port }).into();
+        }
         let (group, trail) = (group.clone(), self.authorizer.audit.clone());
         let audited = tokio::spawn(async move {
             let (_place, result) = (place, group.propose(proposal).await);

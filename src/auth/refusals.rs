@@ -28,6 +28,8 @@ pub struct Refusal {
     pub target: String,
     /// Address of the client.
     pub from: IpAddr,
+    /// Whether a person sent all of them, with a browser or the command line.
+    pub is_interactive: bool,
     /// How many there were.
     pub count: u64,
     /// Wall clock time of the last one, in milliseconds since 1970.
@@ -63,7 +65,14 @@ fn make_room(all: &mut BTreeMap<RefusalKey, Refusal>) -> Option<(IpAddr, Option<
 
 impl Refusals {
     /// Remembers a refusal, and logs it if it is new or was not logged for a while.
-    pub(super) fn note(&self, now: Now, why: &AuthError, operation: OperationId, target: &AccessTarget, from: IpAddr) {
+    pub(super) fn note(
+        &self,
+        now: Now,
+        why: &AuthError,
+        operation: OperationId,
+        target: &AccessTarget,
+        (from, is_interactive): (IpAddr, bool),
+    ) {
         let target = target.to_string();
         let key = (from, operation.name(), target.clone(), why.to_string());
         let mut all = self.0.lock();
@@ -77,6 +86,7 @@ impl Refusals {
                 operation,
                 target,
                 from,
+                is_interactive,
                 count: 0,
                 last: now.wall,
                 last_tick: now.tick,
@@ -85,6 +95,7 @@ impl Refusals {
             }
         });
         (refusal.count, refusal.last, refusal.last_tick) = (refusal.count + 1, now.wall, now.tick);
+        refusal.is_interactive &= is_interactive;
         if !is_logged || now.tick.since(refusal.logged) >= LOG_PAUSE {
             refusal.logged = now.tick;
             let Refusal { why, operation, target, from, count, .. } = refusal.clone();
@@ -138,7 +149,13 @@ mod tests {
     fn repeated_refusals_are_counted_and_their_number_is_bounded() {
         let (refusals, now) = (Refusals::default(), Now { tick: Tick(5), wall: 7 });
         let note = |from: [u8; 4]| {
-            refusals.note(now, &AuthError::NoLogin, OperationId::ListInstances, &AccessTarget::Server, from.into());
+            refusals.note(
+                now,
+                &AuthError::NoLogin,
+                OperationId::ListInstances,
+                &AccessTarget::Server,
+                (from.into(), false),
+            );
         };
         note([10, 0, 0, 1]);
         note([10, 0, 0, 1]);
@@ -155,7 +172,7 @@ mod tests {
         let refusals = Refusals::default();
         let note = |at: u64, host: u8| {
             let (now, target) = (Now { tick: Tick(at), wall: at }, AccessTarget::Account(at.to_string().into()));
-            refusals.note(now, &AuthError::NoLogin, OperationId::Login, &target, [127, 0, 0, host].into());
+            refusals.note(now, &AuthError::NoLogin, OperationId::Login, &target, ([127, 0, 0, host].into(), false));
         };
         note(0, 1);
         (1..=1_005).for_each(|at| note(at, 2));

@@ -8,12 +8,13 @@ use http_body_util::{BodyExt, Full};
 use hyper::{
     Method, Request, StatusCode,
     body::Bytes,
-    header::{AUTHORIZATION, CONTENT_TYPE},
+    header::{AUTHORIZATION, CONTENT_TYPE, USER_AGENT},
 };
 use serde_json::Value;
 
 use crate::{
     api::http,
+    auth::COMMAND_LINE_AGENT,
     cli::{
         ApiArgs,
         new_file::{FileAccess, NewFile},
@@ -76,8 +77,17 @@ pub(super) async fn call_account(
     path: &str,
     params: &[(&str, &str)],
 ) -> anyhow::Result<Value> {
-    // Nodes serve these paths without a context path too, so the command need not know the context path.
-    let uri = server.url(&format!("/v3/auth{path}"));
+    call_nacos(server, method, &format!("/v3/auth{path}"), params).await
+}
+
+/// Sends a request to a path of the Nacos API that nodes also serve without a context path. Returns its data.
+pub(super) async fn call_nacos(
+    server: &NodeAddress,
+    method: Method,
+    path: &str,
+    params: &[(&str, &str)],
+) -> anyhow::Result<Value> {
+    let uri = server.url(path);
     // The form and not the path, because paths are often logged.
     let request = Request::builder().method(method).uri(uri).header(CONTENT_TYPE, "application/x-www-form-urlencoded");
     nacos_data(exchange(CHANGING, server, request.body(Full::new(query(params).into()))?).await?)
@@ -146,8 +156,9 @@ pub(super) async fn probe(server: &NodeAddress, probe: &str) -> anyhow::Result<b
     Ok(exchange(PROBE_TIMEOUT, server, request).await?.0.is_success())
 }
 
-/// Adds the user and the password from the environment. Other users of the machine could see them in a flag.
+/// Adds the name of this program, and the user and the password from the environment. Other users of the machine could see them in a flag.
 fn add_login(request: &mut Request<Full<Bytes>>) -> anyhow::Result<()> {
+    request.headers_mut().insert(USER_AGENT, COMMAND_LINE_AGENT.parse()?);
     if let Some((user, password)) = login_of_commands() {
         let value = format!("Basic {}", BASE64_STANDARD.encode(format!("{user}:{password}")));
         request.headers_mut().insert(AUTHORIZATION, value.parse()?);

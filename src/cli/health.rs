@@ -7,11 +7,9 @@ use std::{
 
 use anyhow::bail;
 use clap::Args;
+use serde_json::json;
 
-use crate::{
-    cli::{client, node_address::NodeAddress},
-    runtime::terminal::print,
-};
+use crate::cli::{ApiArgs, client};
 
 /// Pause between two requests.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -26,7 +24,7 @@ pub(super) struct HealthArgs {
     #[arg(long, default_value = "0s", value_parser = humantime::parse_duration, value_name = "DURATION")]
     wait: Duration,
     #[command(flatten)]
-    server: NodeAddress,
+    target: ApiArgs,
 }
 
 #[expect(clippy::disallowed_methods, reason = "the command waits in real time")]
@@ -34,14 +32,11 @@ pub(super) async fn run(args: HealthArgs) -> anyhow::Result<ExitCode> {
     let (path, well) = if args.ready { ("readiness", "ready") } else { ("liveness", "alive") };
     let until = Instant::now() + args.wait;
     loop {
-        match client::probe(&args.server, path).await {
-            Ok(true) => {
-                print(format_args!("{} is {well}", args.server))?;
-                return Ok(ExitCode::SUCCESS);
-            }
+        match client::probe(&args.target.server, path).await {
+            Ok(true) => return args.target.report(&json!({well: true}), &format!("{} is {well}", args.target.server)),
             answer if Instant::now() >= until => match answer {
                 Err(error) => return Err(error),
-                Ok(_) => bail!("{} is not {well}", args.server),
+                Ok(_) => bail!("{} is not {well}", args.target.server),
             },
             _ => tokio::time::sleep(PAUSE).await,
         }

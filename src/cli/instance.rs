@@ -5,12 +5,34 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value, json};
 
-use crate::cli::{ApiArgs, ServiceGroup, drain, items, moment, printable, table, text};
+use crate::{
+    cli::{ApiArgs, ServiceGroup, address, drain, items, moment, printable, service, table, text},
+    model::{HostPort, numeric_order},
+};
 
 #[derive(Subcommand)]
 pub(super) enum InstanceCommand {
     /// List the instances of a service, as clients see them.
     List(ListArgs),
+    /// List the unhealthy instances of all services.
+    Unhealthy {
+        /// Namespace of the services [default: all of them]
+        #[arg(long, default_value = "*", hide_default_value = true)]
+        namespace: String,
+        #[command(flatten)]
+        target: ApiArgs,
+    },
+    /// Set the weight of an instance. It replaces the weight that its client publishes.
+    Weight {
+        #[command(flatten)]
+        instance: OverrideArgs,
+        /// Its share of the traffic, relative to the other instances. 0 to 10000.
+        weight: f64,
+    },
+    /// Put a disabled or drained instance back into the lists.
+    Enable(OverrideArgs),
+    /// Take an instance out of all lists until it is enabled. It stays out if its process restarts.
+    Disable(OverrideArgs),
     /// Register an instance that needs no heartbeats. It stays until it is deregistered.
     Register(Box<RegisterArgs>),
     /// Take an instance out of all lists, and wait until no client uses it any more. Then it can be stopped.
@@ -30,6 +52,24 @@ pub(super) struct InstanceArgs {
     /// Port of the instance.
     #[arg(long)]
     port: u16,
+}
+
+#[derive(Args)]
+pub(super) struct OverrideArgs {
+    /// Name of the service, without its group.
+    service: String,
+    /// IP and port of the instance.
+    address: HostPort,
+    /// Cluster of the instance.
+    #[arg(long, default_value = crate::model::DEFAULT_CLUSTER)]
+    cluster: String,
+    /// This takes back an earlier change. If the client publishes this value, its later values count again.
+    #[arg(long)]
+    undo: bool,
+    #[command(flatten)]
+    place: ServiceGroup,
+    #[command(flatten)]
+    target: ApiArgs,
 }
 
 #[derive(Args)]
@@ -95,6 +135,13 @@ fn label(text: &str) -> Result<(String, String), String> {
 pub(super) async fn run(command: InstanceCommand) -> anyhow::Result<ExitCode> {
     match command {
         InstanceCommand::List(args) => list(args).await,
+        InstanceCommand::Unhealthy { namespace, target } => unhealthy(&namespace, &target).await,
+        InstanceCommand::Weight { instance, weight } => {
+            anyhow::ensure!(weight.is_finite(), "the weight must be a number");
+            change(instance, "weight", weight.into()).await
+        }
+        InstanceCommand::Enable(instance) => change(instance, "enabled", true.into()).await,
+        InstanceCommand::Disable(instance) => change(instance, "enabled", false.into()).await,
         InstanceCommand::Register(args) => register(*args).await,
         InstanceCommand::Drain(args) => drain::run(args).await,
         InstanceCommand::Deregister(args) => deregister(args).await,
@@ -110,14 +157,16 @@ async fn list(ListArgs { service, clusters, healthy, place, target }: ListArgs) 
         ("healthyOnly", if healthy { "true" } else { "false" }),
     ];
     let info = target.get("/instances", &query).await?;
-    let hosts = items(&info["hosts"]);
+    let mut hosts = items(&info["hosts"]).to_vec();
+    let port = |host: &Value| host["port"].as_u64().unwrap_or_default() as u16;
+    hosts.sort_by_cached_key(|host| (host["healthy"] == true, numeric_order(&text(host, "ip"), port(host))));
     let mut heads = vec!["IP", "PORT", "CLUSTER", "WEIGHT", "HEALTHY", "METADATA"];
     let explains = hosts.iter().any(|host| host["healthReason"].is_string());
     if explains {
         heads.extend(["SINCE", "REASON"]);
     }
     let mut table = table(&heads);
-    for host in hosts {
+    for host in &hosts {
         let labels = host["metadata"].as_object().into_iter().flatten();
         let labels: Vec<String> =
             labels.map(|(key, value)| format!("{key}={}", value.as_str().unwrap_or_default())).collect();
@@ -135,6 +184,35 @@ async fn list(ListArgs { service, clusters, healthy, place, target }: ListArgs) 
         table.add_row(row);
     }
     target.report(&info, &table.to_string())
+}
+
+async fn unhealthy(namespace: &str, target: &ApiArgs) -> anyhow::Result<ExitCode> {
+    let (found, _) = service::find(&[("namespace", namespace), ("unhealthy", "true")], usize::MAX, target).await?;
+    let mut table = table(&["NAMESPACE", "GROUP", "SERVICE", "ADDRESS", "CLUSTER"]);
+    for service in &found {
+        let (names, named) =
+            (["namespace", "group", "name"].map(|name| text(service, name)), items(&service["unhealthy"]));
+        for one in named {
+            table.add_row([&names[..], &[address(&text(one, "ip"), &one["port"]), text(one, "cluster")]].concat());
+        }
+        let [all, healthy] = ["instances", "healthy"].map(|name| service[name].as_u64().unwrap_or_default());
+        if let more @ 1.. = all.saturating_sub(healthy + named.len() as u64) {
+            table.add_row([&names[..], &[format!("and {more} more")]].concat());
+        }
+    }
+    target.report(&found.into(), &table.to_string())
+}
+
+/// Sets one value of an instance.
+async fn change(args: OverrideArgs, name: &str, value: Value) -> anyhow::Result<ExitCode> {
+    let OverrideArgs { service, address, cluster, undo, place, target } = args;
+    let body = json!({
+        "namespace": place.namespace, "group": place.group, "service": service,
+        "ip": address.host, "port": address.port, "cluster": cluster, name: value, "undo": undo,
+    });
+    let answer = target.post("/instances/override", &body).await?;
+    let (before, after) = (&answer["before"][name], &answer["after"][name]);
+    target.report(&answer, &format!("{address} of {service}: {name} was {before}, and is {after}"))
 }
 
 async fn register(args: RegisterArgs) -> anyhow::Result<ExitCode> {

@@ -18,7 +18,9 @@ mod doctor;
 mod drain;
 mod explain;
 mod health;
+mod insight;
 mod instance;
+mod namespace;
 mod new_file;
 mod node_address;
 #[cfg(not(feature = "load"))]
@@ -68,9 +70,12 @@ enum Subcommands {
     /// List and configure services.
     #[command(subcommand)]
     Service(service::ServiceCommand),
-    /// List, register and deregister instances.
+    /// List, register, change and deregister instances.
     #[command(subcommand)]
     Instance(instance::InstanceCommand),
+    /// List, create and remove namespaces.
+    #[command(subcommand)]
+    Namespace(namespace::NamespaceCommand),
     Explain(explain::ExplainArgs),
     /// Read, change, list and restore configs, such as the configuration of applications.
     #[command(subcommand)]
@@ -141,6 +146,7 @@ async fn execute(cli: Cli) -> anyhow::Result<ExitCode> {
         Subcommands::Cluster(command) => cluster::run(command).await,
         Subcommands::Service(command) => service::run(command).await,
         Subcommands::Instance(command) => instance::run(command).await,
+        Subcommands::Namespace(command) => namespace::run(command).await,
         Subcommands::Explain(args) => explain::run(args).await,
         Subcommands::Config(command) => config::run(command).await,
         Subcommands::Xds(command) => xds::run(&command),

@@ -6,7 +6,7 @@ use clap::Subcommand;
 use serde_json::{Value, json};
 
 use crate::{
-    cli::{ApiArgs, ServiceGroup, items, probe, probe::CheckArgs, table, text},
+    cli::{ApiArgs, ServiceGroup, insight, items, probe, probe::CheckArgs, table, text},
     model::limits,
 };
 
@@ -27,12 +27,26 @@ pub(super) enum ServiceCommand {
         /// Namespace to search [default: all of them]
         #[arg(long, default_value = "*", hide_default_value = true)]
         namespace: String,
-        /// Only list services whose instances are all unhealthy, disabled or without a weight.
+        /// Only list services that lost all instances, or whose instances are all unhealthy, disabled or without a weight.
         #[arg(long)]
         failing: bool,
         /// Number of services to list.
         #[arg(long, default_value_t = 50)]
         most: usize,
+        #[command(flatten)]
+        target: ApiArgs,
+    },
+    /// List the services that lost instances, the worst first, and who calls them.
+    Losses {
+        #[command(flatten)]
+        target: ApiArgs,
+    },
+    /// List the services that subscribe to a service, and those that it subscribes to.
+    Dependencies {
+        /// Name of the service, without its group.
+        service: String,
+        #[command(flatten)]
+        place: ServiceGroup,
         #[command(flatten)]
         target: ApiArgs,
     },
@@ -54,6 +68,10 @@ pub(super) enum ServiceCommand {
 pub(super) async fn run(command: ServiceCommand) -> anyhow::Result<ExitCode> {
     match command {
         ServiceCommand::Check(args) => probe::run(*args).await,
+        ServiceCommand::Losses { target } => insight::losses(&target).await,
+        ServiceCommand::Dependencies { service, place, target } => {
+            insight::dependencies(&service, &place, &target).await
+        }
         ServiceCommand::List { namespace, target } => list(&namespace, &target).await,
         ServiceCommand::Search { words, namespace, failing, most, target } => {
             search(&words.join(" "), &namespace, failing, most, &target).await
@@ -85,7 +103,20 @@ async fn list(namespace: &str, target: &ApiArgs) -> anyhow::Result<ExitCode> {
     target.report(&services, &table.to_string())
 }
 
-/// Asks for pages until there are enough services.
+/// Asks for pages until there are `most` services. Also returns whether there are more.
+pub(super) async fn find(filter: &[(&str, &str)], most: usize, target: &ApiArgs) -> anyhow::Result<(Vec<Value>, bool)> {
+    let (mut found, mut after) = (Vec::new(), Some(String::new()));
+    while let Some(next) = after.take_if(|_| found.len() < most) {
+        let size = (most - found.len()).min(limits::FOUND).to_string();
+        let mut page = target.get("/services/search", &[filter, &[("size", &size), ("after", &next)]].concat()).await?;
+        after = page["next"].as_str().map(str::to_owned);
+        if let Value::Array(services) = page["services"].take() {
+            found.extend(services);
+        }
+    }
+    Ok((found, after.is_some()))
+}
+
 async fn search(
     words: &str,
     namespace: &str,
@@ -93,21 +124,15 @@ async fn search(
     most: usize,
     target: &ApiArgs,
 ) -> anyhow::Result<ExitCode> {
-    let (failing, mut found, mut after) = (failing.to_string(), Vec::new(), Some(String::new()));
-    while let Some(next) = after.take().filter(|_| found.len() < most) {
-        let size = (most - found.len()).min(limits::FOUND).to_string();
-        let query =
-            [("text", words), ("namespace", namespace), ("failing", &failing), ("size", &size), ("after", &next)];
-        let mut page = target.get("/services/search", &query).await?;
-        after = page["next"].as_str().map(str::to_owned);
-        if let Value::Array(services) = page["services"].take() {
-            found.extend(services);
-        }
-    }
-
+    let filter = [("text", words), ("namespace", namespace), ("failing", &failing.to_string())];
+    let (found, has_more) = find(&filter, most, target).await?;
     let mut table = table(&["NAMESPACE", "GROUP", "NAME", "HEALTHY", "MATCHING"]);
     for service in &found {
-        let healthy = format!("{} of {}", service["healthy"], service["instances"]);
+        let healthy = match (service["instances"] == 0, service["failing"] == true, service["vanished"] == true) {
+            (true, true, _) => "all lost".to_owned(),
+            (true, _, true) => "vanished".to_owned(),
+            _ => format!("{} of {}", service["healthy"], service["instances"]),
+        };
         table.add_row([
             text(service, "namespace"),
             text(service, "group"),
@@ -116,6 +141,6 @@ async fn search(
             text(service, "matching"),
         ]);
     }
-    let more = if after.is_some() { "\nThere are more. Use more words, or --most." } else { "" };
+    let more = if has_more { "\nThere are more. Use more words, or --most." } else { "" };
     target.report(&found.into(), &format!("{table}{more}"))
 }

@@ -171,6 +171,18 @@ impl Resource {
         }
     }
 
+    /// Whether this resource contains some services or configs of a namespace. Without a namespace: of any.
+    pub(crate) fn touches(&self, kind: ResourceKind, namespace: Option<&str>) -> bool {
+        let (own_namespace, _, own) = self.parts();
+        let own_namespace = if own_namespace.is_empty() { DEFAULT_NAMESPACE } else { own_namespace };
+        (own == "*" || own.starts_with(kind.prefix())) && namespace.is_none_or(|id| matches_pattern(own_namespace, id))
+    }
+
+    /// The namespace that it names. None if that is a pattern.
+    pub(crate) fn namespace(&self) -> Option<&str> {
+        Some(self.parts().0).filter(|id| !id.is_empty() && !id.contains('*'))
+    }
+
     /// Whether this resource contains a service or a config. `*` as group or as name means all of them.
     pub fn contains(&self, kind: ResourceKind, namespace: &str, group: &str, name: &str) -> bool {
         let (own_namespace, own_group, own) = self.parts();
@@ -247,6 +259,33 @@ pub enum AccessOperation {
         /// When the tokens of all earlier keys end at the latest.
         until: Millis,
     },
+}
+
+impl AccessOperation {
+    /// The user or the role that it changes, for people.
+    pub(crate) fn subject(&self) -> Option<String> {
+        Some(match self {
+            Self::CreateUser(user) | Self::CreateFirstAdmin(user) | Self::SetPassword(user) => {
+                format!("user {}", user.name)
+            }
+            Self::DeleteUser(user) | Self::LogOut(user, _) => format!("user {user}"),
+            Self::AddRole(RoleMember { role, user }) | Self::RemoveRole(role, Some(user)) => {
+                format!("role {role} of user {user}")
+            }
+            Self::RemoveRole(role, None)
+            | Self::AddPermission(Permission { role, .. })
+            | Self::RemovePermission(Permission { role, .. }) => format!("role {role}"),
+            Self::FirstKey(_) | Self::NewKey { .. } => return None,
+        })
+    }
+}
+
+/// Checks the name of a new user or role. The error is for people.
+pub(crate) fn check_account_name(what: &str, name: &str) -> Result<(), String> {
+    // HTTP Basic separates the name from the password with a colon.
+    let most = super::limits::ACCOUNT_NAME;
+    let is_legal = !name.trim().is_empty() && name.len() <= most && !name.contains([':', '\n']);
+    if is_legal { Ok(()) } else { Err(format!("{what} must have 1 to {most} bytes and no colon")) }
 }
 
 /// Why a change of users, roles or permissions is refused.

@@ -76,8 +76,8 @@ pub enum Cause {
     Replaced,
     /// The node of the client does not know it any more.
     Unknown,
-    /// Raft committed it, on request.
-    Committed,
+    /// Raft committed it, on request. The requester is known if a person or a tool asked over HTTP.
+    Committed(Option<Box<Requester>>),
     /// The node of the client said so, and perhaps why.
     Told(NodeId, Option<Box<Cause>>),
     /// The client registered something else in its place.
@@ -95,9 +95,17 @@ impl Cause {
             Cause::LeaseOver(_)
             | Cause::Replaced
             | Cause::Unknown
-            | Cause::Committed
+            | Cause::Committed(_)
             | Cause::Told(..)
             | Cause::Loaded => true,
+        }
+    }
+
+    /// Who asked for it over HTTP, if that is known.
+    pub fn requester(&self) -> Option<&Requester> {
+        match self.origin().0 {
+            Cause::Request(by) | Cause::Committed(Some(by)) => Some(by),
+            _ => None,
         }
     }
 
@@ -112,7 +120,7 @@ impl Cause {
             Cause::LeaseOver(_) => "node_down",
             Cause::Replaced => "replaced",
             Cause::Unknown => "unknown_to_its_node",
-            Cause::Committed => "committed",
+            Cause::Committed(_) => "committed",
             Cause::Told(..) => "told_by_its_node",
             Cause::Instead => "registered_something_else",
             Cause::Loaded => "loaded",

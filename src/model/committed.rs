@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::{
     Address, ClusterMetadata, Config, ConfigKey, FormerConfig, HybridTime, Instance, Namespace, Override, Permission,
-    RoleMember, ServiceKey, ServiceMetadata, Switch, TokenKeys, User,
+    Requester, RoleMember, ServiceKey, ServiceMetadata, Switch, TokenKeys, User,
 };
 
 /// A value in the Raft state machine.
@@ -82,6 +82,8 @@ pub enum CommittedChange {
     Put(CommittedValue),
     /// This was removed.
     Gone(CommittedKey),
+    /// A change that a person or a tool asked for. The state does not keep the requester.
+    Requested(Requester, Box<CommittedChange>),
 }
 
 impl CommittedChange {
@@ -97,6 +99,7 @@ impl CommittedChange {
             ) => Some(service),
             CommittedChange::Put(_) => None,
             CommittedChange::Gone(key) => key.service(),
+            CommittedChange::Requested(_, change) => change.service(),
         }
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 
-use crate::model::{Address, Cause, ClientId, HybridTime, Millis, NodeId, Override, ServiceKey};
+use crate::model::{Address, Cause, ClientId, HybridTime, Millis, NodeId, Override, Requester, ServiceKey};
 
 /// One event.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -35,20 +35,20 @@ pub enum EventKind {
     Changed { client: ClientId, published: HybridTime, changes: InstanceDiff, cause: Cause },
     /// Heartbeats of an instance are missing, or it sends them again.
     Health { client: ClientId, healthy: bool, cause: Cause },
-    /// A registration ended.
-    Ended { client: ClientId, published: HybridTime, cause: Cause },
+    /// A registration ended. `zone` is where the instance ran, or empty.
+    Ended { client: ClientId, published: HybridTime, cause: Cause, zone: CompactString },
     /// A health check found out that an instance works, or not.
     Checked { healthy: bool, reason: CompactString, since: HybridTime, by: NodeId },
-    /// Somebody set weight, `enabled` and metadata of an instance, or took that back.
-    Set(Option<Override>),
+    /// Somebody set weight, `enabled` and metadata of an instance, or took that back. `changes` is what lists show differently.
+    Set { value: Option<Override>, changes: InstanceDiff, by: Option<Requester> },
     /// A registration got what was set on its address before. It may be of another process.
     Inherited(Override),
     /// Somebody drained an instance at this time, or took that back.
-    Drained(Option<HybridTime>),
+    Drained { at: Option<HybridTime>, by: Option<Requester> },
     /// Lists of services show the service from now on, or not any more.
     Listed(bool),
     /// Somebody changed the settings of a service or of one of its clusters.
-    Configured,
+    Configured(Option<Requester>),
     /// This node pushed the list of this revision. It waits for acks until the next [`EventKind::Acknowledged`].
     Pushed { revision: HybridTime },
     /// All subscribers of the service at this node have acknowledged the list of this revision, or a later one.
@@ -78,14 +78,14 @@ impl EventKind {
             EventKind::Health { healthy: true, .. } | EventKind::Checked { healthy: true, .. } => "healthy",
             EventKind::Health { .. } | EventKind::Checked { .. } => "unhealthy",
             EventKind::Ended { .. } => "ended",
-            EventKind::Set(Some(_)) => "set",
-            EventKind::Set(None) => "reset",
+            EventKind::Set { value: Some(_), .. } => "set",
+            EventKind::Set { value: None, .. } => "reset",
             EventKind::Inherited(_) => "inherited",
-            EventKind::Drained(Some(_)) => "drained",
-            EventKind::Drained(None) => "undrained",
+            EventKind::Drained { at: Some(_), .. } => "drained",
+            EventKind::Drained { at: None, .. } => "undrained",
             EventKind::Listed(true) => "service_appeared",
             EventKind::Listed(false) => "service_disappeared",
-            EventKind::Configured => "service_configured",
+            EventKind::Configured(_) => "service_configured",
             EventKind::Pushed { .. } => "pushed",
             EventKind::Acknowledged { .. } => "acknowledged",
             EventKind::Member(..) => "node",
@@ -105,9 +105,17 @@ impl EventKind {
             _ => None,
         }
     }
+
+    /// The person or tool that asked for it, if there is one.
+    pub fn requester(&self) -> Option<&Requester> {
+        match self {
+            EventKind::Set { by, .. } | EventKind::Drained { by, .. } | EventKind::Configured(by) => by.as_ref(),
+            _ => self.cause()?.requester(),
+        }
+    }
 }
 
-/// What a client registers differently than before.
+/// How an instance differs from before.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct InstanceDiff {
     /// The weight before, and now.

@@ -69,6 +69,12 @@ impl Serialize for HostPort {
     }
 }
 
+/// Sorts addresses as people expect: `10.0.0.5` before `10.0.0.10`. Host names come first, and keep their order.
+pub(crate) fn numeric_order(host: &str, port: u16) -> (Option<std::net::IpAddr>, Option<u16>) {
+    let ip = host.parse().ok();
+    (ip, ip.map(|_| port))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

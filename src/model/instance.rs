@@ -101,6 +101,12 @@ impl InstanceId {
 }
 
 impl Instance {
+    /// Where it runs: its label `zone`, or else its cluster. Empty if it names neither.
+    pub fn zone(&self) -> &str {
+        let cluster = Some(self.cluster.as_str()).filter(|cluster| *cluster != super::DEFAULT_CLUSTER);
+        self.metadata.get("zone").or(cluster).unwrap_or_default()
+    }
+
     /// Whether clients call it: it is healthy and enabled, and has a weight.
     pub(crate) fn is_callable(&self) -> bool {
         self.healthy && self.enabled && self.weight > 0.0

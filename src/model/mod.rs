@@ -37,6 +37,7 @@ mod steady;
 mod switches;
 mod time;
 
+pub(crate) use acl::check_account_name;
 pub(crate) use acl::{ADMIN_ROLE, AccessError, matches_pattern};
 pub use acl::{
     AccessOperation, Action, ActionError, Permission, Resource, ResourceError, ResourceKind, RoleMember, TokenId,
@@ -57,6 +58,7 @@ pub(crate) use consistency::{CONSISTENCY, Consistency, ConsistencyError};
 pub use error::RegistryError;
 pub use event::{Event, EventKind, InstanceDiff, MemberEvent};
 pub(crate) use fingerprint::Fingerprint;
+pub(crate) use host_port::numeric_order;
 pub use host_port::{HostPort, HostPortError};
 pub(crate) use instance::{HeartBeat, IdGeneratorError, InstanceError};
 pub use instance::{Instance, InstanceId, Published};

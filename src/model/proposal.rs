@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::{
     AccessOperation, Address, Amendment, ClusterMetadata, CommittedKey, ConfigOperation, HybridTime, Instance,
-    NamespaceOperation, RegistryError, ServiceKey, ServiceMetadata, Switch,
+    NamespaceOperation, RegistryError, Requester, ServiceKey, ServiceMetadata, Switch,
 };
 
 /// A change that is proposed to the Raft log.
@@ -28,6 +28,15 @@ pub enum Proposal {
     Access(AccessOperation),
     /// Changes a config.
     Config(ConfigOperation),
+    /// A change of a service by a person or a tool. All nodes record who asked for it.
+    Requested(Requester, Box<Proposal>),
+}
+
+impl Proposal {
+    /// The change itself, without its requester.
+    pub fn change(&self) -> &Self {
+        if let Self::Requested(_, change) = self { change } else { self }
+    }
 }
 
 /// Changes a persistent instance (Nacos `PersistentClientOperationServiceImpl`).

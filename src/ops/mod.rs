@@ -3,6 +3,7 @@
 //! - `drain.rs` takes an instance out of traffic, and waits until no client uses it.
 //! - `doctor/` finds what is wrong with the cluster and its clients.
 //! - `explain/` tells what happened to instances, from the events in `recorder/`.
+//! - `losses/` finds services that lost instances, `dependencies.rs` who calls whom, and `trend/` has numbers over time.
 //! - `search/`, `name_patterns.rs`, `clients.rs` and `subscribers.rs` find services and their clients. `watch.rs` streams changes.
 //! - `configs/` has searches, history, imports and listeners of configs.
 //! - `reads.rs` reads the registry for all of them and for the HTTP handlers. Each read takes an authorization proof.
@@ -13,16 +14,20 @@ pub(crate) mod audit;
 pub(crate) mod clients;
 pub(crate) mod configs;
 pub(crate) mod connections;
+pub(crate) mod dependencies;
 pub(crate) mod doctor;
 pub(crate) mod drain;
 pub mod explain;
+pub(crate) mod losses;
 pub(crate) mod name_patterns;
+pub(crate) mod namespaces;
 mod operator_service;
 pub(crate) mod reads;
 pub(crate) mod recorder;
 mod scatter_gather;
 pub mod search;
 pub(crate) mod subscribers;
+pub(crate) mod trend;
 pub mod watch;
 
 use std::{
@@ -39,7 +44,7 @@ use crate::{
     cluster::{peer::Peers, raft::Consensus},
     engine::{membership::Cluster, node::NodeError},
     model::Millis,
-    ops::{recorder::FlightRecorder, search::SearchCache},
+    ops::{recorder::FlightRecorder, search::SearchCache, trend::LoadSamples},
     runtime::{FairQueue, connection::Connections, metrics::Metrics},
 };
 
@@ -53,6 +58,7 @@ pub struct Ops {
     /// `None` if the flight recorder is off.
     recorder: Option<Arc<FlightRecorder>>,
     search: SearchCache,
+    load: LoadSamples,
     /// Allows one scan of all events or all clients at a time.
     scans: FairQueue,
     /// Allows one search, export or syntax check of configs at a time.
@@ -98,8 +104,8 @@ impl Ops {
         authorizer: Arc<Authorizer>,
         recorder: Option<Arc<FlightRecorder>>,
     ) -> Arc<Self> {
-        let (search, scans, config_work) = Default::default();
-        Arc::new(Self { connections, metrics, peers, group, authorizer, recorder, search, scans, config_work })
+        let (search, load, scans, config_work) = Default::default();
+        Arc::new(Self { connections, metrics, peers, group, authorizer, recorder, search, load, scans, config_work })
     }
 
     /// The members of the cluster.

@@ -138,6 +138,17 @@ impl Operator for OperatorService {
         Ok(Response::new(proto::ClientsAnswer { clients: clients.collect() }))
     }
 
+    async fn dependencies(
+        &self,
+        request: Request<proto::DependenciesRequest>,
+    ) -> Result<Response<proto::DependenciesAnswer>, Status> {
+        self.0.local_dependencies(request.into_inner()).await.map(Response::new).map_err(unavailable)
+    }
+
+    async fn load(&self, request: Request<proto::LoadRequest>) -> Result<Response<proto::LoadAnswer>, Status> {
+        Ok(Response::new(self.0.local_load(request.into_inner())))
+    }
+
     async fn config_listeners(
         &self,
         request: Request<proto::ConfigListenersRequest>,

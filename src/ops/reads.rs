@@ -12,7 +12,7 @@ use crate::{
         node::{Input, NodeError, Poll, Reader, Reply},
         registry::{Selection, Service, ServiceView, StateHash, Views},
     },
-    model::{ClientId, ServiceKey, Switches},
+    model::{ClientId, Namespace, ServiceKey, Switches},
     ops::Ops,
     wire::EncodedList,
 };
@@ -90,6 +90,11 @@ impl Ops {
     /// All configs. Callers must leave out what their principal may not read.
     pub(super) fn all_configs(&self) -> Result<Configs, NodeError> {
         self.unchecked().committed_configs()
+    }
+
+    /// The namespaces that operators have created.
+    pub(super) fn created_namespaces(&self) -> Result<Vec<Namespace>, NodeError> {
+        Ok(self.unchecked().namespaces()?.values().cloned().collect())
     }
 
     /// Whether an operator has created this namespace.

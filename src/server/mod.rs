@@ -49,7 +49,7 @@ use crate::{
     },
     engine::node::{Input, Membership},
     model::EventKind,
-    ops::{operator_service, recorder::FlightRecorder},
+    ops::{Ops, operator_service, recorder::FlightRecorder, trend::SAMPLE_INTERVAL},
     runtime::{
         CeilingError, DataDir, DataDirError, Log, NodeIdFileError, Runtime, connection::Connections, metrics::Metrics,
         tls::TlsError,
@@ -156,8 +156,6 @@ struct Signals {
 const RESET_SLICES: usize = 10;
 /// How long to wait until the other nodes know that this node leaves.
 const LEAVING: Duration = Duration::from_secs(2);
-/// Interval for the upkeep of the metrics recorder.
-const UPKEEP: Duration = Duration::from_secs(5);
 
 impl Server {
     /// Starts a node. When this returns, the node answers requests.
@@ -210,7 +208,7 @@ impl Server {
         tasks.spawn(until(stop.clone(), udp.clone().send()));
         tasks.spawn(until(stop.clone(), udp.read()));
         tasks.spawn(until(stop.clone(), connections.clone().detect()));
-        tasks.spawn(until(stop.clone(), upkeep(metrics)));
+        tasks.spawn(until(stop.clone(), upkeep(api.ops.clone())));
         tasks.spawn(until(ended.clone(), runtime.clone().persist_clock_ceiling(data.clone())));
         tasks.spawn(until(stop.clone(), cluster_log::log_changes(runtime.clone(), recorder.clone())));
         tasks.spawn(until(ended.clone(), record(recorder.clone(), loaded.clone())));
@@ -310,6 +308,7 @@ async fn record(recorder: Option<Arc<FlightRecorder>>, loaded: CancellationToken
     let begin = async {
         loaded.cancelled().await;
         recorder.note(vec![EventKind::Started]).await;
+        recorder.recall_losses().await;
     };
     tokio::join!(begin, recorder.clone().run());
 }
@@ -362,10 +361,11 @@ fn auth_tasks(
     }
 }
 
-async fn upkeep(metrics: Arc<Metrics>) {
+async fn upkeep(ops: Arc<Ops>) {
     loop {
-        tokio::time::sleep(UPKEEP).await;
-        metrics.upkeep();
+        ops.sample().await;
+        tokio::time::sleep(SAMPLE_INTERVAL).await;
+        ops.metrics.upkeep();
     }
 }
 

@@ -5,6 +5,7 @@ use serde::Deserialize;
 
 use crate::api::console::{
     frame::{Frame, PAGE_SIZE, Pager, Section},
+    namespaces::{NamespaceRow, all_namespaces},
     texts::Texts,
     visit::{PageResult, Visit},
 };
@@ -52,6 +53,7 @@ struct UsersPage<'a> {
     pager: Pager,
     members: Vec<RoleRow>,
     permissions: Vec<PermissionRow>,
+    namespaces: Vec<NamespaceRow>,
 }
 
 impl UsersPage<'_> {
@@ -79,6 +81,7 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
         users: users.page_items,
         members: members?.page_items,
         permissions: permissions?.page_items,
+        namespaces: all_namespaces(visit).await?,
     };
     Ok(page.render()?)
 }

@@ -1,4 +1,4 @@
-//! The stylesheet, the script and the icon. They are embedded in the binary, and their names contain a hash of their content. So
+//! Stylesheets, scripts and the icon. They are embedded in the binary, and their names contain a hash of their content. So
 //! browsers keep them for ever.
 
 use std::{io::Write, sync::LazyLock};
@@ -25,12 +25,19 @@ pub(super) struct Assets {
     pub(super) style: Asset,
     pub(super) script: Asset,
     pub(super) icon: Asset,
+    pub(super) charts: Asset,
+    /// The chart library uPlot, unchanged. Its license is beside it.
+    pub(super) plot: Asset,
+    pub(super) plot_style: Asset,
 }
 
 static ASSETS: LazyLock<Assets> = LazyLock::new(|| Assets {
     style: Asset::new("console.css", "text/css; charset=utf-8", include_str!("assets/console.css")),
     script: Asset::new("console.js", "text/javascript; charset=utf-8", include_str!("assets/console.js")),
     icon: Asset::new("icon.svg", "image/svg+xml", include_str!("assets/icon.svg")),
+    charts: Asset::new("charts.js", "text/javascript; charset=utf-8", include_str!("assets/charts.js")),
+    plot: Asset::new("uplot.js", "text/javascript; charset=utf-8", include_str!("assets/uplot/uPlot.iife.min.js")),
+    plot_style: Asset::new("uplot.css", "text/css; charset=utf-8", include_str!("assets/uplot/uPlot.min.css")),
 });
 
 impl Assets {
@@ -56,8 +63,9 @@ impl Asset {
 /// `GET /console/assets/{name}`.
 pub(super) fn serve(request: &Request) -> Response {
     let all = Assets::get();
-    let Some(asset) =
-        [&all.style, &all.script, &all.icon].into_iter().find(|asset| asset.href() == request.uri().path())
+    let Some(asset) = [&all.style, &all.script, &all.icon, &all.charts, &all.plot, &all.plot_style]
+        .into_iter()
+        .find(|asset| asset.href() == request.uri().path())
     else {
         return StatusCode::NOT_FOUND.into_response();
     };

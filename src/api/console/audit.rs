@@ -2,7 +2,6 @@
 
 use askama::Template;
 use serde::Deserialize;
-use serde_json::json;
 
 use crate::{
     api::console::{
@@ -10,6 +9,7 @@ use crate::{
         visit::{PageResult, Visit},
     },
     auth::audit::AuditEntry,
+    model::Language,
 };
 
 /// The most entries on the page. The newest ones are shown.
@@ -22,6 +22,9 @@ struct AuditPage<'a> {
     target: &'a str,
     user: &'a str,
     operation: &'a str,
+    /// The choices of the period: its label, and its milliseconds.
+    periods: [(&'a str, &'a str); 4],
+    within: &'a str,
     rows: Vec<AuditRow>,
     /// Nodes whose entries are missing.
     missing: Vec<String>,
@@ -48,24 +51,26 @@ struct AuditRow {
     node: String,
     entry: AuditEntry,
     moment: String,
-    /// What changed, as JSON with one member per line.
-    details: String,
+    /// What was applied, in a line.
+    change: String,
+    /// The request, as JSON with one member per line.
+    request: String,
 }
 
-impl From<AuditEntryView> for AuditRow {
-    fn from(AuditEntryView { node, entry }: AuditEntryView) -> Self {
-        let details = json!({"request": entry.request, "before": entry.before, "after": entry.after});
-        Self { node, moment: moment(entry.at), details: format!("{details:#}"), entry }
-    }
-}
-
-/// `GET /console/audit?target=&user=&operation=`
+/// `GET /console/audit?target=&user=&operation=&within=`
 pub(super) async fn show(visit: &Visit) -> PageResult {
     let (target, user, operation) = (visit.param("target"), visit.param("user"), visit.param("operation"));
-    let query = [("target", target), ("user", user), ("operation", operation), ("limit", MOST)];
+    let (text, within) = (visit.text, visit.param("within"));
+    let query = [("within", within), ("target", target), ("user", user), ("operation", operation), ("limit", MOST)];
     let AuditTrailView { changes, silent_nodes, down_nodes } = visit.ask("/roster/v1/access/audit", query).await?;
-    let rows = changes.into_iter().map(AuditRow::from).collect();
+    let row = |AuditEntryView { node, entry }| {
+        let (change, request) = (entry.summary(Language::accepted(text.code)), format!("{:#}", entry.request));
+        AuditRow { node, moment: moment(entry.at), change, request, entry }
+    };
+    let rows = changes.into_iter().map(row).collect();
+    let periods =
+        [(text.any_time, ""), (text.last_hour, "3600000"), (text.last_day, "86400000"), (text.last_week, "604800000")];
     let missing = [silent_nodes, down_nodes].concat();
     let frame = visit.frame(Section::Audit, visit.text.audit);
-    Ok(AuditPage { frame, target, user, operation, rows, missing }.render()?)
+    Ok(AuditPage { frame, target, user, operation, periods, within, rows, missing }.render()?)
 }

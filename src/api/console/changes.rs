@@ -1,11 +1,16 @@
 //! The confirmation page for changes of instances, with their effect.
 
 use askama::Template;
+use axum::http::StatusCode;
 
-use crate::api::console::{
-    frame::{Frame, Section, url},
-    service::{InstanceListView, InstanceRow, ServiceNames, SubscriberListView},
-    visit::{PageResult, Visit},
+use crate::{
+    api::console::{
+        dependencies::DependencyRow,
+        frame::{Frame, Section, url},
+        service::{InstanceListView, InstanceRow, ServiceNames, SubscriberListView},
+        visit::{PageError, PageResult, Visit},
+    },
+    auth::AuthError,
 };
 
 /// The most instances that are changed at once.
@@ -45,6 +50,7 @@ struct ChangesPage<'a> {
     back: String,
     chosen: Vec<InstanceRow>,
     readers: SubscriberListView,
+    callers: Vec<DependencyRow>,
     ready: usize,
     ready_after: usize,
 }
@@ -52,6 +58,10 @@ struct ChangesPage<'a> {
 /// `GET /console/service/change?namespace=&group=&service=&action=&instance=&instance=…`
 pub(super) async fn show(visit: &Visit) -> PageResult {
     let (names, change) = (ServiceNames::of(visit), InstanceAction::parse(visit.param("action")));
+    if !visit.may_change(names.namespace, names.group, names.service) {
+        let message = AuthError::Denied(visit.user.clone().unwrap_or_default()).to_string();
+        return Err(PageError::Api { status: StatusCode::FORBIDDEN, message });
+    }
     let keys: Vec<&str> = visit.all("instance").take(MOST).collect();
     let addresses: Vec<&str> =
         keys.iter().map(|key| key.rsplit_once('/').map_or(*key, |(address, _)| address)).collect();
@@ -60,6 +70,7 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
     let (found, readers) =
         tokio::join!(visit.ask::<InstanceListView>("/roster/v1/services/instances", query), names.subscribers(visit));
     let (InstanceListView { totals, instances, .. }, readers) = (found?, readers?);
+    let callers = names.dependencies(visit).await?.callers;
     let chosen: Vec<InstanceRow> = instances.into_iter().filter(|it| keys.contains(&it.key().as_str())).collect();
     let ready = totals.callable;
     let callable = chosen.iter().filter(|instance| instance.is_callable()).count();
@@ -80,6 +91,7 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
         change,
         chosen,
         readers,
+        callers,
         ready,
         ready_after,
     };

@@ -9,16 +9,18 @@ use crate::{
         namespaces::{NamespaceRow, all_namespaces},
         visit::{PageError, PageResult, Visit},
     },
-    model::{ConfigFormat, DEFAULT_GROUP, Millis},
+    engine::acl::OperationId,
+    model::{Action, ConfigFormat, ConfigKey, DEFAULT_GROUP, Millis, ResourceKind},
     ops::configs::compare::compare,
 };
 
 /// A version of a config, as the API returns it.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-struct ConfigVersionRow {
-    group: String,
-    data_id: String,
+pub(super) struct ConfigVersionRow {
+    pub(super) namespace: String,
+    pub(super) group: String,
+    pub(super) data_id: String,
     /// The name of the gray release, and its addresses or its tag. Empty for the config itself.
     gray: String,
     gray_clients: String,
@@ -49,8 +51,8 @@ impl ConfigVersionRow {
         if self.user.is_empty() { &self.address } else { &self.user }
     }
 
-    fn href(&self, namespace: &str) -> String {
-        url("/console/config", [("namespace", namespace), ("group", &self.group), ("dataId", &self.data_id)])
+    pub(super) fn href(&self) -> String {
+        url("/console/config", [("namespace", &*self.namespace), ("group", &self.group), ("dataId", &self.data_id)])
     }
 }
 
@@ -63,6 +65,7 @@ struct ConfigsPage<'a> {
     /// The fields of the search: label, name and value.
     filters: [(&'a str, &'a str, &'a str); 5],
     total: String,
+    may_write: bool,
     rows: Vec<ConfigVersionRow>,
     pager: Pager,
 }
@@ -92,6 +95,7 @@ pub(super) async fn list(visit: &Visit) -> PageResult {
         namespaces: namespaces?,
         namespace,
         filters,
+        may_write: visit.principal.may_some(Action::Write, ResourceKind::Configs, Some(namespace)),
         total: grouped(all.len()),
         pager: Pager::new("/console/configs", &shared, number, all.len()),
         rows: all.into_iter().skip((number - 1).saturating_mul(PAGE_SIZE)).take(PAGE_SIZE).collect(),
@@ -127,6 +131,7 @@ struct ConfigPage<'a> {
     shown: ConfigVersionRow,
     /// Whether a version was chosen. Otherwise the current one is shown, in the editor.
     is_chosen: bool,
+    may_write: bool,
     /// The revision of a second version, and the changes from the shown one to it.
     compared: Option<(u64, Vec<String>)>,
     versions: Vec<ConfigVersionRow>,
@@ -191,5 +196,10 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
     }
     let frame = visit.frame(Section::Configs, if data_id.is_empty() { visit.text.new_config } else { data_id });
     let is_chosen = !revision.is_empty();
-    Ok(ConfigPage { frame, namespace, group, data_id, shown, is_chosen, compared, versions, listeners }.render()?)
+    let may_write = match ConfigKey::new(namespace, group, data_id) {
+        Ok(key) if !data_id.is_empty() => visit.principal.filter(OperationId::PublishConfig, key).is_some(),
+        _ => visit.principal.may_some(Action::Write, ResourceKind::Configs, Some(namespace)),
+    };
+    Ok(ConfigPage { frame, namespace, group, data_id, shown, is_chosen, may_write, compared, versions, listeners }
+        .render()?)
 }

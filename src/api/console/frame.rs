@@ -3,7 +3,7 @@
 pub(super) use crate::ops::moment;
 use crate::{
     api::console::{assets::Assets, texts::Texts, visit::Visit},
-    model::Millis,
+    model::{Millis, ResourceKind},
 };
 
 /// Entries per page of a list.
@@ -40,19 +40,22 @@ pub(super) struct Frame<'a> {
     pub(super) sections: Vec<NavLink>,
     /// This page in the other language.
     pub(super) other_language: String,
-    /// The path prefix of the Nacos API.
-    pub(super) context: &'a str,
+    /// The address of this node, as the browser knows it.
+    pub(super) host: &'a str,
+    /// The namespace of the page.
+    pub(super) namespace: &'a str,
 }
 
 impl Visit {
     /// The parts that all pages have.
     pub(super) fn frame(&self, section: Section, title: impl Into<String>) -> Frame<'_> {
-        let (text, namespace) = (self.text, self.param("namespace"));
+        let (text, namespace) = (self.text, Some(self.param("namespace")).filter(|id| *id != "*").unwrap_or_default());
+        let reads = |kind| self.principal.reads_some(kind, None);
         let of_namespace = |path| url(path, [("namespace", namespace)]);
         let all = [
             (Section::Overview, super::ROOT.to_owned(), text.overview, true),
-            (Section::Services, of_namespace("/console/services"), text.services, true),
-            (Section::Configs, of_namespace("/console/configs"), text.configs, true),
+            (Section::Services, of_namespace("/console/services"), text.services, reads(ResourceKind::Services)),
+            (Section::Configs, of_namespace("/console/configs"), text.configs, reads(ResourceKind::Configs)),
             (Section::Cluster, "/console/cluster".to_owned(), text.cluster, true),
             (Section::Problems, "/console/problems".to_owned(), text.problems, self.is_admin),
             (Section::Namespaces, "/console/namespaces".to_owned(), text.namespaces, true),
@@ -72,15 +75,9 @@ impl Visit {
             is_admin: self.is_admin,
             sections,
             other_language: format!("{here}{separator}language={}", text.other_code),
-            context: &self.console.context,
+            host: self.host(),
+            namespace: Some(self.namespace()).filter(|id| *id != "*").unwrap_or(&self.home),
         }
-    }
-}
-
-impl Frame<'_> {
-    /// A number with a comma between thousands, for templates.
-    pub(super) fn grouped(&self, number: &usize) -> String {
-        grouped(*number)
     }
 }
 

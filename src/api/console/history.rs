@@ -1,7 +1,10 @@
 //! What happened to instances, and why. The texts are those of `roster explain`.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use askama::Template;
 use serde::Deserialize;
+use serde_json::Value;
 
 use crate::{
     api::console::{
@@ -51,6 +54,7 @@ struct RegisteredRow {
 
 /// An event of the timeline.
 #[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub(super) struct EventRow {
     at: Millis,
     namespace: Option<String>,
@@ -58,7 +62,20 @@ pub(super) struct EventRow {
     service: Option<String>,
     ip: Option<String>,
     port: Option<u16>,
+    cluster_name: Option<String>,
+    event: String,
+    /// The values before a change by a person.
+    #[serde(default)]
+    before: BTreeMap<String, Value>,
     pub(super) text: String,
+}
+
+/// A request that takes back a change.
+pub(super) struct UndoForm<'a> {
+    pub(super) path: &'static str,
+    pub(super) texts: Vec<(&'static str, &'a str)>,
+    /// Values in JSON.
+    pub(super) literals: Vec<(&'a str, String)>,
 }
 
 impl HistoryView {
@@ -67,14 +84,33 @@ impl HistoryView {
         visit: &Visit,
         query: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Result<Option<Self>, PageError> {
-        match visit.ask::<Self>("/roster/v1/explain", query.into_iter().chain([("limit", ASKED)])).await {
-            Ok(mut history) => {
-                history.events = history.events.split_off(history.events.len().saturating_sub(LATEST));
-                Ok(Some(history))
-            }
-            Err(error) if error.is_not_found() => Ok(None),
-            Err(error) => Err(error),
+        let query = query.into_iter().chain([("limit", ASKED)]);
+        let history = visit.ask_if_recorded::<Self>("/roster/v1/explain", query).await?;
+        Ok(history.map(|mut history| {
+            history.events = history.events.split_off(history.events.len().saturating_sub(LATEST));
+            history.with_undo(visit)
+        }))
+    }
+
+    /// Keeps the earlier values only for changes that are still in effect, and that the visitor may take back.
+    fn with_undo(mut self, visit: &Visit) -> Self {
+        let mut replaced = BTreeSet::new();
+        for one in self.events.iter_mut().rev() {
+            let (Some(namespace), Some(group), Some(service)) = (&one.namespace, &one.group, &one.service) else {
+                continue;
+            };
+            let instance = (namespace.clone(), group.clone(), service.clone(), one.ip.clone(), one.port);
+            let ended: &[&str] = match one.event.as_str() {
+                "ended" => &["weight", "enabled", "drained"],
+                "registered" | "undrained" => &["drained"],
+                _ => &[],
+            };
+            replaced.extend(ended.iter().map(|name| (instance.clone(), (*name).to_owned())));
+            one.before.retain(|name, _| {
+                replaced.insert((instance.clone(), name.clone())) && visit.may_change(namespace, group, service)
+            });
         }
+        self
     }
 
     /// Whether more about the newest event may be known soon.
@@ -109,6 +145,27 @@ impl RegisteredRow {
 impl EventRow {
     pub(super) fn moment(&self) -> String {
         moment(self.at)
+    }
+
+    /// Identifies it on the page. So a button never moves to another event while the page changes.
+    pub(super) fn key(&self) -> String {
+        format!("{} {} {:?}", self.at, self.event, self.instance().map(|(_, href)| href))
+    }
+
+    pub(super) fn undo(&self) -> Option<UndoForm<'_>> {
+        let names = [&self.namespace, &self.group, &self.service, &self.ip, &self.cluster_name].map(Option::as_deref);
+        let mut texts: Vec<_> = ["namespace", "group", "service", "ip", "cluster"]
+            .into_iter()
+            .zip(names.map(Option::unwrap_or_default))
+            .collect();
+        let mut literals =
+            vec![("port", self.port.filter(|_| !self.before.is_empty())?.to_string()), ("undo", "true".to_owned())];
+        if self.before.contains_key("drained") {
+            texts.pop();
+            return Some(UndoForm { path: "/roster/v1/instances/drain", texts, literals });
+        }
+        literals.extend(self.before.iter().map(|(name, value)| (name.as_str(), value.to_string())));
+        Some(UndoForm { path: "/roster/v1/instances/override", texts, literals })
     }
 
     /// The service, and its page.
@@ -173,7 +230,7 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
         names,
         ip,
         neighbours: address_url(ip),
-        history: history?,
+        history: history?.with_undo(visit),
         clients: clients?,
     };
     Ok(page.render()?)

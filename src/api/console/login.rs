@@ -15,7 +15,8 @@ use crate::{
         console::{Console, ROOT, assets::Assets, frame::url, texts::Texts, visit::params},
         http::{ClientAddress, SESSION_COOKIE, is_from_own_page, session_token},
     },
-    auth::{AuthMode, LIFETIME},
+    auth::{AuthMode, Credentials, LIFETIME, Principal},
+    model::{DEFAULT_NAMESPACE, ResourceKind},
 };
 
 #[derive(Template)]
@@ -44,6 +45,16 @@ fn shown(status: StatusCode, page: &LoginPage<'_>) -> Response {
 fn inside(to: &str) -> &str {
     let is_inside = to.starts_with(ROOT) && to.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'\\');
     if is_inside { to } else { ROOT }
+}
+
+/// Users who may read only other namespaces than the default one begin there.
+fn first_page(user: &Principal) -> &'static str {
+    match [ResourceKind::Services, ResourceKind::Configs].map(|kind| user.reads_some(kind, None)) {
+        _ if user.reads_some(ResourceKind::Services, Some(DEFAULT_NAMESPACE)) => ROOT,
+        [true, _] => "/console/services",
+        [_, true] => "/console/configs",
+        _ => ROOT,
+    }
 }
 
 /// `GET /console/login?to=`
@@ -76,12 +87,15 @@ pub(super) async fn log_in(console: Arc<Console>, request: Request<Body>) -> Res
     let mut request =
         request.body(Body::from(form.trim_start_matches('?').to_owned())).expect("a request with plain headers");
     request.extensions_mut().insert(ClientAddress(ClientAddress::of(&extensions)));
+    request.headers_mut().extend(headers.get(header::USER_AGENT).map(|agent| (header::USER_AGENT, agent.clone())));
     let (status, body) = console.call(request).await;
     let login: Value = serde_json::from_slice(&body.unwrap_or_default()).unwrap_or_default();
     match login["accessToken"].as_str() {
         Some(token) if status.is_success() => {
             let cookie = session(token, LIFETIME, &headers);
-            ([(header::SET_COOKIE, cookie)], Redirect::to(inside(&to))).into_response()
+            let user = console.authorizer.authenticate_token(Credentials::Token(token), ClientAddress::of(&extensions));
+            let to = if inside(&to) == ROOT { first_page(&user) } else { inside(&to) };
+            ([(header::SET_COOKIE, cookie)], Redirect::to(to)).into_response()
         }
         _ if status.is_server_error() => again(status, text.login_unavailable),
         _ => again(StatusCode::FORBIDDEN, text.login_failed),

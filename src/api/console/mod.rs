@@ -8,9 +8,11 @@ mod accounts;
 mod assets;
 mod audit;
 mod changes;
+mod charts;
 mod clients;
 mod cluster;
 mod configs;
+mod dependencies;
 mod frame;
 mod history;
 mod login;
@@ -21,6 +23,7 @@ mod sentence;
 mod service;
 mod services;
 mod texts;
+mod translation;
 mod visit;
 
 use std::{future::ready, sync::Arc, time::Duration};
@@ -57,8 +60,6 @@ pub(crate) struct Console {
     /// The handlers of the public API.
     api: Router,
     authorizer: Arc<Authorizer>,
-    /// The path prefix of the Nacos API.
-    context: String,
 }
 
 /// Renders a page.
@@ -93,7 +94,7 @@ impl Console {
 /// Adds the console to the public API. The root and the context path show its first page.
 pub fn router(mut router: Router, authorizer: Arc<Authorizer>, settings: &HttpSettings) -> Router {
     let (context, timeout) = (&settings.context, settings.timeout);
-    let console = Arc::new(Console { api: router.clone(), authorizer, context: context.prefix().to_owned() });
+    let console = Arc::new(Console { api: router.clone(), authorizer });
     let handler = |respond: Box<dyn Fn(Arc<Console>, Request) -> BoxFuture<'static, Response> + Send + Sync>| {
         let console = console.clone();
         BoxHandler::new(move |request| Box::pin(protected(timeout, respond(console.clone(), request))))
@@ -113,6 +114,11 @@ pub fn router(mut router: Router, authorizer: Arc<Authorizer>, settings: &HttpSe
         (Get, "/console/login", handler(Box::new(|console, request| Box::pin(ready(login::show(&console, &request)))))),
         (Post, "/console/login", handler(Box::new(|console, request| Box::pin(login::log_in(console, request))))),
         (Post, "/console/logout", handler(Box::new(|console, request| Box::pin(login::log_out(console, request))))),
+        (
+            Get,
+            "/console/translation",
+            handler(Box::new(|_, request| Box::pin(ready(translation::serve(&request).into_response())))),
+        ),
         (Get, "/console/assets/{name}", BoxHandler::new(|request| Box::pin(ready(assets::serve(&request))))),
     ] {
         router = handler.mount(router, method, path);

@@ -11,29 +11,23 @@ use crate::api::console::{
 /// A namespace, as the API returns it.
 #[derive(Deserialize)]
 pub(super) struct NamespaceRow {
-    #[serde(rename = "namespace")]
     pub(super) id: String,
-    #[serde(rename = "namespaceShowName")]
     pub(super) name: String,
-    #[serde(rename = "namespaceDesc")]
-    pub(super) description: Option<String>,
+    description: Option<String>,
+    /// Whether somebody created it. Clients may also use others.
+    created: bool,
 }
 
 impl NamespaceRow {
-    /// Whether it always exists.
-    fn is_default(&self) -> bool {
-        self.id == "public"
-    }
-
     /// The page with its services.
     fn services(&self) -> String {
         url("/console/services", [("namespace", self.id.as_str())])
     }
 }
 
-/// All namespaces, the default one first.
+/// The namespaces in which the visitor may read something, the default one first.
 pub(super) async fn all_namespaces(visit: &Visit) -> Result<Vec<NamespaceRow>, PageError> {
-    visit.ask_nacos("/v3/console/core/namespace/list", []).await
+    visit.ask("/roster/v1/namespaces", []).await
 }
 
 #[derive(Template)]

@@ -1,4 +1,4 @@
-//! One service: its instances, its subscribers, and what happened.
+//! One service: its instances, its callers, its subscribers, and what happened.
 
 use std::collections::BTreeMap;
 
@@ -7,6 +7,8 @@ use serde::Deserialize;
 
 use crate::{
     api::console::{
+        charts::Charts,
+        dependencies::DependencyListView,
         frame::{Frame, PAGE_SIZE, Pager, Section, duration, moment, url},
         history,
         history::HistoryView,
@@ -27,6 +29,28 @@ pub(super) struct InstanceListView {
     pub(super) totals: InstanceTotalsView,
     pub(super) count: usize,
     pub(super) instances: Vec<InstanceRow>,
+    missing: Vec<MissingRow>,
+}
+
+/// An instance that the service lost.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct MissingRow {
+    ip: String,
+    port: u16,
+    cluster_name: String,
+    since: Millis,
+    reason: String,
+}
+
+impl MissingRow {
+    fn address(&self) -> String {
+        instance_address(&self.ip, self.port)
+    }
+
+    fn moment(&self) -> String {
+        moment(self.since)
+    }
 }
 
 impl InstanceListView {
@@ -41,6 +65,7 @@ pub(super) struct InstanceTotalsView {
     pub(super) instances: usize,
     pub(super) healthy: usize,
     pub(super) callable: usize,
+    missing: usize,
 }
 
 #[derive(Deserialize)]
@@ -182,6 +207,10 @@ impl<'a> ServiceNames<'a> {
     pub(super) async fn subscribers(&self, visit: &Visit) -> Result<SubscriberListView, PageError> {
         visit.ask("/roster/v1/services/subscribers", self.query()).await
     }
+
+    pub(super) async fn dependencies(&self, visit: &Visit) -> Result<DependencyListView, PageError> {
+        visit.ask("/roster/v1/services/dependencies", self.query()).await
+    }
 }
 
 #[derive(Template)]
@@ -193,8 +222,25 @@ struct ServicePage<'a> {
     all: InstanceListView,
     state: (&'static str, &'static str),
     readers: SubscriberListView,
+    dependencies: DependencyListView,
+    charts: Option<Charts>,
+    may_change: bool,
     history: Option<HistoryView>,
     pager: Pager,
+}
+
+impl ServicePage<'_> {
+    /// The label of each number, the number, and the section that it counts.
+    fn totals(&self) -> [(&'static str, usize, &'static str); 5] {
+        let (text, InstanceTotalsView { instances, healthy, callable, missing }) = (self.frame.text, &self.all.totals);
+        [
+            (text.instances, *instances, "instances"),
+            (text.healthy, *healthy, "instances"),
+            (text.callable, *callable, "instances"),
+            (text.missing, *missing, "instances"),
+            (text.subscribers, self.readers.count, "subscribers"),
+        ]
+    }
 }
 
 /// `GET /console/service?namespace=&group=&service=&address=&page=`
@@ -203,9 +249,11 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
     let (number, size) = (visit.page_number(), PAGE_SIZE.to_string());
     let wanted = number.to_string();
     let query = names.query().into_iter().chain([("address", address), ("pageNo", &wanted), ("pageSize", &size)]);
-    let (all, readers, history) = tokio::join!(
+    let (all, readers, dependencies, charts, history) = tokio::join!(
         visit.ask::<InstanceListView>("/roster/v1/services/instances", query),
         names.subscribers(visit),
+        names.dependencies(visit),
+        Charts::of_service(visit, &names),
         HistoryView::latest(visit, names.query())
     );
     let all = match all {
@@ -221,7 +269,14 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
     let [namespace, group, service] = names.query();
     let page = ServicePage {
         frame: visit.frame(Section::Services, names.service),
-        state: state(visit.text, all.totals.instances, all.totals.healthy, all.totals.callable),
+        state: state(
+            visit.text,
+            [all.totals.instances, all.totals.healthy, all.totals.callable],
+            all.totals.missing > 0,
+        ),
+        may_change: visit.may_change(names.namespace, names.group, names.service),
+        dependencies: dependencies?,
+        charts: charts?,
         pager: Pager::new("/console/service", &[namespace, group, service, ("address", address)], number, all.count),
         readers: readers?,
         history: history?,

@@ -1,18 +1,26 @@
-//! The list of services, and the search by name, address, metadata and subscriber.
+//! The list of services, and the search for services, addresses, subscribers and configs.
 
 use std::net::{IpAddr, SocketAddr};
 
 use askama::Template;
 use serde::Deserialize;
 
-use crate::api::console::{
-    clients::ClientListView,
-    frame::{Frame, Section, service_url, url},
-    history::address_url,
-    namespaces::{NamespaceRow, all_namespaces},
-    texts::Texts,
-    visit::{PageResult, Visit},
+use crate::{
+    api::console::{
+        clients::ClientListView,
+        configs::ConfigVersionRow,
+        frame::{Frame, Section, grouped, service_url, url},
+        history::address_url,
+        namespaces::{NamespaceRow, all_namespaces},
+        service::ServiceNames,
+        texts::Texts,
+        visit::{PageResult, Visit},
+    },
+    model::Address,
 };
+
+/// The most configs that a search shows.
+const CONFIGS: &str = "50";
 
 /// A page of the services that were found, as the API returns it.
 #[derive(Deserialize)]
@@ -27,10 +35,29 @@ pub(super) struct SearchResultView {
 /// Numbers of all services in the namespace.
 #[derive(Deserialize)]
 pub(super) struct ServiceTotalsView {
-    pub(super) services: usize,
-    pub(super) failing: usize,
-    pub(super) instances: usize,
-    pub(super) healthy: usize,
+    services: usize,
+    failing: usize,
+    instances: usize,
+    healthy: usize,
+}
+
+impl SearchResultView {
+    /// Whether there is no service at all.
+    pub(super) fn is_empty(&self) -> bool {
+        self.totals.as_ref().is_none_or(|totals| totals.services == 0) && self.services.is_empty()
+    }
+}
+
+impl ServiceTotalsView {
+    /// The label of each number, the number, and the filter of the list behind it.
+    pub(super) fn rows(&self, text: &Texts) -> [(&'static str, String, &'static str); 4] {
+        [
+            (text.services, grouped(self.services), ""),
+            (text.only_failing, grouped(self.failing), "&failing=true"),
+            (text.instances, grouped(self.instances), ""),
+            (text.unhealthy, grouped(self.instances - self.healthy), "&unhealthy=true"),
+        ]
+    }
 }
 
 #[derive(Deserialize)]
@@ -41,6 +68,10 @@ pub(super) struct ServiceRow {
     pub(super) instances: usize,
     pub(super) healthy: usize,
     callable: usize,
+    failing: bool,
+    vanished: bool,
+    #[serde(default)]
+    unhealthy: Vec<Address>,
     matching: Option<String>,
 }
 
@@ -52,7 +83,16 @@ impl ServiceRow {
 
     /// Its state in a word, and the class of its color.
     pub(super) fn state(&self, text: &Texts) -> (&'static str, &'static str) {
-        state(text, self.instances, self.healthy, self.callable)
+        match self.vanished && !self.failing {
+            true => (text.vanished, "idle"),
+            false => state(text, [self.instances, self.healthy, self.callable], self.failing),
+        }
+    }
+
+    /// Its unhealthy instances, if the search names them: the address, and the page of its history.
+    pub(super) fn unhealthy(&self) -> impl Iterator<Item = (String, String)> {
+        let names = ServiceNames { namespace: &self.namespace, group: &self.group, service: &self.name };
+        self.unhealthy.iter().map(move |one| (one.host_port(), names.history_of(&one.ip, one.port)))
     }
 
     /// What was found, if it is not the name.
@@ -62,10 +102,16 @@ impl ServiceRow {
 }
 
 /// The state of a service in a word, and the class of its color.
-pub(super) fn state(text: &Texts, instances: usize, healthy: usize, callable: usize) -> (&'static str, &'static str) {
+pub(super) fn state(
+    text: &Texts,
+    [instances, healthy, callable]: [usize; 3],
+    has_loss: bool,
+) -> (&'static str, &'static str) {
     match callable {
+        _ if instances == 0 && has_loss => (text.all_lost, "bad"),
         _ if instances == 0 => (text.no_instances, "idle"),
         0 => (text.none_callable, "bad"),
+        _ if has_loss => (text.some_lost, "weak"),
         _ if healthy < instances => (text.some_healthy, "weak"),
         _ => (text.all_healthy, "good"),
     }
@@ -85,23 +131,28 @@ struct ServicesPage<'a> {
     namespace: &'a str,
     words: &'a str,
     failing: bool,
+    unhealthy: bool,
+    /// Whether the visitor can register the first instance.
+    is_empty: bool,
+    /// Configs that match the words.
+    configs: Vec<ConfigVersionRow>,
     found: SearchResultView,
     /// Clients that match the words.
     clients: Option<ClientListView>,
     /// The page of the address that somebody searches for.
     address: Option<String>,
-    only_failing: String,
     first: Option<String>,
     next: Option<String>,
 }
 
-/// `GET /console/services?namespace=&text=&failing=&after=`
+/// `GET /console/services?namespace=&text=&failing=&unhealthy=&after=`
 pub(super) async fn show(visit: &Visit) -> PageResult {
     let (namespace, words) = (visit.namespace(), visit.param("text"));
     // It may begin or end with a space.
     let after = visit.all("after").next().unwrap_or_default();
-    let failing = if visit.param("failing").is_empty() { "" } else { "true" };
-    let query = [("namespace", namespace), ("text", words), ("failing", failing)];
+    let [failing, unhealthy] =
+        ["failing", "unhealthy"].map(|name| if visit.param(name).is_empty() { "" } else { "true" });
+    let query = [("namespace", namespace), ("text", words), ("failing", failing), ("unhealthy", unhealthy)];
     let asked = query.into_iter().chain([("after", after)]);
     let clients = async {
         match words.is_empty() || !after.is_empty() {
@@ -109,8 +160,16 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
             false => visit.ask::<ClientListView>("/roster/v1/clients", [("text", words)]).await.map(Some),
         }
     };
+    let configs = async {
+        match words.is_empty() || !after.is_empty() {
+            true => Ok(Vec::new()),
+            false => {
+                visit.ask("/roster/v1/configs", [("namespace", namespace), ("words", words), ("limit", CONFIGS)]).await
+            }
+        }
+    };
     let found = visit.ask::<SearchResultView>("/roster/v1/services/search", asked);
-    let (found, clients, namespaces) = tokio::join!(found, clients, all_namespaces(visit));
+    let (found, clients, configs, namespaces) = tokio::join!(found, clients, configs, all_namespaces(visit));
     let found = found?;
     let page = |after: &str| url("/console/services", query.into_iter().chain([("after", after)]));
     let page = ServicesPage {
@@ -119,7 +178,11 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
         namespace,
         words,
         failing: !failing.is_empty(),
-        only_failing: url("/console/services", [("namespace", namespace), ("failing", "true")]),
+        unhealthy: !unhealthy.is_empty(),
+        is_empty: found.is_empty()
+            && words.is_empty()
+            && visit.may_change(if namespace == "*" { &visit.home } else { namespace }, "", "orders"),
+        configs: configs?,
         first: (!after.is_empty()).then(|| page("")),
         next: found.next.as_deref().map(page),
         clients: clients?.filter(|found| !found.clients.is_empty()),

@@ -96,7 +96,38 @@ texts! {
     some_healthy: "Partly healthy", "部分健康";
     none_callable: "Not callable", "不可调用";
     no_instances: "No instances", "无实例";
+    all_lost: "Lost all instances", "实例全部丢失";
+    some_lost: "Lost instances", "部分实例丢失";
+    vanished: "Vanished", "已消失";
+    with_unhealthy: "With unhealthy instances", "有不健康的实例";
+    search_everywhere: "Find services, addresses and configurations", "查找服务、地址和配置";
+    first_instance: "Register the first instance", "注册第一个实例";
+    first_application: "Give an application the address of this node in place of that of Nacos. For Spring Cloud:",
+        "在应用中用此节点的地址代替 Nacos 的地址。以 Spring Cloud 为例：";
+    first_command: "Or try it with the command line:", "或者用命令行试一试：";
+    // Graphs.
+    last_hour: "Last hour", "最近一小时";
+    last_day: "Last day", "最近一天";
+    last_week: "Last week", "最近一周";
+    any_time: "Any time", "全部时间";
+    to: "to", "至";
+    last: "last", "最新";
+    numbers: "Numbers", "数据";
+    about_marks: "dashed lines are changes by people", "虚线表示人为修改";
+    connections: "Connections", "连接";
+    push_latency: "Push latency in ms", "推送延迟（毫秒）";
+    slowest: "Slowest", "最慢";
+    mean: "Mean", "平均";
+    who_calls: "Who calls whom", "调用关系";
+    direction: "Direction", "方向";
+    calls_it: "calls this service", "调用此服务";
+    callee: "is called by this service", "被此服务调用";
+    callers: "Called by", "调用方";
+    no_service: "registers no service", "未注册服务";
+    about_dependencies: "These are subscriptions, not measured calls: a connection registers one service and subscribes to the other.",
+        "这些是订阅关系，不是实测的调用：同一个连接注册了一个服务，并订阅了另一个。";
     // A service.
+    missing: "Missing", "缺失";
     callable: "Ready for calls", "可调用";
     subscribers: "Subscribers", "订阅者";
     persistent: "persistent", "持久实例";
@@ -147,6 +178,8 @@ texts! {
     about_weight: "Clients call an instance with twice the weight twice as often. With 0 they do not call it.",
         "权重翻倍的实例被调用的次数也翻倍。权重为 0 时不会被调用。";
     apply: "Apply", "执行";
+    undo: "Undo", "撤销";
+    undone: "Undone", "已撤销";
     back: "Back", "返回";
     result: "Result", "结果";
     done: "Done", "完成";
@@ -154,6 +187,9 @@ texts! {
     still_used: "Hidden, but still used by:", "已隐藏，但仍被以下客户端使用：";
     no_selection: "No instance is selected.", "未选择实例。";
     // The overview.
+    losses: "Losses", "实例丢失";
+    no_losses: "No service has lost instances", "没有服务丢失实例";
+    more_losses: "More services with losses:", "其他丢失实例的服务：";
     nodes: "Nodes", "节点";
     leader: "Leader", "主节点";
     no_leader: "none: persistent data cannot be changed", "无：无法修改持久数据";
@@ -236,6 +272,13 @@ texts! {
     set_password: "Set password", "设置密码";
     give_role: "Give a role", "授予角色";
     give_permission: "Give a permission", "授予权限";
+    grant: "Let a team use a namespace", "允许团队使用命名空间";
+    team: "Team (a role)", "团队（角色）";
+    may: "may", "可以";
+    member: "Member", "成员";
+    first_password: "Password, if the member is new", "密码（仅新成员）";
+    allow: "Allow", "允许";
+    change: "Change", "变更";
     resource: "Resource", "资源";
     about_resource: "namespace:group:naming/service, where * stands for any text", "命名空间:分组:naming/服务，* 代表任意文本";
     action: "Action", "操作";

@@ -18,12 +18,15 @@ use crate::{
         console::{
             Console, Renderer,
             frame::{Frame, Section, url},
+            namespaces::all_namespaces,
             texts::{LANGUAGE_COOKIE, Texts},
+            translation::translate,
         },
-        http::{ClientAddress, session_token},
+        http::{ClientAddress, agent, session_token},
     },
     auth::{AuthError, AuthMode, Credentials, Principal},
     engine::acl::OperationId,
+    model::{DEFAULT_NAMESPACE, ResourceKind, ServiceKey},
 };
 
 /// Headers of the browser that the API uses: for its protection against other sites, and for the audit trail.
@@ -70,9 +73,11 @@ pub(super) struct Visit {
     /// Whether the visitor may do everything.
     pub(super) is_admin: bool,
     pub(super) uri: Uri,
+    /// The namespace of pages that name none: the first one that the visitor may read.
+    pub(super) home: String,
     params: Vec<(String, String)>,
     headers: HeaderMap,
-    principal: Principal,
+    pub(super) principal: Principal,
 }
 
 /// The parameters in the query of a URL.
@@ -94,6 +99,7 @@ impl Visit {
         let token = session_token(&parts.headers);
         let login = token.map_or(Credentials::None, Credentials::Token);
         let principal = console.authorizer.authenticate_token(login, ClientAddress::of(&parts.extensions));
+        let principal = principal.with_agent(agent(&parts.headers));
         let authorized = match token {
             // Nobody refuses somebody who is about to log in, so the audit trail does not have it.
             None if console.authorizer.mode() == AuthMode::On => Err(AuthError::NoLogin),
@@ -121,6 +127,7 @@ impl Visit {
             user: principal.user(),
             is_admin: principal.is_admin(),
             uri: parts.uri.clone(),
+            home: DEFAULT_NAMESPACE.to_owned(),
             params,
             headers,
             principal,
@@ -139,7 +146,32 @@ impl Visit {
 
     /// The id of the namespace that the page is about.
     pub(super) fn namespace(&self) -> &str {
-        Some(self.param("namespace")).filter(|given| !given.is_empty()).unwrap_or("public")
+        Some(self.param("namespace")).filter(|given| !given.is_empty()).unwrap_or(&self.home)
+    }
+
+    /// The address of this node, as the browser knows it.
+    pub(super) fn host(&self) -> &str {
+        let host = self.headers.get(header::HOST).and_then(|host| host.to_str().ok());
+        host.or(self.uri.authority().map(|authority| authority.as_str())).unwrap_or_default()
+    }
+
+    /// Whether the visitor may change the instances of a service. Pages have no buttons that the API would refuse.
+    pub(super) fn may_change(&self, namespace: &str, group: &str, service: &str) -> bool {
+        let service = ServiceKey::new(namespace, group, service);
+        service.is_ok_and(|service| self.principal.filter(OperationId::OverrideInstance, service).is_some())
+    }
+
+    /// Finds the first namespace in which the visitor may read services, or else configs.
+    async fn find_home(&mut self) {
+        if self.principal.reads_some(ResourceKind::Services, Some(DEFAULT_NAMESPACE)) {
+            return;
+        }
+        // A page that needs the namespaces asks again, and shows the error.
+        let all = all_namespaces(self).await.unwrap_or_default();
+        let with_services = all.iter().find(|one| self.principal.reads_some(ResourceKind::Services, Some(&one.id)));
+        if let Some(first) = with_services.or(all.first()) {
+            self.home.clone_from(&first.id);
+        }
     }
 
     /// The number of the page of a list, from 1.
@@ -154,6 +186,18 @@ impl Visit {
         query: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Result<T, PageError> {
         T::deserialize(&self.get(url(path, query)).await?).map_err(|error| broken(path, &error))
+    }
+
+    /// Like [`Visit::ask`], for operations that need the flight recorder. None if it is off.
+    pub(super) async fn ask_if_recorded<'a, T: DeserializeOwned>(
+        &self,
+        path: &str,
+        query: impl IntoIterator<Item = (&'a str, &'a str)>,
+    ) -> Result<Option<T>, PageError> {
+        match self.ask(path, query).await {
+            Err(error) if error.is_not_found() => Ok(None),
+            answer => answer.map(Some),
+        }
     }
 
     /// Like [`Visit::ask`], for operations of the Nacos API, which wrap their data.
@@ -199,10 +243,11 @@ struct ErrorPage<'a> {
 
 /// Answers a request for a page.
 pub(super) async fn serve(console: Arc<Console>, request: Request<Body>, render: Renderer) -> Response {
-    let visit = match Visit::new(&console, &request.into_parts().0) {
+    let mut visit = match Visit::new(&console, &request.into_parts().0) {
         Ok(visit) => visit,
         Err(response) => return *response,
     };
+    visit.find_home().await;
     let error = match render(&visit).await {
         Ok(page) => return (axum::Extension(visit.principal.party()), Html(page)).into_response(),
         Err(error) => error,
@@ -213,6 +258,10 @@ pub(super) async fn serve(console: Arc<Console>, request: Request<Body>, render:
         PageError::Api { status, .. } => (status, visit.text.failed),
         PageError::Page(_) => (StatusCode::INTERNAL_SERVER_ERROR, visit.text.failed),
     };
-    let shown = ErrorPage { frame: visit.frame(Section::None, title), message: &error.to_string() }.render();
+    let shown = ErrorPage {
+        frame: visit.frame(Section::None, title),
+        message: &translate(visit.text, status, &error.to_string()),
+    }
+    .render();
     (status, Html(shown.unwrap_or_else(|error| error.to_string()))).into_response()
 }

@@ -10,7 +10,7 @@ use crate::{
     },
     auth::audit::{AuditEntry, differences},
     engine::acl::{AccessTarget, ResourcePath},
-    model::{Address, MetadataOperation, NamespaceOperation, PersistentOperation, Proposal, limits},
+    model::{Address, HostPort, MetadataOperation, NamespaceOperation, PersistentOperation, Proposal, limits},
 };
 
 /// Of a request with more parameters, only those of its operation are recorded. The others could push them out of the entry.
@@ -19,6 +19,8 @@ const PARAMETERS: usize = 20;
 /// A change that the node is about to make.
 pub(crate) struct AuditedChange {
     target: AccessTarget,
+    /// What changes, if the target does not name it.
+    subject: Option<String>,
     request: Value,
     /// For the operation that shows what changes.
     params: Params,
@@ -42,13 +44,31 @@ impl AuditedChange {
                 params.add(param.into(), value.clone());
             }
         }
-        Self { target: target.clone(), request, before: current_state(context, params.clone()), params }
+        Self { target: target.clone(), subject: None, request, before: current_state(context, params.clone()), params }
     }
 
     /// Notes the instance or the namespace that a proposal changes. Of several, only the first is shown.
     pub(crate) fn narrow(&mut self, context: &Context, proposal: &Proposal) {
         let of = |Address { ip, port, cluster }: &Address| {
             vec![("ip", ip.clone()), ("port", port.to_string().into()), ("clusterName", cluster.clone())]
+        };
+        self.subject = match proposal {
+            Proposal::Access(operation) => operation.subject(),
+            Proposal::Namespace(NamespaceOperation::Create(one) | NamespaceOperation::Update(one)) => {
+                Some(format!("namespace {}", one.id))
+            }
+            Proposal::Namespace(NamespaceOperation::Delete(id)) => Some(format!("namespace {id}")),
+            Proposal::Metadata(MetadataOperation::Override { amendments, .. }) => match amendments.as_slice() {
+                [(address, _)] => Some(format!("{} {}", self.target, address.host_port())),
+                _ => None,
+            },
+            Proposal::Metadata(MetadataOperation::Drain { address, .. }) => {
+                Some(format!("{} {}", self.target, address.host_port()))
+            }
+            Proposal::Instance(
+                PersistentOperation::Health { ip, port, .. } | PersistentOperation::Deregister { ip, port, .. },
+            ) => Some(format!("{} {}", self.target, HostPort { host: ip.clone(), port: *port })),
+            _ => None,
         };
         let part = match proposal {
             _ if !self.before.is_null() => return,
@@ -72,13 +92,15 @@ impl AuditedChange {
     /// Writes the change to the audit trail.
     pub(crate) fn end(self, context: &Context, status: StatusCode) -> impl Future<Output = ()> + use<> {
         let (before, after) = differences(self.before, current_state(context, self.params));
+        let entry = context.principal.audit_entry(context.operation, &self.target);
         let entry = AuditEntry {
+            target: self.subject.map_or(entry.target, Into::into),
             agent: context.caller.agent.chars().take(limits::CLIENT_WORDS).collect(),
             request: self.request,
             before,
             after,
             status: status.as_u16(),
-            ..context.principal.audit_entry(context.operation, &self.target)
+            ..entry
         };
         let trail = context.api.authorizer.audit.clone();
         async move { trail.write(vec![entry]).await }

@@ -83,7 +83,7 @@ impl Context {
         let (caller, address) = (CallerHeaders::read(&head.uri, &head.headers), ClientAddress::of(&head.extensions));
         let login = credentials(&caller, &params, route);
         let may_be_in_body = login == Credentials::None && format.is_some_and(|format| format != BodyFormat::Json);
-        let principal = api.authorizer.authenticate(login, address).await;
+        let principal = api.authorizer.authenticate(login, address).await.with_agent(&caller.agent);
         let mut this = Self::new(api, operation, (head, caller), params, principal);
         if !may_be_in_body {
             this.principal.require_login(operation).map_err(|why| this.refusal(&why))?;
@@ -98,7 +98,7 @@ impl Context {
         }
         if may_be_in_body {
             let login = credentials(&this.caller, &this.params, route);
-            this.principal = this.api.authorizer.authenticate(login, address).await;
+            this.principal = this.api.authorizer.authenticate(login, address).await.with_agent(&this.caller.agent);
         }
         let authorized = match operation.need() {
             Need::Nothing | Need::Login | Need::Admin => this.authorize(AccessTarget::Server).map(drop),
@@ -163,11 +163,15 @@ impl Context {
         if self.operation == OperationId::DeregisterInstance {
             self.audit(&*proposal);
         }
+        let mut proposal = proposal.into_inner();
         if let Some(change) = &mut *self.change.lock() {
             change.narrow(self, &proposal);
+            if matches!(proposal, Proposal::Instance(_) | Proposal::Metadata(_)) {
+                proposal = Proposal::Requested(self.principal.requester(), Box::new(proposal));
+            }
         }
         let _place = self.principal.begin_proposal()?;
-        Ok(self.api.group.propose(proposal.into_inner()).await?)
+        Ok(self.api.group.propose(proposal).await?)
     }
 
     /// The response to a sender who may not do what it asks for. Nacos has the same one in all versions of its API.

@@ -32,7 +32,7 @@ use serde_json::{Value, json};
 
 pub use browser::BrowserRules;
 pub(crate) use browser::is_from_own_page;
-pub(crate) use caller::{ClientAddress, SESSION_COOKIE, session_token};
+pub(crate) use caller::{ClientAddress, SESSION_COOKIE, agent, session_token};
 pub use context_path::{ContextPath, ContextPathError};
 pub(crate) use cors::cors;
 pub use cors::{Origin, OriginError};

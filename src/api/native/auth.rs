@@ -9,7 +9,7 @@ use crate::{
     api::http::{ApiError, ApiResult, bad_request, context::Context, json_response},
     auth::{AuthError, Authorizer, KEY_BYTES, audit::AuditFilter, check_new_password},
     engine::acl::{AccessTarget, Session},
-    model::{AccessOperation, Proposal},
+    model::{ADMIN_ROLE, AccessOperation, Permission, Proposal, RoleMember, ServiceKey, check_account_name},
 };
 
 /// `GET /roster/v1/access/refusals`: lists which requests were refused lately, the newest first. With `auth = observe`, these are
@@ -105,6 +105,45 @@ pub(crate) async fn set_password(context: &Context) -> ApiResult {
     }
     let user = api.authorizer.user_with(&user, &password, principal).await.map_err(AuthError::from)?;
     context.propose(context.authorize(Proposal::Access(AccessOperation::SetPassword(user)))?).await?;
+    Ok(json_response(&json!({"changed": true})))
+}
+
+#[derive(Deserialize)]
+struct GrantBody {
+    role: String,
+    namespace: String,
+    action: String,
+    user: String,
+    #[serde(default)]
+    password: String,
+}
+
+/// `POST /roster/v1/access/grant`: lets a role use a namespace, and gives the role to a user. With a password the user is created.
+/// These are up to three changes. If one fails, the request can be repeated without the password.
+pub(crate) async fn grant(context: &Context) -> ApiResult {
+    let (Context { api, principal, .. }, GrantBody { role, namespace, action, user, password }) =
+        (context, context.body()?);
+    check_account_name("role", &role).and(check_account_name("user", &user)).map_err(bad_request)?;
+    if role == ADMIN_ROLE {
+        return Err(bad_request(format!("{ADMIN_ROLE} may do everything; choose another role")));
+    }
+    let namespace = ServiceKey::new(&namespace, "", "").map_err(bad_request)?.namespace;
+    let (resource, action) =
+        (format!("{namespace}:*:*").parse().map_err(bad_request)?, action.parse().map_err(bad_request)?);
+    let member = RoleMember { role: role.as_str().into(), user: user.as_str().into() };
+    let mut changes = Vec::new();
+    if !password.is_empty() {
+        check_new_password(&password).map_err(bad_request)?;
+        let user = api.authorizer.user_with(&user, &password, principal).await.map_err(AuthError::from)?;
+        changes.push(AccessOperation::CreateUser(user));
+    }
+    if !api.authorizer.rules().members().any(|known| *known == member) {
+        changes.push(AccessOperation::AddRole(member));
+    }
+    changes.push(AccessOperation::AddPermission(Permission { role: role.into(), resource, action }));
+    for change in changes {
+        context.propose(context.authorize(Proposal::Access(change))?).await?;
+    }
     Ok(json_response(&json!({"changed": true})))
 }
 

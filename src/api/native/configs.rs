@@ -56,15 +56,19 @@ fn find(api: &Api, key: &Authorized<ConfigKey>, gray: &str, revision: Option<u64
     found.ok_or_else(|| ApiError::not_found(format!("there is no config {key}{what}")))
 }
 
-/// `GET /roster/v1/configs`: finds configs.
+/// `GET /roster/v1/configs`: finds configs. The namespace `*` stands for all of them.
 pub(crate) async fn list(context: &Context) -> ApiResult {
     let Context { api, params, .. } = context;
     let [group, id, app, tags, formats, content] =
         ["group", "dataId", "app", "tags", "format", "text"].map(|name| params.text(name).trim().into());
-    let all = ConfigFilter::all_of(params.text("namespace")).map_err(bad_request)?;
+    let all = match params.text("namespace") {
+        "*" => ConfigFilter { namespace: "*".into(), ..ConfigFilter::default() },
+        namespace => ConfigFilter::all_of(namespace).map_err(bad_request)?,
+    };
+    let words = params.text("words").split_whitespace().map(str::to_lowercase).collect();
     let (principal, filter) =
-        (context.authorize_each(), ConfigFilter { group, id, app, tags, formats, content, ..all });
-    let (_, found) = api.find_configs(&principal, filter, 0..usize::MAX).await?;
+        (context.authorize_each(), ConfigFilter { words, group, id, app, tags, formats, content, ..all });
+    let (_, found) = api.find_configs(&principal, filter, 0..params.number("limit")?.unwrap_or(usize::MAX)).await?;
     Ok(api.work_on_configs(&principal, move || json_response(&found.iter().map(version).collect())).await?)
 }
 

@@ -1,10 +1,10 @@
 //! Doctor, explain, and the searches for clients and subscribers. Responses name the nodes that did not respond.
 
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use crate::{
     api::http::{ApiResult, bad_request, context::Context, json_response},
-    model::{ClientId, Millis},
+    model::{ClientId, EventKind, Millis},
     ops::{
         clients::{ClientMatch, MAX_CLIENTS},
         doctor::{Diagnosis, Finding},
@@ -68,6 +68,20 @@ pub(crate) async fn explain(context: &Context) -> ApiResult {
     })))
 }
 
+/// The values that an undo of a change by a person restores.
+fn before(kind: &EventKind) -> Option<Value> {
+    let mut values = Map::new();
+    match kind {
+        EventKind::Set { changes, by: Some(_), .. } => {
+            values.extend(changes.weight.map(|(before, _)| ("weight".into(), before.into())));
+            values.extend(changes.enabled.map(|now| ("enabled".into(), (!now).into())));
+        }
+        EventKind::Drained { at: Some(_), .. } => drop(values.insert("drained".into(), false.into())),
+        _ => {}
+    }
+    (!values.is_empty()).then(|| values.into())
+}
+
 /// Members without a value are left out.
 fn event(timeline: &Timeline, moment: &TimelineEvent) -> Value {
     let (service, address) = (moment.service.as_deref(), moment.address.as_ref());
@@ -84,6 +98,8 @@ fn event(timeline: &Timeline, moment: &TimelineEvent) -> Value {
         "text": timeline.describe(moment),
         "nodes": moment.seen.iter().map(|(node, _)| node.as_str()).collect::<Value>(),
         "acknowledged": moment.acknowledged(),
+        "user": moment.kind.requester().and_then(|by| by.user.as_deref()),
+        "before": before(&moment.kind),
     });
     if let Some(members) = event.as_object_mut() {
         members.retain(|_, value| !value.is_null());

@@ -18,8 +18,8 @@ use crate::{
         registry::Selection,
     },
     model::{
-        CONSISTENCY, ClientId, ClusterFilter, Instance, InstanceId, Metadata, MetadataOperation, ParamName,
-        PersistentOperation, Proposal, Published, ServiceKey, check_param, check_port, limits,
+        CONSISTENCY, ClientId, ClusterFilter, DEFAULT_NAMESPACE, Instance, InstanceId, Metadata, MetadataOperation,
+        ParamName, PersistentOperation, Proposal, Published, ServiceKey, check_param, check_port, limits,
     },
     ops::reads::AllServices,
     wire::ServiceInfo,
@@ -34,6 +34,17 @@ pub(crate) async fn services(context: &Context) -> ApiResult {
         let (view, ServiceKey { namespace, group, name }) = (service.view(), &*service.key);
         let (instances, subscribers) = (view.instances, view.subscribers.len());
         view.listed.then(|| json!({"namespace": namespace, "group": group, "name": name, "instances": instances, "subscribers": subscribers}))
+    });
+    Ok(json_response(&shown.collect()))
+}
+
+/// `GET /roster/v1/namespaces`: lists the namespaces in which the user may read something, the default one first.
+pub(crate) async fn namespaces(context: &Context) -> ApiResult {
+    let mut all = Vec::from_iter(context.api.visible_namespaces(&context.principal)?);
+    all.sort_by_key(|(id, _)| id != DEFAULT_NAMESPACE);
+    let shown = all.iter().map(|(id, created)| {
+        let (name, description) = created.as_ref().map_or((id, &None), |one| (&one.name, &one.description));
+        json!({"id": id, "name": name, "description": description, "created": created.is_some()})
     });
     Ok(json_response(&shown.collect()))
 }

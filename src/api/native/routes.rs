@@ -10,8 +10,8 @@ use crate::{
             },
         },
         native::{
-            auth, cluster_admin, cluster_status, configs, diagnostics, drain, naming, probes, search,
-            service_instances, watch_sse,
+            auth, cluster_admin, cluster_status, configs, diagnostics, drain, insight, naming, overrides, probes,
+            search, service_instances, watch_sse,
         },
     },
     cluster::raft::OPERATION_TIMEOUT,
@@ -36,6 +36,13 @@ const GRACE: Param = Param::integer("graceMillis", "200", "Time for calls that a
 const UNDO: Param = Param::boolean("undo", "false", "Show a drained instance again.");
 const WORDS: Param = Param::text("text", "10.0.", "Beginnings of words.");
 const FAILING: Param = Param::boolean("failing", "false", "Only services that lack usable instances.");
+const UNHEALTHY: Param =
+    Param::boolean("unhealthy", "false", "Only services with unhealthy instances, which are named.");
+const RESTORE: Param = Param::boolean("undo", "false", "A value that the client publishes needs no override any more.");
+const NAME_WORDS: Param = Param::text("words", "orders", "Parts of the name or the group, in any case.");
+const ROLE: Param = Param::text("role", "team-b", "Name of a role.").required();
+const ACTION: Param = Param::text("action", "r", "`r` to read, `w` to change, `rw` for both.").required();
+const FIRST_PASSWORD: Param = Param { required: false, about: "Only for a new user.", ..PASSWORD };
 const AFTER: Param = Param::text("after", "", "The value `next` of the page before.");
 const SIZE: Param = Param::integer("size", "50", "Entries per page.");
 const SINCE: Param = Param::text("revision", "", "The last revision that the caller got, or `now`.");
@@ -89,24 +96,30 @@ macro_rules! routes {
 
 routes! {
     Get "/services" ListServices naming::services, [NAMESPACE];
-    Get "/services/search" SearchServices search::search, [NAMESPACE, WORDS, FAILING, AFTER, SIZE];
+    Get "/services/search" SearchServices search::search, [NAMESPACE, WORDS, FAILING, UNHEALTHY, AFTER, SIZE];
     Post "/services/protection" ProtectService naming::protect, [NAMESPACE, GROUP, SERVICE, THRESHOLD];
     Get "/services/check" GetHealthCheck probes::show, [NAMESPACE, GROUP, SERVICE, CLUSTER];
     Post "/services/check" SetHealthCheck probes::change, [NAMESPACE, GROUP, SERVICE, CLUSTER, CHECKER, CHECK_PORT];
     Get "/services/instances" ListAllInstances service_instances::list,
         [NAMESPACE, GROUP, SERVICE, ADDRESSES, PAGE, PAGE_SIZE];
     Get "/services/subscribers" ListSubscribingClients diagnostics::subscribers, [NAMESPACE, GROUP, SERVICE];
+    Get "/services/dependencies" ListDependencies insight::dependencies, [NAMESPACE, GROUP, SERVICE];
+    Get "/services/trend" GetServiceTrend insight::service_trend, [NAMESPACE, GROUP, SERVICE, WITHIN];
+    Get "/losses" ListLosses insight::losses, [];
+    Get "/namespaces" ListVisibleNamespaces naming::namespaces, [];
     Get "/instances" ListInstances naming::instances, [NAMESPACE, GROUP, SERVICE, CLUSTERS, HEALTHY_ONLY, STRONG];
     Post "/instances" RegisterInstance naming::register,
         [NAMESPACE, GROUP, SERVICE, IP, PORT, CLUSTER, WEIGHT, HEALTHY, ENABLED, EPHEMERAL, METADATA];
     Delete "/instances" DeregisterInstance naming::deregister, [NAMESPACE, GROUP, SERVICE, IP, PORT, EPHEMERAL];
+    Post "/instances/override" OverrideInstance overrides::change,
+        [NAMESPACE, GROUP, SERVICE, IP, PORT, CLUSTER, WEIGHT, ENABLED, RESTORE];
     Post "/instances/drain" DrainInstance drain::drain, [NAMESPACE, GROUP, SERVICE, IP, PORT, TIMEOUT, GRACE, UNDO],
         timeout: drain::LONGEST.saturating_add(OPERATION_TIMEOUT);
     Get "/watch" WatchServices watch_sse::watch, [NAMESPACE, GROUP, ANY_SERVICE, SINCE], content_type: "text/event-stream";
     Get "/explain" Explain diagnostics::explain, [NAMESPACE, GROUP, ANY_SERVICE, ANY_IP, ANY_PORT, WITHIN, LIMIT];
     Get "/clients" FindClients diagnostics::clients, [WORDS, ANY_IP];
 
-    Get "/configs" ListConfigs configs::list, [NAMESPACE, GROUP, PATTERN, APP, TAGS, FORMATS, CONTAINS];
+    Get "/configs" ListConfigs configs::list, [NAMESPACE, GROUP, PATTERN, NAME_WORDS, APP, TAGS, FORMATS, CONTAINS, LIMIT];
     Get "/configs/content" GetConfig configs::get, [NAMESPACE, GROUP, DATA_ID, Param { example: "", ..GRAY }, REVISION];
     Post "/configs/content" PublishConfig configs::publish,
         [NAMESPACE, GROUP, DATA_ID, CONTENT, FORMAT, DESCRIPTION, APP, TAGS, BETA, TAG, SKIP_CHECK, EXPECTED, MESSAGE],
@@ -120,6 +133,7 @@ routes! {
     Get "/configs/listeners" ListConfigListeners configs::listeners, [NAMESPACE, GROUP, DATA_ID];
 
     Get "/cluster" GetCluster cluster_status::show, [], while_loading: true;
+    Get "/cluster/trend" GetClusterTrend insight::cluster_trend, [WITHIN], while_loading: true;
     Post "/cluster/members" JoinCluster cluster_admin::join, [NODE.required()], while_loading: true, timeout: OPERATION;
     Delete "/cluster/members" RemoveNode cluster_admin::remove, [NODE.required()], while_loading: true, timeout: OPERATION;
     Post "/cluster/leader" TransferLeadership cluster_admin::transfer, [NODE], while_loading: true, timeout: OPERATION;
@@ -132,6 +146,7 @@ routes! {
     Get "/access/audit" ListChanges auth::changes, [TARGET, USER, KIND, WITHIN, LIMIT], while_loading: true;
     Post "/access/key" ChangeTokenKey auth::change_key, [KEY, REVOKE], while_loading: true;
     Post "/access/password" SetPassword auth::set_password, [USER.required(), PASSWORD, OLD_PASSWORD], while_loading: true;
+    Post "/access/grant" GrantNamespace auth::grant, [ROLE, NAMESPACE.required(), ACTION, USER.required(), FIRST_PASSWORD];
     Post "/access/logout" Logout auth::log_out, [], while_loading: true;
     Get "/openapi.json" GetDescription openapi::serve, [], while_loading: true;
 }

@@ -15,8 +15,8 @@ use crate::{
 /// Services on a page, unless the request says otherwise.
 const PAGE: usize = 50;
 
-/// `GET /roster/v1/services/search?text=&namespace=&failing=&after=&size=`: finds services by the beginnings of words. Without `text`
-/// it lists all. The namespace `*` stands for all of them. The totals are those of all services there, for users who may list them.
+/// `GET /roster/v1/services/search?text=&namespace=&failing=&unhealthy=&after=&size=`: finds services by the beginnings of words. Without `text`
+/// it lists all. The namespace `*` stands for all of them. The totals are those of the namespaces that the user may list.
 pub(crate) async fn search(context: &Context) -> ApiResult {
     let Context { api, params, .. } = context;
     let namespace = match params.text("namespace") {
@@ -27,6 +27,7 @@ pub(crate) async fn search(context: &Context) -> ApiResult {
         namespace,
         text: params.text("text").to_owned(),
         failing: params.flag("failing", false)?,
+        unhealthy: params.flag("unhealthy", false)?,
         after: params.get("after").filter(|after| !after.is_empty()).map(str::to_owned),
         size: params.number("size")?.unwrap_or(PAGE),
     };
@@ -37,8 +38,10 @@ pub(crate) async fn search(context: &Context) -> ApiResult {
     let for_words = !query.text.trim().is_empty();
     let found = api.with_index(&context.principal, for_words, move |search, _| {
         let page = search.find(&query, |service| principal.may_read(service))?;
-        let may_list = principal.filter(OperationId::ListServices, AllServices(query.namespace.clone())).is_some();
-        Ok((page, may_list.then(|| search.totals(query.namespace.as_deref()))))
+        let may_list = |id: &str| principal.filter(OperationId::ListServices, AllServices(Some(id.into()))).is_some();
+        let is_wanted = |id: &str| query.namespace.as_ref().is_none_or(|wanted| wanted == id) && may_list(id);
+        let totals = search.totals(&is_wanted);
+        Ok((page, (may_list(query.namespace.as_deref().unwrap_or("*")) || totals.services > 0).then_some(totals)))
     });
     let (SearchPage { found, next }, totals) = found.await?.map_err(|error: CursorError| bad_request(error))?;
     let found: Value = found.iter().map(encode).collect();
@@ -48,7 +51,9 @@ pub(crate) async fn search(context: &Context) -> ApiResult {
     Ok(json_response(&json!({"services": found, "next": next, "totals": totals})))
 }
 
-fn encode(SearchHit { service, instances, healthy, callable, matching }: &SearchHit) -> Value {
+fn encode(
+    SearchHit { service, instances, healthy, callable, is_listed, is_failing, unhealthy, matching }: &SearchHit,
+) -> Value {
     let mut hit = json!({
         "namespace": service.namespace,
         "group": service.group,
@@ -56,7 +61,12 @@ fn encode(SearchHit { service, instances, healthy, callable, matching }: &Search
         "instances": instances,
         "healthy": healthy,
         "callable": callable,
+        "failing": is_failing,
+        "vanished": !is_listed,
     });
+    if !unhealthy.is_empty() {
+        hit["unhealthy"] = json!(unhealthy);
+    }
     if let Some(matching) = matching {
         hit["matching"] = matching.as_str().into();
     }

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use compact_str::CompactString;
 use serde::Serialize;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::{
     api::http::{Api, ApiError, ApiResult, bad_request, context::Context, json_response, params::Params},
@@ -14,7 +14,8 @@ use crate::{
         node::{Input, NodeError, Reply},
         registry::{ServiceView, address},
     },
-    model::{Address, ClientId, Incarnation, Instance, Millis, PublicationId, ServiceKey},
+    model::{Address, ClientId, Incarnation, Instance, Millis, PublicationId, ServiceKey, numeric_order},
+    ops::losses::Departure,
     wire::{HostJson, MetadataJson, SelectorJson},
 };
 
@@ -49,6 +50,8 @@ struct InstanceTotals {
     enabled: usize,
     /// Those that are healthy, enabled and have a weight.
     callable: usize,
+    /// Those that it lost.
+    missing: usize,
 }
 
 impl InstanceTotals {
@@ -79,34 +82,38 @@ fn number(params: &Params, name: &str, default: usize) -> Result<usize, ApiError
 }
 
 /// The answer for `?service=&group=&namespace=&address=&pageNo=&pageSize=`. With `address`, only instances whose `ip:port` contains
-/// it are listed, or one of several texts between commas. The totals are those of all instances.
+/// it are listed, or one of several texts between commas. The totals are those of all instances. Unhealthy instances come first.
+/// `missing` has the instances that the service lost.
 pub(crate) async fn list(context: &Context) -> ApiResult {
     let Context { api, params, .. } = context;
     let service = context.service()?;
     let wanted: Vec<&str> = params.text("address").split(',').map(str::trim).filter(|part| !part.is_empty()).collect();
-    let is_wanted = |instance: &Instance| {
-        if wanted.is_empty() {
-            return true;
-        }
-        let address = format!("{}:{}", instance.ip, instance.port);
-        wanted.iter().any(|part| address.contains(part))
-    };
+    let is_wanted =
+        |ip: &str, port| wanted.is_empty() || wanted.iter().any(|part| format!("{ip}:{port}").contains(part));
     let (page, size) = (number(params, "pageNo", 1)?, number(params, "pageSize", USUAL)?.min(MOST));
-    let found = api.service(&service)?.filter(|(_, view)| view.listed);
-    let Some((_, view)) = found else { return Err(ApiError::not_found(format!("there is no service {service}"))) };
-    let (mut totals, mut count, mut listed) = (InstanceTotals::default(), 0, Vec::new());
-    let first = (page - 1).saturating_mul(size);
-    for (client, instance) in view.visible() {
-        totals.add(&instance);
-        if !is_wanted(&instance) {
-            continue;
-        }
-        if count >= first && listed.len() < size {
-            let address = address(&instance);
-            listed.push(PagedInstance { client: client.clone(), instance: instance.into_owned(), address });
-        }
-        count += 1;
-    }
+    let mut lost = api.lost_instances(&service, context.language()).await?;
+    let found = api.service(&service)?.map(|(_, view)| view).filter(|view| view.listed);
+    let Some(view) = found.or_else(|| (!lost.is_empty()).then(ServiceView::empty)) else {
+        return Err(ApiError::not_found(format!("there is no service {service}")));
+    };
+    let (mut totals, mut all) = (InstanceTotals::default(), Vec::from_iter(view.visible()));
+    all.iter().for_each(|(_, instance)| totals.add(instance));
+    all.retain(|(_, instance)| is_wanted(&instance.ip, instance.port));
+    all.sort_by_cached_key(|(_, instance)| (instance.healthy, numeric_order(&instance.ip, instance.port)));
+    let (count, on_page) = (all.len(), all.into_iter().skip((page - 1).saturating_mul(size)).take(size));
+    let listed = on_page.map(|(client, instance)| PagedInstance {
+        client: client.clone(),
+        address: address(&instance),
+        instance: instance.into_owned(),
+    });
+    let listed: Vec<PagedInstance> = listed.collect();
+    lost.retain(|(one, _)| view.instance(&one.address).is_none());
+    totals.missing = lost.len();
+    lost.retain(|(one, _)| page == 1 && is_wanted(&one.address.ip, one.address.port));
+    lost.sort_by_cached_key(|(one, _)| numeric_order(&one.address.ip, one.address.port));
+    let missing = lost.iter().take(size).map(|(Departure { address, at, .. }, reason)| {
+        json!({"ip": address.ip, "port": address.port, "clusterName": address.cluster, "since": at, "reason": reason})
+    });
     let (cluster, owners) = (api.cluster(), api.owners(&service, &listed)?);
     let shown: Vec<InstanceDetailJson<'_>> =
         listed.iter().map(|it| to_json(&service, &view, &cluster, &owners, it)).collect();
@@ -124,6 +131,7 @@ pub(crate) async fn list(context: &Context) -> ApiResult {
         "pageNo": page,
         "pageSize": size,
         "instances": shown,
+        "missing": missing.collect::<Value>(),
     })))
 }
 

@@ -165,7 +165,7 @@ impl Group {
     /// Before a service is created: removes the settings of an earlier service of the same name. The leader would remove them
     /// soon, but a new service must not inherit them.
     async fn forget_old_service(&self, proposal: &Proposal, deadline: Instant) -> Result<(), GroupError> {
-        let Proposal::Metadata(MetadataOperation::Create { service, .. }) = proposal else { return Ok(()) };
+        let Proposal::Metadata(MetadataOperation::Create { service, .. }) = proposal.change() else { return Ok(()) };
         let Ok(running) = self.running() else { return Ok(()) };
         let key = CommittedKey::Service(service.clone());
         let Some(was) = running.shared.current().state.fingerprint(&key) else { return Ok(()) };

@@ -142,6 +142,8 @@ operations! {
     UpdateInstance "updateInstance" Write(Service), Audited GetInstance;
     /// Sets weight, `enabled` or metadata of an existing instance. Values that are left out are kept.
     AmendInstance "amendInstance" Write(Service), Audited GetInstance;
+    /// Sets weight or `enabled` of an instance, and returns the values before and after.
+    OverrideInstance "overrideInstance" Write(Service), Audited GetInstance;
     /// Takes an instance out of all lists, and waits until nobody uses it any more.
     DrainInstance "drainInstance" Write(Service), Audited GetInstance;
     /// Adds metadata to instances.
@@ -265,6 +267,16 @@ operations! {
     Subscribe "subscribe" Read(Service);
     /// Finds services by the beginnings of words, in pages. Services that the user may not read are left out.
     SearchServices "searchServices" Login;
+    /// Lists the services that lost instances, the worst first. Services that the user may not read are left out.
+    ListLosses "listLosses" Login;
+    /// Lists the callers and the callees of a service. Services that the user may not read are left out.
+    ListDependencies "listDependencies" Read(Service);
+    /// Returns the numbers of all and of healthy instances of a service over time.
+    GetServiceTrend "getServiceTrend" Read(Service);
+    /// Returns the instances, connections and push latency of the cluster over time.
+    GetClusterTrend "getClusterTrend" Login;
+    /// Lists the namespaces in which the user may read something, also those that nobody created.
+    ListVisibleNamespaces "listVisibleNamespaces" Login;
     /// Returns what is wrong with the cluster and its clients, and what to do.
     Examine "examine" Admin;
     /// Watches services and their changes. Services that the user may not read are left out.
@@ -353,6 +365,8 @@ operations! {
     ListRoles "listRoles" Admin;
     /// Adds a permission to a role.
     AddPermission "addPermission" Admin, Audited;
+    /// Lets a role read or change a namespace, and gives the role to a user. Creates the user if there is none.
+    GrantNamespace "grantNamespace" Admin, Audited;
     /// Removes a permission from a role.
     RemovePermission "removePermission" Admin, Audited;
     /// Lists the permissions.

@@ -189,13 +189,16 @@ impl AccessRules {
     }
 
     fn permits(&self, user: &str, action: Action, kind: ResourceKind, place: &ResourcePath) -> bool {
-        let roles = self.roles.get(user).into_iter().flatten();
-        let mut permissions = roles.filter_map(|role| self.permissions.get(role)).flatten();
         let permits = |permission: &Permission| {
             permission.action.includes(action)
                 && permission.resource.contains(kind, &place.namespace, &place.group, &place.name)
         };
-        permissions.any(permits)
+        self.permissions_of(user).any(permits)
+    }
+
+    /// The permissions of all roles of a user.
+    pub(crate) fn permissions_of(&self, user: &str) -> impl Iterator<Item = &Permission> {
+        self.roles.get(user).into_iter().flatten().filter_map(|role| self.permissions.get(role)).flatten()
     }
 }
 

@@ -135,6 +135,7 @@ impl Protected for Proposal {
                 | Drain { service, .. },
             ) => service.target(),
             Self::Config(operation) => operation.key().target(),
+            Self::Requested(_, change) => change.target(),
             Self::Access(AccessOperation::SetPassword(user)) => AccessTarget::Account(user.name.clone()),
             Self::Access(AccessOperation::LogOut(user, _)) => AccessTarget::Account(user.clone()),
             Self::Access(_) | Self::Namespace(_) | Self::Switch(_) | Self::Forget(_) => AccessTarget::Server,

@@ -108,6 +108,11 @@ impl Configs {
         self.counts.get(namespace).copied().unwrap_or_default()
     }
 
+    /// The namespaces with configs, whether or not somebody created them.
+    pub(crate) fn namespaces(&self) -> impl Iterator<Item = &CompactString> {
+        self.counts.keys()
+    }
+
     /// About the memory of all configs, without compression.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes

@@ -14,6 +14,10 @@ impl Node {
     /// Applies changes that Raft committed.
     pub(super) fn committed(&mut self, now: Now, changes: Vec<CommittedChange>) {
         for change in changes {
+            let (by, change) = match change {
+                CommittedChange::Requested(by, change) => (Some(Box::new(by)), *change),
+                change => (None, change),
+            };
             match change {
                 CommittedChange::Put(CommittedValue::Namespace(namespace)) => {
                     self.reader.change_namespaces(|all| drop(all.insert(namespace.id.clone(), namespace)));
@@ -26,7 +30,7 @@ impl Node {
                 change if self.reader.change_access(&change) => {}
                 change if let Some(change) = self.reader.change_configs(&change) => self.config_changed(now, change),
                 change => {
-                    let cause = if self.reader.is_recovering() { Cause::Loaded } else { Cause::Committed };
+                    let cause = if self.reader.is_recovering() { Cause::Loaded } else { Cause::Committed(by) };
                     self.change(now, cause, |registry| registry.apply_committed(change));
                 }
             }
@@ -35,6 +39,10 @@ impl Node {
 
     /// Checks a proposal. If it registers an instance that needs a generated id, the instance gets it now.
     pub(super) fn validate(&mut self, now: Now, mut proposal: Box<Proposal>) -> Result<Reply, NodeError> {
+        if let Proposal::Requested(by, change) = *proposal {
+            let Reply::Validated(Some(change)) = self.validate(now, change)? else { return Ok(Reply::Validated(None)) };
+            return Ok(Reply::Validated(Some(Box::new(Proposal::Requested(by, change)))));
+        }
         match &*proposal {
             Proposal::Config(ConfigOperation::Publish { config, .. }) => self.reader.configs().check([&**config]),
             Proposal::Config(ConfigOperation::Remove { by, .. }) => by.check(),

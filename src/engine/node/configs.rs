@@ -32,7 +32,7 @@ impl Node {
             self.names.changed(|| key.clone().into());
         }
         let (ConfigChange::Content(key) | ConfigChange::Existence(key)) = change else { return };
-        self.change(now, Cause::Committed, |registry| registry.config_changed(&key));
+        self.change(now, Cause::Committed(None), |registry| registry.config_changed(&key));
         self.outputs.push(Output::ConfigChanged(key));
     }
 }

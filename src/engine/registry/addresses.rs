@@ -109,7 +109,7 @@ impl Registry {
 
 impl Address {
     /// Its parts, as [`Instance::address`] returns them.
-    pub(super) fn parts(&self) -> AddressShards<'_> {
+    pub(crate) fn parts(&self) -> AddressShards<'_> {
         (&self.ip, self.port, &self.cluster)
     }
 }

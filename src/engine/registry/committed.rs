@@ -26,7 +26,12 @@ impl Registry {
         {
             return;
         }
-        self.trace_committed(&change);
+        let traced = self.begin_trace(&change);
+        self.apply_change(change);
+        traced.into_iter().for_each(|traced| self.end_trace(traced));
+    }
+
+    fn apply_change(&mut self, change: CommittedChange) {
         match change {
             CommittedChange::Put(CommittedValue::Service { service, ephemeral, metadata }) => {
                 let number = self.find_or_create(&service);
@@ -67,6 +72,7 @@ impl Registry {
             CommittedChange::Gone(key) => self.unset(&key),
             // The registry does not keep these.
             CommittedChange::Put(_) => {}
+            CommittedChange::Requested(_, change) => self.apply_change(*change),
         }
     }
 

@@ -80,6 +80,11 @@ impl Directory {
         groups.filter_map(|group| group.names.get(name).copied())
     }
 
+    /// The namespaces in which lists show a service.
+    pub(super) fn namespaces(&self) -> impl Iterator<Item = &CompactString> {
+        self.namespaces.iter().filter(|(_, groups)| groups.values().any(|group| group.listed > 0)).map(|(id, _)| id)
+    }
+
     /// The groups of a namespace, by name.
     pub(super) fn groups(&self, namespace: &str) -> Option<&NamespaceEntry> {
         self.namespaces.get(namespace)

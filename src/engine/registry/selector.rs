@@ -48,7 +48,7 @@ impl Views {
         if labels.is_empty() {
             return selection;
         }
-        let published = self.published_by(consumer);
+        let published = self.publications_of(consumer);
         let instances = || published.iter().flat_map(|publisher| publisher.instances()).take(SEARCHED);
         // No instance has a label in common with a consumer without labels, so it gets all of them.
         let labels = RequiredLabels::new(labels, |label| instances().find_map(|instance| instance.metadata.get(label)));
@@ -56,7 +56,7 @@ impl Views {
     }
 
     /// What a consumer publishes over its connection, and what is published over HTTP with its IP.
-    fn published_by(&self, consumer: &ClientId) -> Vec<SharedPublisher> {
+    fn publications_of(&self, consumer: &ClientId) -> Vec<SharedPublisher> {
         let index = self.index.read();
         let (ip, _) = consumer.host_port();
         let first = ClientId::from(format!("{ip}:").as_str());

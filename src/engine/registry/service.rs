@@ -121,22 +121,7 @@ pub struct Service {
 impl Service {
     /// A service whose lists get stamps from `stamp` on.
     pub(super) fn new(number: ServiceNo, key: Arc<ServiceKey>, revision: HybridTime, stamp: Millis) -> Self {
-        let view = ServiceView {
-            revision,
-            publications: OrdMap::new(),
-            subscribers: OrdMap::new(),
-            instances: 0,
-            listed: false,
-            ephemeral: true,
-            stamp,
-            // A service that nobody publishes looks like one that does not exist.
-            is_stamped: true,
-            statuses: OrdMap::new(),
-            record: None,
-            addresses: Addresses::default(),
-            marked: 0,
-            hash: StateHash::default(),
-        };
+        let view = ServiceView { revision, stamp, ..ServiceView::empty() };
         Self { key, number, view: Mutex::new(view), cached: Mutex::default(), read_until: AtomicU64::new(0) }
     }
 
@@ -192,6 +177,26 @@ pub struct ServiceView {
 }
 
 impl ServiceView {
+    /// A service that nobody publishes.
+    pub(crate) fn empty() -> Self {
+        Self {
+            revision: HybridTime::default(),
+            publications: OrdMap::new(),
+            subscribers: OrdMap::new(),
+            instances: 0,
+            listed: false,
+            ephemeral: true,
+            stamp: 0,
+            // A service that nobody publishes looks like one that does not exist.
+            is_stamped: true,
+            statuses: OrdMap::new(),
+            record: None,
+            addresses: Addresses::default(),
+            marked: 0,
+            hash: StateHash::default(),
+        }
+    }
+
     /// Readers can see a change.
     pub(super) fn changed(&mut self, revision: HybridTime) {
         self.revision = revision;

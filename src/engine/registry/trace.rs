@@ -31,14 +31,24 @@ enum TraceKind {
         now: Option<SharedPublisher>,
         cause: Cause,
     },
-    /// A health check found out that an instance works, or not.
-    Judged(Box<(Address, HealthStatus)>),
-    Set(Box<(Address, Option<Override>)>),
-    Inherited(Box<(Address, Override)>),
-    Drained(Box<Address>, Option<HybridTime>),
     Listed(bool),
-    Configured,
-    Push(Box<EventKind>),
+    /// Something rare, with the instance that it is about.
+    Described(Box<(Option<Address>, EventKind)>),
+}
+
+impl TraceKind {
+    fn of(address: Option<Address>, kind: EventKind) -> Self {
+        Self::Described(Box::new((address, kind)))
+    }
+}
+
+/// A committed change that is about to be applied, and its instance as lists show it until then.
+pub(super) struct CommitTrace {
+    at: HybridTime,
+    service: Arc<ServiceKey>,
+    address: Option<Address>,
+    kind: EventKind,
+    before: Option<Instance>,
 }
 
 /// The entries since the last call of [`Registry::take_trace`].
@@ -92,12 +102,15 @@ impl Trace {
         address: &Address,
         status: &HealthStatus,
     ) {
-        self.add(at, service, 0, || TraceKind::Judged(Box::new((address.clone(), status.clone()))));
+        self.add(at, service, 0, || {
+            let HealthStatus { healthy, reason, since, by } = status.clone();
+            TraceKind::of(Some(address.clone()), EventKind::Checked { healthy, reason, since, by })
+        });
     }
 
     /// A registration gets what was set on its address before.
     pub(super) fn inherited(&mut self, at: HybridTime, service: &Arc<ServiceKey>, address: Address, value: &Override) {
-        self.add(at, service, 0, || TraceKind::Inherited(Box::new((address, value.clone()))));
+        self.add(at, service, 0, || TraceKind::of(Some(address), EventKind::Inherited(value.clone())));
     }
 
     /// Lists of services show a service from now on, or not any more.
@@ -141,37 +154,44 @@ impl Registry {
     pub(crate) fn trace_push(&mut self, service: ServiceNo, event: EventKind) {
         let at = self.next_revision();
         let service = &self.services[service.slot()].key;
-        self.trace.add(at, service, 0, || TraceKind::Push(Box::new(event)));
+        self.trace.add(at, service, 0, || TraceKind::of(None, event));
     }
 
-    /// Notes what somebody sets on a service. Instances are noted when they are published.
-    pub(super) fn trace_committed(&mut self, change: &CommittedChange) {
-        let is_instance = matches!(
-            change,
-            CommittedChange::Put(CommittedValue::Instance { .. }) | CommittedChange::Gone(CommittedKey::Instance(..))
-        );
-        let Some(service) =
-            change.service().filter(|_| self.trace.is_on && !is_instance && self.trace.cause != Cause::Loaded)
-        else {
-            return;
+    /// Begins to note what somebody sets on a service. Instances are noted when they are published.
+    pub(super) fn begin_trace(&mut self, change: &CommittedChange) -> Option<CommitTrace> {
+        use CommittedChange::{Gone, Put};
+        let service = change.service().filter(|_| self.trace.is_on && self.trace.cause != Cause::Loaded)?;
+        // A deregistration also ends an override, but its requester did not set anything.
+        let by = if let Cause::Committed(by) = &self.trace.cause { by.as_deref().cloned() } else { None };
+        let changes = InstanceDiff::default();
+        let (address, kind) = match change {
+            Put(CommittedValue::Instance { .. }) | Gone(CommittedKey::Instance(..)) => return None,
+            Put(CommittedValue::Override { address, value, .. }) => {
+                (Some(address), EventKind::Set { value: Some(value.clone()), changes, by })
+            }
+            Gone(CommittedKey::Override(_, address)) => (Some(address), EventKind::Set { value: None, changes, by }),
+            Put(CommittedValue::Drained { address, at, .. }) => {
+                (Some(address), EventKind::Drained { at: Some(*at), by })
+            }
+            Gone(CommittedKey::Drained(_, address)) => (Some(address), EventKind::Drained { at: None, by }),
+            _ => (None, EventKind::Configured(by)),
         };
-        let (at, service) = (self.next_revision(), Arc::new(service.clone()));
-        let what = || match change {
-            CommittedChange::Put(CommittedValue::Override { address, value, .. }) => {
-                TraceKind::Set(Box::new((address.clone(), Some(value.clone()))))
-            }
-            CommittedChange::Gone(CommittedKey::Override(_, address)) => {
-                TraceKind::Set(Box::new((address.clone(), None)))
-            }
-            CommittedChange::Put(CommittedValue::Drained { address, at, .. }) => {
-                TraceKind::Drained(Box::new(address.clone()), Some(*at))
-            }
-            CommittedChange::Gone(CommittedKey::Drained(_, address)) => {
-                TraceKind::Drained(Box::new(address.clone()), None)
-            }
-            _ => TraceKind::Configured,
-        };
-        self.trace.add(at, &service, 0, what);
+        let (at, before) = (self.next_revision(), self.shown_at(service, address));
+        Some(CommitTrace { at, service: Arc::new(service.clone()), address: address.cloned(), kind, before })
+    }
+
+    /// Notes a change that was applied, with its effect.
+    pub(super) fn end_trace(&mut self, CommitTrace { at, service, address, mut kind, before }: CommitTrace) {
+        if let EventKind::Set { changes: effect, .. } = &mut kind
+            && let Some((before, now)) = before.zip(self.shown_at(&service, address.as_ref()))
+        {
+            *effect = changes(&before, &now);
+        }
+        self.trace.add(at, &service, 0, || TraceKind::of(address, kind));
+    }
+
+    fn shown_at(&self, service: &ServiceKey, address: Option<&Address>) -> Option<Instance> {
+        Some(self.service(self.find(service)?).lock().instance(address?)?.1)
     }
 }
 
@@ -184,19 +204,8 @@ impl TraceEntry {
             TraceKind::Published { before, now, cause } => {
                 compare(before.as_deref(), now.as_deref(), &cause, |instance, kind| of(Some(address(instance)), kind));
             }
-            TraceKind::Judged(judged) => {
-                let (address, HealthStatus { healthy, reason, since, by }) = *judged;
-                of(Some(address), EventKind::Checked { healthy, reason, since, by });
-            }
-            TraceKind::Set(set) => {
-                let (address, value) = *set;
-                of(Some(address), EventKind::Set(value));
-            }
-            TraceKind::Inherited(set) => of(Some(set.0), EventKind::Inherited(set.1)),
-            TraceKind::Drained(address, at) => of(Some(*address), EventKind::Drained(at)),
             TraceKind::Listed(listed) => of(None, EventKind::Listed(listed)),
-            TraceKind::Configured => of(None, EventKind::Configured),
-            TraceKind::Push(event) => of(None, *event),
+            TraceKind::Described(event) => of(event.0, event.1),
         }
     }
 }
@@ -239,7 +248,10 @@ fn compare(
         for (place, instance) in old.iter().enumerate() {
             if back.find(new, place, instance).is_none() {
                 let (client, published) = (client.id.clone(), publication.published);
-                add(instance, EventKind::Ended { client, published, cause: cause.clone() });
+                add(
+                    instance,
+                    EventKind::Ended { client, published, cause: cause.clone(), zone: instance.zone().into() },
+                );
             }
         }
     }

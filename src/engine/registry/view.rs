@@ -15,7 +15,7 @@ use crate::{
         },
         task::steps,
     },
-    model::{Address, ClientId, ClusterFilter, ClusterMetadata, HealthStatus, Instance, ServiceMetadata},
+    model::{Address, ClientId, ClusterFilter, ClusterMetadata, HealthStatus, HybridTime, Instance, ServiceMetadata},
 };
 
 /// IP, port and cluster.
@@ -69,6 +69,12 @@ impl ServiceView {
     pub fn visible(&self) -> impl Iterator<Item = (&ClientId, Cow<'_, Instance>)> {
         let newest = self.newest().into_values();
         newest.map(|(publisher, instance)| (&publisher.client.id, self.shown(publisher, instance)))
+    }
+
+    /// The healthy instances as their clients publish them, each with the time of its registration. Disabled ones are among them.
+    pub(crate) fn healthy(&self) -> impl Iterator<Item = (&Instance, HybridTime)> {
+        let healthy = self.newest().into_values().filter(|(publisher, instance)| self.is_healthy(publisher, instance));
+        healthy.map(|(publisher, instance)| (instance, publisher.publication.published))
     }
 
     /// What health checks found out about visible instances, by their address.

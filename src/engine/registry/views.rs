@@ -249,15 +249,7 @@ impl Views {
     pub fn client(&self, id: &ClientId) -> Option<ClientDetail> {
         let client = self.index.read().clients.get(id)?.clone();
         let activity = client.lock().clone();
-        let find = |numbers: Vec<ServiceNo>| {
-            let mut found = Vec::new();
-            for some in numbers.chunks(STRETCH) {
-                let index = self.index.read();
-                found.extend(some.iter().filter_map(|number| index.services.get(number.slot())?.clone()));
-            }
-            found.sort_by(|a, b| a.key.cmp(&b.key));
-            found
-        };
+        let find = |numbers: Vec<ServiceNo>| self.numbered(&numbers);
         // What the client took back meanwhile is left out.
         let publishes = find(activity.publishes.into_iter().collect()).into_iter().filter_map(|service| {
             let content = service.lock().publications.get(&client.number)?.publication.content.clone();
@@ -269,6 +261,33 @@ impl Views {
         });
         let (publishes, subscribes) = (publishes.collect(), subscribes.collect());
         Some(ClientDetail { attributes: client.attributes.clone(), updated: activity.updated, publishes, subscribes })
+    }
+
+    /// The services that a client publishes, in order.
+    pub(crate) fn published_by(&self, client: &Client) -> Vec<Arc<Service>> {
+        let numbers: Vec<ServiceNo> = client.lock().publishes.iter().copied().collect();
+        self.numbered(&numbers)
+    }
+
+    /// The services that a client subscribes to, in order.
+    pub(crate) fn subscribed_by(&self, client: &Client) -> Vec<Arc<Service>> {
+        let numbers: Vec<ServiceNo> = client.lock().subscribes.iter().copied().collect();
+        self.numbered(&numbers)
+    }
+
+    fn numbered(&self, numbers: &[ServiceNo]) -> Vec<Arc<Service>> {
+        let mut found = Vec::new();
+        for some in numbers.chunks(STRETCH) {
+            let index = self.index.read();
+            found.extend(some.iter().filter_map(|number| index.services.get(number.slot())?.clone()));
+        }
+        found.sort_by(|a, b| a.key.cmp(&b.key));
+        found
+    }
+
+    /// The first [`STRETCH`] namespaces with services, whether or not somebody created them.
+    pub(crate) fn namespaces(&self) -> Vec<CompactString> {
+        self.index.read().directory.namespaces().take(STRETCH).cloned().collect()
     }
 
     /// Removes encoded lists that nobody read lately.

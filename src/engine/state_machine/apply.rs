@@ -56,6 +56,12 @@ impl Edit<'_> {
             Proposal::Namespace(operation) => return self.namespace(operation),
             Proposal::Access(operation) => return self.access(operation),
             Proposal::Config(operation) => return self.config(operation),
+            Proposal::Requested(by, change) => {
+                let outcome = self.decide(*change);
+                let requested = |change| CommittedChange::Requested(by.clone(), Box::new(change));
+                self.changes = self.changes.drain(..).map(requested).collect();
+                return outcome;
+            }
             Proposal::Switch(switch) => self.put(CommittedValue::Switch(switch)),
             Proposal::Forget(things) => things.into_iter().for_each(|thing| self.forget(thing)),
         }

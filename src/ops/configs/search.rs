@@ -14,7 +14,10 @@ use crate::{
 /// Which configs of a namespace to find. An empty field matches all. In names, tags and contents `*` stands for any text.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ConfigFilter {
+    /// `*` for all.
     pub(crate) namespace: CompactString,
+    /// Words in lower case. The name or the group must contain each of them.
+    pub(crate) words: Vec<String>,
     pub(crate) group: CompactString,
     pub(crate) id: CompactString,
     pub(crate) app: CompactString,
@@ -36,7 +39,9 @@ impl ConfigFilter {
     fn matches_attributes(&self, Config { key, attributes, serial, .. }: &Config) -> bool {
         let matches = |pattern: &str, name| pattern.is_empty() || matches_pattern(pattern, name);
         let any = |list: &str, test: &dyn Fn(&str) -> bool| list.is_empty() || list.split(',').map(str::trim).any(test);
+        let has = |word: &String| [&key.id, &key.group].iter().any(|name| name.to_lowercase().contains(word.as_str()));
         matches(&self.group, &key.group)
+            && self.words.iter().all(has)
             && matches(&self.id, &key.id)
             && (self.app.is_empty() || attributes.app.as_ref() == Some(&self.app))
             && any(&self.tags, &|pattern| attributes.each_tag().any(|tag| matches_pattern(pattern, tag)))
@@ -62,7 +67,8 @@ impl Ops {
             let may_read = |config: &Config| reader.filter(OperationId::GetConfig, &config.key).is_some();
             let matches =
                 |one: &&Config| filter.matches_attributes(one) && may_read(one) && filter.matches_content(one);
-            let all: Vec<&Config> = configs.of_namespace(&filter.namespace).filter(matches).collect();
+            let namespaces = configs.namespaces().filter(|id| filter.namespace == "*" || filter.namespace == **id);
+            let all: Vec<&Config> = namespaces.flat_map(|id| configs.of_namespace(id)).filter(matches).collect();
             (all.len(), all.into_iter().take(page.end).skip(page.start).cloned().collect())
         };
         self.work_on_configs(principal, search).await

@@ -180,13 +180,18 @@ fn command(ServiceKey { namespace, group, name }: &ServiceKey, address: &str) ->
     quoted.collect::<Vec<_>>().join(" ")
 }
 
-/// Services that have instances, and none that works.
+/// Services that have no instance that works, or lost all.
 fn of_failing(language: Language, search: &SearchIndex) -> Vec<Finding> {
     let query = SearchQuery { failing: true, size: NAMED, ..SearchQuery::default() };
     let found = search.find(&query, |_| true).unwrap_or_default().found;
     let all = found.into_iter().map(|found| {
         let (ServiceKey { namespace, group, name }, count) = (&*found.service, found.instances);
         let command = command(&found.service, "");
+        let lost = phrase!(
+            language,
+            "{name} in group {group} of namespace {namespace} lost all its instances",
+            "命名空间 {namespace} 分组 {group} 中的 {name} 丢失了所有实例"
+        );
         let problem = phrase!(
             language,
             "clients call no instance of {name} in group {group} of namespace {namespace}, because all are unhealthy, disabled or without a weight (instances: {count})",
@@ -197,7 +202,7 @@ fn of_failing(language: Language, search: &SearchIndex) -> Vec<Finding> {
             "`{command}` tells why.",
             "`{command}` 可说明原因。"
         );
-        Finding::new(true, "none_callable", problem, advice)
+        Finding::new(true, "none_callable", if count == 0 { lost } else { problem }, advice)
     });
     all.collect()
 }
@@ -236,10 +241,11 @@ fn of_flapping(language: Language, FlappingInstance { service, address }: Flappi
     )
 }
 
+/// A person has seen the refusal of a click or a command, so that is no problem of the cluster.
 fn of_refusal(language: Language, now: Millis, refusal: &Refusal) -> Option<Finding> {
     let Refusal { why, operation, target, from, count, last, .. } = refusal;
     let operation = operation.name();
-    (now.saturating_sub(*last) < LATELY).then(|| {
+    (!refusal.is_interactive && now.saturating_sub(*last) < LATELY).then(|| {
         Finding::new(
             false,
             "refused",
@@ -300,6 +306,7 @@ impl Ops {
             let mut awaited = views.awaited();
             let empty = search.empty().take(limits::FOUND).filter_map(|name| views.find(name));
             awaited.extend(empty.filter(|service| !service.view().subscribers.is_empty()));
+            awaited.retain(|service| !search.is_lost(&service.key));
             let awaited = awaited.iter().take(NAMED).map(|service| of_awaited(language, service, views));
             let long = search.long_names().take(limits::FOUND).filter_map(|name| views.find(name));
             let long = long.filter_map(|service| of_long_name(language, &service)).take(NAMED);

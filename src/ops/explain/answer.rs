@@ -118,8 +118,8 @@ fn state(timeline: &Timeline, place: &InstanceKey, shown: &InstanceState) -> Str
         let hidden =
             phrase!(language, "{name} is registered, but lists do not have it", "{name} 已注册，但列表中没有它");
         explained(hidden, |kind| match kind {
-            EventKind::Drained(Some(_)) => true,
-            EventKind::Set(Some(value)) | EventKind::Inherited(value) => value.enabled == Some(false),
+            EventKind::Drained { at: Some(_), .. } => true,
+            EventKind::Set { value: Some(value), .. } | EventKind::Inherited(value) => value.enabled == Some(false),
             EventKind::Changed { changes, .. } => changes.enabled == Some(false),
             _ => false,
         })
@@ -134,7 +134,7 @@ fn state(timeline: &Timeline, place: &InstanceKey, shown: &InstanceState) -> Str
             "{name} 已注册，但权重为 0，因此不会被调用"
         );
         explained(idle, |kind| match kind {
-            EventKind::Set(Some(value)) | EventKind::Inherited(value) => value.weight.is_some(),
+            EventKind::Set { value: Some(value), .. } | EventKind::Inherited(value) => value.weight.is_some(),
             EventKind::Changed { changes, .. } => changes.weight.is_some(),
             _ => false,
         })

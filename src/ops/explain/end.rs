@@ -65,7 +65,7 @@ impl Timeline {
                 EventKind::Registered { client, published, .. } | EventKind::Changed { client, published, .. } => {
                     (client, *published, InstanceEndReason::Unknown)
                 }
-                EventKind::Ended { client, cause, published } => {
+                EventKind::Ended { client, cause, published, .. } => {
                     (client, *published, InstanceEndReason::Ended(cause.clone()))
                 }
                 _ => continue,

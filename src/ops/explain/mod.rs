@@ -7,6 +7,7 @@
 mod acks;
 mod answer;
 mod end;
+mod operator;
 pub(crate) mod report;
 mod sentence;
 #[cfg(test)]
@@ -20,6 +21,8 @@ pub use acks::AckState;
 use acks::AckWaits;
 pub(crate) use answer::{ExplainScope, InstanceState, answer};
 pub use end::{InstanceEnd, InstanceEndReason, InstanceKey};
+pub(crate) use operator::describe_operation;
+pub(crate) use sentence::span;
 
 use crate::model::{
     Address, Cause, ClientId, Event, EventKind, Fingerprint, HybridTime, Language, Millis, NodeId, ServiceKey,
@@ -183,17 +186,17 @@ fn identify(event: &Event) -> (Option<u64>, bool) {
         EventKind::Registered { client, published, .. } => (1, client.as_str(), published.0, true),
         EventKind::Changed { client, published, .. } => (2, client.as_str(), published.0, true),
         // The other nodes may end the lease of a registration before its client ends it.
-        EventKind::Ended { client, published, cause } => match cause.origin().0 {
+        EventKind::Ended { client, published, cause, .. } => match cause.origin().0 {
             Cause::LeaseOver(_) | Cause::Replaced => (12, client.as_str(), published.0, true),
             _ => (3, client.as_str(), published.0, true),
         },
         EventKind::Health { client, healthy, .. } => (4, client.as_str(), u64::from(*healthy), false),
         EventKind::Checked { since, .. } => (5, "", since.0, true),
-        EventKind::Drained(Some(at)) => (6, "", at.0, true),
-        EventKind::Set(value) => (7, "", value.as_ref().map_or(0, |value| value.at.next().0), false),
-        EventKind::Drained(None) => (8, "", 0, false),
+        EventKind::Drained { at: Some(at), .. } => (6, "", at.0, true),
+        EventKind::Set { value, .. } => (7, "", value.as_ref().map_or(0, |value| value.at.next().0), false),
+        EventKind::Drained { at: None, .. } => (8, "", 0, false),
         EventKind::Listed(listed) => (9, "", u64::from(*listed), false),
-        EventKind::Configured => (10, "", 0, false),
+        EventKind::Configured(_) => (10, "", 0, false),
         EventKind::Member(address, change) => (11, address.as_str(), *change as u64, false),
         EventKind::Inherited(_)
         | EventKind::Pushed { .. }
@@ -216,7 +219,7 @@ fn certainty(kind: &EventKind) -> u8 {
         Some(cause) if !cause.is_replicated() => 4,
         Some(cause) if *cause.origin().0 == Cause::Unknown => 1,
         Some(Cause::Told(_, Some(_))) => 3,
-        Some(Cause::LeaseOver(_) | Cause::Replaced | Cause::Committed) => 2,
+        Some(Cause::LeaseOver(_) | Cause::Replaced | Cause::Committed(_)) => 2,
         _ => 0,
     }
 }

@@ -4,10 +4,12 @@ use compact_str::CompactString;
 
 use crate::{
     model::{
-        Cause, ClientId, CloseReason, EventKind, InstanceDiff, Language, MemberEvent, Millis, NodeId, Override,
-        Requester, phrase,
+        Cause, ClientId, CloseReason, EventKind, InstanceDiff, Language, MemberEvent, Millis, NodeId, Requester, phrase,
     },
-    ops::explain::{AckState, Timeline, TimelineEvent},
+    ops::explain::{
+        AckState, Timeline, TimelineEvent,
+        operator::{describe_operation, is_enabled, person},
+    },
 };
 
 /// A node that notices something this much later than the first one was cut off, or did not run.
@@ -18,7 +20,7 @@ pub(super) fn time(at: Millis) -> String {
     crate::ops::moment(at).replace('T', " ").replace('Z', " UTC")
 }
 
-pub(super) fn span(language: Language, millis: Millis) -> String {
+pub(crate) fn span(language: Language, millis: Millis) -> String {
     let (seconds, minutes) = ((millis + 500) / 1_000, millis / 60_000);
     match millis {
         0..1_000 => phrase!(language, "{millis} ms", "{millis} 毫秒"),
@@ -106,19 +108,14 @@ impl Timeline {
                     ),
                 }
             }
-            EventKind::Set(value) => describe_override(language, value.as_ref()),
-            EventKind::Inherited(value) => describe_inherited(language, value),
-            EventKind::Drained(at) => describe_drained(language, at.is_some()),
+            EventKind::Set { .. } | EventKind::Inherited(_) | EventKind::Drained { .. } | EventKind::Configured(_) => {
+                describe_operation(language, &moment.kind).unwrap_or_default()
+            }
             EventKind::Listed(true) => phrase!(language, "The service appeared.", "服务出现。"),
             EventKind::Listed(false) => phrase!(
                 language,
                 "The service disappeared, because it had no instances for a while.",
                 "服务消失，因为它有一段时间没有实例。"
-            ),
-            EventKind::Configured => phrase!(
-                language,
-                "Somebody changed the settings of the service. `roster audit` shows who.",
-                "有人修改了服务的设置。`roster audit` 可显示是谁。"
             ),
             EventKind::Pushed { .. } | EventKind::Acknowledged { .. } => {
                 phrase!(language, "The list was pushed.", "列表已推送。")
@@ -135,7 +132,7 @@ impl Timeline {
     }
 
     /// Why a registration ended.
-    pub(super) fn describe_end(&self, cause: &Cause) -> String {
+    pub(crate) fn describe_end(&self, cause: &Cause) -> String {
         let language = self.language;
         match cause.origin().0 {
             Cause::Client => phrase!(language, "Its client deregistered it.", "它的客户端注销了它。"),
@@ -172,11 +169,10 @@ impl Timeline {
                 "它的客户端已在另一个节点重新注册，随后离开。"
             ),
             Cause::Unknown => phrase!(language, "Its node does not know it any more.", "它所在的节点已没有它的记录。"),
-            Cause::Committed => phrase!(
-                language,
-                "Somebody deregistered it. If that was over HTTP, `roster audit` shows who.",
-                "有人注销了它。如果是通过 HTTP，`roster audit` 可显示是谁。"
-            ),
+            Cause::Committed(by) => {
+                let who = person(language, by.as_deref());
+                phrase!(language, "{who} deregistered it.", "{who}注销了它。")
+            }
             Cause::Told(node, _) => {
                 let node = self.name(*node);
                 phrase!(language, "{node} said that it is gone, and not why.", "{node} 报告它已消失，但没有说明原因。")
@@ -190,7 +186,7 @@ impl Timeline {
         }
     }
 
-    fn name(&self, node: NodeId) -> CompactString {
+    pub(crate) fn name(&self, node: NodeId) -> CompactString {
         let gone = || match self.language {
             Language::English => "a node that is no member any more",
             Language::Chinese => "一个已不是成员的节点",
@@ -243,20 +239,10 @@ fn describe_registered(language: Language, client: &ClientId, agent: &str, home:
 
 fn describe_health(language: Language, healthy: bool, cause: &Cause) -> String {
     match cause.origin().0 {
-        Cause::Committed if healthy => {
-            phrase!(
-                language,
-                "Somebody set it as healthy. `roster audit` shows who.",
-                "有人将它设为健康。`roster audit` 可显示是谁。"
-            )
-        }
-        Cause::Committed => {
-            phrase!(
-                language,
-                "Somebody set it as unhealthy. `roster audit` shows who.",
-                "有人将它设为不健康。`roster audit` 可显示是谁。"
-            )
-        }
+        Cause::Committed(by) => match (person(language, by.as_deref()), healthy) {
+            (who, true) => phrase!(language, "{who} set it as healthy.", "{who}将它设为健康。"),
+            (who, false) => phrase!(language, "{who} set it as unhealthy.", "{who}将它设为不健康。"),
+        },
         _ if healthy => phrase!(language, "It is healthy again: it sent a heartbeat.", "它恢复健康：收到了心跳。"),
         Cause::Silence(millis) => {
             let silence = span(language, *millis);
@@ -267,38 +253,6 @@ fn describe_health(language: Language, healthy: bool, cause: &Cause) -> String {
             )
         }
         _ => phrase!(language, "It became unhealthy: its heartbeats were missing.", "它变为不健康：缺少心跳。"),
-    }
-}
-
-fn describe_override(language: Language, value: Option<&Override>) -> String {
-    let Some(value) = value else {
-        return phrase!(language, "What somebody had set on it has ended.", "对它的手动设置已失效。");
-    };
-    let value = set(language, value);
-    phrase!(
-        language,
-        "Somebody set {value}. `roster audit` shows who.",
-        "有人设置了{value}。`roster audit` 可显示是谁。"
-    )
-}
-
-fn describe_inherited(language: Language, value: &Override) -> String {
-    let value = set(language, value);
-    phrase!(
-        language,
-        "It inherited what somebody had set on its address before: {value}.",
-        "它继承了此前对该地址的手动设置：{value}。"
-    )
-}
-
-fn describe_drained(language: Language, drained: bool) -> String {
-    match drained {
-        true => phrase!(
-            language,
-            "Somebody drained it. Lists do not have it until it is registered again.",
-            "有人将它排空。重新注册之前，列表中不再包含它。"
-        ),
-        false => phrase!(language, "The drain was taken back.", "排空已撤销。"),
     }
 }
 
@@ -341,23 +295,6 @@ fn changed(language: Language, InstanceDiff { weight, enabled, metadata }: &Inst
     let keys = metadata.join(", ");
     let metadata = (!keys.is_empty()).then(|| phrase!(language, "other metadata ({keys})", "元数据变化（{keys}）"));
     [weight, enabled, metadata].into_iter().flatten().collect::<Vec<_>>().join(", ")
-}
-
-fn is_enabled(language: Language, enabled: bool) -> &'static str {
-    match (language, enabled) {
-        (Language::English, true) => "enabled",
-        (Language::English, false) => "disabled",
-        (Language::Chinese, true) => "启用",
-        (Language::Chinese, false) => "禁用",
-    }
-}
-
-fn set(language: Language, Override { weight, enabled, metadata, .. }: &Override) -> String {
-    let weight = weight.map(|weight| phrase!(language, "weight {weight}", "权重 {weight}"));
-    let enabled = enabled.map(|enabled| is_enabled(language, enabled).to_owned());
-    let keys = metadata.iter().map(|(key, _)| key).collect::<Vec<_>>().join(", ");
-    let metadata = (!keys.is_empty()).then(|| phrase!(language, "metadata ({keys})", "元数据（{keys}）"));
-    [weight, enabled, metadata].into_iter().flatten().collect::<Vec<_>>().join(&phrase!(language, " and ", "、"))
 }
 
 fn seen_by(moment: &TimelineEvent) -> String {

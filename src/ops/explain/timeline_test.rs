@@ -24,7 +24,10 @@ fn registered(at: Millis, client: &str, published: Millis, cause: Cause) -> Even
 }
 
 fn ended(at: Millis, client: &str, published: Millis, cause: Cause) -> Event {
-    of_instance(at, EventKind::Ended { client: client.into(), published: HybridTime::at(published), cause })
+    of_instance(
+        at,
+        EventKind::Ended { client: client.into(), published: HybridTime::at(published), cause, zone: "".into() },
+    )
 }
 
 fn acknowledged(at: Millis, revision: Millis, subscribers: u32) -> Event {
@@ -163,7 +166,7 @@ fn the_answer_begins_with_what_is_missing() {
 #[test]
 fn an_instance_is_missing_when_its_node_forgot_it() {
     let started = |at| of_node(at, EventKind::Started);
-    let place = || (service(), of_instance(0, EventKind::Configured).address.expect("an address"));
+    let place = || (service(), of_instance(0, EventKind::Configured(None)).address.expect("an address"));
     let timeline =
         timeline([vec![started(1), registered(2, CLIENT, 2, Cause::Client), started(60_000)], vec![started(3)]]);
     let forgotten = InstanceEnd { at: 60_000, why: InstanceEndReason::Forgotten("n1:1".into()) };

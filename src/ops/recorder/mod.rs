@@ -2,7 +2,8 @@
 //!
 //! The engine traces events in a few steps (`engine/registry/trace.rs`). Ten times a second at most, the recorder takes these traces,
 //! describes and encodes them, and appends them to a file. It works only when something happened. A reader has the newest traces
-//! written first, and then searches the files, the newest first. So nothing is kept in memory, and there is no index.
+//! written first, and then searches the files, the newest first. So events are not kept in memory, and there is no index.
+//! Each event also goes to the tracker of losses.
 
 mod flapping;
 mod record;
@@ -14,11 +15,15 @@ pub(crate) use flapping::FlappingInstance;
 use parking_lot::Mutex;
 
 use crate::{
-    engine::registry::TraceEntry,
+    engine::registry::{TraceEntry, Views},
     model::{Event, EventKind, HybridTime, Millis, ServiceKey},
-    ops::recorder::{
-        record::EventBlock,
-        segments::{SegmentSnapshot, Segments},
+    ops::{
+        OpsError,
+        losses::{LossTracker, MISSED},
+        recorder::{
+            record::EventBlock,
+            segments::{SegmentSnapshot, Segments},
+        },
     },
     runtime::{DataDir, Runtime},
 };
@@ -69,6 +74,9 @@ pub struct FoundEvents {
 pub struct FlightRecorder {
     runtime: Arc<Runtime>,
     writer: Mutex<EventWriter>,
+    losses: Mutex<LossTracker>,
+    /// How long events are kept.
+    retention: Millis,
 }
 
 struct EventWriter {
@@ -87,7 +95,8 @@ impl FlightRecorder {
         let segments = Segments::open(data.events(), settings)?;
         let writer =
             EventWriter { segments, taken: Vec::new(), block: EventBlock::default(), lost: 0, is_failing: false };
-        Ok(Arc::new(Self { runtime, writer: Mutex::new(writer) }))
+        let retention = settings.age.as_millis() as Millis;
+        Ok(Arc::new(Self { runtime, writer: Mutex::new(writer), losses: Mutex::default(), retention }))
     }
 
     /// Writes what happens. Never completes.
@@ -113,6 +122,49 @@ impl FlightRecorder {
         self.search(move |files| files.find(&filter)).await
     }
 
+    /// Finds the losses and the vanished services from before the start. To be called when the node has loaded.
+    pub async fn recall_losses(self: &Arc<Self>) {
+        let recorder = self.clone();
+        let recalled = self.search(move |files| {
+            let since = recorder.runtime.time().saturating_sub(MISSED);
+            let note = |event: Option<Event>| {
+                let mut losses = recorder.losses.lock();
+                event.iter().for_each(|event| losses.note(event));
+                if losses.is_full() {
+                    recorder.judge(&mut losses);
+                }
+            };
+            files.each(0, |record| note(record.instance().is_none().then(|| record.decode()).flatten()))?;
+            files.each(since, |record| {
+                note(record.instance().and_then(|_| record.decode()).filter(|it| it.at.millis() >= since));
+            })
+        });
+        if let Err(error) = recalled.await {
+            tracing::warn!(%error, "the flight recorder cannot be read; earlier losses of instances are unknown");
+        }
+    }
+
+    /// Reads the losses on a thread that may take long. What happened before the call is among them.
+    pub(crate) async fn with_losses<T: Send + 'static>(
+        self: &Arc<Self>,
+        read: impl FnOnce(&LossTracker, &Views) -> T + Send + 'static,
+    ) -> Result<T, OpsError> {
+        let recorder = self.clone();
+        tokio::task::spawn_blocking(move || recorder.read_losses(read)).await.map_err(|_| OpsError::Search)
+    }
+
+    /// Like [`FlightRecorder::with_losses`], on this thread.
+    pub(crate) fn read_losses<T>(&self, read: impl FnOnce(&LossTracker, &Views) -> T) -> T {
+        self.write(Vec::new());
+        let mut losses = self.losses.lock();
+        self.judge(&mut losses);
+        read(&losses, self.runtime.reader().views())
+    }
+
+    fn judge(&self, losses: &mut LossTracker) {
+        losses.judge(self.runtime.time(), self.retention, self.runtime.reader().views());
+    }
+
     /// Searches the files on a thread that may take long.
     async fn search<T: Send + 'static>(
         self: &Arc<Self>,
@@ -134,12 +186,20 @@ impl FlightRecorder {
         writer.lost += self.runtime.take_trace(&mut taken);
         let now = self.runtime.time();
         let ahead = now.saturating_sub(self.runtime.clock().now().wall);
+        let mut losses = self.losses.lock();
         for entry in taken.drain(..) {
-            entry.describe(|event| writer.block.add(&Event { ahead, ..event }));
+            entry.describe(|event| {
+                losses.note(&event);
+                writer.block.add(&Event { ahead, ..event });
+            });
+            if losses.is_full() {
+                self.judge(&mut losses);
+            }
             if writer.block.bytes() >= BLOCK_BYTES {
                 writer.append(now);
             }
         }
+        drop(losses);
         taken.shrink_to(JOURNAL_ENTRIES);
         writer.taken = taken;
         let lost = std::mem::take(&mut writer.lost);

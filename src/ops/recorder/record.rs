@@ -158,7 +158,12 @@ mod tests {
 
     fn ended(at: u64, service: &str, ip: &str) -> Event {
         let told = Cause::Told(NodeId(u128::MAX - 7), Some(Box::new(Cause::Silence(30_000))));
-        let kind = EventKind::Ended { client: ClientId::address(ip, 80), published: HybridTime(9), cause: told };
+        let kind = EventKind::Ended {
+            client: ClientId::address(ip, 80),
+            published: HybridTime(9),
+            cause: told,
+            zone: "a".into(),
+        };
         event(at, Some(service), Some(ip), kind)
     }
 
@@ -176,7 +181,7 @@ mod tests {
             ended(2, "orders", "10.0.0.2"),
             ended(3, "carts", "10.0.0.1"),
             event(4, Some("orders"), None, EventKind::Listed(false)),
-            event(5, Some("orders"), Some("10.0.0.1"), EventKind::Set(Some(set))),
+            event(5, Some("orders"), Some("10.0.0.1"), EventKind::Inherited(set)),
             event(6, None, None, EventKind::Lost(7)),
         ];
         let mut block = EventBlock::default();

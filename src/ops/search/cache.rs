@@ -57,6 +57,9 @@ impl Ops {
         let result = spawn_blocking(move || {
             let (_turn, views) = (turn, ops.unfiltered()?);
             search.follow(views);
+            ops.recorder
+                .iter()
+                .for_each(|recorder| recorder.read_losses(|losses, views| search.follow_losses(losses, views)));
             let result = run(&search, views);
             *ops.search.idle.lock() = Some(search);
             Ok(result)

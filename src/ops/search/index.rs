@@ -89,6 +89,8 @@ pub(super) struct TermIndex {
     places: BTreeSet<IndexEntry>,
     /// Services with instances of which clients call none.
     failing: BTreeSet<Arc<ServiceKey>>,
+    /// Services with unhealthy instances.
+    unhealthy: BTreeSet<Arc<ServiceKey>>,
     /// Services without instances.
     pub(super) empty: BTreeSet<Arc<ServiceKey>>,
     /// Services whose names are too long for a file of a client.
@@ -115,10 +117,28 @@ impl TermIndex {
         }
     }
 
+    /// Makes this an index of exactly these services, without instances. Each has whether it is failing.
+    pub(super) fn replace(&mut self, all: &BTreeMap<Arc<ServiceKey>, bool>) {
+        let stale = self.services.keys().filter(|service| all.get(*service) != Some(&self.is_failing(service)));
+        stale.cloned().collect::<Vec<_>>().iter().for_each(|service| self.remove(service));
+        for (service, is_failing) in all {
+            if !self.has(service) {
+                self.add(service);
+                self.failing.extend(is_failing.then(|| service.clone()));
+                self.totals.entry(service.namespace.clone()).or_default().failing += usize::from(*is_failing);
+            }
+        }
+    }
+
+    pub(super) fn has(&self, service: &ServiceKey) -> bool {
+        self.services.contains_key(service)
+    }
+
     /// Removes a service, if it is there.
     pub(super) fn remove(&mut self, service: &Arc<ServiceKey>) {
         let Some(known) = self.services.remove(service) else { return };
         self.long.remove(service);
+        self.unhealthy.remove(service);
         self.empty.remove(service);
         for term in known.terms.into_keys() {
             self.places.remove(&IndexEntry { term, service: service.clone() });
@@ -154,7 +174,10 @@ impl TermIndex {
         known.callable = known.callable + usize::from(callable) - usize::from(before.callable);
         let is_empty = known.instances.is_empty();
         let is_failing = known.callable == 0 && !is_empty;
-        for (services, has_it) in [(&mut self.failing, is_failing), (&mut self.empty, is_empty)] {
+        let is_unhealthy = known.healthy < known.instances.len();
+        for (services, has_it) in
+            [(&mut self.failing, is_failing), (&mut self.empty, is_empty), (&mut self.unhealthy, is_unhealthy)]
+        {
             if has_it {
                 services.insert(service.clone());
             } else {
@@ -204,8 +227,13 @@ impl TermIndex {
             let from = after.map_or(Bound::Included(first), |after| Bound::Excluded(after.service));
             let range = (from, Bound::Unbounded);
             let place = |service: &Arc<ServiceKey>| IndexEntry { term: "".into(), service: service.clone() };
-            return if query.failing {
-                Box::new(self.failing.range(range).take_while(move |it| is_in(it)).map(place))
+            return if query.failing || query.unhealthy {
+                Box::new(
+                    if query.failing { &self.failing } else { &self.unhealthy }
+                        .range(range)
+                        .take_while(move |it| is_in(it))
+                        .map(place),
+                )
             } else {
                 Box::new(
                     self.services.range(range).map(|(service, _)| service).take_while(move |it| is_in(it)).map(place),
@@ -235,9 +263,22 @@ impl TermIndex {
         self.failing.contains(service)
     }
 
+    pub(super) fn is_unhealthy(&self, service: &Arc<ServiceKey>) -> bool {
+        self.unhealthy.contains(service)
+    }
+
+    /// The addresses of the unhealthy instances of a service.
+    pub(super) fn unhealthy_instances(&self, service: &ServiceKey) -> impl Iterator<Item = &Address> {
+        let all = self.services.get(service).into_iter().flat_map(|known| &known.instances);
+        all.filter(|(_, instance)| !instance.healthy).map(|(address, _)| address)
+    }
+
     pub(super) fn found(&self, place: &IndexEntry) -> SearchHit {
         let known = self.services.get(&place.service);
         SearchHit {
+            is_listed: known.is_some(),
+            is_failing: self.is_failing(&place.service),
+            unhealthy: Vec::new(),
             service: place.service.clone(),
             instances: known.map_or(0, |known| known.instances.len()),
             healthy: known.map_or(0, |known| known.healthy),
@@ -246,8 +287,8 @@ impl TermIndex {
         }
     }
 
-    pub(super) fn totals(&self, namespace: Option<&str>) -> ServiceTotals {
-        let all = self.totals.iter().filter(|(name, _)| namespace.is_none_or(|wanted| *name == wanted));
+    pub(super) fn totals(&self, is_wanted: &dyn Fn(&str) -> bool) -> ServiceTotals {
+        let all = self.totals.iter().filter(|(name, _)| is_wanted(name));
         all.fold(ServiceTotals::default(), |sum, (_, one)| ServiceTotals {
             services: sum.services + one.services,
             failing: sum.failing + one.failing,

@@ -17,9 +17,15 @@ use thiserror::Error;
 
 use crate::{
     engine::registry::{Views, WatchEvent, WatchScope, WatchUpdate, Watcher, address},
-    model::{ServiceKey, limits},
-    ops::search::index::{IndexEntry, TermIndex},
+    model::{Address, ServiceKey, limits, numeric_order},
+    ops::{
+        losses::LossTracker,
+        search::index::{IndexEntry, TermIndex},
+    },
 };
+
+/// The most unhealthy instances that are named for a service.
+const MAX_UNHEALTHY: usize = 100;
 
 /// A search for services.
 #[derive(Clone, Debug, Default)]
@@ -29,8 +35,10 @@ pub struct SearchQuery {
     /// Words. A service matches if one of its terms begins with each word. Its terms are the words in its name and group, the
     /// addresses `ip:port`, and the metadata: each pair `key=value`, and each value. Without words all services match.
     pub text: String,
-    /// Whether to find only services that have instances, and clients call none of them.
+    /// Whether to find only failing services: clients call none of their instances, or they lost all of them.
     pub failing: bool,
+    /// Whether to find only services with unhealthy instances.
+    pub unhealthy: bool,
     /// Where the page begins: [`SearchPage::next`] of the page before. None for the first one.
     pub after: Option<String>,
     /// The most services on a page.
@@ -48,6 +56,12 @@ pub struct SearchHit {
     pub healthy: usize,
     /// How many of them clients call: they are healthy and enabled, and have a weight.
     pub callable: usize,
+    /// Whether lists show it. If not, it has vanished, and only the flight recorder knows it.
+    pub is_listed: bool,
+    /// Whether clients call none of its instances, or it lost all of them.
+    pub is_failing: bool,
+    /// Some of its unhealthy instances, if the query asks for such services.
+    pub unhealthy: Vec<Address>,
     /// What matches the longest word, in lower case: a part of the name, an address, or a pair of the metadata. None without words.
     pub matching: Option<String>,
 }
@@ -67,7 +81,7 @@ pub struct SearchPage {
 pub(crate) struct ServiceTotals {
     /// Services.
     pub services: usize,
-    /// Services that have instances, and clients call none of them.
+    /// Failing services, see [`SearchQuery::failing`].
     pub failing: usize,
     /// Instances.
     pub instances: usize,
@@ -87,13 +101,46 @@ pub struct SearchIndex {
     pub has_terms: bool,
     watcher: Watcher,
     index: TermIndex,
+    /// Services that vanished or lost all instances, and the version of the tracker that they are from.
+    absent: (TermIndex, u64),
 }
 
 impl SearchIndex {
     /// An empty index.
     pub fn new(has_terms: bool) -> Self {
         let everything = WatchScope::parse("*", "*", "*").expect("legal names");
-        Self { has_terms, watcher: Watcher::new(everything), index: TermIndex::new(has_terms) }
+        let [index, absent] = [(); 2].map(|()| TermIndex::new(has_terms));
+        Self { has_terms, watcher: Watcher::new(everything), index, absent: (absent, 0) }
+    }
+
+    /// Reads which services vanished or lost all instances.
+    fn follow_losses(&mut self, tracker: &LossTracker, views: &Views) {
+        if let Some(all) = tracker.absent(&mut self.absent.1, views) {
+            self.absent.0.replace(&all);
+        }
+    }
+
+    /// Whether a service lost all instances.
+    pub(crate) fn is_lost(&self, service: &Arc<ServiceKey>) -> bool {
+        self.absent.0.is_failing(service)
+    }
+
+    /// What may match, in the order of pages. Vanished services are only found by words, or if they are failing.
+    fn entries<'a>(
+        &'a self,
+        query: &'a SearchQuery,
+        word: Option<&'a String>,
+        after: Option<IndexEntry>,
+    ) -> impl Iterator<Item = IndexEntry> {
+        let absent = (word.is_some() || query.failing).then(|| self.absent.0.entries(query, word, after.clone()));
+        let (mut listed, mut absent) =
+            (self.index.entries(query, word, after).peekable(), absent.into_iter().flatten().peekable());
+        std::iter::from_fn(move || {
+            let next = listed.peek().into_iter().chain(absent.peek()).min()?.clone();
+            listed.next_if_eq(&next);
+            absent.next_if_eq(&next);
+            Some(next)
+        })
     }
 
     /// Reads what changed since the last time. The first time that is everything.
@@ -134,15 +181,22 @@ impl SearchIndex {
         let after = query.after.as_deref().map(|after| IndexEntry::parse(after).ok_or(CursorError)).transpose()?;
         let size = query.size.clamp(1, limits::FOUND);
         let mut page = SearchPage::default();
-        for (looked, entry) in self.index.entries(query, words.first(), after).enumerate() {
+        for (looked, entry) in self.entries(query, words.first(), after).enumerate() {
+            let service = &entry.service;
+            let terms = if self.index.has(service) { &self.index } else { &self.absent.0 };
+            let is_failing = self.index.is_failing(service) || self.is_lost(service);
             // A service may have several terms that match. It is found by the first one.
-            let is_first = |word: &String| self.index.first_like(&entry.service, word) == Some(&entry.term);
-            let is_match = words.first().is_none_or(is_first)
-                && words.iter().skip(1).all(|word| self.index.first_like(&entry.service, word).is_some())
-                && (!query.failing || self.index.is_failing(&entry.service))
-                && may_read(&entry.service);
+            let is_match = words.first().is_none_or(|word| terms.first_like(service, word) == Some(&entry.term))
+                && words.iter().skip(1).all(|word| terms.first_like(service, word).is_some())
+                && (!query.failing || is_failing)
+                && (!query.unhealthy || self.index.is_unhealthy(service))
+                && may_read(service);
             if is_match {
-                page.found.push(self.index.found(&entry));
+                let named =
+                    self.index.unhealthy_instances(service).take(if query.unhealthy { MAX_UNHEALTHY } else { 0 });
+                let mut unhealthy: Vec<Address> = named.cloned().collect();
+                unhealthy.sort_by_cached_key(|one| numeric_order(&one.ip, one.port));
+                page.found.push(SearchHit { is_failing, unhealthy, ..self.index.found(&entry) });
             }
             if page.found.len() == size || looked + 1 == limits::SEARCHED {
                 page.next = Some(entry.to_string());
@@ -176,8 +230,9 @@ impl SearchIndex {
         self.index.long.iter()
     }
 
-    /// Numbers of all services in a namespace, or in all of them.
-    pub(crate) fn totals(&self, namespace: Option<&str>) -> ServiceTotals {
-        self.index.totals(namespace)
+    /// Numbers of all services in some namespaces.
+    pub(crate) fn totals(&self, is_wanted: &dyn Fn(&str) -> bool) -> ServiceTotals {
+        let listed = self.index.totals(is_wanted);
+        ServiceTotals { failing: listed.failing + self.absent.0.totals(is_wanted).failing, ..listed }
     }
 }

@@ -51,7 +51,10 @@ fn expected(views: &Views, query: &SearchQuery) -> BTreeSet<Arc<ServiceKey>> {
         texts.extend(instances.iter().flat_map(|instance| terms::of_instance(&address(instance), instance)));
         let has = |word: &str| texts.iter().any(|text| text.starts_with(&word.to_lowercase()));
         let fails = !instances.is_empty() && !instances.iter().any(Instance::is_callable);
-        view.listed && query.text.split_whitespace().all(has) && (fails || !query.failing)
+        view.listed
+            && query.text.split_whitespace().all(has)
+            && (fails || !query.failing)
+            && (instances.iter().any(|one| !one.healthy) || !query.unhealthy)
     };
     views.services(query.namespace.as_deref()).map(|service| service.key.clone()).filter(matches).collect()
 }
@@ -73,8 +76,14 @@ fn pages_have_each_service_that_matches_once() {
         search.follow(registry.views());
         let text = format!("{} {}", texts[chance.usize(..10)], texts[chance.usize(..10)]);
         let namespace = [None, Some("public".into()), Some("prod".into())][chance.usize(..3)].clone();
-        let query =
-            SearchQuery { namespace, text, failing: chance.u8(..4) == 0, after: None, size: chance.usize(1..5) };
+        let query = SearchQuery {
+            namespace,
+            text,
+            failing: chance.u8(..4) == 0,
+            unhealthy: chance.u8(..4) == 0,
+            after: None,
+            size: chance.usize(1..5),
+        };
         let found = all(&search, &query);
         let names: BTreeSet<_> = found.iter().map(|found| found.service.clone()).collect();
         assert_eq!(names.len(), found.len(), "no service twice: {query:?}");
@@ -87,7 +96,7 @@ fn pages_have_each_service_that_matches_once() {
     }
     assert!(some > 500, "the searches find something: {some}");
     let everything = all(&search, &SearchQuery { size: 7, ..SearchQuery::default() });
-    let totals = search.totals(None);
+    let totals = search.totals(&|_| true);
     let sum = |count: fn(&SearchHit) -> usize| everything.iter().map(count).sum::<usize>();
     assert_eq!((totals.services, totals.instances), (everything.len(), sum(|found| found.instances)));
     let failing = everything.iter().filter(|found| found.instances > 0 && found.callable == 0).count();

@@ -132,6 +132,11 @@ impl Metrics {
         self.pushes.lock().record(Instant::now(), Duration::from_millis(millis));
     }
 
+    /// The delays of pushes since the last call.
+    pub(crate) fn take_push_delays(&self) -> timer::Sum {
+        self.pushes.lock().take()
+    }
+
     /// The current load of the machine.
     pub(crate) fn usage(&self) -> MachineUsage {
         self.machine.usage()

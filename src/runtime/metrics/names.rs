@@ -21,6 +21,8 @@ pub(crate) const CLIENTS: &str = "roster_clients";
 pub const SERVICES: &str = "roster_services";
 /// Instances.
 pub(crate) const INSTANCES: &str = "roster_instances";
+/// Services that lost instances, by how many (`lost`) and by whether this node has subscribers of them (`subscribed`).
+pub(crate) const LOSSES: &str = "roster_services_with_losses";
 /// Subscriptions, which are pairs of client and service.
 pub(crate) const SUBSCRIBERS: &str = "roster_subscribers";
 /// Open xDS streams.
@@ -143,13 +145,14 @@ pub(crate) const PROPOSAL_DELAY: &str = "roster_proposal_seconds";
 pub(crate) const LOCK_HOLD: &str = "roster_lock_hold_seconds_max";
 
 /// All metrics with their types and descriptions.
-pub const ALL: [(&str, MetricKind, &str); 62] = [
+pub const ALL: [(&str, MetricKind, &str); 63] = [
     (LOCK_HOLD, MetricKind::Gauge, "Longest time that the node's lock was held since the start, in seconds"),
     (CONNECTIONS, MetricKind::Gauge, "Client connections that are set up"),
     (DISCONNECTIONS, MetricKind::Counter, "Closed client connections, by reason"),
     (CLIENTS, MetricKind::Gauge, "Clients in the registry"),
     (SERVICES, MetricKind::Gauge, "Services in lists"),
     (INSTANCES, MetricKind::Gauge, "Instances"),
+    (LOSSES, MetricKind::Gauge, "Services that lost some or all of their instances"),
     (SUBSCRIBERS, MetricKind::Gauge, "Subscriptions (pairs of client and service)"),
     (XDS_STREAMS, MetricKind::Gauge, "Open xDS streams"),
     (WATCHES, MetricKind::Gauge, "Open watches over HTTP and gRPC, without xDS"),

@@ -9,10 +9,10 @@ const WINDOW: Duration = Duration::from_secs(60);
 
 /// The sum of some durations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Sum {
-    pub(super) count: u64,
-    pub(super) total: Duration,
-    pub(super) longest: Duration,
+pub(crate) struct Sum {
+    pub(crate) count: u64,
+    pub(crate) total: Duration,
+    pub(crate) longest: Duration,
 }
 
 /// Adds up durations in constant memory.
@@ -22,6 +22,7 @@ pub(super) struct Timer {
     /// The current window, and the one before it.
     windows: [Sum; 2],
     since: Instant,
+    untaken: Sum,
 }
 
 impl Sum {
@@ -34,19 +35,25 @@ impl Sum {
 
 impl Timer {
     pub(super) fn new(now: Instant) -> Self {
-        Self { all: Sum::default(), windows: Default::default(), since: now }
+        Self { all: Sum::default(), windows: Default::default(), since: now, untaken: Sum::default() }
     }
 
     pub(super) fn record(&mut self, now: Instant, took: Duration) {
         self.turn(now);
         let one = Sum { count: 1, total: took, longest: took };
         self.all.add(one);
+        self.untaken.add(one);
         self.windows[0].add(one);
     }
 
     /// All durations since the start.
     pub(super) fn all(&self) -> Sum {
         self.all
+    }
+
+    /// The durations since the last call.
+    pub(super) fn take(&mut self) -> Sum {
+        std::mem::take(&mut self.untaken)
     }
 
     /// The durations of the last one to two minutes.

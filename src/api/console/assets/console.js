@@ -3,18 +3,18 @@
 
 const main = document.querySelector("main");
 const texts = document.body.dataset;
+const language = document.documentElement.lang;
 const offline = document.querySelector("#offline");
 const JSON_BODY = { "content-type": "application/json" };
 
 /** Shows times in the time zone of the visitor. */
 function localize(root) {
   const time = { hour: "2-digit", minute: "2-digit", second: "2-digit", hourCycle: "h23" };
-  const language = document.documentElement.lang;
+  const forms = [time, { year: "numeric", month: "short", day: "numeric", ...time }];
+  const [today, earlier] = forms.map((form) => new Intl.DateTimeFormat(language, form));
   for (const element of root.querySelectorAll("time")) {
     const at = new Date(element.dateTime);
-    const isToday = at.toDateString() === new Date().toDateString();
-    const form = isToday ? time : { year: "numeric", month: "short", day: "numeric", ...time };
-    element.textContent = new Intl.DateTimeFormat(language, form).format(at);
+    element.textContent = (at.toDateString() === new Date().toDateString() ? today : earlier).format(at);
     element.title = element.dateTime;
   }
 }
@@ -86,6 +86,7 @@ async function load() {
     localize(page);
     withoutSpace(page);
     update(main, page.querySelector("main"));
+    document.dispatchEvent(new Event("refreshed"));
     if ("again" in main.dataset) setTimeout(refresh, PAUSE);
   } catch {
     // The next event or the next connection refreshes the page.
@@ -150,8 +151,14 @@ async function showConflict(form, conflict) {
   conflict.hidden = false;
 }
 
-/** Sends a form to the public API. Its button may name another operation. Returns whether that worked. */
-async function send(form, button) {
+/** An error of the API in the language of the page. */
+async function translated(status, message) {
+  if (language === "en") return message;
+  return (await fetch(`/console/translation?${new URLSearchParams({ status, message })}`)).text();
+}
+
+/** Sends a form to the public API. Its button may name another operation. `undo` replaces values. Returns whether that worked. */
+async function send(form, button, undo) {
   const output = [...form.elements].find((element) => element.nodeName === "OUTPUT");
   const { method, json } = { ...form.dataset, ...button?.dataset };
   const fields = [...new FormData(form)];
@@ -162,9 +169,10 @@ async function send(form, button) {
   } else if (json === undefined) {
     options.body = new URLSearchParams(fields);
   } else {
-    const value = ([name, text]) => [name, "literal" in form.elements[name].dataset ? JSON.parse(text) : text];
+    const literal = (text) => (Number.isNaN(Number(text)) ? JSON.parse(text) : Number(text));
+    const value = ([name, text]) => [name, "literal" in form.elements[name].dataset ? literal(text) : text];
     options.headers = JSON_BODY;
-    options.body = JSON.stringify(Object.fromEntries(fields.map(value)));
+    options.body = JSON.stringify({ ...Object.fromEntries(fields.map(value)), ...undo });
   }
   output.className = "";
   output.textContent = texts.working;
@@ -177,12 +185,13 @@ async function send(form, button) {
     const text = await response.text();
     const answer = text.startsWith("{") ? JSON.parse(text) : { message: text };
     const isRefused = !response.ok || (answer.code ?? 0) !== 0;
-    if (isRefused) throw new Error(typeof answer.data === "string" ? answer.data : answer.message);
-    output.textContent = result(answer);
+    if (isRefused) throw new Error(await translated(response.status, typeof answer.data === "string" ? answer.data : answer.message));
+    output.textContent = undo ? texts.undone : result(answer);
     return true;
   } catch (error) {
     output.className = "bad";
-    output.textContent = error.message;
+    // `fetch` fails with a TypeError.
+    output.textContent = error instanceof TypeError ? texts.offline : error.message;
     return false;
   }
 }
@@ -210,6 +219,10 @@ document.addEventListener("submit", async (event) => {
   }
 });
 
+/** The forms of the page of changes that were sent, and can be taken back. */
+const applied = new Set();
+const allowApply = () => main.querySelector("[data-submit-all]")?.removeAttribute("disabled");
+
 document.addEventListener("click", async ({ target }) => {
   if ("selectAll" in target.dataset) {
     for (const box of target.form.querySelectorAll("[name=instance]")) box.checked = target.checked;
@@ -219,7 +232,22 @@ document.addEventListener("click", async ({ target }) => {
     target.disabled = true;
     const worked = await Promise.all(forms.map((form) => send(form)));
     target.disabled = worked.every((one) => one);
+    forms.filter((form, place) => worked[place] && form.dataset.undo).forEach((form) => applied.add(form));
+    main.querySelector("[data-undo-all]").hidden = applied.size === 0;
+  } else if ("undoAll" in target.dataset) {
+    const undo = async (form) => (await send(form, undefined, JSON.parse(form.dataset.undo))) && applied.delete(form) && form.reset();
+    await Promise.all([...applied].map(undo));
+    target.hidden = applied.size === 0;
+    allowApply();
   }
+});
+
+document.addEventListener("input", allowApply);
+
+document.addEventListener("keydown", (event) => {
+  if (event.key !== "/" || event.ctrlKey || event.metaKey || event.target.matches("textarea, select, input:not([type=checkbox])")) return;
+  event.preventDefault();
+  document.querySelector("#search").focus();
 });
 
 // A select may choose which parameter a field is.

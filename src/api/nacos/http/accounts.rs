@@ -12,7 +12,7 @@ use crate::{
         acl::{AccessRules, AccessTarget},
         node::NodeError,
     },
-    model::{AccessError, AccessOperation, Permission, Proposal, RegistryError, RoleMember, limits},
+    model::{AccessError, AccessOperation, Permission, Proposal, RegistryError, RoleMember, check_account_name},
     wire::MASK,
 };
 
@@ -125,10 +125,7 @@ impl NacosCall<'_> {
     /// The name of a user or a role.
     fn name(&self, param: &'static str) -> Result<&str, NacosError> {
         let name = self.single(param, "String")?;
-        let is_legal = !name.trim().is_empty() && name.len() <= limits::ACCOUNT_NAME && !name.contains([':', '\n']);
-        // HTTP Basic separates the name from the password with a colon.
-        let why = || format!("{param} must have 1 to {} bytes and no colon", limits::ACCOUNT_NAME);
-        if is_legal { Ok(name) } else { Err(NacosError::validation(why())) }
+        check_account_name(param, name).map(|()| name).map_err(NacosError::validation)
     }
 }
 
@@ -147,9 +144,9 @@ fn propose(call: &NacosCall<'_>, operation: AccessOperation, text: &str) -> Next
 fn login(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let (user, password) =
         (call.single("username", "String")?.to_owned(), call.single("password", "String")?.to_owned());
-    let (authorizer, from) = (call.api.authorizer.clone(), call.principal.address());
+    let (authorizer, sender) = (call.api.authorizer.clone(), call.principal.clone());
     Ok(NextStep::wait(async move {
-        let login = authorizer.log_in(&user, &password, from).await?;
+        let login = authorizer.log_in(&user, &password, &sender).await?;
         Ok(NacosAnswer::bare(&json!({
             "accessToken": login.token,
             "tokenTtl": ANNOUNCED_LIFETIME,

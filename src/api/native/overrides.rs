@@ -1,0 +1,67 @@
+//! `POST /roster/v1/instances/override`: sets the weight of an instance, or enables or disables it.
+
+use compact_str::CompactString;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::{
+    api::{
+        http::{ApiError, ApiResult, bad_request, context::Context, json_response},
+        native::probes,
+    },
+    engine::registry::address,
+    model::{Address, Amended, Amendment, Instance, MetadataOperation, Proposal, limits},
+};
+
+#[derive(Deserialize)]
+struct OverrideBody {
+    ip: CompactString,
+    port: u16,
+    #[serde(default)]
+    cluster: CompactString,
+    weight: Option<f64>,
+    enabled: Option<bool>,
+    #[serde(default)]
+    undo: bool,
+}
+
+/// An undo that returns to the published value removes the override. Then later values of the client count again.
+fn amended<T: Copy + PartialEq>(wanted: Option<T>, restored: Option<T>) -> Amended<T> {
+    match wanted {
+        None => Amended::Unchanged,
+        wanted if wanted == restored => Amended::Unset,
+        Some(wanted) => Amended::Set(wanted),
+    }
+}
+
+fn values(instance: &Instance) -> Value {
+    json!({"weight": instance.weight, "enabled": instance.enabled})
+}
+
+pub(crate) async fn change(context: &Context) -> ApiResult {
+    let (OverrideBody { ip, port, cluster, weight, enabled, undo }, service) = (context.body()?, context.service()?);
+    if weight.is_none() && enabled.is_none() {
+        return Err(bad_request("set weight or enabled"));
+    } else if weight.is_some_and(|weight| !limits::WEIGHTS.contains(&weight)) {
+        return Err(bad_request(format!("weight must be between 0 and {}", limits::WEIGHTS.end())));
+    }
+    let at = Address { ip, port, cluster: probes::cluster_name(&cluster)? };
+    let view = || Ok::<_, ApiError>(context.api.service(&service)?.map(|(_, view)| view));
+    let missing =
+        || ApiError::not_found(format!("there is no instance {} in the cluster {}", at.host_port(), at.cluster));
+    let before = view()?.ok_or_else(missing)?;
+    let (_, shown) = before.instance(&at).ok_or_else(missing)?;
+    let published = before.publisher_at(&at).and_then(|one| one.instances().iter().rfind(|one| address(one) == at));
+    let restored = published.filter(|_| undo);
+    let amendment = Amendment {
+        weight: amended(weight, restored.map(|one| one.weight)),
+        // Only an explicit value ends a drain.
+        enabled: amended(enabled, restored.filter(|_| before.drained(&at).is_none()).map(|one| one.enabled)),
+        ..Amendment::default()
+    };
+    let amendments = vec![(at.clone(), amendment)];
+    let operation = |service| Proposal::Metadata(MetadataOperation::Override { service, amendments });
+    context.propose(service.clone().map(operation)).await?;
+    let after = view()?.and_then(|view| view.instance(&at)).map(|(_, instance)| values(&instance));
+    Ok(json_response(&json!({"before": values(&shown), "after": after})))
+}

@@ -1,0 +1,61 @@
+//! The commands `roster service losses` and `roster service dependencies`.
+
+use std::process::ExitCode;
+
+use serde_json::Value;
+
+use crate::{
+    cli::{ApiArgs, ServiceGroup, items, say_missing, table, text},
+    model::{DEFAULT_GROUP, DEFAULT_NAMESPACE},
+};
+
+/// A service in a JSON answer. Its group and its namespace are named if they are not the defaults.
+fn service_name(service: &Value) -> String {
+    let parts = [("group", DEFAULT_GROUP), ("namespace", DEFAULT_NAMESPACE)];
+    let parts = parts.into_iter().filter(|(part, default)| service[part] != *default);
+    parts.fold(text(service, "name"), |name, (part, _)| format!("{name} ({part} {})", text(service, part)))
+}
+
+/// A caller or a callee: its service, or else its application.
+fn dependency_name(one: &Value) -> String {
+    if one["service"].is_null() { text(one, "app") } else { service_name(&one["service"]) }
+}
+
+pub(super) async fn losses(target: &ApiArgs) -> anyhow::Result<ExitCode> {
+    let (answer, mut lines) = (target.get("/losses", &[]).await?, Vec::new());
+    for incident in items(&answer["incidents"]) {
+        lines.push(text(incident, "text"));
+        for one in items(&incident["services"]) {
+            let callers: Vec<String> = items(&one["callers"]).iter().map(dependency_name).collect();
+            let callers =
+                if callers.is_empty() { String::new() } else { format!(", called by {}", callers.join(", ")) };
+            lines.push(format!(
+                "  {}: {} lost, {} left{callers}",
+                service_name(&one["service"]),
+                one["lost"],
+                one["left"]
+            ));
+        }
+    }
+    if lines.is_empty() {
+        lines.push("No service has lost instances.".into());
+    } else if answer["more"] != 0 {
+        lines.push(format!("{} more services have lost instances.", answer["more"]));
+    }
+    say_missing(&answer);
+    target.report(&answer, &lines.join("\n"))
+}
+
+pub(super) async fn dependencies(service: &str, place: &ServiceGroup, target: &ApiArgs) -> anyhow::Result<ExitCode> {
+    let query = [("service", service), ("group", &place.group), ("namespace", &place.namespace)];
+    let answer = target.get("/services/dependencies", &query).await?;
+    let mut table = table(&["CALLER", "", "CALLEE", "CONNECTIONS"]);
+    for one in items(&answer["callers"]) {
+        table.add_row([&dependency_name(one), "->", service, &one["clients"].to_string()]);
+    }
+    for one in items(&answer["callees"]) {
+        table.add_row([service, "->", &dependency_name(one), &one["clients"].to_string()]);
+    }
+    say_missing(&answer);
+    target.report(&answer, &format!("{table}\nThese are subscriptions, not measured calls."))
+}

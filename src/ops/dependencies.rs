@@ -1,0 +1,154 @@
+//! Who calls whom: a connection that registers one service and subscribes to another one is a dependency between them.
+//!
+//! These are subscriptions, not measured calls. Each node knows those of its own clients.
+
+use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
+
+use compact_str::CompactString;
+use tokio::task::spawn_blocking;
+
+use crate::{
+    auth::{Authorized, Principal},
+    engine::registry::Views,
+    model::ServiceKey,
+    ops::{Ops, OpsError},
+    proto::operator as proto,
+    wire::peer::{decode_service, encode_service},
+};
+
+/// The most callers, and the most callees, that a node names for a service.
+const MAX_NAMED: usize = 200;
+
+/// A caller or a callee.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Dependency {
+    /// None for callers that register no service.
+    pub(crate) service: Option<ServiceKey>,
+    /// For these: their application, or else their IP address.
+    pub(crate) app: CompactString,
+    /// The number of connections.
+    pub(crate) clients: u64,
+}
+
+/// The callers and the callees of a service, those with the most connections first.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Dependencies {
+    pub(crate) subscribers: u64,
+    pub(crate) callers: Vec<Dependency>,
+    pub(crate) callees: Vec<Dependency>,
+}
+
+/// Connections by service, or by application.
+#[derive(Default)]
+struct DependencyCounts(BTreeMap<(Option<Arc<ServiceKey>>, CompactString), u64>);
+
+impl DependencyCounts {
+    fn add(&mut self, service: Option<Arc<ServiceKey>>, app: &str, clients: u64) {
+        *self.0.entry((service, app.into())).or_default() += clients;
+    }
+
+    fn merge(&mut self, all: &[proto::Dependency], principal: &Principal) {
+        for proto::Dependency { service, app, clients } in all {
+            match service.as_ref().map(|service| decode_service(Some(service))) {
+                None => self.add(None, app, *clients),
+                Some(Ok(service)) if principal.may_read(&service) => self.add(Some(Arc::new(service)), "", *clients),
+                Some(_) => {}
+            }
+        }
+    }
+
+    fn sorted(self) -> impl Iterator<Item = Dependency> {
+        let mut all = Vec::from_iter(self.0);
+        all.sort_by_key(|((service, _), clients)| (service.is_none(), Reverse(*clients)));
+        let all = all.into_iter().take(MAX_NAMED);
+        all.map(|((service, app), clients)| Dependency { service: service.map(Arc::unwrap_or_clone), app, clients })
+    }
+
+    fn encode(self) -> Vec<proto::Dependency> {
+        let encode = |Dependency { service, app, clients }| {
+            let service = service.as_ref().map(encode_service);
+            proto::Dependency { service, app: app.into(), clients }
+        };
+        self.sorted().map(encode).collect()
+    }
+}
+
+/// What the clients of this node say about a service. Many clients subscribe to their own service, which is no dependency.
+fn of_service(views: &Views, key: &ServiceKey, with_callees: bool) -> proto::ServiceDependencies {
+    let Some(view) = views.find(key).map(|service| service.view()) else { return Default::default() };
+    let [mut callers, mut callees]: [DependencyCounts; 2] = Default::default();
+    for subscription in view.subscribers.values() {
+        let published = views.published_by(&subscription.client);
+        if published.is_empty() {
+            let (app, (ip, _)) = (&subscription.attributes().app, subscription.client.id.host_port());
+            // Java clients without a name call themselves "unknown" or "-".
+            callers.add(None, if ["", "-", "unknown"].contains(&app.as_str()) { ip } else { app }, 1);
+        }
+        published.iter().filter(|one| *one.key != *key).for_each(|one| callers.add(Some(one.key.clone()), "", 1));
+    }
+    for publisher in view.publications.values().filter(|_| with_callees) {
+        let subscribed = views.subscribed_by(&publisher.client);
+        subscribed.iter().filter(|one| *one.key != *key).for_each(|one| callees.add(Some(one.key.clone()), "", 1));
+    }
+    let subscribers = view.subscribers.len() as u64;
+    proto::ServiceDependencies { subscribers, callers: callers.encode(), callees: callees.encode() }
+}
+
+impl Ops {
+    /// The dependencies of a service on all nodes, and the nodes that did not respond.
+    pub(crate) async fn dependencies(
+        self: &Arc<Self>,
+        principal: &Principal,
+        service: Authorized<ServiceKey>,
+    ) -> Result<(Dependencies, Vec<CompactString>), OpsError> {
+        let (mut all, silent) = self.gather_dependencies(principal, vec![service.into_inner()], true).await?;
+        Ok((all.pop().unwrap_or_default(), silent))
+    }
+
+    /// The same for several services, in their order. Callers and callees that the principal may not read are left out.
+    pub(super) async fn gather_dependencies(
+        self: &Arc<Self>,
+        principal: &Principal,
+        services: Vec<ServiceKey>,
+        callees: bool,
+    ) -> Result<(Vec<Dependencies>, Vec<CompactString>), OpsError> {
+        if services.is_empty() {
+            return Ok(Default::default());
+        }
+        let request = proto::DependenciesRequest { services: services.iter().map(encode_service).collect(), callees };
+        let others = self.other_nodes();
+        let call = |mut node: proto::operator_client::OperatorClient<_>, request| async move {
+            node.dependencies(request).await
+        };
+        let remote = others.gather(request.clone(), call, |answer| Some(vec![answer]));
+        let local = async {
+            let _turn = self.scans.turn(principal.party()).await;
+            self.local_dependencies(request.clone()).await
+        };
+        let (own, responses) = tokio::join!(local, remote);
+        let answers = others.merge(vec![own?], responses);
+        let merged = (0..services.len()).map(|place| {
+            let (mut subscribers, [mut callers, mut callees]) = (0, <[DependencyCounts; 2]>::default());
+            for part in answers.entries.iter().filter_map(|(_, answer)| answer.services.get(place)) {
+                subscribers += part.subscribers;
+                callers.merge(&part.callers, principal);
+                callees.merge(&part.callees, principal);
+            }
+            Dependencies { subscribers, callers: callers.sorted().collect(), callees: callees.sorted().collect() }
+        });
+        Ok((merged.collect(), answers.silent))
+    }
+
+    pub(super) async fn local_dependencies(
+        self: &Arc<Self>,
+        proto::DependenciesRequest { services, callees }: proto::DependenciesRequest,
+    ) -> Result<proto::DependenciesAnswer, OpsError> {
+        let ops = self.clone();
+        let found = spawn_blocking(move || {
+            let views = ops.unfiltered()?;
+            let keys = services.iter().map(|service| decode_service(Some(service)).unwrap_or_default());
+            Ok(proto::DependenciesAnswer { services: keys.map(|key| of_service(views, &key, callees)).collect() })
+        });
+        found.await.map_err(|_| OpsError::Search)?
+    }
+}

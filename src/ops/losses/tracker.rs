@@ -1,0 +1,310 @@
+//! Finds the services that lost instances, from the events of the flight recorder.
+//!
+//! An instance *departs* when it ends or becomes unhealthy. It is *missing* until the service has as many healthy instances as
+//! before. Missing instances are a *loss* if one of them departed unexpectedly, or if no healthy instance is left. So a rolling
+//! update and a scale-in are no losses. Services without departures have no state here. Times are hybrid times in milliseconds.
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet, HashMap, HashSet},
+    mem::take,
+    sync::Arc,
+};
+
+use compact_str::CompactString;
+
+use crate::{
+    engine::registry::{ServiceView, Views},
+    model::{Address, Cause, CloseReason, Event, EventKind, Millis, ServiceKey},
+};
+
+/// An instance that departed unexpectedly is missed for this long.
+pub(crate) const MISSED: Millis = 3_600_000;
+/// The longest time between the start of an instance and the end of the one that it replaces, in either order.
+const ROLLOUT: Millis = 600_000;
+/// Instances that start within this time belong together, so none of them replaces another one.
+const COHORT: Millis = 3_000;
+/// Instances that depart within this time may have one cause.
+const TOGETHER: Millis = 10_000;
+/// The most services and departures together. A service has at most half of them.
+const CAPACITY: usize = 10_000;
+
+/// An instance that ended or became unhealthy.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Departure {
+    pub(crate) address: Address,
+    pub(crate) at: Millis,
+    /// Why it ended. None if it is unhealthy.
+    pub(crate) cause: Option<Cause>,
+    /// Empty if it is unknown.
+    pub(super) zone: CompactString,
+    /// 0 if it is unknown.
+    registered: Millis,
+    /// Whether it was deregistered, closed its connection, or was drained before.
+    is_orderly: bool,
+}
+
+/// What a service lost.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Loss {
+    pub(crate) service: Arc<ServiceKey>,
+    /// The number of missing instances.
+    pub(crate) lost: usize,
+    /// The number of healthy instances that are left.
+    pub(crate) left: usize,
+    /// When the last one departed.
+    pub(crate) at: Millis,
+    /// Whether it is so old that only its subscribers still make it matter.
+    pub(super) is_old: bool,
+}
+
+/// A service that had departures lately.
+#[derive(Debug, Default)]
+struct TrackedService {
+    /// Healthy instances now, and before the departures.
+    healthy: usize,
+    expected: usize,
+    missing: Vec<Departure>,
+    /// Departures that were not judged yet.
+    fresh: Vec<Departure>,
+    /// Departures that a younger instance seemed to replace. If all instances follow at once, that was wrong.
+    covered: Vec<Departure>,
+    /// The zone of all missing instances, if no healthy one is left there.
+    dead_zone: Option<CompactString>,
+    last_departure: Millis,
+}
+
+/// The services with departures, and those that lists do not show any more.
+#[derive(Debug, Default)]
+pub(crate) struct LossTracker {
+    services: HashMap<Arc<ServiceKey>, TrackedService>,
+    changed: HashSet<Arc<ServiceKey>>,
+    /// When each one vanished.
+    vanished: BTreeMap<Arc<ServiceKey>, Millis>,
+    /// At least the number of services and departures.
+    size: usize,
+    /// Grows when [`LossTracker::absent`] may have changed.
+    version: u64,
+    now: Millis,
+    expired_at: Millis,
+}
+
+impl Departure {
+    fn of(Event { at, address, kind, .. }: &Event) -> Option<Self> {
+        let (cause, zone, registered) = match kind {
+            EventKind::Ended { cause, zone, published, .. } => (Some(cause.clone()), zone.clone(), published.millis()),
+            EventKind::Health { healthy: false, .. } | EventKind::Checked { healthy: false, .. } => Default::default(),
+            _ => return None,
+        };
+        let is_orderly = kind.cause().is_some_and(|cause| {
+            use CloseReason::{StreamEnded, TransportEnded};
+            let cause = cause.origin().0;
+            matches!(cause, Cause::Client | Cause::Request(_) | Cause::Committed(_) | Cause::Instead | Cause::Replaced)
+                || matches!(cause, Cause::Closed(TransportEnded | StreamEnded))
+        });
+        Some(Self { address: address.clone()?, at: at.millis(), cause, zone, registered, is_orderly })
+    }
+
+    /// Instances that were registered later may be its replacements.
+    fn generation_end(&self) -> Millis {
+        let lead = (self.at.saturating_sub(self.registered) / 4).min(ROLLOUT);
+        (self.at - lead).max(self.registered + COHORT).min(self.at)
+    }
+
+    fn is_expired(&self, now: Millis) -> bool {
+        now.saturating_sub(self.at) >= if self.is_orderly { ROLLOUT } else { MISSED }
+    }
+}
+
+impl TrackedService {
+    /// Compares the departures with the service as it is now.
+    fn judge(&mut self, now: Millis, view: Option<&ServiceView>) {
+        let healthy: BTreeMap<_, _> =
+            view.into_iter().flat_map(ServiceView::healthy).map(|it| (it.0.address(), it)).collect();
+        self.missing.retain(|one| !healthy.contains_key(&one.address.parts()));
+        let mut fresh = self.take_fresh(view);
+        fresh.retain(|one| !healthy.contains_key(&one.address.parts()));
+        if let Some(first) = fresh.iter().min_by_key(|one| one.at).map(Departure::generation_end) {
+            let registered = healthy.values().map(|(_, at)| at.millis()).chain(fresh.iter().map(|one| one.registered));
+            self.expected = self.expected.max(self.missing.len() + registered.filter(|at| *at <= first).count());
+        }
+        // Each instance has its replacement after its own departure. So older departures stay, and so do unexpected ones.
+        fresh.sort_by_key(|one| (one.is_orderly, Reverse(one.at)));
+        let deficit = self.expected.saturating_sub(healthy.len());
+        self.missing.truncate(deficit);
+        let replaced = fresh.split_off(fresh.len().min(deficit - self.missing.len()));
+        self.missing.append(&mut fresh);
+        self.covered.extend(replaced);
+        // A departure stays covered if an instance came after it.
+        let newest = healthy.values().map(|(_, at)| at.millis()).max().unwrap_or_default();
+        let newest = self.missing.iter().chain(&self.covered).map(|one| one.registered).fold(newest, Millis::max);
+        self.covered.retain(|one| one.at >= newest && now < one.at + TOGETHER);
+        self.healthy = healthy.len();
+        if self.healthy == 0 {
+            self.missing.append(&mut self.covered);
+            self.expected = self.missing.len();
+        }
+        self.missing.truncate(CAPACITY / 2);
+        self.missing.shrink_to_fit();
+        self.covered.truncate(CAPACITY / 2);
+        let zone = self.missing.iter().find(|one| !one.is_orderly).map(|one| &one.zone).filter(|zone| !zone.is_empty());
+        let is_dead = |zone: &&CompactString| {
+            self.lost().all(|one| one.zone == *zone) && healthy.values().all(|(instance, _)| instance.zone() != *zone)
+        };
+        self.dead_zone = zone.filter(is_dead).cloned();
+    }
+
+    /// The newest departure of each address that was not missing before.
+    fn take_fresh(&mut self, view: Option<&ServiceView>) -> Vec<Departure> {
+        let mut fresh = take(&mut self.fresh);
+        fresh.sort_by_key(|one| one.at);
+        let mut newest: BTreeMap<Address, Departure> =
+            fresh.into_iter().map(|one| (one.address.clone(), one)).collect();
+        for one in newest.values_mut() {
+            one.is_orderly |= view.is_some_and(|view| view.drained(&one.address).is_some());
+            if let Some((_, instance)) = view.and_then(|view| view.instance(&one.address)) {
+                one.zone = instance.zone().into();
+            }
+        }
+        self.covered.retain(|one| !newest.contains_key(&one.address));
+        for known in &mut self.missing {
+            // An unhealthy instance has ended.
+            if let Some(later) = newest.remove(&known.address) {
+                *known = Departure { at: known.at, ..later };
+            }
+        }
+        newest.into_values().collect()
+    }
+
+    /// The missing instances that count.
+    fn lost(&self) -> impl Iterator<Item = &Departure> {
+        self.missing.iter().filter(|one| self.healthy == 0 || !one.is_orderly)
+    }
+
+    fn loss(&self, service: &Arc<ServiceKey>, now: Millis) -> Option<Loss> {
+        let (at, is_old) = (self.lost().map(|one| one.at).max()?, self.lost().all(|one| one.is_expired(now)));
+        Some(Loss { service: service.clone(), lost: self.lost().count(), left: self.healthy, at, is_old })
+    }
+
+    fn size(&self) -> usize {
+        1 + self.missing.len() + self.covered.len()
+    }
+}
+
+impl Loss {
+    /// Whether somebody subscribes to its service at this node.
+    pub(super) fn is_subscribed(&self, views: &Views) -> bool {
+        views.find(&self.service).is_some_and(|service| !service.view().subscribers.is_empty())
+    }
+}
+
+impl LossTracker {
+    /// Notes an event, in any order. It has no effect before [`LossTracker::judge`].
+    pub(crate) fn note(&mut self, event: &Event) {
+        let Some(service) = &event.service else { return };
+        if let Some(departure) = Departure::of(event) {
+            let tracked = self.services.entry(service.clone()).or_default();
+            tracked.last_departure = tracked.last_departure.max(departure.at);
+            if tracked.fresh.len() < CAPACITY / 2 {
+                tracked.fresh.push(departure);
+                self.size += 2;
+            }
+        } else if event.kind == EventKind::Listed(false) {
+            let at = self.vanished.entry(service.clone()).or_default();
+            *at = event.at.millis().max(*at);
+            (self.version, self.size) = (self.version + 1, self.size + 1);
+        }
+        if event.address.is_some() && self.services.contains_key(service) {
+            self.changed.insert(service.clone());
+        }
+    }
+
+    /// Whether so much was noted that it must be judged now.
+    pub(crate) fn is_full(&self) -> bool {
+        self.size > 2 * CAPACITY
+    }
+
+    /// Judges the services that changed. Whatever is older than `retention` is forgotten.
+    pub(crate) fn judge(&mut self, now: Millis, retention: Millis, views: &Views) {
+        self.now = now;
+        for key in take(&mut self.changed) {
+            if let Some(tracked) = self.services.get_mut(&key) {
+                tracked.judge(now, views.find(&key).map(|service| service.view()).as_ref());
+                self.version += 1;
+            }
+        }
+        if now >= self.expired_at + TOGETHER || self.size > CAPACITY {
+            self.expire(retention);
+            self.evict(views);
+        }
+    }
+
+    fn expire(&mut self, retention: Millis) {
+        let now = self.now;
+        self.services.retain(|_, tracked| {
+            let (before, is_total) = (tracked.missing.len(), tracked.healthy == 0);
+            tracked.missing.retain(|one| !one.is_expired(now) || (is_total && now < one.at + retention));
+            tracked.covered.retain(|one| now < one.at + TOGETHER);
+            tracked.expected = tracked.expected.saturating_sub(before - tracked.missing.len());
+            !tracked.missing.is_empty() || now < tracked.last_departure + ROLLOUT
+        });
+        self.vanished.retain(|_, at| now < *at + retention);
+        self.size = self.services.values().map(TrackedService::size).sum();
+        (self.expired_at, self.version) = (now, self.version + 1);
+    }
+
+    /// Makes room. Services stay longest that have a loss and subscribers.
+    fn evict(&mut self, views: &Views) {
+        if self.vanished.len() > CAPACITY {
+            let mut all = Vec::from_iter(take(&mut self.vanished));
+            all.sort_by_key(|(_, at)| Reverse(*at));
+            self.vanished = all.into_iter().take(CAPACITY * 3 / 4).collect();
+        }
+        if self.size > CAPACITY * 3 / 4 {
+            let mut all = Vec::from_iter(take(&mut self.services));
+            all.sort_by_cached_key(|(key, tracked)| {
+                let loss = tracked.loss(key, self.now).map(|loss| (loss.is_subscribed(views), loss.left == 0));
+                (loss, tracked.last_departure)
+            });
+            self.size = 0;
+            for (key, tracked) in all.into_iter().rev() {
+                if self.size + tracked.size() <= CAPACITY * 3 / 4 {
+                    self.size += tracked.size();
+                    self.services.insert(key, tracked);
+                }
+            }
+        }
+    }
+
+    /// All losses, in no order. Old ones are among them.
+    pub(super) fn losses(&self) -> impl Iterator<Item = Loss> {
+        self.services.iter().filter_map(|(service, tracked)| tracked.loss(service, self.now))
+    }
+
+    /// The losses that are recent, or whose services have subscribers at this node.
+    pub(super) fn current<'a>(&'a self, views: &'a Views) -> impl Iterator<Item = Loss> {
+        self.losses().filter(|loss| !loss.is_old || loss.is_subscribed(views))
+    }
+
+    /// The instances that a service lost.
+    pub(super) fn lost(&self, service: &ServiceKey) -> impl Iterator<Item = &Departure> {
+        self.services.get(service).into_iter().flat_map(TrackedService::lost)
+    }
+
+    /// The zone in which a service lost all instances, if it lost no others.
+    pub(super) fn dead_zone(&self, service: &ServiceKey) -> Option<&CompactString> {
+        self.services.get(service)?.dead_zone.as_ref()
+    }
+
+    /// The services that vanished or lost all instances, each with whether it is failing. None if nothing has changed since
+    /// `version`, which is updated.
+    pub(crate) fn absent(&self, version: &mut u64, views: &Views) -> Option<BTreeMap<Arc<ServiceKey>, bool>> {
+        if std::mem::replace(version, self.version) == self.version {
+            return None;
+        }
+        let is_empty = |key: &ServiceKey| views.find(key).is_none_or(|service| service.view().instances == 0);
+        let failing = self.current(views).filter(|loss| loss.left == 0 && is_empty(&loss.service));
+        let failing: BTreeSet<_> = failing.map(|loss| loss.service).collect();
+        Some(self.vanished.keys().chain(&failing).map(|key| (key.clone(), failing.contains(key))).collect())
+    }
+}

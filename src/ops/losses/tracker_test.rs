@@ -1,0 +1,203 @@
+//! Outages and harmless changes of a registry, and what counts as a loss.
+
+use super::*;
+use crate::{
+    engine::registry::{Registry, RegistryLimits, address},
+    model::{ClientId, CloseReason, Event, EventKind, HybridTime, Instance, Publication, Published},
+};
+
+const KILLED: Cause = Cause::Closed(CloseReason::TransportBroke);
+const MINUTE: Millis = 60_000;
+const DAY: Millis = 24 * MISSED;
+
+/// Each instance has its own client. Hosts from 100 on are in the zone `b`, the others in `a`.
+struct Fleet {
+    registry: Registry,
+    tracker: LossTracker,
+    now: Millis,
+    registered: BTreeMap<(String, u8), HybridTime>,
+}
+
+fn key(name: &str) -> Arc<ServiceKey> {
+    Arc::new(ServiceKey::new("", "", name).expect("legal"))
+}
+
+fn instance(host: u8) -> Instance {
+    let metadata = [("zone".into(), if host < 100 { "a" } else { "b" }.into())].into_iter().collect();
+    Instance { ip: format!("10.0.0.{host}").into(), port: 80, healthy: true, metadata, ..Instance::default() }
+}
+
+impl Fleet {
+    /// These instances have run for an hour.
+    fn of(services: &[&str], hosts: &[u8]) -> Self {
+        let limits = RegistryLimits { empty_service_expiry: 1, encodings: 0, client: usize::MAX, metadata: 0 };
+        let (registry, (tracker, registered)) = (Registry::new(limits), Default::default());
+        let mut fleet = Self { registry, tracker, now: DAY, registered };
+        services.iter().for_each(|service| hosts.iter().for_each(|host| fleet.start(service, *host)));
+        fleet.wait(MISSED);
+        fleet
+    }
+
+    fn publish(&mut self, service: &str, host: u8, content: Published, kind: impl FnOnce(ClientId) -> EventKind) {
+        let (client, at) = (ClientId::from(format!("{service}-{host}").as_str()), HybridTime::at(self.now));
+        self.registry.replicate(&client, &key(service), Publication { published: at, ..Publication::newest(content) });
+        let (service, address) = (Some(key(service)), Some(address(&instance(host))));
+        self.tracker.note(&Event { at, ahead: 0, service, address, kind: kind(client) });
+    }
+
+    fn start(&mut self, service: &str, host: u8) {
+        let published = HybridTime::at(self.now);
+        self.registered.insert((service.into(), host), published);
+        let kind = |client| EventKind::Registered { client, agent: "".into(), published, cause: Cause::Client };
+        self.publish(service, host, Published::One(instance(host)), kind);
+    }
+
+    fn stop(&mut self, service: &str, host: u8, cause: Cause) {
+        let (published, zone) = (self.registered[&(service.into(), host)], instance(host).zone().into());
+        let nothing = Published::Batch([].into());
+        self.publish(service, host, nothing, |client| EventKind::Ended { client, published, cause, zone });
+    }
+
+    fn fall_silent(&mut self, service: &str, host: u8) {
+        let kind = |client| EventKind::Health { client, healthy: false, cause: Cause::Silence(15_000) };
+        self.publish(service, host, Published::One(Instance { healthy: false, ..instance(host) }), kind);
+    }
+
+    /// Lets time pass. Returns how many instances each service with a loss has lost, and how many are left.
+    fn wait(&mut self, millis: Millis) -> Vec<(usize, usize)> {
+        self.tracker.judge(self.now, DAY, self.registry.views());
+        self.now += millis;
+        self.tracker.judge(self.now, DAY, self.registry.views());
+        self.tracker.current(self.registry.views()).map(|loss| (loss.lost, loss.left)).collect()
+    }
+
+    /// The cause of each incident, and its number of services.
+    fn incidents(&mut self) -> Vec<(Option<CommonCause>, usize)> {
+        self.wait(0);
+        let of = |loss: Loss| ServiceLoss {
+            causes: causes(&self.tracker, &loss.service),
+            loss,
+            dependencies: Default::default(),
+        };
+        incidents(self.tracker.losses().map(of).collect())
+            .into_iter()
+            .map(|one| (one.cause, one.services.len()))
+            .collect()
+    }
+}
+
+#[test]
+fn an_outage_is_a_loss_until_the_instances_are_back() {
+    for cause in [KILLED, Cause::Client] {
+        let mut fleet = Fleet::of(&["orders"], &[1, 2, 3]);
+        for host in 1..=3 {
+            fleet.wait(1_000);
+            fleet.stop("orders", host, cause.clone());
+        }
+        assert_eq!(fleet.wait(2 * MINUTE), [(3, 0)], "{cause:?}");
+        let absent = fleet.tracker.absent(&mut 0, fleet.registry.views());
+        assert_eq!(absent, Some([(key("orders"), true)].into()));
+        [1, 7, 8].into_iter().for_each(|host| fleet.start("orders", host));
+        assert_eq!(fleet.wait(0), []);
+    }
+}
+
+#[test]
+fn rolling_updates_and_a_scale_in_are_no_losses() {
+    for pause in [0, 100, 20_000] {
+        for (cause, is_surge) in [(Cause::Client, true), (Cause::Client, false), (KILLED, true), (KILLED, false)] {
+            let mut fleet = Fleet::of(&["orders"], &[1, 2, 3, 4]);
+            for host in 1..=4 {
+                for starts in [is_surge, !is_surge] {
+                    if starts {
+                        fleet.start("orders", host + 10);
+                    } else {
+                        fleet.stop("orders", host, cause.clone());
+                    }
+                    // Nobody can know yet that a killed instance will be replaced.
+                    let is_open = cause == KILLED && !is_surge && !starts;
+                    assert!(pause == 0 || fleet.wait(pause).is_empty() != is_open, "{cause:?} {is_surge} {host}");
+                }
+            }
+            assert_eq!(fleet.wait(1_000), [], "{cause:?} {is_surge} {pause}");
+            fleet.stop("orders", 11, KILLED);
+            assert_eq!(fleet.wait(0), [(1, 3)], "a crash afterwards: {cause:?} {is_surge} {pause}");
+        }
+    }
+    let mut fleet = Fleet::of(&["orders"], &[1, 2, 3]);
+    [1, 2].into_iter().for_each(|host| fleet.stop("orders", host, Cause::Client));
+    assert_eq!(fleet.wait(MINUTE), []);
+}
+
+#[test]
+fn neither_a_reconnect_nor_a_rolling_update_hides_a_crash() {
+    let mut fleet = Fleet::of(&["orders"], &[1, 2, 3]);
+    fleet.stop("orders", 1, KILLED);
+    fleet.wait(1_000);
+    fleet.stop("orders", 2, Cause::Replaced);
+    fleet.start("orders", 2);
+    assert_eq!(fleet.wait(1_000), [(1, 2)]);
+    fleet.stop("orders", 3, Cause::Client);
+    assert_eq!(fleet.wait(1_000), [(1, 1)]);
+    fleet.start("orders", 4);
+    assert_eq!(fleet.wait(1_000), [(1, 2)]);
+    assert_eq!(fleet.tracker.lost(&key("orders")).map(|one| &one.address.ip).collect::<Vec<_>>(), ["10.0.0.1"]);
+    assert_eq!(fleet.wait(MISSED), [], "then it is the normal size");
+}
+
+#[test]
+fn a_young_instance_hides_nothing_of_a_total_outage() {
+    let mut fleet = Fleet::of(&["orders"], &[1, 2]);
+    fleet.start("orders", 3);
+    for host in 1..=3 {
+        fleet.wait(500);
+        fleet.stop("orders", host, KILLED);
+    }
+    assert_eq!(fleet.wait(0), [(3, 0)]);
+}
+
+#[test]
+fn an_instance_is_lost_once_when_it_falls_silent_and_then_expires() {
+    let mut fleet = Fleet::of(&["orders"], &[1, 2]);
+    fleet.fall_silent("orders", 1);
+    assert_eq!(fleet.wait(15_000), [(1, 1)]);
+    fleet.stop("orders", 1, Cause::Silence(30_000));
+    assert_eq!(fleet.wait(0), [(1, 1)]);
+}
+
+#[test]
+fn losses_with_a_common_cause_are_one_incident_and_the_worst_is_first() {
+    let services = ["a", "b", "c"];
+    let incidents = |hosts: &[u8], cause: Cause| {
+        let mut fleet = Fleet::of(&services, &[1, 2, 101, 102]);
+        services.iter().for_each(|service| hosts.iter().for_each(|host| fleet.stop(service, *host, cause.clone())));
+        fleet.incidents()
+    };
+    assert_eq!(incidents(&[1], KILLED), [(Some(CommonCause::Host("10.0.0.1".into())), 3)]);
+    assert_eq!(incidents(&[101, 102], KILLED), [(Some(CommonCause::Zone("b".into())), 3)]);
+    assert_eq!(incidents(&[1, 101], Cause::LeaseOver(NodeId(7))), [(Some(CommonCause::Node(NodeId(7))), 3)]);
+    assert_eq!(incidents(&[1, 101], KILLED).len(), 3);
+
+    let mut fleet = Fleet::of(&["a", "b", "later", "orders"], &[1, 2]);
+    [("a", 1), ("b", 1), ("orders", 1), ("orders", 2)]
+        .into_iter()
+        .for_each(|(name, host)| fleet.stop(name, host, KILLED));
+    fleet.wait(5 * MINUTE);
+    fleet.stop("later", 1, KILLED);
+    assert_eq!(fleet.incidents(), [(None, 1), (Some(CommonCause::Host("10.0.0.1".into())), 2), (None, 1)]);
+}
+
+#[test]
+fn a_flood_of_harmless_departures_is_bounded_and_displaces_no_loss() {
+    let mut fleet = Fleet::of(&["orders"], &[1]);
+    fleet.stop("orders", 1, KILLED);
+    for name in (0..12_000).map(|number| format!("job-{number}")) {
+        [1, 2].into_iter().for_each(|host| fleet.start(&name, host));
+        fleet.stop(&name, 1, Cause::Client);
+        if fleet.tracker.is_full() {
+            fleet.wait(1);
+            assert!(!fleet.tracker.is_full());
+        }
+    }
+    assert_eq!(fleet.wait(0), [(1, 0)]);
+}

@@ -1,0 +1,29 @@
+//! The namespaces that a principal can use. Clients may use a namespace that nobody created.
+
+use std::collections::BTreeMap;
+
+use compact_str::CompactString;
+
+use crate::{
+    auth::Principal,
+    model::{DEFAULT_NAMESPACE, Namespace, ResourceKind},
+    ops::{Ops, OpsError},
+};
+
+impl Ops {
+    /// The namespaces in which the principal may read something, by id. Each has its details if somebody created it.
+    pub(crate) fn visible_namespaces(
+        &self,
+        principal: &Principal,
+    ) -> Result<BTreeMap<CompactString, Option<Namespace>>, OpsError> {
+        let (rules, user) = (self.authorizer.rules(), principal.user().unwrap_or_default());
+        let granted = rules.permissions_of(&user).filter_map(|one| one.resource.namespace());
+        let mut ids = self.unfiltered()?.namespaces();
+        ids.extend(self.all_configs()?.namespaces().cloned().chain(granted.chain([DEFAULT_NAMESPACE]).map(Into::into)));
+        let mut all: BTreeMap<_, _> = ids.into_iter().map(|id| (id, None)).collect();
+        all.extend(self.created_namespaces()?.into_iter().map(|one| (one.id.clone(), Some(one))));
+        let kinds = [ResourceKind::Services, ResourceKind::Configs];
+        all.retain(|id, _| kinds.iter().any(|kind| principal.reads_some(*kind, Some(id))));
+        Ok(all)
+    }
+}

@@ -1,0 +1,15 @@
+//! Numbers over time, for graphs: of a service from the flight recorder, and of the cluster from samples in memory.
+
+mod cluster;
+mod service;
+
+pub(super) use cluster::LoadSamples;
+pub(crate) use cluster::SAMPLE_INTERVAL;
+pub(crate) use service::ServiceTrend;
+
+use crate::model::Millis;
+
+/// A trend has at most this many steps of equal length.
+const STEPS: Millis = 120;
+/// The longest period of a trend, in milliseconds.
+pub(crate) const LONGEST_PERIOD: Millis = 24 * 3_600_000;

@@ -1,0 +1,204 @@
+//! The numbers of all and of healthy instances of a service. They are computed backwards from the service as it is now, with the
+//! events of this node. So a registration pays nothing for them.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use crate::{
+    auth::{Authorized, Principal},
+    engine::registry::{ServiceView, address},
+    model::{Address, Cause, ClientId, Event, EventKind, Language, Millis, ServiceKey},
+    ops::{Ops, OpsError, explain::describe_operation, recorder::EventFilter, trend::STEPS},
+};
+
+/// The most events that are read. With more, the trend begins later.
+const MAX_EVENTS: usize = 100_000;
+/// The most marks. The newest count.
+const MAX_MARKS: usize = 50;
+
+/// The numbers of a service from a time on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct InstanceCount {
+    pub(crate) at: Millis,
+    pub(crate) instances: usize,
+    pub(crate) healthy: usize,
+}
+
+/// A service over time, the oldest first. Times are milliseconds since 1970.
+pub(crate) struct ServiceTrend {
+    pub(crate) counts: Vec<InstanceCount>,
+    /// Changes by people: when, and what.
+    pub(crate) marks: Vec<(Millis, String)>,
+}
+
+/// An address at the time that the computation has reached.
+#[derive(Default)]
+struct AddressState {
+    clients: BTreeSet<ClientId>,
+    is_unhealthy: bool,
+}
+
+impl AddressState {
+    fn counts(&self) -> (usize, usize) {
+        (usize::from(!self.clients.is_empty()), usize::from(!self.clients.is_empty() && !self.is_unhealthy))
+    }
+
+    /// Becomes what it was before an event. `is_renewal`: the client had registered the address before, and not ended that.
+    fn undo(&mut self, kind: &EventKind, is_renewal: bool) {
+        match kind {
+            EventKind::Registered { client, .. } if !is_renewal => drop(self.clients.remove(client)),
+            EventKind::Ended { client, cause, .. } => {
+                if self.clients.is_empty() {
+                    self.is_unhealthy = matches!(cause.origin().0, Cause::Silence(_));
+                }
+                self.clients.insert(client.clone());
+            }
+            EventKind::Health { healthy, .. } | EventKind::Checked { healthy, .. } => self.is_unhealthy = *healthy,
+            _ => {}
+        }
+    }
+}
+
+fn states(view: Option<&ServiceView>) -> BTreeMap<Address, AddressState> {
+    let mut all = BTreeMap::<Address, AddressState>::new();
+    for publisher in view.iter().flat_map(|view| view.publications.values()) {
+        for instance in publisher.instances() {
+            let state = all.entry(address(instance)).or_default();
+            state.clients.insert(publisher.client.id.clone());
+            state.is_unhealthy = true;
+        }
+    }
+    for (instance, _) in view.into_iter().flat_map(ServiceView::healthy) {
+        all.entry(address(instance)).or_default().is_unhealthy = false;
+    }
+    all
+}
+
+/// The numbers after each event, and before the first one.
+fn counts(mut states: BTreeMap<Address, AddressState>, events: &[Event], begins: Millis) -> Vec<InstanceCount> {
+    let mut registered = BTreeSet::new();
+    let renewals = events.iter().map(|event| match &event.kind {
+        EventKind::Registered { client, .. } => !registered.insert((&event.address, client)),
+        EventKind::Ended { client, .. } => registered.remove(&(&event.address, client)),
+        _ => false,
+    });
+    let renewals: Vec<bool> = renewals.collect();
+    let (mut instances, mut healthy) =
+        states.values().map(AddressState::counts).fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1));
+    let mut all = Vec::new();
+    for (event, is_renewal) in events.iter().zip(renewals).rev() {
+        let Some(address) = &event.address else { continue };
+        let state = states.entry(address.clone()).or_default();
+        let after = state.counts();
+        state.undo(&event.kind, is_renewal);
+        let before = state.counts();
+        if before != after {
+            all.push(InstanceCount { at: clock(event).max(begins), instances, healthy });
+            (instances, healthy) = (instances + before.0 - after.0, healthy + before.1 - after.1);
+        }
+    }
+    all.push(InstanceCount { at: begins, instances, healthy });
+    all.reverse();
+    all
+}
+
+fn clock(event: &Event) -> Millis {
+    event.at.millis().saturating_sub(event.ahead)
+}
+
+/// Keeps the worst and the last numbers of each step, so that a short outage stays visible.
+fn thinned(all: &[InstanceCount], step: Millis) -> Vec<InstanceCount> {
+    let steps = all.get(1..).unwrap_or_default().chunk_by(|a, b| a.at / step == b.at / step);
+    let kept = steps.flat_map(|step| [step.iter().min_by_key(|one| one.healthy), step.last()]).flatten();
+    let mut kept: Vec<InstanceCount> = all.first().into_iter().chain(kept).copied().collect();
+    kept.dedup();
+    // The clock may have been set back.
+    kept.sort_by_key(|one| one.at);
+    kept
+}
+
+impl Ops {
+    /// A service during the last `within` milliseconds, or as long as the recorder knows it.
+    pub(crate) async fn service_trend(
+        self: &Arc<Self>,
+        principal: &Principal,
+        service: &Authorized<ServiceKey>,
+        within: Millis,
+        language: Language,
+    ) -> Result<ServiceTrend, OpsError> {
+        let runtime = self.connections.runtime();
+        let _turn = self.scans.turn(principal.party()).await;
+        let (view, time, now) =
+            (self.service(service)?.map(|(_, view)| view), runtime.time(), runtime.clock().now().wall);
+        let since = time.saturating_sub(within);
+        let filter =
+            EventFilter { service: Some(ServiceKey::clone(service)), since, most: MAX_EVENTS, ..Default::default() };
+        let mut found = self.local_events(filter).await?;
+        let known =
+            found.events.first().filter(|_| found.is_cut).map_or(found.begins.max(since), |first| first.at.millis());
+        let begins = now.saturating_sub(time.saturating_sub(known));
+        // Later events are not in the view.
+        found.events.retain(|event| view.as_ref().is_none_or(|view| event.at <= view.revision));
+        let computed = tokio::task::spawn_blocking(move || {
+            let mut counts =
+                thinned(&counts(states(view.as_ref()), &found.events, begins), ((now - begins) / STEPS).max(1));
+            counts.extend(counts.last().map(|last| InstanceCount { at: now.max(last.at), ..*last }));
+            let by_people = found.events.iter().rev().filter(|event| event.kind.requester().is_some());
+            let marks = by_people.filter_map(|event| {
+                let (text, address) = (describe_operation(language, &event.kind)?, event.address.as_ref());
+                Some((clock(event), address.map_or_else(|| text.clone(), |one| format!("{}: {text}", one.host_port()))))
+            });
+            let mut marks: Vec<_> = marks.take(MAX_MARKS).collect();
+            marks.reverse();
+            ServiceTrend { counts, marks }
+        });
+        computed.await.map_err(|_| OpsError::Search)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::HybridTime;
+
+    fn at(port: u16) -> Address {
+        Address { ip: "10.0.0.1".into(), port, cluster: "DEFAULT".into() }
+    }
+
+    #[test]
+    fn the_past_follows_from_the_present_and_the_events() {
+        let (client, published) = (ClientId::from("a"), HybridTime::default());
+        let registered = |client: &str| EventKind::Registered {
+            client: client.into(),
+            agent: "".into(),
+            published,
+            cause: Cause::Client,
+        };
+        let ended = |cause| EventKind::Ended { client: client.clone(), published, cause, zone: "".into() };
+        let events = [
+            (2, registered("a")),
+            (2, registered("a")),
+            (1, EventKind::Health { client: client.clone(), healthy: false, cause: Cause::Silence(1) }),
+            (1, ended(Cause::Silence(2))),
+            // Its client moves.
+            (2, registered("b")),
+            (2, ended(Cause::Replaced)),
+        ];
+        let event = |(time, (port, kind))| Event {
+            at: HybridTime::at(time),
+            ahead: 0,
+            service: None,
+            address: Some(at(port)),
+            kind,
+        };
+        let events: Vec<Event> = (1..).zip(events).map(event).collect();
+        let now = [(at(2), AddressState { clients: ["b".into()].into(), is_unhealthy: false })];
+        let all = counts(now.into(), &events, 0);
+        let numbers =
+            |all: &[InstanceCount]| all.iter().map(|one| (one.at, one.instances, one.healthy)).collect::<Vec<_>>();
+        assert_eq!(numbers(&all), [(0, 1, 1), (1, 2, 2), (3, 2, 1), (4, 1, 1)]);
+        assert_eq!(numbers(&thinned(&all, 10)), [(0, 1, 1), (3, 2, 1), (4, 1, 1)], "the worst and the last");
+    }
+}
