@@ -84,3 +84,30 @@ tests:
       exp_annotations:
         summary: b has had unsent changes for other nodes for 10 min
         description: A node that is not down is too slow, or does not acknowledge messages.
+
+# Only node a has subscribers of a service that lost all instances. A service without subscribers is no outage, and an instance that is
+# replaced after five minutes is no alert.
+- interval: 1m
+  input_series:
+  - {series: 'roster_services_with_losses{job="roster",instance="a",lost="all",subscribed="true"}', values: '0x4 1x20'}
+  - {series: 'roster_services_with_losses{job="roster",instance="b",lost="all",subscribed="true"}', values: '0x25'}
+  - {series: 'roster_services_with_losses{job="roster",instance="b",lost="all",subscribed="false"}', values: '1x4 2x20'}
+  - {series: 'roster_services_with_losses{job="roster",instance="a",lost="some",subscribed="true"}', values: '1x5 0x4 4x15'}
+  - {series: 'roster_services_with_losses{job="roster",instance="a",lost="some",subscribed="false"}', values: '0x10 6x15'}
+  alert_rule_test:
+  - {eval_time: 4m, alertname: RosterServiceOutage, exp_alerts: []}
+  - eval_time: 6m
+    alertname: RosterServiceOutage
+    exp_alerts:
+    - exp_labels: {severity: critical, job: roster}
+      exp_annotations:
+        summary: 1 services with subscribers have lost all instances
+        description: roster service losses and the first page of the console name them, and their callers.
+  - {eval_time: 15m, alertname: RosterInstancesLost, exp_alerts: []}
+  - eval_time: 22m
+    alertname: RosterInstancesLost
+    exp_alerts:
+    - exp_labels: {severity: warning, job: roster}
+      exp_annotations:
+        summary: 10 services have lost instances that nothing replaced for 10 min
+        description: roster service losses and the first page of the console name them, and a common cause.

@@ -130,6 +130,20 @@ groups:
 
 - name: roster-clients
   rules:
+  - alert: RosterServiceOutage
+    expr: max by (job) (roster_services_with_losses{lost="all",subscribed="true"}) > 0
+    for: 30s
+    labels: {severity: critical}
+    annotations:
+      summary: "{{ $value }} services with subscribers have lost all instances"
+      description: roster service losses and the first page of the console name them, and their callers.
+  - alert: RosterInstancesLost
+    expr: max by (job) (sum by (job, instance) (roster_services_with_losses{lost="some"})) > 0
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: "{{ $value }} services have lost instances that nothing replaced for 10 min"
+      description: roster service losses and the first page of the console name them, and a common cause.
   - alert: RosterPushesSlow
     expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(roster_push_delay_seconds_bucket[5m]))) > 2
     for: 10m

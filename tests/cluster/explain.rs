@@ -14,7 +14,7 @@ use crate::support::{Cluster, DEADLINE, Node, PATIENCE, Ports, RawClient, all_sh
 const JAVA: &str = "Nacos-Java-Client:v2.5.1";
 
 /// Registers an instance through a relay. When its task is aborted, the socket closes without a word, as if the client was killed.
-async fn provider(node: &Node, service: &str) -> (RawClient, JoinHandle<()>) {
+pub async fn provider(node: &Node, service: &str) -> (RawClient, JoinHandle<()>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let port = listener.local_addr().expect("an address").port();
     let mut to_node = TcpStream::connect(("127.0.0.1", node.launch.port + GRPC_OFFSET)).await.expect("connects");

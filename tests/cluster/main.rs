@@ -20,6 +20,7 @@ mod drain;
 mod explain;
 mod foreign_nodes;
 mod full_restart;
+mod incidents;
 mod killed_node;
 mod loading_node;
 mod members;

@@ -9,7 +9,7 @@ import { createInterface } from "node:readline";
 export const PASSWORD = "a long password";
 /** Requests come from a client of Nacos 1, so that it can subscribe with them. */
 const AGENT = "Nacos-Java-Client:v1.4.8";
-const READY = /is ready: (\S+) for HTTP/;
+const READY = /is ready: (\S+) for HTTP.*:(\d+) for gRPC/;
 
 export class RosterNode {
   /** Starts a node that needs logins, and waits until it is ready. */
@@ -26,6 +26,7 @@ export class RosterNode {
       const ready = line.match(READY);
       if (ready) {
         node.url = `http://${ready[1]}`;
+        node.grpcPort = Number(ready[2]);
         break;
       }
     }
@@ -45,6 +46,12 @@ export class RosterNode {
       // The first admin is created after the start.
       if (!text.includes("user not found")) throw new Error(`${method} ${path}: ${response.status} ${text}`);
     }
+  }
+
+  /** A token of the admin. */
+  async token() {
+    const login = async () => JSON.parse(await this.ask("POST", `/v3/auth/user/login?${new URLSearchParams({ username: "nacos", password: PASSWORD })}`));
+    return (await (this.login ??= login())).accessToken;
   }
 
   /** Registers `count` services with one instance each, several at a time. */

@@ -1,18 +1,20 @@
 // The steps of somebody who uses the console. Each step prints whether it worked.
 
 import { mkdirSync, readFileSync } from "node:fs";
-import { createRequire } from "node:module";
 import { join } from "node:path";
 import { chromium } from "playwright-core";
+import { compareOverviews, rehearse } from "./incidents.js";
 import { PASSWORD, RosterNode } from "./node.js";
+import { barriers, DESKTOP, finish, must, step } from "./steps.js";
 
 const [program, executablePath, pictures] = process.argv.slice(2);
-const AXE = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
 const PAGES = {
   overview: "/console/",
   services: "/console/services",
   service: "/console/service?service=orders",
   unhealthy: "/console/service?service=ledger",
+  search: "/console/services?namespace=*&text=ord",
+  sick: "/console/services?namespace=*&unhealthy=true",
   history: "/console/history",
   instance: "/console/history?service=orders&ip=10.0.0.9&port=8080",
   address: "/console/history?ip=127.0.0.2",
@@ -27,33 +29,7 @@ const PAGES = {
   account: "/console/account",
   audit: "/console/audit",
 };
-const DESKTOP = { width: 1280, height: 800 };
 const PHONE = { width: 390, height: 780 };
-
-let [passed, failed] = [0, 0];
-
-async function step(name, act) {
-  const begin = Date.now();
-  try {
-    await act();
-    passed++;
-    console.log(`passed  ${((Date.now() - begin) / 1000).toFixed(1)} s  ${name}`);
-  } catch (error) {
-    failed++;
-    console.log(`failed  ${name}\n${error.stack}`);
-  }
-}
-
-function must(holds, message) {
-  if (!holds) throw new Error(message);
-}
-
-/** Barriers on a page for people who see or move differently. */
-async function barriers(page) {
-  // The policy of the console allows no other scripts. Playwright runs this one beside the page.
-  const found = await page.evaluate(`${AXE}; axe.run(document, { resultTypes: ["violations"] })`);
-  return found.violations.map(({ id, nodes }) => `${id}: ${nodes.map((node) => node.html).join("\n    ")}`);
-}
 
 async function logIn(page, node) {
   await page.goto(`${node.url}/console/service?service=orders`);
@@ -224,12 +200,15 @@ async function sheet(page, names, width, target) {
 
 async function main() {
   mkdirSync(pictures, { recursive: true });
-  const node = await RosterNode.start(program);
+  const [node, small] = [await RosterNode.start(program), await RosterNode.start(program)];
   // Chromium calls its maker even without background networking, so it may resolve no name.
   const args = ["--disable-quic", "--disable-background-networking", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"];
   const browser = await chromium.launch({ executablePath, args });
   try {
+    await rehearse(browser, small, pictures);
+    await Promise.all(browser.contexts().map((context) => context.close()));
     await step("registers 100,000 services", () => node.fill());
+    await step("compares the cost of the overview", () => compareOverviews(small, node));
     const context = await browser.newContext({ locale: "en-GB", viewport: DESKTOP });
     const page = await context.newPage();
     page.setDefaultTimeout(10_000);
@@ -260,9 +239,9 @@ async function main() {
   } finally {
     await browser.close();
     node.stop();
+    small.stop();
   }
-  console.log(`${passed} passed, ${failed} failed`);
-  process.exitCode = failed ? 1 : 0;
+  finish();
 }
 
 await main();

@@ -16,6 +16,7 @@ mod golden;
 mod http;
 mod http_golden;
 mod http_limits;
+mod incidents;
 mod large_lists;
 mod leaks;
 mod lenient;

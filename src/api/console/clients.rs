@@ -21,11 +21,19 @@ pub(super) struct ClientRow {
     count: usize,
 }
 
+/// The names of a service.
 #[derive(Deserialize)]
-struct ServiceLink {
-    namespace: String,
-    group: String,
-    name: String,
+pub(super) struct ServiceLink {
+    pub(super) namespace: String,
+    pub(super) group: String,
+    pub(super) name: String,
+}
+
+impl ServiceLink {
+    /// Its page.
+    pub(super) fn href(&self) -> String {
+        service_url(&self.namespace, &self.group, &self.name)
+    }
 }
 
 impl ClientRow {
@@ -35,9 +43,7 @@ impl ClientRow {
 
     /// The names of the services, and their pages.
     pub(super) fn services(&self) -> impl Iterator<Item = (&str, String)> {
-        self.services
-            .iter()
-            .map(|ServiceLink { namespace, group, name }| (name.as_str(), service_url(namespace, group, name)))
+        self.services.iter().map(|service| (service.name.as_str(), service.href()))
     }
 
     /// The number of services that are not named.

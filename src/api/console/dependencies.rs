@@ -2,10 +2,7 @@
 
 use serde::Deserialize;
 
-use crate::{
-    api::console::{frame::service_url, texts::Texts},
-    model::ServiceKey,
-};
+use crate::api::console::{clients::ServiceLink, texts::Texts};
 
 /// The most boxes on each side of the graph. The table has all.
 const DRAWN: usize = 10;
@@ -23,7 +20,7 @@ pub(super) struct DependencyListView {
 
 #[derive(Deserialize)]
 pub(super) struct DependencyRow {
-    service: Option<ServiceKey>,
+    service: Option<ServiceLink>,
     app: String,
     pub(super) clients: u64,
 }
@@ -36,7 +33,7 @@ impl DependencyRow {
 
     /// The page of its service.
     pub(super) fn href(&self) -> Option<String> {
-        self.service.as_ref().map(|ServiceKey { namespace, group, name }| service_url(namespace, group, name))
+        self.service.as_ref().map(ServiceLink::href)
     }
 }
 

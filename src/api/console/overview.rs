@@ -6,15 +6,16 @@ use serde::Deserialize;
 use crate::{
     api::console::{
         charts::Charts,
+        clients::ServiceLink,
         cluster::ClusterSummary,
         dependencies::DependencyRow,
-        frame::{Frame, Section, service_url},
+        frame::{Frame, Section},
         history::{HistoryView, address_url},
         problems::{DiagnosisView, FindingRow},
         services::SearchResultView,
         visit::{PageResult, Visit},
     },
-    model::{DEFAULT_GROUP, DEFAULT_NAMESPACE, ServiceKey},
+    model::{DEFAULT_GROUP, DEFAULT_NAMESPACE},
 };
 
 /// The most incidents on the page.
@@ -38,7 +39,7 @@ struct IncidentRow {
 
 #[derive(Deserialize)]
 struct LossRow {
-    service: ServiceKey,
+    service: ServiceLink,
     lost: usize,
     left: usize,
     callers: Vec<DependencyRow>,
@@ -59,15 +60,15 @@ impl IncidentRow {
 
     /// The page of its host, or of its only service.
     fn href(&self) -> Option<String> {
-        if let [one] = self.services.as_slice() { Some(one.href()) } else { self.host.as_deref().map(address_url) }
+        if let [one] = self.services.as_slice() {
+            Some(one.service.href())
+        } else {
+            self.host.as_deref().map(address_url)
+        }
     }
 }
 
 impl LossRow {
-    fn href(&self) -> String {
-        service_url(&self.service.namespace, &self.service.group, &self.service.name)
-    }
-
     /// Its namespace and its group, unless they are the defaults.
     fn place(&self) -> String {
         let names = [&self.service.namespace, &self.service.group].into_iter();

@@ -126,7 +126,7 @@ impl TrackedService {
         fresh.retain(|one| !healthy.contains_key(&one.address.parts()));
         if let Some(first) = fresh.iter().min_by_key(|one| one.at).map(Departure::generation_end) {
             let registered = healthy.values().map(|(_, at)| at.millis()).chain(fresh.iter().map(|one| one.registered));
-            self.expected = self.expected.max(self.missing.len() + registered.filter(|at| *at <= first).count());
+            self.expected = self.expected.max(registered.filter(|at| *at <= first).count());
         }
         // Each instance has its replacement after its own departure. So older departures stay, and so do unexpected ones.
         fresh.sort_by_key(|one| (one.is_orderly, Reverse(one.at)));

@@ -130,6 +130,21 @@ fn rolling_updates_and_a_scale_in_are_no_losses() {
 }
 
 #[test]
+fn a_rolling_update_right_after_the_start_adds_nothing_to_a_later_outage() {
+    let mut fleet = Fleet::of(&[], &[]);
+    (1..=3).for_each(|host| fleet.start("orders", host));
+    for host in 1..=3 {
+        fleet.now += 100;
+        fleet.stop("orders", host, Cause::Client);
+        assert_eq!(fleet.wait(100), []);
+        fleet.start("orders", host + 10);
+    }
+    fleet.wait(100);
+    (11..=13).for_each(|host| fleet.stop("orders", host, KILLED));
+    assert_eq!(fleet.wait(0), [(3, 0)]);
+}
+
+#[test]
 fn neither_a_reconnect_nor_a_rolling_update_hides_a_crash() {
     let mut fleet = Fleet::of(&["orders"], &[1, 2, 3]);
     fleet.stop("orders", 1, KILLED);

@@ -84,7 +84,8 @@ impl Ops {
 
     /// The cluster during the last `within` milliseconds, and the nodes that did not respond.
     pub(crate) async fn cluster_trend(&self, within: Millis) -> (Vec<LoadSample>, Vec<CompactString>) {
-        let since = self.connections.runtime().clock().now().wall.saturating_sub(within);
+        let now = self.connections.runtime().clock().now().wall;
+        let since = now.saturating_sub(within);
         let step = (within / STEPS).next_multiple_of(RESOLUTION);
         let (request, others) = (LoadRequest { since, step }, self.other_nodes());
         let call = |mut node: crate::proto::operator::operator_client::OperatorClient<_>, request| async move {
@@ -92,7 +93,10 @@ impl Ops {
         };
         let responses = others.gather(request, call, |answer| Some(answer.samples)).await;
         let all = others.merge(self.local_load(request).samples, responses);
-        (of_all_nodes(all.entries.into_iter().map(|(_, sample)| sample)), all.silent)
+        let mut samples = of_all_nodes(all.entries.into_iter().map(|(_, sample)| sample));
+        // The last step lasts until now.
+        samples.extend(samples.last().map(|last| LoadSample { at: now.max(last.at), ..*last }));
+        (samples, all.silent)
     }
 }
 

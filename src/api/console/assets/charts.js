@@ -9,9 +9,9 @@ const seconds = (element) => Date.parse(element.querySelector("time").dateTime) 
 
 /** The times, and the values of each series. */
 function read(figure) {
-  const rows = [...figure.querySelectorAll("tbody tr")];
+  const rows = [...figure.querySelectorAll("details tbody tr")];
   const value = (row, place) => (row.cells[place].textContent === "" ? null : Number(row.cells[place].textContent));
-  const series = [...figure.querySelectorAll("thead th")].slice(1);
+  const series = [...figure.querySelectorAll("details thead th")].slice(1);
   return [rows.map(seconds), ...series.map((_, place) => rows.map((row) => value(row, place + 1)))];
 }
 
@@ -35,7 +35,7 @@ function create(figure, area) {
   const clock = (options) => new Intl.DateTimeFormat(document.documentElement.lang, { hour: "2-digit", minute: "2-digit", hourCycle: "h23", ...options });
   const [minute, second] = [clock(), clock({ second: "2-digit" })];
   const axis = { stroke: () => color("--quiet"), grid: { stroke: () => color("--line"), width: 1 }, ticks: { show: false } };
-  const labels = [...figure.querySelectorAll("thead th")].map((head) => head.textContent);
+  const labels = [...figure.querySelectorAll("details thead th")].map((head) => head.textContent);
   const series = labels.slice(1).map((label, place) => ({
     label,
     stroke: () => color(COLORS[place]),
@@ -43,10 +43,13 @@ function create(figure, area) {
     width: place > 0 ? 1.5 : 3,
     paths: uPlot.paths.stepped({ align: 1 }),
     // A value between two gaps has no line.
-    points: { show: (plot, index) => plot.data[0].length < 2 || plot.data[index].includes(null), size: 5 },
+    points: { show: (plot, index) => plot.data[index].includes(null), size: 5 },
   }));
   // At least a minute, with room on the right for what happened just now.
-  const period = (_, from, to) => [Math.min(from, to - 60), to + Math.max(to - from, 60) / 50];
+  const period = ({ data: [times] }) => {
+    const length = Math.max(times.at(-1) - times[0], 60);
+    return [times.at(-1) - length, times.at(-1) + length / 50];
+  };
   const options = {
     width: area.clientWidth,
     height: HEIGHT,

@@ -1,0 +1,61 @@
+// A small Nacos client over gRPC. It registers and subscribes on one connection, and can die like a killed process.
+
+import { connect } from "node:http2";
+import { connect as connectSocket } from "node:net";
+
+const varint = (number) => (number < 128 ? [number] : [(number & 127) | 128, ...varint(number >> 7)]);
+/** A field of protobuf with a length. */
+const field = (number, ...parts) => {
+  const bytes = Buffer.concat(parts.map((part) => Buffer.from(part)));
+  return Buffer.concat([Buffer.from([(number << 3) | 2, ...varint(bytes.length)]), bytes]);
+};
+
+export class NacosClient {
+  static async connect(node, app) {
+    const client = new NacosClient();
+    client.token = await node.token();
+    client.socket = connectSocket(node.grpcPort, "127.0.0.1");
+    client.session = connect("http://127.0.0.1", { createConnection: () => client.socket }).on("error", () => {});
+    const stream = client.open("/BiRequestStream/requestBiStream");
+    stream.write(client.message("ConnectionSetupRequest", { clientVersion: "Nacos-Java-Client:v2.5.1", labels: { AppName: app } }));
+    stream.on("data", (bytes) => {
+      for (const [, requestId] of bytes.toString().matchAll(/"requestId":"(\w+)"/g)) {
+        stream.write(client.message("NotifySubscriberResponse", { resultCode: 200, requestId }));
+      }
+    });
+    return client;
+  }
+
+  open(path) {
+    return this.session.request({ ":method": "POST", ":path": path, "content-type": "application/grpc", te: "trailers" }).on("error", () => {});
+  }
+
+  message(type, body) {
+    const metadata = field(2, field(3, type), field(7, field(1, "accessToken"), field(2, this.token)));
+    const payload = Buffer.concat([metadata, field(3, field(2, JSON.stringify(body)))]);
+    const head = Buffer.alloc(5);
+    head.writeUInt32BE(payload.length, 1);
+    return Buffer.concat([head, payload]);
+  }
+
+  async call(type, body) {
+    for (;;) {
+      const answer = Buffer.concat(await this.open("/Request/request").end(this.message(type, body)).toArray()).toString();
+      if (answer.includes('"resultCode":200')) return;
+      // The connection is not set up yet.
+      if (!answer.includes('"errorCode":301')) throw new Error(`${type}: ${answer}`);
+    }
+  }
+
+  register(serviceName, ip, port, type = "registerInstance") {
+    return this.call("InstanceRequest", { serviceName, groupName: "DEFAULT_GROUP", type, instance: { ip, port, metadata: { version: "1.4.2" } } });
+  }
+
+  subscribe(serviceName) {
+    return this.call("SubscribeServiceRequest", { serviceName, groupName: "DEFAULT_GROUP", subscribe: true });
+  }
+
+  kill() {
+    this.socket.resetAndDestroy();
+  }
+}

@@ -1,0 +1,86 @@
+//! Losses, dependencies and vanished services, and what users with few permissions see of them.
+
+use serde_json::{Value, json};
+
+use crate::{
+    auth::{ask, done, log_in, signed, start_as_recorded},
+    support::{Node, Session, eventually, instance, named, parsed},
+};
+
+#[tokio::test]
+async fn a_vanished_service_is_found_with_its_missing_instances() {
+    let node = Node::start().await;
+    for ip in ["10.0.0.10", "10.0.0.5"] {
+        node.ok("POST", &format!("/nacos/v1/ns/instance?serviceName=orders&ip={ip}&port=80")).await;
+    }
+    node.ok("POST", "/nacos/v1/ns/instance?serviceName=orders&ip=10.0.0.20&port=80&healthy=false").await;
+    let ips = |list: &Value| list.as_array().expect("a list").iter().map(|one| one["ip"].clone()).collect::<Vec<_>>();
+    let listed = async || node.get("/roster/v1/services/instances?service=orders").await;
+    assert_eq!(ips(&listed().await["instances"]), ["10.0.0.20", "10.0.0.5", "10.0.0.10"]);
+    for ip in ["10.0.0.20", "10.0.0.10", "10.0.0.5"] {
+        node.ok("DELETE", &format!("/nacos/v1/ns/instance?serviceName=orders&ip={ip}&port=80")).await;
+    }
+    node.ok("DELETE", "/nacos/v1/ns/service?serviceName=orders").await;
+    assert_eq!(ips(&listed().await["missing"]), ["10.0.0.5", "10.0.0.10", "10.0.0.20"]);
+    for query in ["text=ord", "failing=true"] {
+        let found = node.get(&format!("/roster/v1/services/search?{query}")).await;
+        assert_eq!(
+            (&found["services"][0]["vanished"], &found["totals"]["services"]),
+            (&json!(true), &json!(0)),
+            "{found}"
+        );
+    }
+    assert_eq!(node.get("/roster/v1/services/search").await["services"], json!([]));
+    let page = node.ok("GET", "/console/service?service=orders").await;
+    assert!(page.contains("Lost all instances") && page.matches("<tr class=\"lost\"").count() == 3, "{page}");
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_team_sees_only_the_losses_and_callers_of_its_namespace() {
+    let (node, admin) = start_as_recorded("an admin").await;
+    let grant = async |body: Value| ask(&node, "POST", "/roster/v1/access/grant", &admin, Some(&body)).await.0;
+    let team = json!({"role": "team-b", "namespace": "b", "action": "r", "user": "bea"});
+    let with = |name: &str, value: &str| {
+        let mut body = team.clone();
+        (body["password"], body[name]) = ("a password".into(), value.into());
+        body
+    };
+    for bad in [with("namespace", "*"), with("action", "x"), with("role", "ROLE_ADMIN"), with("password", "")] {
+        assert_eq!(grant(bad.clone()).await, 400, "{bad}");
+    }
+    assert_eq!((grant(with("user", "bea")).await, grant(team.clone()).await), (200, 200));
+    let bea = log_in(&node, "bea", "a password").await;
+    let get = async |token: &str, path: &str| ask(&node, "GET", &format!("/roster/v1{path}"), token, None).await.1;
+    assert!(get(&admin, "/access/audit").await.contains(r#""target":"role team-b""#));
+
+    let secret = Session::connect(&node).await;
+    let register = named("secret", json!({"type": "registerInstance", "instance": instance(80)}));
+    let subscribe = json!({"namespace": "b", "serviceName": "reports", "subscribe": true}).to_string();
+    for (kind, body) in [("InstanceRequest", register), ("SubscribeServiceRequest", subscribe)] {
+        secret.client.unary(signed(kind, &body, &admin)).await.expect("answered");
+    }
+    for service in ["reports&namespaceId=b", "secret-too"] {
+        for method in ["POST", "DELETE"] {
+            done(&node, method, &format!("/nacos/v1/ns/instance?ip=10.0.0.1&port=80&serviceName={service}"), &admin)
+                .await;
+        }
+    }
+    for path in
+        ["/losses", "/services/dependencies?namespace=b&service=reports", "/services/search?namespace=*&failing=true"]
+    {
+        eventually(async || get(&admin, path).await.contains("secret").then_some(())).await;
+        assert!(!get(&bea, path).await.contains("secret"), "{path}");
+    }
+    let losses = parsed(&get(&bea, "/losses").await);
+    let text = losses["incidents"][0]["text"].as_str().expect("a sentence");
+    assert!(
+        text.starts_with("reports lost its only instance") && text.ends_with("1 client subscribes to it"),
+        "{text}"
+    );
+    assert_eq!(
+        parsed(&get(&bea, "/namespaces").await),
+        json!([{"id": "b", "name": "b", "description": null, "created": false}])
+    );
+    node.stop().await;
+}
