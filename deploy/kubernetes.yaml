@@ -184,6 +184,7 @@ spec:
           httpGet:
             path: /v3/console/health/liveness
             port: http
+            scheme: HTTP
           periodSeconds: 2
           timeoutSeconds: 3
           failureThreshold: 60
@@ -191,6 +192,7 @@ spec:
           httpGet:
             path: /v3/console/health/liveness
             port: http
+            scheme: HTTP
           periodSeconds: 10
           timeoutSeconds: 5
           failureThreshold: 6
@@ -198,6 +200,7 @@ spec:
           httpGet:
             path: /v3/console/health/readiness
             port: http
+            scheme: HTTP
           periodSeconds: 2
           timeoutSeconds: 3
           failureThreshold: 2

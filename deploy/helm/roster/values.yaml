@@ -3,8 +3,10 @@
 # Number of nodes. Use an odd number. Additional nodes join by themselves. Before you reduce the number, let the last nodes
 # leave (docs/deploying.md).
 replicas: 3
-# Number of nodes that bootstrap the cluster together at the first start. Do not change it later.
+# Number of nodes that bootstrap the cluster together at the first start, or all if there are fewer. Do not change it later.
 initialMembers: 3
+# An upgrade that replaces pods is refused while a node is not available. Set this only for an upgrade that repairs the node.
+updateWhileUnavailable: false
 
 image:
   repository: roster

@@ -18,8 +18,34 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- define "roster.peers" -}}
 {{- $name := include "roster.name" . -}}
 {{- $all := list -}}
-{{- range $number := until (int .Values.initialMembers) -}}
+{{- range $number := until (int (min .Values.initialMembers (max 1 .Values.replicas))) -}}
 {{- $all = append $all (printf "%s-%d.%s-headless:8848" $name $number $name) -}}
 {{- end -}}
 {{- join "," $all -}}
+{{- end -}}
+
+{{/* Not empty if the nodes accept clients only with TLS. */}}
+{{- define "roster.onlyTls" -}}
+{{- if regexMatch `(?m)^\s*tls_client_certificate_required\s*=\s*true` .Values.settings -}}
+{{- fail "the probes of Kubernetes have no client certificate, so tls_client_certificate_required cannot be used" -}}
+{{- end -}}
+{{- regexFind `(?m)^\s*tls\s*=\s*["']only["']` .Values.settings -}}
+{{- end -}}
+
+{{/* Changes when an upgrade may replace the pods. */}}
+{{- define "roster.podChecksum" -}}
+{{- $values := omit .Values "replicas" "service" "networkPolicy" "updateWhileUnavailable" -}}
+{{- list $values (include "roster.peers" .) .Chart.Version .Chart.AppVersion | toJson | sha256sum -}}
+{{- end -}}
+
+{{/* Kubernetes would delete a healthy pod while another one is down, whatever the disruption budget says. */}}
+{{- define "roster.requireAllAvailable" -}}
+{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "roster.name" .) -}}
+{{- if and $running (not .Values.updateWhileUnavailable) -}}
+{{- $available := int (dig "status" "availableReplicas" 0 $running) -}}
+{{- $replaces := ne (dig "metadata" "annotations" "checksum/pods" "" $running) (include "roster.podChecksum" .) -}}
+{{- if and $replaces (gt (int .Values.replicas) 0) (lt $available (int $running.spec.replicas)) -}}
+{{- fail (printf "only %d of %d nodes are available, so an update could end the majority. Repair them, or use `helm rollback`. If this update is the repair, add --set updateWhileUnavailable=true" $available (int $running.spec.replicas)) -}}
+{{- end -}}
+{{- end -}}
 {{- end -}}

@@ -1,9 +1,13 @@
+{{- include "roster.requireAllAvailable" . }}
+{{- $onlyTls := include "roster.onlyTls" . }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ include "roster.name" . }}
   labels:
     {{- include "roster.labels" . | nindent 4 }}
+  annotations:
+    checksum/pods: {{ include "roster.podChecksum" . }}
 spec:
   serviceName: {{ include "roster.name" . }}-headless
   replicas: {{ .Values.replicas }}
@@ -26,7 +30,10 @@ spec:
       annotations:
         # Changed settings restart the nodes, one by one.
         checksum/settings: {{ .Values.settings | sha256sum }}
-        {{- with .Values.podAnnotations }}
+        {{- if $onlyTls }}
+        prometheus.io/scheme: https
+        {{- end }}
+        {{- with omit .Values.podAnnotations (ternary "prometheus.io/scheme" "" (ne $onlyTls "")) }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
@@ -107,6 +114,13 @@ spec:
             secretKeyRef:
               name: {{ .Values.secret | default (include "roster.name" .) }}
               key: admin-password
+        {{- if $onlyTls }}
+        # For commands in this container.
+        - name: ROSTER_SERVER
+          value: https://$(POD_NAME).$(HEADLESS).{{ .Release.Namespace }}:8848
+        - name: ROSTER_CA
+          value: /etc/roster-certificates/ca.pem
+        {{- end }}
         # The first pods bootstrap the cluster together, and later ones join it. The address of a node is the name of its pod,
         # which never changes, although the IP address does.
         command: [/bin/sh, -ec]
@@ -131,6 +145,7 @@ spec:
           httpGet:
             path: /v3/console/health/liveness
             port: http
+            scheme: {{ if $onlyTls }}HTTPS{{ else }}HTTP{{ end }}
           periodSeconds: 2
           timeoutSeconds: 3
           failureThreshold: 60
@@ -139,6 +154,7 @@ spec:
           httpGet:
             path: /v3/console/health/liveness
             port: http
+            scheme: {{ if $onlyTls }}HTTPS{{ else }}HTTP{{ end }}
           periodSeconds: 10
           timeoutSeconds: 5
           failureThreshold: 6
@@ -147,6 +163,7 @@ spec:
           httpGet:
             path: /v3/console/health/readiness
             port: http
+            scheme: {{ if $onlyTls }}HTTPS{{ else }}HTTP{{ end }}
           periodSeconds: 2
           timeoutSeconds: 3
           failureThreshold: 2
