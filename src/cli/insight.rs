@@ -39,8 +39,6 @@ pub(super) async fn losses(target: &ApiArgs) -> anyhow::Result<ExitCode> {
     }
     if lines.is_empty() {
         lines.push("No service has lost instances.".into());
-    } else if answer["more"] != 0 {
-        lines.push(format!("{} more services have lost instances.", answer["more"]));
     }
     say_missing(&answer);
     target.report(&answer, &lines.join("\n"))

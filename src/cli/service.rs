@@ -131,6 +131,9 @@ async fn search(
         let healthy = match (service["instances"] == 0, service["failing"] == true, service["vanished"] == true) {
             (true, true, _) => "all lost".to_owned(),
             (true, _, true) => "vanished".to_owned(),
+            _ if service["lost"] != 0 => {
+                format!("{} of {}, {} lost", service["healthy"], service["instances"], service["lost"])
+            }
             _ => format!("{} of {}", service["healthy"], service["instances"]),
         };
         table.add_row([

@@ -35,8 +35,8 @@ pub enum EventKind {
     Changed { client: ClientId, published: HybridTime, changes: InstanceDiff, cause: Cause },
     /// Heartbeats of an instance are missing, or it sends them again.
     Health { client: ClientId, healthy: bool, cause: Cause },
-    /// A registration ended. `zone` is where the instance ran, or empty.
-    Ended { client: ClientId, published: HybridTime, cause: Cause, zone: CompactString },
+    /// A registration ended. `zone` is where the instance ran, or empty. `healthy` ignores probes.
+    Ended { client: ClientId, published: HybridTime, cause: Cause, zone: CompactString, healthy: bool },
     /// A health check found out that an instance works, or not.
     Checked { healthy: bool, reason: CompactString, since: HybridTime, by: NodeId },
     /// Somebody set weight, `enabled` and metadata of an instance, or took that back. `changes` is what lists show differently.

@@ -14,6 +14,7 @@ use crate::{
     },
     model::{ClientId, Namespace, ServiceKey, Switches},
     ops::Ops,
+    runtime::Runtime,
     wire::EncodedList,
 };
 
@@ -24,6 +25,11 @@ impl Protected for AllServices {
     fn target(&self) -> AccessTarget {
         AccessTarget::Services(self.0.as_deref().map_or_else(ResourcePath::everything, ResourcePath::namespace))
     }
+}
+
+/// All services, for the tracker of losses. Whoever reads from it must leave out what their principal may not read.
+pub(super) fn tracked_views(runtime: &Runtime) -> &Views {
+    runtime.reader().views()
 }
 
 impl Ops {

@@ -109,6 +109,7 @@ fn dashboard_expressions() -> Vec<String> {
 fn labels() -> BTreeMap<String, BTreeSet<String>> {
     let documented: BTreeMap<&str, &[&str]> = BTreeMap::from([
         (names::DISCONNECTIONS, &["reason"][..]),
+        (names::LOSSES, &["lost", "subscribed"]),
         (names::PUSHES, &["result"]),
         (names::UDP_PUSHES, &["result"]),
         (names::DNS_QUERIES, &["result"]),

@@ -293,7 +293,7 @@ async fn changes_by_people_are_in_the_audit_trail_without_secrets() {
     );
     let [_, _, refused, _, protected, created, updated] = &all[..] else { unreachable!("seven") };
     let shown = |entry: &Value| json!([entry["user"], entry["from"], entry["target"], entry["status"]]);
-    assert_eq!(shown(updated), json!(["nacos", "127.0.0.1", "public:DEFAULT_GROUP:naming/orders", 200]));
+    assert_eq!(shown(updated), json!(["nacos", "127.0.0.1", "public:DEFAULT_GROUP:naming/orders 10.0.0.1:80", 200]));
     assert_eq!((&updated["before"]["weight"], &updated["after"]["weight"]), (&json!(1.0), &json!(5.0)), "{updated}");
     assert_eq!(protected["after"]["protectThreshold"], json!(0.5), "{protected}");
     assert_eq!((&created["request"], &refused["status"]), (&json!({"username": "ann"}), &json!(400)));

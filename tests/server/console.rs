@@ -88,7 +88,7 @@ async fn people_find_the_console_and_its_first_page_is_small() {
     }
     let (_, first) = page(&node, "/console/", &[]).await;
     let mut bytes = first.len();
-    assert_eq!(assets(&first).len(), 3, "{first}");
+    assert_eq!(assets(&first).len(), 6, "{first}");
     for asset in assets(&first) {
         let answer = ask(&node, "GET", asset, &[("Accept-Encoding", "br, gzip")], None).await;
         assert_eq!((answer.status, answer.header("content-encoding")), (200, Some("gzip")), "{asset}");
@@ -192,7 +192,7 @@ async fn lists_are_split_into_pages_and_searched() {
     for number in 0..51 {
         register(&node, &format!("s{number:02}"), "").await;
     }
-    let rows = |shown: &str| shown.matches("data-key=").count();
+    let rows = |shown: &str| shown.matches("<tr data-key=").count();
     let (_, first) = page(&node, "/console/services", &[]).await;
     assert!(rows(&first) == 50 && !first.contains("rel=\"prev\""), "{first}");
     let next = first.split("href=\"").find(|link| link.contains("rel=\"next\"")).expect("a link to the next page");

@@ -21,7 +21,7 @@ async fn a_vanished_service_is_found_with_its_missing_instances() {
         node.ok("DELETE", &format!("/nacos/v1/ns/instance?serviceName=orders&ip={ip}&port=80")).await;
     }
     node.ok("DELETE", "/nacos/v1/ns/service?serviceName=orders").await;
-    assert_eq!(ips(&listed().await["missing"]), ["10.0.0.5", "10.0.0.10", "10.0.0.20"]);
+    assert_eq!(ips(&listed().await["missing"]), ["10.0.0.5", "10.0.0.10"], "the third one never served");
     for query in ["text=ord", "failing=true"] {
         let found = node.get(&format!("/roster/v1/services/search?{query}")).await;
         assert_eq!(
@@ -32,7 +32,7 @@ async fn a_vanished_service_is_found_with_its_missing_instances() {
     }
     assert_eq!(node.get("/roster/v1/services/search").await["services"], json!([]));
     let page = node.ok("GET", "/console/service?service=orders").await;
-    assert!(page.contains("Lost all instances") && page.matches("<tr class=\"lost\"").count() == 3, "{page}");
+    assert!(page.contains("Lost all instances") && page.matches("<tr class=\"lost\"").count() == 2, "{page}");
     node.stop().await;
 }
 
@@ -46,13 +46,16 @@ async fn a_team_sees_only_the_losses_and_callers_of_its_namespace() {
         (body["password"], body[name]) = ("a password".into(), value.into());
         body
     };
-    for bad in [with("namespace", "*"), with("action", "x"), with("role", "ROLE_ADMIN"), with("password", "")] {
+    for bad in [with("namespace", "*"), with("action", "x"), with("role", "ROLE_ADMIN"), with("namespace", "")] {
         assert_eq!(grant(bad.clone()).await, 400, "{bad}");
     }
-    assert_eq!((grant(with("user", "bea")).await, grant(team.clone()).await), (200, 200));
+    assert_eq!((grant(with("action", "rw")).await, grant(team.clone()).await), (200, 200));
     let bea = log_in(&node, "bea", "a password").await;
     let get = async |token: &str, path: &str| ask(&node, "GET", &format!("/roster/v1{path}"), token, None).await.1;
     assert!(get(&admin, "/access/audit").await.contains(r#""target":"role team-b""#));
+
+    let write = ask(&node, "POST", "/nacos/v1/ns/service?serviceName=s&namespaceId=b", &bea, None).await;
+    assert_eq!(write.0, 403, "the second grant replaced the first");
 
     let secret = Session::connect(&node).await;
     let register = named("secret", json!({"type": "registerInstance", "instance": instance(80)}));

@@ -24,7 +24,7 @@ async fn services_are_found_by_name_address_and_metadata() {
         assert_eq!(node.http("POST", &target).await, (200, "ok".into()));
     }
     let expected = json!({"namespace": "public", "group": "DEFAULT_GROUP", "name": "orders", "instances": 1, "healthy": 1, "callable": 1,
-        "matching": "zone=b"});
+        "failing": false, "lost": 0, "vanished": false, "matching": "zone=b"});
     assert_eq!(search(&node, "text=zone%3Db+ord").await["services"], json!([expected]));
     for (query, expected) in [
         ("", &["orders", "users"][..]),

@@ -18,7 +18,7 @@ use crate::{
     model::{DEFAULT_GROUP, DEFAULT_NAMESPACE},
 };
 
-/// The most incidents on the page.
+/// The most incidents on the page, and the most services that each one names.
 const INCIDENTS: usize = 20;
 
 /// The losses, as the API returns them.
@@ -26,7 +26,6 @@ const INCIDENTS: usize = 20;
 #[serde(rename_all = "camelCase")]
 struct LossListView {
     incidents: Vec<IncidentRow>,
-    more: usize,
     silent_nodes: Vec<String>,
 }
 
@@ -48,7 +47,7 @@ struct LossRow {
 impl LossListView {
     /// The number of services with losses that the page does not show.
     fn hidden(&self) -> usize {
-        self.more + self.incidents.iter().skip(INCIDENTS).map(|one| one.services.len()).sum::<usize>()
+        self.incidents.iter().skip(INCIDENTS).map(|one| one.services.len()).sum::<usize>()
     }
 }
 

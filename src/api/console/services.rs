@@ -68,7 +68,7 @@ pub(super) struct ServiceRow {
     pub(super) instances: usize,
     pub(super) healthy: usize,
     callable: usize,
-    failing: bool,
+    lost: usize,
     vanished: bool,
     #[serde(default)]
     unhealthy: Vec<Address>,
@@ -83,9 +83,9 @@ impl ServiceRow {
 
     /// Its state in a word, and the class of its color.
     pub(super) fn state(&self, text: &Texts) -> (&'static str, &'static str) {
-        match self.vanished && !self.failing {
+        match self.vanished && self.lost == 0 {
             true => (text.vanished, "idle"),
-            false => state(text, [self.instances, self.healthy, self.callable], self.failing),
+            false => state(text, [self.instances, self.healthy, self.callable], self.lost > 0),
         }
     }
 

@@ -10,7 +10,9 @@ use crate::{
     },
     auth::audit::{AuditEntry, differences},
     engine::acl::{AccessTarget, ResourcePath},
-    model::{Address, HostPort, MetadataOperation, NamespaceOperation, PersistentOperation, Proposal, limits},
+    model::{
+        Address, HostPort, MetadataOperation, NamespaceOperation, PersistentOperation, Proposal, ServiceKey, limits,
+    },
 };
 
 /// Of a request with more parameters, only those of its operation are recorded. The others could push them out of the entry.
@@ -25,6 +27,8 @@ pub(crate) struct AuditedChange {
     /// For the operation that shows what changes.
     params: Params,
     before: Value,
+    /// For a drain: its instance. The Nacos API does not show whether that is drained.
+    drain: Option<(ServiceKey, Address)>,
 }
 
 impl AuditedChange {
@@ -44,7 +48,14 @@ impl AuditedChange {
                 params.add(param.into(), value.clone());
             }
         }
-        Self { target: target.clone(), subject: None, request, before: current_state(context, params.clone()), params }
+        Self {
+            target: target.clone(),
+            subject: None,
+            drain: None,
+            request,
+            before: current_state(context, params.clone()),
+            params,
+        }
     }
 
     /// Notes the instance or the namespace that a proposal changes. Of several, only the first is shown.
@@ -75,7 +86,10 @@ impl AuditedChange {
             Proposal::Metadata(MetadataOperation::Override { amendments, .. }) => {
                 amendments.first().map(|(address, _)| of(address)).unwrap_or_default()
             }
-            Proposal::Metadata(MetadataOperation::Drain { address, .. }) => of(address),
+            Proposal::Metadata(MetadataOperation::Drain { service, address, .. }) => {
+                self.drain = Some((service.clone(), address.clone()));
+                of(address)
+            }
             Proposal::Instance(PersistentOperation::Health { ip, port, .. }) => {
                 of(&Address { ip: ip.clone(), port: *port, cluster: context.params.text("clusterName").into() })
             }
@@ -86,12 +100,24 @@ impl AuditedChange {
             _ => return,
         };
         part.into_iter().for_each(|(name, value)| self.params.add(name.into(), value));
-        self.before = current_state(context, self.params.clone());
+        self.before = self.state(context);
+    }
+
+    fn state(&self, context: &Context) -> Value {
+        let mut state = current_state(context, self.params.clone());
+        if let Some(((service, address), members)) = self.drain.as_ref().zip(state.as_object_mut())
+            && let Some(service) = context.api.authorizer.node().filter(context.operation, service)
+            && let Ok(Some((_, view))) = context.api.service(&service)
+        {
+            members.insert("drained".into(), view.is_drained(address).into());
+        }
+        state
     }
 
     /// Writes the change to the audit trail.
     pub(crate) fn end(self, context: &Context, status: StatusCode) -> impl Future<Output = ()> + use<> {
-        let (before, after) = differences(self.before, current_state(context, self.params));
+        let after = self.state(context);
+        let (before, after) = differences(self.before, after);
         let entry = context.principal.audit_entry(context.operation, &self.target);
         let entry = AuditEntry {
             target: self.subject.map_or(entry.target, Into::into),

@@ -119,13 +119,16 @@ struct GrantBody {
 }
 
 /// `POST /roster/v1/access/grant`: lets a role use a namespace, and gives the role to a user. With a password the user is created.
-/// These are up to three changes. If one fails, the request can be repeated without the password.
+/// It replaces what the role could do with the whole namespace before. These are several changes. If one fails, the request can be repeated without the password.
 pub(crate) async fn grant(context: &Context) -> ApiResult {
     let (Context { api, principal, .. }, GrantBody { role, namespace, action, user, password }) =
         (context, context.body()?);
     check_account_name("role", &role).and(check_account_name("user", &user)).map_err(bad_request)?;
     if role == ADMIN_ROLE {
         return Err(bad_request(format!("{ADMIN_ROLE} may do everything; choose another role")));
+    }
+    if namespace.trim().is_empty() {
+        return Err(bad_request("Param 'namespace' is blank"));
     }
     let namespace = ServiceKey::new(&namespace, "", "").map_err(bad_request)?.namespace;
     let (resource, action) =
@@ -140,7 +143,12 @@ pub(crate) async fn grant(context: &Context) -> ApiResult {
     if !api.authorizer.rules().members().any(|known| *known == member) {
         changes.push(AccessOperation::AddRole(member));
     }
-    changes.push(AccessOperation::AddPermission(Permission { role: role.into(), resource, action }));
+    let (rules, new) = (api.authorizer.rules(), Permission { role: role.into(), resource, action });
+    let replaced =
+        rules.permissions().filter(|old| (&old.role, &old.resource) == (&new.role, &new.resource) && **old != new);
+    let replaced: Vec<_> = replaced.cloned().map(AccessOperation::RemovePermission).collect();
+    changes.push(AccessOperation::AddPermission(new));
+    changes.extend(replaced);
     for change in changes {
         context.propose(context.authorize(Proposal::Access(change))?).await?;
     }

@@ -46,7 +46,7 @@ pub(crate) async fn losses(context: &Context) -> ApiResult {
         json!({"text": report.describe(incident), "cause": cause, "host": host, "services": services})
     });
     let incidents: Value = incidents.collect();
-    Ok(json_response(&json!({"incidents": incidents, "more": report.more, "silentNodes": report.silent})))
+    Ok(json_response(&json!({"incidents": incidents, "silentNodes": report.silent})))
 }
 
 /// `GET /roster/v1/services/dependencies?namespace=&group=&service=`

@@ -52,7 +52,7 @@ pub(crate) async fn search(context: &Context) -> ApiResult {
 }
 
 fn encode(
-    SearchHit { service, instances, healthy, callable, is_listed, is_failing, unhealthy, matching }: &SearchHit,
+    SearchHit { service, instances, healthy, callable, is_listed, is_failing, lost, unhealthy, matching }: &SearchHit,
 ) -> Value {
     let mut hit = json!({
         "namespace": service.namespace,
@@ -62,6 +62,7 @@ fn encode(
         "healthy": healthy,
         "callable": callable,
         "failing": is_failing,
+        "lost": lost,
         "vanished": !is_listed,
     });
     if !unhealthy.is_empty() {

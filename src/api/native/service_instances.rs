@@ -148,7 +148,7 @@ fn to_json<'a>(
         host: HostJson::new(service, instance, instance.healthy, !client.is_persistent()),
         health_reason: status.map(|status| status.reason.clone()),
         health_since: status.map(|status| status.since.millis()),
-        drained: view.drained(address).is_some_and(|drained| drained.at >= published),
+        drained: view.is_drained(address),
         client: client.as_str(),
         registered_at: (!client.is_persistent()).then_some(published.millis()),
         node: owners.get(client).and_then(|owner| main_address(cluster, *owner)),

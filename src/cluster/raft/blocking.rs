@@ -20,7 +20,7 @@ where
 #[cfg(test)]
 pub(crate) mod simulated {
     use std::{
-        cell::RefCell,
+        cell::{Cell, RefCell},
         io,
         panic::resume_unwind,
         process::abort,
@@ -36,6 +36,8 @@ pub(crate) mod simulated {
 
     thread_local! {
         static PAUSE: RefCell<Option<(SyncSender<()>, Receiver<()>)>> = const { RefCell::new(None) };
+        /// How many more pauses the sync of a member's identity takes.
+        pub(crate) static SLOW_SYNC: Cell<usize> = const { Cell::new(0) };
     }
 
     /// A thread that continues when it is told to. If this is dropped, the thread ends at its next pause.
@@ -60,9 +62,10 @@ pub(crate) mod simulated {
 
     pub(super) async fn run<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
         let ((pause, pauses), (go_on, goes_on)) = (sync_channel(1), sync_channel(1));
-        let runtime = tokio::runtime::Handle::current();
+        let (runtime, slow_sync) = (tokio::runtime::Handle::current(), SLOW_SYNC.get());
         let thread = thread::spawn(move || {
             let _simulated_time = runtime.enter();
+            SLOW_SYNC.set(slow_sync);
             PAUSE.set(Some((pause, goes_on)));
             let done = work();
             PAUSE.set(None);
@@ -76,6 +79,11 @@ pub(crate) mod simulated {
         }
         let done = worker.end().expect("ended once");
         done.map_err(|_| io::Error::other("the work panicked"))
+    }
+
+    /// To be called when the identity is in its file.
+    pub(crate) fn sync_takes_time() {
+        (0..SLOW_SYNC.get()).for_each(|_| disk_takes_time());
     }
 
     /// To be called where a file is written.

@@ -255,8 +255,9 @@ impl Group {
                 return Err("this node was removed; empty its directory before it joins again".into());
             }
         }
-        self.store_identity(identity).await;
-        Ok(())
+        // The caller may give up while the disk works. Then the identity would be stored, and raft would never hear of it.
+        let group = self.arc();
+        tokio::spawn(async move { group.store_identity(identity).await }).await.map_err(|panic| panic.to_string())
     }
 
     /// Stores the identity of this node. If it is a new one, raft is started with it.

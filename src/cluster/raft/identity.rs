@@ -145,7 +145,10 @@ impl IdentityFile {
 
     /// Stores an identity whose store does not exist yet. Durable when this returns.
     pub(super) fn store(&self, identity: MemberIdentity) -> Result<(), MemberIdentityError> {
-        self.write(identity, Stage::New)
+        let written = self.write(identity, Stage::New);
+        #[cfg(test)]
+        crate::cluster::raft::blocking::simulated::sync_takes_time();
+        written
     }
 
     /// Records that the store exists. Durable when this returns.

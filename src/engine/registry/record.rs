@@ -159,6 +159,20 @@ impl ServiceView {
         self.record.as_ref()?.overrides.get(address)?.drained
     }
 
+    /// Whether a drain hides the instance at an address.
+    pub(crate) fn is_drained(&self, address: &Address) -> bool {
+        let published = self.publisher_at(address).map(|publisher| publisher.publication.published).unwrap_or_default();
+        self.drained(address).is_some_and(|drained| drained.at >= published)
+    }
+
+    /// Whether an operator drained or disabled the instance at an address, even if it has ended.
+    pub(crate) fn is_withdrawn(&self, address: &Address) -> bool {
+        let set = self.record.as_ref().and_then(|record| record.overrides.get(address));
+        set.is_some_and(|set| {
+            set.drained.is_some() || set.value.as_ref().is_some_and(|value| value.enabled == Some(false))
+        })
+    }
+
     /// Whether somebody publishes an instance with this address.
     pub(super) fn has(&self, address: &Address) -> bool {
         self.at(address.parts()).next().is_some()

@@ -250,7 +250,13 @@ fn compare(
                 let (client, published) = (client.id.clone(), publication.published);
                 add(
                     instance,
-                    EventKind::Ended { client, published, cause: cause.clone(), zone: instance.zone().into() },
+                    EventKind::Ended {
+                        client,
+                        published,
+                        cause: cause.clone(),
+                        zone: instance.zone().into(),
+                        healthy: instance.healthy,
+                    },
                 );
             }
         }

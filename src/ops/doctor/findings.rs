@@ -180,10 +180,16 @@ fn command(ServiceKey { namespace, group, name }: &ServiceKey, address: &str) ->
     quoted.collect::<Vec<_>>().join(" ")
 }
 
-/// Services that have no instance that works, or lost all.
-fn of_failing(language: Language, search: &SearchIndex) -> Vec<Finding> {
+/// Services that have no instance that works, or have subscribers and lost all.
+fn of_failing(language: Language, search: &SearchIndex, views: &Views) -> Vec<Finding> {
     let query = SearchQuery { failing: true, size: NAMED, ..SearchQuery::default() };
-    let found = search.find(&query, |_| true).unwrap_or_default().found;
+    let matters = |key: &ServiceKey| {
+        views
+            .find(key)
+            .map(|service| service.view())
+            .is_some_and(|view| view.instances > 0 || !view.subscribers.is_empty())
+    };
+    let found = search.find(&query, matters).unwrap_or_default().found;
     let all = found.into_iter().map(|found| {
         let (ServiceKey { namespace, group, name }, count) = (&*found.service, found.instances);
         let command = command(&found.service, "");
@@ -310,7 +316,7 @@ impl Ops {
             let awaited = awaited.iter().take(NAMED).map(|service| of_awaited(language, service, views));
             let long = search.long_names().take(limits::FOUND).filter_map(|name| views.find(name));
             let long = long.filter_map(|service| of_long_name(language, &service)).take(NAMED);
-            of_failing(language, search).into_iter().chain(awaited).chain(long).collect::<Vec<_>>()
+            of_failing(language, search, views).into_iter().chain(awaited).chain(long).collect::<Vec<_>>()
         });
         all.extend(of_services.await?);
         if let Some(recorder) = self.recorder.as_ref().filter(|_| recorded) {

@@ -24,7 +24,7 @@ pub(crate) fn describe_operation(language: Language, kind: &EventKind) -> Option
         }
         EventKind::Set { value: Some(value), .. } => {
             let value = set(language, value);
-            phrase!(language, "{who} set {value}. Lists did not change.", "{who}设置了{value}。列表没有变化。")
+            phrase!(language, "{who} set {value}.", "{who}设置了{value}。")
         }
         EventKind::Set { value: None, .. } => {
             phrase!(language, "{who} removed what was set on it.", "{who}清除了对它的手动设置。")

@@ -26,7 +26,13 @@ fn registered(at: Millis, client: &str, published: Millis, cause: Cause) -> Even
 fn ended(at: Millis, client: &str, published: Millis, cause: Cause) -> Event {
     of_instance(
         at,
-        EventKind::Ended { client: client.into(), published: HybridTime::at(published), cause, zone: "".into() },
+        EventKind::Ended {
+            client: client.into(),
+            published: HybridTime::at(published),
+            cause,
+            zone: "".into(),
+            healthy: true,
+        },
     )
 }
 

@@ -21,8 +21,10 @@ use crate::{
     runtime::metrics::names,
 };
 
-/// The most services in a report.
-const MAX_SERVICES: usize = 200;
+/// The most services whose callers are looked up for a report.
+const MAX_SERVICES: usize = 1_000;
+/// The instances of a process or a machine that dies depart within this time.
+const BURST: Millis = 2_000;
 /// Losses that are further apart have no common cause. Heartbeats and leases end within this time.
 const SAME_INCIDENT: Millis = 60_000;
 
@@ -41,20 +43,19 @@ pub(crate) enum CommonCause {
 pub(crate) struct ServiceLoss {
     pub(crate) loss: Loss,
     pub(crate) dependencies: Dependencies,
-    causes: Vec<CommonCause>,
+    /// Each with the number of instances that it explains.
+    causes: Vec<(CommonCause, usize)>,
 }
 
 /// The loss of one service, or losses with a common cause. The worst comes first.
-pub(crate) struct Incident {
+pub(crate) struct LossGroup {
     pub(crate) cause: Option<CommonCause>,
     pub(crate) services: Vec<ServiceLoss>,
 }
 
 /// All incidents, the worst first.
 pub(crate) struct LossReport {
-    pub(crate) incidents: Vec<Incident>,
-    /// Services with losses that did not fit in.
-    pub(crate) more: usize,
+    pub(crate) incidents: Vec<LossGroup>,
     /// Nodes whose subscribers are unknown.
     pub(crate) silent: Vec<CompactString>,
     /// The hybrid time, in milliseconds.
@@ -63,70 +64,78 @@ pub(crate) struct LossReport {
     names: Timeline,
 }
 
-impl Loss {
-    /// The greater the worse: a service with subscribers, a greater share, more instances.
-    fn severity(&self, is_subscribed: bool) -> impl Ord + use<> {
-        (is_subscribed && self.left == 0, 1_000 * self.lost / (self.lost + self.left), is_subscribed, self.lost)
-    }
-}
-
 impl ServiceLoss {
-    fn severity(&self) -> impl Ord + use<> {
-        let Dependencies { subscribers, callers, .. } = &self.dependencies;
-        let (is_outage, share) = (*subscribers > 0 && self.loss.left == 0, self.loss.severity(*subscribers > 0));
-        (*subscribers > 0, is_outage, share, callers.len(), *subscribers, Reverse(self.loss.service.clone()))
+    /// The host that explains its last departures.
+    fn host(&self) -> Option<&CommonCause> {
+        self.causes.iter().map(|(cause, _)| cause).find(|cause| matches!(cause, CommonCause::Host(_)))
     }
 }
 
-/// What all lost instances of a service have in common.
-fn causes(tracker: &LossTracker, service: &ServiceKey) -> Vec<CommonCause> {
+/// The greater the worse: outages of services with subscribers, any subscribers, and then the shares that were lost.
+fn severity(services: &[ServiceLoss]) -> impl Ord + use<> {
+    let subscribed = || services.iter().filter(|one| one.dependencies.subscribers > 0);
+    let shares: usize =
+        services.iter().map(|ServiceLoss { loss, .. }| 1_000 * loss.lost / (loss.lost + loss.left)).sum();
+    let subscribers: u64 = subscribed().map(|one| one.dependencies.subscribers).sum();
+    let outages = subscribed().filter(|one| one.loss.left == 0).count();
+    (outages, subscribers > 0, shares, subscribers, Reverse(services[0].loss.service.clone()))
+}
+
+/// What the lost instances of a service have in common: all of them, or the last ones if the service still works.
+fn causes(tracker: &LossTracker, loss: &Loss) -> Vec<(CommonCause, usize)> {
     let shared = |of: fn(&Departure) -> Option<CommonCause>| {
-        let mut all = tracker.lost(service).map(of);
-        all.next().flatten().filter(|first| all.all(|other| other.as_ref() == Some(first)))
+        let last = of(tracker.lost(&loss.service).max_by_key(|one| one.at)?)?;
+        let (same, other): (Vec<_>, Vec<_>) =
+            tracker.lost(&loss.service).partition(|one| of(one).as_ref() == Some(&last));
+        other.iter().all(|one| loss.left > 0 && one.at + BURST < loss.at).then_some((last, same.len()))
     };
     let node = shared(|one| match one.cause.as_ref()?.origin().0 {
         Cause::LeaseOver(node) => Some(CommonCause::Node(*node)),
         _ => None,
     });
-    let host = shared(|one| Some(CommonCause::Host(one.address.ip.clone())));
-    [node, tracker.dead_zone(service).cloned().map(CommonCause::Zone), host].into_iter().flatten().collect()
+    let zone = tracker.dead_zone(&loss.service).map(|zone| (CommonCause::Zone(zone.clone()), loss.lost));
+    [node, zone, shared(|one| Some(CommonCause::Host(one.address.ip.clone())))].into_iter().flatten().collect()
+}
+
+/// A zone is only to blame if several hosts failed there, and a service lives on elsewhere.
+fn is_zone_failure(services: &[&ServiceLoss]) -> bool {
+    let host = services[0].host();
+    (host.is_none() || services.iter().any(|one| one.host() != host)) && services.iter().any(|one| one.loss.left > 0)
 }
 
 /// Puts losses together that have a common cause and happened at about the same time.
-fn incidents(all: Vec<ServiceLoss>) -> Vec<Incident> {
+fn incidents(all: Vec<ServiceLoss>) -> Vec<LossGroup> {
     let mut by_cause = BTreeMap::<CommonCause, Vec<(Millis, usize)>>::new();
     for (place, one) in all.iter().enumerate() {
-        one.causes.iter().for_each(|cause| by_cause.entry(cause.clone()).or_default().push((one.loss.at, place)));
+        one.causes.iter().for_each(|(cause, _)| by_cause.entry(cause.clone()).or_default().push((one.loss.at, place)));
     }
     let (mut single, mut incidents): (Vec<_>, Vec<_>) = (all.into_iter().map(Some).collect(), Vec::new());
     for (cause, mut members) in by_cause {
         members.retain(|(_, place)| single[*place].is_some());
         members.sort_unstable();
         for together in members.chunk_by(|a, b| b.0 - a.0 <= SAME_INCIDENT).filter(|together| together.len() > 1) {
-            let host =
-                |place: usize| single[place].as_ref()?.causes.last().filter(|it| matches!(it, CommonCause::Host(_)));
-            let first = host(together[0].1);
-            let is_one_host = first.is_some() && together.iter().all(|(_, place)| host(*place) == first);
-            if !(is_one_host && matches!(cause, CommonCause::Zone(_))) {
-                let services = together.iter().filter_map(|(_, place)| single[*place].take()).collect();
-                incidents.push(Incident { cause: Some(cause.clone()), services });
+            let services: Vec<_> = together.iter().filter_map(|(_, place)| single[*place].as_ref()).collect();
+            if !matches!(cause, CommonCause::Zone(_)) || is_zone_failure(&services) {
+                let mut services: Vec<_> = together.iter().filter_map(|(_, place)| single[*place].take()).collect();
+                services.sort_by_cached_key(|one| Reverse(severity(std::slice::from_ref(one))));
+                incidents.push(LossGroup { cause: Some(cause.clone()), services });
             }
         }
     }
-    incidents.extend(single.into_iter().flatten().map(|one| Incident { cause: None, services: vec![one] }));
-    incidents.iter_mut().for_each(|one| one.services.sort_by_cached_key(|one| Reverse(one.severity())));
-    incidents.sort_by_cached_key(|one| Reverse(one.services[0].severity()));
+    incidents.extend(single.into_iter().flatten().map(|one| LossGroup { cause: None, services: vec![one] }));
+    incidents.sort_by_cached_key(|one| Reverse(severity(&one.services)));
     incidents
 }
 
 impl LossReport {
     /// An incident in one sentence.
-    pub(crate) fn describe(&self, Incident { cause, services }: &Incident) -> String {
+    pub(crate) fn describe(&self, LossGroup { cause, services }: &LossGroup) -> String {
         let (language, first, count) = (self.names.language, &services[0].loss, services.len());
         let at = services.iter().map(|one| one.loss.at).max().unwrap_or_default();
-        let (ago, lost) =
-            (span(language, self.now.saturating_sub(at).max(1_000)), services.iter().map(|one| one.loss.lost));
-        let (lost, had, name) = (lost.sum::<usize>(), first.lost + first.left, &first.service.name);
+        let explained = services.iter().flat_map(|one| &one.causes).filter(|(of, _)| Some(of) == cause.as_ref());
+        let lost = if cause.is_some() { explained.map(|(_, count)| count).sum() } else { first.lost };
+        let (ago, had, name) =
+            (span(language, self.now.saturating_sub(at).max(1_000)), first.lost + first.left, &first.service.name);
         let place = cause.as_ref().map(|cause| match cause {
             CommonCause::Host(host) => phrase!(language, "on the host {host}", "在主机 {host} 上"),
             CommonCause::Zone(zone) => phrase!(language, "in the zone {zone}", "在可用区 {zone} 中"),
@@ -186,29 +195,17 @@ impl Ops {
         let (recorder, reader) = (self.recorder.as_ref().ok_or(OpsError::RecorderOff)?, principal.clone());
         let found = recorder.with_losses(move |tracker, views| {
             let mut all: Vec<Loss> = tracker.losses().filter(|loss| reader.may_read(&loss.service)).collect();
-            all.sort_by_cached_key(|loss| {
-                let is_subscribed = loss.is_subscribed(views);
-                Reverse((is_subscribed || !loss.is_old, loss.severity(is_subscribed)))
-            });
-            let more = all.split_off(all.len().min(MAX_SERVICES)).iter().filter(|loss| !loss.is_old).count();
-            (all.into_iter().map(|loss| (causes(tracker, &loss.service), loss)).collect::<Vec<_>>(), more)
+            // Subscribers at other nodes are not known yet.
+            all.sort_by_cached_key(|loss| (!loss.is_subscribed(views), loss.is_old, Reverse(loss.at)));
+            all.into_iter().map(|loss| (causes(tracker, &loss), loss)).collect::<Vec<_>>()
         });
-        let (all, more) = found.await?;
-        let keys = all.iter().map(|(_, loss)| ServiceKey::clone(&loss.service)).collect();
+        let all = found.await?;
+        let keys = all.iter().take(MAX_SERVICES).map(|(_, loss)| ServiceKey::clone(&loss.service)).collect();
         let (dependencies, silent) = self.gather_dependencies(principal, keys, false).await?;
-        let all = all.into_iter().zip(dependencies).map(|((causes, loss), dependencies)| ServiceLoss {
-            loss,
-            dependencies,
-            causes,
-        });
+        let all = all.into_iter().zip(dependencies.into_iter().chain(std::iter::repeat_with(Dependencies::default)));
+        let all = all.map(|((causes, loss), dependencies)| ServiceLoss { loss, dependencies, causes });
         let incidents = incidents(all.filter(|one| !one.loss.is_old || one.dependencies.subscribers > 0).collect());
-        Ok(LossReport {
-            incidents,
-            more,
-            silent,
-            now: self.connections.runtime().time(),
-            names: self.node_names(language),
-        })
+        Ok(LossReport { incidents, silent, now: self.connections.runtime().time(), names: self.node_names(language) })
     }
 
     /// The instances that a service lost, each with the reason. Their times are milliseconds since 1970.

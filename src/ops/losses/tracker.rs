@@ -6,7 +6,7 @@
 
 use std::{
     cmp::Reverse,
-    collections::{BTreeMap, BTreeSet, HashMap, HashSet},
+    collections::{BTreeMap, HashMap, HashSet},
     mem::take,
     sync::Arc,
 };
@@ -40,8 +40,10 @@ pub(crate) struct Departure {
     pub(super) zone: CompactString,
     /// 0 if it is unknown.
     registered: Millis,
-    /// Whether it was deregistered, closed its connection, or was drained before.
+    /// Whether it was deregistered, closed its connection, or was drained or disabled before.
     is_orderly: bool,
+    /// False if it ended while it was unhealthy. Then it had departed before, or never served.
+    was_healthy: bool,
 }
 
 /// What a service lost.
@@ -56,6 +58,14 @@ pub(crate) struct Loss {
     pub(crate) at: Millis,
     /// Whether it is so old that only its subscribers still make it matter.
     pub(super) is_old: bool,
+}
+
+/// The services that a search would not show as they are.
+pub(crate) struct LossSummary {
+    /// Those that vanished, and those that lost all instances, each with whether it lost them.
+    pub(crate) absent: BTreeMap<Arc<ServiceKey>, bool>,
+    /// How many instances each service with a loss has lost.
+    pub(crate) lost: BTreeMap<Arc<ServiceKey>, usize>,
 }
 
 /// A service that had departures lately.
@@ -83,7 +93,7 @@ pub(crate) struct LossTracker {
     vanished: BTreeMap<Arc<ServiceKey>, Millis>,
     /// At least the number of services and departures.
     size: usize,
-    /// Grows when [`LossTracker::absent`] may have changed.
+    /// Grows when [`LossTracker::summary`] may have changed.
     version: u64,
     now: Millis,
     expired_at: Millis,
@@ -96,13 +106,14 @@ impl Departure {
             EventKind::Health { healthy: false, .. } | EventKind::Checked { healthy: false, .. } => Default::default(),
             _ => return None,
         };
+        let was_healthy = !matches!(kind, EventKind::Ended { healthy: false, .. });
         let is_orderly = kind.cause().is_some_and(|cause| {
             use CloseReason::{StreamEnded, TransportEnded};
             let cause = cause.origin().0;
             matches!(cause, Cause::Client | Cause::Request(_) | Cause::Committed(_) | Cause::Instead | Cause::Replaced)
                 || matches!(cause, Cause::Closed(TransportEnded | StreamEnded))
         });
-        Some(Self { address: address.clone()?, at: at.millis(), cause, zone, registered, is_orderly })
+        Some(Self { address: address.clone()?, at: at.millis(), cause, zone, registered, is_orderly, was_healthy })
     }
 
     /// Instances that were registered later may be its replacements.
@@ -158,13 +169,17 @@ impl TrackedService {
     fn take_fresh(&mut self, view: Option<&ServiceView>) -> Vec<Departure> {
         let mut fresh = take(&mut self.fresh);
         fresh.sort_by_key(|one| one.at);
-        let mut newest: BTreeMap<Address, Departure> =
-            fresh.into_iter().map(|one| (one.address.clone(), one)).collect();
-        for one in newest.values_mut() {
-            one.is_orderly |= view.is_some_and(|view| view.drained(&one.address).is_some());
+        let mut newest = BTreeMap::<Address, Departure>::new();
+        for mut one in fresh {
+            one.was_healthy |= newest.get(&one.address).is_some_and(|earlier| earlier.was_healthy);
+            one.is_orderly |= view.is_some_and(|view| view.is_withdrawn(&one.address));
+            if let Some(publisher) = view.and_then(|view| view.publisher_at(&one.address)) {
+                one.registered = publisher.publication.published.millis();
+            }
             if let Some((_, instance)) = view.and_then(|view| view.instance(&one.address)) {
                 one.zone = instance.zone().into();
             }
+            newest.insert(one.address.clone(), one);
         }
         self.covered.retain(|one| !newest.contains_key(&one.address));
         for known in &mut self.missing {
@@ -173,12 +188,13 @@ impl TrackedService {
                 *known = Departure { at: known.at, ..later };
             }
         }
-        newest.into_values().collect()
+        newest.into_values().filter(|one| one.was_healthy).collect()
     }
 
-    /// The missing instances that count.
+    /// The missing instances that count. A scale-in before a crash is no part of the loss.
     fn lost(&self) -> impl Iterator<Item = &Departure> {
-        self.missing.iter().filter(|one| self.healthy == 0 || !one.is_orderly)
+        let crash = self.missing.iter().filter(|one| !one.is_orderly).map(|one| one.at).min().unwrap_or_default();
+        self.missing.iter().filter(move |one| !one.is_orderly || (self.healthy == 0 && one.at + TOGETHER > crash))
     }
 
     fn loss(&self, service: &Arc<ServiceKey>, now: Millis) -> Option<Loss> {
@@ -296,15 +312,19 @@ impl LossTracker {
         self.services.get(service)?.dead_zone.as_ref()
     }
 
-    /// The services that vanished or lost all instances, each with whether it is failing. None if nothing has changed since
-    /// `version`, which is updated.
-    pub(crate) fn absent(&self, version: &mut u64, views: &Views) -> Option<BTreeMap<Arc<ServiceKey>, bool>> {
+    /// What a search needs to know. None if nothing has changed since `version`, which is updated.
+    pub(crate) fn summary(&self, version: &mut u64, views: &Views) -> Option<LossSummary> {
         if std::mem::replace(version, self.version) == self.version {
             return None;
         }
-        let is_empty = |key: &ServiceKey| views.find(key).is_none_or(|service| service.view().instances == 0);
-        let failing = self.current(views).filter(|loss| loss.left == 0 && is_empty(&loss.service));
-        let failing: BTreeSet<_> = failing.map(|loss| loss.service).collect();
-        Some(self.vanished.keys().chain(&failing).map(|key| (key.clone(), failing.contains(key))).collect())
+        let absent = self.vanished.keys().map(|key| (key.clone(), false)).collect();
+        let mut summary = LossSummary { absent, lost: BTreeMap::new() };
+        for Loss { service, lost, left, .. } in self.current(views) {
+            if left == 0 && views.find(&service).is_none_or(|service| service.view().instances == 0) {
+                summary.absent.insert(service.clone(), true);
+            }
+            summary.lost.insert(service, lost);
+        }
+        Some(summary)
     }
 }

@@ -40,7 +40,8 @@ impl Fleet {
 
     fn publish(&mut self, service: &str, host: u8, content: Published, kind: impl FnOnce(ClientId) -> EventKind) {
         let (client, at) = (ClientId::from(format!("{service}-{host}").as_str()), HybridTime::at(self.now));
-        self.registry.replicate(&client, &key(service), Publication { published: at, ..Publication::newest(content) });
+        let published = self.registered[&(service.into(), host)];
+        self.registry.replicate(&client, &key(service), Publication { published, ..Publication::newest(content) });
         let (service, address) = (Some(key(service)), Some(address(&instance(host))));
         self.tracker.note(&Event { at, ahead: 0, service, address, kind: kind(client) });
     }
@@ -54,8 +55,9 @@ impl Fleet {
 
     fn stop(&mut self, service: &str, host: u8, cause: Cause) {
         let (published, zone) = (self.registered[&(service.into(), host)], instance(host).zone().into());
+        let healthy = !matches!(cause, Cause::Silence(_));
         let nothing = Published::Batch([].into());
-        self.publish(service, host, nothing, |client| EventKind::Ended { client, published, cause, zone });
+        self.publish(service, host, nothing, |client| EventKind::Ended { client, published, cause, zone, healthy });
     }
 
     fn fall_silent(&mut self, service: &str, host: u8) {
@@ -74,11 +76,8 @@ impl Fleet {
     /// The cause of each incident, and its number of services.
     fn incidents(&mut self) -> Vec<(Option<CommonCause>, usize)> {
         self.wait(0);
-        let of = |loss: Loss| ServiceLoss {
-            causes: causes(&self.tracker, &loss.service),
-            loss,
-            dependencies: Default::default(),
-        };
+        let of =
+            |loss: Loss| ServiceLoss { causes: causes(&self.tracker, &loss), loss, dependencies: Default::default() };
         incidents(self.tracker.losses().map(of).collect())
             .into_iter()
             .map(|one| (one.cause, one.services.len()))
@@ -95,7 +94,7 @@ fn an_outage_is_a_loss_until_the_instances_are_back() {
             fleet.stop("orders", host, cause.clone());
         }
         assert_eq!(fleet.wait(2 * MINUTE), [(3, 0)], "{cause:?}");
-        let absent = fleet.tracker.absent(&mut 0, fleet.registry.views());
+        let absent = fleet.tracker.summary(&mut 0, fleet.registry.views()).map(|summary| summary.absent);
         assert_eq!(absent, Some([(key("orders"), true)].into()));
         [1, 7, 8].into_iter().for_each(|host| fleet.start("orders", host));
         assert_eq!(fleet.wait(0), []);
@@ -173,15 +172,28 @@ fn a_young_instance_hides_nothing_of_a_total_outage() {
 
 #[test]
 fn an_instance_is_lost_once_when_it_falls_silent_and_then_expires() {
-    let mut fleet = Fleet::of(&["orders"], &[1, 2]);
-    fleet.fall_silent("orders", 1);
-    assert_eq!(fleet.wait(15_000), [(1, 1)]);
-    fleet.stop("orders", 1, Cause::Silence(30_000));
-    assert_eq!(fleet.wait(0), [(1, 1)]);
+    let mut fleet = Fleet::of(&[], &[]);
+    (1..=4).for_each(|host| fleet.start("orders", host));
+    for host in 1..=3 {
+        fleet.wait(5_000);
+        fleet.fall_silent("orders", host);
+    }
+    assert_eq!(fleet.wait(15_000), [(3, 1)]);
+    (1..=3).for_each(|host| fleet.stop("orders", host, Cause::Silence(30_000)));
+    assert_eq!(fleet.wait(0), [(3, 1)]);
 }
 
 #[test]
-fn losses_with_a_common_cause_are_one_incident_and_the_worst_is_first() {
+fn a_scale_in_is_no_part_of_a_later_outage() {
+    let mut fleet = Fleet::of(&["orders"], &[1, 2, 3]);
+    fleet.stop("orders", 1, Cause::Client);
+    fleet.wait(MINUTE);
+    [2, 3].into_iter().for_each(|host| fleet.stop("orders", host, KILLED));
+    assert_eq!(fleet.wait(0), [(2, 0)]);
+}
+
+#[test]
+fn losses_with_a_common_cause_are_one_incident() {
     let services = ["a", "b", "c"];
     let incidents = |hosts: &[u8], cause: Cause| {
         let mut fleet = Fleet::of(&services, &[1, 2, 101, 102]);
@@ -193,13 +205,23 @@ fn losses_with_a_common_cause_are_one_incident_and_the_worst_is_first() {
     assert_eq!(incidents(&[1, 101], Cause::LeaseOver(NodeId(7))), [(Some(CommonCause::Node(NodeId(7))), 3)]);
     assert_eq!(incidents(&[1, 101], KILLED).len(), 3);
 
+    let mut fleet = Fleet::of(&services, &[1, 2, 3]);
+    fleet.stop("a", 2, KILLED);
+    fleet.wait(4_000);
+    services.iter().for_each(|service| fleet.stop(service, 1, KILLED));
+    assert_eq!(fleet.incidents(), [(Some(CommonCause::Host("10.0.0.1".into())), 3)], "despite an earlier loss");
+
+    let mut fleet = Fleet::of(&["a", "b"], &[1, 2]);
+    ["a", "b"].iter().for_each(|service| [1, 2].into_iter().for_each(|host| fleet.stop(service, host, KILLED)));
+    assert_eq!(fleet.incidents().len(), 2, "nothing shows that their zone is the cause");
+
     let mut fleet = Fleet::of(&["a", "b", "later", "orders"], &[1, 2]);
     [("a", 1), ("b", 1), ("orders", 1), ("orders", 2)]
         .into_iter()
         .for_each(|(name, host)| fleet.stop(name, host, KILLED));
     fleet.wait(5 * MINUTE);
     fleet.stop("later", 1, KILLED);
-    assert_eq!(fleet.incidents(), [(None, 1), (Some(CommonCause::Host("10.0.0.1".into())), 2), (None, 1)]);
+    assert_eq!(fleet.incidents(), [(Some(CommonCause::Host("10.0.0.1".into())), 2), (None, 1), (None, 1)]);
 }
 
 #[test]

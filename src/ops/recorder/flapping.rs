@@ -97,7 +97,13 @@ mod tests {
             };
             let registered =
                 |client, published, cause| EventKind::Registered { client, agent: "".into(), published, cause };
-            let ended = |client, published, cause| EventKind::Ended { client, published, cause, zone: "".into() };
+            let ended = |client, published, cause| EventKind::Ended {
+                client,
+                published,
+                cause,
+                zone: "".into(),
+                healthy: true,
+            };
             add(80, Cause::Client, registered);
             add(80, Cause::Client, ended);
             add(81, Cause::Replaced, ended);

@@ -20,6 +20,7 @@ use crate::{
     ops::{
         OpsError,
         losses::{LossTracker, MISSED},
+        reads::tracked_views,
         recorder::{
             record::EventBlock,
             segments::{SegmentSnapshot, Segments},
@@ -158,11 +159,11 @@ impl FlightRecorder {
         self.write(Vec::new());
         let mut losses = self.losses.lock();
         self.judge(&mut losses);
-        read(&losses, self.runtime.reader().views())
+        read(&losses, tracked_views(&self.runtime))
     }
 
     fn judge(&self, losses: &mut LossTracker) {
-        losses.judge(self.runtime.time(), self.retention, self.runtime.reader().views());
+        losses.judge(self.runtime.time(), self.retention, tracked_views(&self.runtime));
     }
 
     /// Searches the files on a thread that may take long.

@@ -163,6 +163,7 @@ mod tests {
             published: HybridTime(9),
             cause: told,
             zone: "a".into(),
+            healthy: true,
         };
         event(at, Some(service), Some(ip), kind)
     }

@@ -278,6 +278,7 @@ impl TermIndex {
         SearchHit {
             is_listed: known.is_some(),
             is_failing: self.is_failing(&place.service),
+            lost: 0,
             unhealthy: Vec::new(),
             service: place.service.clone(),
             instances: known.map_or(0, |known| known.instances.len()),

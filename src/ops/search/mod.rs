@@ -9,7 +9,7 @@ mod index;
 mod search_test;
 mod terms;
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 pub(super) use cache::SearchCache;
 use compact_str::CompactString;
@@ -60,6 +60,8 @@ pub struct SearchHit {
     pub is_listed: bool,
     /// Whether clients call none of its instances, or it lost all of them.
     pub is_failing: bool,
+    /// How many instances it has lost.
+    pub lost: usize,
     /// Some of its unhealthy instances, if the query asks for such services.
     pub unhealthy: Vec<Address>,
     /// What matches the longest word, in lower case: a part of the name, an address, or a pair of the metadata. None without words.
@@ -101,8 +103,11 @@ pub struct SearchIndex {
     pub has_terms: bool,
     watcher: Watcher,
     index: TermIndex,
-    /// Services that vanished or lost all instances, and the version of the tracker that they are from.
-    absent: (TermIndex, u64),
+    /// Services that vanished or lost all instances.
+    absent: TermIndex,
+    /// How many instances each service with a loss has lost.
+    lost: BTreeMap<Arc<ServiceKey>, usize>,
+    losses_version: u64,
 }
 
 impl SearchIndex {
@@ -110,19 +115,20 @@ impl SearchIndex {
     pub fn new(has_terms: bool) -> Self {
         let everything = WatchScope::parse("*", "*", "*").expect("legal names");
         let [index, absent] = [(); 2].map(|()| TermIndex::new(has_terms));
-        Self { has_terms, watcher: Watcher::new(everything), index, absent: (absent, 0) }
+        Self { has_terms, watcher: Watcher::new(everything), index, absent, lost: BTreeMap::new(), losses_version: 0 }
     }
 
     /// Reads which services vanished or lost all instances.
     fn follow_losses(&mut self, tracker: &LossTracker, views: &Views) {
-        if let Some(all) = tracker.absent(&mut self.absent.1, views) {
-            self.absent.0.replace(&all);
+        if let Some(summary) = tracker.summary(&mut self.losses_version, views) {
+            self.absent.replace(&summary.absent);
+            self.lost = summary.lost;
         }
     }
 
     /// Whether a service lost all instances.
     pub(crate) fn is_lost(&self, service: &Arc<ServiceKey>) -> bool {
-        self.absent.0.is_failing(service)
+        self.absent.is_failing(service)
     }
 
     /// What may match, in the order of pages. Vanished services are only found by words, or if they are failing.
@@ -132,7 +138,7 @@ impl SearchIndex {
         word: Option<&'a String>,
         after: Option<IndexEntry>,
     ) -> impl Iterator<Item = IndexEntry> {
-        let absent = (word.is_some() || query.failing).then(|| self.absent.0.entries(query, word, after.clone()));
+        let absent = (word.is_some() || query.failing).then(|| self.absent.entries(query, word, after.clone()));
         let (mut listed, mut absent) =
             (self.index.entries(query, word, after).peekable(), absent.into_iter().flatten().peekable());
         std::iter::from_fn(move || {
@@ -183,7 +189,7 @@ impl SearchIndex {
         let mut page = SearchPage::default();
         for (looked, entry) in self.entries(query, words.first(), after).enumerate() {
             let service = &entry.service;
-            let terms = if self.index.has(service) { &self.index } else { &self.absent.0 };
+            let terms = if self.index.has(service) { &self.index } else { &self.absent };
             let is_failing = self.index.is_failing(service) || self.is_lost(service);
             // A service may have several terms that match. It is found by the first one.
             let is_match = words.first().is_none_or(|word| terms.first_like(service, word) == Some(&entry.term))
@@ -196,7 +202,8 @@ impl SearchIndex {
                     self.index.unhealthy_instances(service).take(if query.unhealthy { MAX_UNHEALTHY } else { 0 });
                 let mut unhealthy: Vec<Address> = named.cloned().collect();
                 unhealthy.sort_by_cached_key(|one| numeric_order(&one.ip, one.port));
-                page.found.push(SearchHit { is_failing, unhealthy, ..self.index.found(&entry) });
+                let lost = self.lost.get(service).copied().unwrap_or_default();
+                page.found.push(SearchHit { is_failing, lost, unhealthy, ..self.index.found(&entry) });
             }
             if page.found.len() == size || looked + 1 == limits::SEARCHED {
                 page.next = Some(entry.to_string());
@@ -233,6 +240,6 @@ impl SearchIndex {
     /// Numbers of all services in some namespaces.
     pub(crate) fn totals(&self, is_wanted: &dyn Fn(&str) -> bool) -> ServiceTotals {
         let listed = self.index.totals(is_wanted);
-        ServiceTotals { failing: listed.failing + self.absent.0.totals(is_wanted).failing, ..listed }
+        ServiceTotals { failing: listed.failing + self.absent.totals(is_wanted).failing, ..listed }
     }
 }

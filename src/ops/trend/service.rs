@@ -9,7 +9,7 @@ use std::{
 use crate::{
     auth::{Authorized, Principal},
     engine::registry::{ServiceView, address},
-    model::{Address, Cause, ClientId, Event, EventKind, Language, Millis, ServiceKey},
+    model::{Address, ClientId, Event, EventKind, Language, Millis, ServiceKey},
     ops::{Ops, OpsError, explain::describe_operation, recorder::EventFilter, trend::STEPS},
 };
 
@@ -49,9 +49,9 @@ impl AddressState {
     fn undo(&mut self, kind: &EventKind, is_renewal: bool) {
         match kind {
             EventKind::Registered { client, .. } if !is_renewal => drop(self.clients.remove(client)),
-            EventKind::Ended { client, cause, .. } => {
+            EventKind::Ended { client, healthy, .. } => {
                 if self.clients.is_empty() {
-                    self.is_unhealthy = matches!(cause.origin().0, Cause::Silence(_));
+                    self.is_unhealthy = !healthy;
                 }
                 self.clients.insert(client.clone());
             }
@@ -161,7 +161,7 @@ impl Ops {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::HybridTime;
+    use crate::model::{Cause, HybridTime};
 
     fn at(port: u16) -> Address {
         Address { ip: "10.0.0.1".into(), port, cluster: "DEFAULT".into() }
@@ -176,15 +176,16 @@ mod tests {
             published,
             cause: Cause::Client,
         };
-        let ended = |cause| EventKind::Ended { client: client.clone(), published, cause, zone: "".into() };
+        let ended =
+            |cause, healthy| EventKind::Ended { client: client.clone(), published, cause, zone: "".into(), healthy };
         let events = [
             (2, registered("a")),
             (2, registered("a")),
             (1, EventKind::Health { client: client.clone(), healthy: false, cause: Cause::Silence(1) }),
-            (1, ended(Cause::Silence(2))),
+            (1, ended(Cause::Silence(2), false)),
             // Its client moves.
             (2, registered("b")),
-            (2, ended(Cause::Replaced)),
+            (2, ended(Cause::Replaced, true)),
         ];
         let event = |(time, (port, kind))| Event {
             at: HybridTime::at(time),

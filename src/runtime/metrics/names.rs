@@ -22,7 +22,7 @@ pub const SERVICES: &str = "roster_services";
 /// Instances.
 pub(crate) const INSTANCES: &str = "roster_instances";
 /// Services that lost instances, by how many (`lost`) and by whether this node has subscribers of them (`subscribed`).
-pub(crate) const LOSSES: &str = "roster_services_with_losses";
+pub const LOSSES: &str = "roster_services_with_losses";
 /// Subscriptions, which are pairs of client and service.
 pub(crate) const SUBSCRIBERS: &str = "roster_subscribers";
 /// Open xDS streams.

@@ -29,7 +29,7 @@ impl Consensus for FailingGroup {
 /// The status and the text of a response by a node with such a group.
 async fn ask(target: &Target, method: &str, path: &str) -> (u16, String) {
     let answer = target.send(&HttpRequest::new(method, path)).await.expect("an answer");
-    (answer.status, answer.text())
+    (answer.status, String::from_utf8_lossy(&answer.body).into_owned())
 }
 
 #[test]

@@ -20,7 +20,7 @@ mod seeds;
 mod sockets;
 mod trace;
 
-use std::env;
+use std::{env, time::Duration};
 
 const SEED: &str = "ROSTER_SIM_SEED";
 
@@ -52,4 +52,12 @@ fn many() {
 #[test]
 fn a_seed_holds_all_promises_and_repeats_itself_exactly() {
     seeds::repeat(5);
+}
+
+/// The node that assigns an identity gives up after 2 s. The identity is stored all the same, so it must be used.
+#[test]
+fn nodes_whose_disks_need_three_seconds_for_their_identity_become_members() {
+    super::blocking::simulated::SLOW_SYNC.set(6);
+    let mut cluster = cluster::Cluster::new(1, 3);
+    cluster.until("all follow one leader", Duration::from_secs(30), |cluster| faults::is_whole(cluster, &[0, 1, 2]));
 }
