@@ -1,6 +1,6 @@
 # Common commands. Every change must pass `make verify`.
 
-.PHONY: run verify test fix clients frameworks bench fuzz sim chaos deploy
+.PHONY: run verify test fix clients frameworks bench fuzz sim chaos deploy release audit
 
 run: ## start a node on this machine
 	cargo run --release -- server
@@ -50,3 +50,10 @@ deploy: ## check the files in deploy/, and run docs/deploying.md; needs root
 	cargo build --release --features load
 	deploy/check
 	deploy/namespaces
+
+release: ## build an archive, a deb, an rpm, the chart and an SBOM into target/dist
+	deploy/package/release
+
+audit: ## check the dependencies for advisories and licenses
+	command -v cargo-deny || cargo install --locked cargo-deny@0.19.0
+	cargo deny --locked check

@@ -3,7 +3,7 @@
 //! - `server.rs` runs a node, and `dev/` a cluster on this machine.
 //! - `service.rs`, `instance.rs`, `config.rs`, `cluster.rs`, `users.rs` and most others call the native API of a running node
 //!   through `client.rs`, and print the response as a table or as JSON.
-//! - `cert.rs` and `xds.rs` need no node.
+//! - `cert.rs`, `xds.rs` and `manual.rs` need no node.
 //! - `roster chaos` and `roster bench` have their own folders in `src/`.
 //!
 //! Start at `Subcommands` below. Its doc comments, and those of the arguments, are the help texts.
@@ -20,6 +20,7 @@ mod explain;
 mod health;
 mod insight;
 mod instance;
+mod manual;
 mod namespace;
 mod new_file;
 mod node_address;
@@ -31,7 +32,7 @@ mod service;
 mod users;
 mod xds;
 
-use std::process::ExitCode;
+use std::{path::PathBuf, process::ExitCode};
 
 use clap::{Args, Parser, Subcommand};
 use node_address::NodeAddress;
@@ -95,6 +96,16 @@ enum Subcommands {
     Bench(Box<BenchArgs>),
     /// Run a cluster on this machine, inject faults while clients use it, and check that nothing is lost.
     Chaos(ChaosArgs),
+    /// Print a script that completes commands in a shell.
+    Completions {
+        /// The shell.
+        shell: clap_complete::Shell,
+    },
+    /// Write a man page for each command.
+    #[command(hide = true)]
+    Manual {
+        directory: PathBuf,
+    },
 }
 
 /// The node that a command talks to, and the format of its output.
@@ -156,6 +167,8 @@ async fn execute(cli: Cli) -> anyhow::Result<ExitCode> {
         Subcommands::Cert(args) => cert::run(args).await,
         Subcommands::Bench(args) => bench::run(*args).await,
         Subcommands::Chaos(args) => chaos::run(args).await,
+        Subcommands::Completions { shell } => manual::completions(shell),
+        Subcommands::Manual { directory } => manual::pages(&directory),
     }
 }
 

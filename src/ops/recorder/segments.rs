@@ -22,6 +22,8 @@ use crate::{
 
 /// There are about this many files. So this share of the events is removed at once.
 const FILES: u64 = 16;
+/// The newest events are read first, without the rest of their file. They are at least so many bytes.
+const TAIL_BYTES: u64 = 32 * 1024;
 
 #[derive(Clone, Copy, Debug)]
 struct Segment {
@@ -36,12 +38,16 @@ pub(super) struct Segments {
     all: VecDeque<Segment>,
     /// The newest one, if it was begun in this run.
     open: Option<File>,
+    /// Where two blocks of the open file begin: the tail, and the next tail.
+    tails: [u64; 2],
 }
 
 /// The files at one moment, for a reader.
 pub(super) struct SegmentSnapshot {
     dir: PathBuf,
     begins: VecDeque<Millis>,
+    /// Where the tail of the newest file begins.
+    tail: u64,
     /// Events before this are too old.
     oldest: Millis,
 }
@@ -62,7 +68,7 @@ impl Segments {
             }
         }
         all.sort_by_key(|segment| segment.begins);
-        Ok(Self { dir, settings, all: all.into(), open: None })
+        Ok(Self { dir, settings, all: all.into(), open: None, tails: [0; 2] })
     }
 
     /// Writes a block. `now` is the hybrid time.
@@ -79,6 +85,9 @@ impl Segments {
         if written.is_ok() {
             last.bytes += bytes.len() as u64;
         }
+        if last.bytes >= self.tails[1] + TAIL_BYTES {
+            self.tails = [self.tails[1], last.bytes];
+        }
         written.and(self.remove_old(now))
     }
 
@@ -86,6 +95,7 @@ impl Segments {
         let begins = self.all.back().map_or(now, |last| now.max(last.begins + 1));
         let file = File::create_new(path(&self.dir, begins))?;
         self.all.push_back(Segment { begins, bytes: 0 });
+        self.tails = [0; 2];
         Ok(file)
     }
 
@@ -109,7 +119,7 @@ impl Segments {
     /// The files as they are now.
     pub(super) fn files(&self, now: Millis) -> SegmentSnapshot {
         let begins = self.all.iter().map(|segment| segment.begins).collect();
-        SegmentSnapshot { dir: self.dir.clone(), begins, oldest: self.oldest(now) }
+        SegmentSnapshot { dir: self.dir.clone(), begins, tail: self.tails[0], oldest: self.oldest(now) }
     }
 }
 
@@ -142,14 +152,22 @@ impl SegmentSnapshot {
 
     /// Reads the blocks of the files with events since a hybrid time, the newest first, as long as `read` returns true.
     fn read_back(&self, since: Millis, mut read: impl FnMut(&[u8]) -> bool) -> io::Result<()> {
-        for begins in self.begins.iter().rev() {
-            let bytes = match fs::read(path(&self.dir, *begins)) {
-                Ok(bytes) => bytes,
+        for (age, begins) in self.begins.iter().rev().enumerate() {
+            let file = match File::open(path(&self.dir, *begins)) {
+                Ok(file) => file,
                 // It was removed meanwhile, with all that is older.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => break,
                 Err(error) => return Err(error),
             };
-            if !blocks(&bytes).all(|block| read(&block)) || *begins < since {
+            let (tail, length) = (if age == 0 { self.tail } else { 0 }, file.metadata()?.len());
+            for (start, end) in [(tail, length), (0, tail)] {
+                let mut bytes = vec![0; end.saturating_sub(start) as usize];
+                file.read_exact_at(&mut bytes, start)?;
+                if !blocks(&bytes).all(|block| read(&block)) {
+                    return Ok(());
+                }
+            }
+            if *begins < since {
                 break;
             }
         }
@@ -198,6 +216,18 @@ mod tests {
         assert_eq!(times(&segments, 3_000, 10_000).0, [2_000]);
         write(&mut segments, 9_000);
         assert!(segments.all.len() <= 2, "only the file of the last events is left");
+    }
+
+    #[test]
+    fn the_tail_and_the_rest_of_a_file_have_each_event_once() {
+        let (dir, settings) = (
+            tempfile::tempdir().expect("a directory"),
+            RecorderSettings { bytes: 1 << 24, age: Duration::from_secs(9) },
+        );
+        let mut segments = Segments::open(dir.path().into(), settings).expect("opens");
+        (1..=5_000).for_each(|at| write(&mut segments, at));
+        assert!(segments.tails[0] > 0 && segments.all.len() == 1);
+        assert_eq!(times(&segments, 5_000, 9_999), ((1..=5_000).collect(), false));
     }
 
     #[test]
