@@ -3,7 +3,7 @@
 import { join } from "node:path";
 import { NacosClient } from "./client.js";
 import { barriers, DESKTOP, logInAs, must, step } from "./steps.js";
-import { PASSWORD } from "./node.js";
+import { PASSWORD, RosterNode } from "./node.js";
 
 const CALLERS = ["checkout", "mobile-api", "billing"];
 const range = (count) => Array.from({ length: count }, (_, number) => number + 1);
@@ -160,8 +160,13 @@ export async function rehearse(browser, node, pictures) {
   await step("the scripts have no errors", async () => must(errors.length === 0, errors.join("\n")));
 }
 
-/** Prints how long the overview takes on two nodes, which are asked in turn. */
-export async function compareOverviews(small, large) {
+/** Prints how long the overview takes on a large node, and on a new one with 1,000 services. They are asked in turn. */
+export async function compareOverviews(program, large) {
+  const small = await RosterNode.start(program);
+  await small.registerMany(1_000).then(() => timeOverviews(small, large)).finally(() => small.stop());
+}
+
+async function timeOverviews(small, large) {
   const times = [[], []];
   for (let round = 0; round < 51; round++) {
     for (const [place, node] of [small, large].entries()) {

@@ -208,7 +208,7 @@ async function main() {
     await rehearse(browser, small, pictures);
     await Promise.all(browser.contexts().map((context) => context.close()));
     await step("registers 100,000 services", () => node.fill());
-    await step("compares the cost of the overview", () => compareOverviews(small, node));
+    await step("compares the cost of the overview", () => compareOverviews(program, node));
     const context = await browser.newContext({ locale: "en-GB", viewport: DESKTOP });
     const page = await context.newPage();
     page.setDefaultTimeout(10_000);

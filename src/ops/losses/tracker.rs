@@ -134,11 +134,14 @@ impl TrackedService {
             view.into_iter().flat_map(ServiceView::healthy).map(|it| (it.0.address(), it)).collect();
         self.missing.retain(|one| !healthy.contains_key(&one.address.parts()));
         let mut fresh = self.take_fresh(view);
-        fresh.retain(|one| !healthy.contains_key(&one.address.parts()));
         if let Some(first) = fresh.iter().min_by_key(|one| one.at).map(Departure::generation_end) {
-            let registered = healthy.values().map(|(_, at)| at.millis()).chain(fresh.iter().map(|one| one.registered));
-            self.expected = self.expected.max(registered.filter(|at| *at <= first).count());
+            // A client that reconnected has a new registration, but its instance is as old as before.
+            let mut registered: BTreeMap<_, _> =
+                healthy.iter().map(|(address, (_, at))| (*address, at.millis())).collect();
+            registered.extend(fresh.iter().map(|one| (one.address.parts(), one.registered)));
+            self.expected = self.expected.max(registered.values().filter(|at| **at <= first).count());
         }
+        fresh.retain(|one| !healthy.contains_key(&one.address.parts()));
         // Each instance has its replacement after its own departure. So older departures stay, and so do unexpected ones.
         fresh.sort_by_key(|one| (one.is_orderly, Reverse(one.at)));
         let deficit = self.expected.saturating_sub(healthy.len());

@@ -160,6 +160,16 @@ fn neither_a_reconnect_nor_a_rolling_update_hides_a_crash() {
 }
 
 #[test]
+fn a_client_that_reconnected_replaces_no_other_instance() {
+    let mut fleet = Fleet::of(&["orders"], &[1, 2, 3]);
+    fleet.stop("orders", 2, Cause::Replaced);
+    fleet.start("orders", 2);
+    assert_eq!(fleet.wait(15_000), []);
+    fleet.stop("orders", 1, Cause::LeaseOver(NodeId(7)));
+    assert_eq!(fleet.wait(0), [(1, 2)]);
+}
+
+#[test]
 fn a_young_instance_hides_nothing_of_a_total_outage() {
     let mut fleet = Fleet::of(&["orders"], &[1, 2]);
     fleet.start("orders", 3);
