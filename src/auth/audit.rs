@@ -69,7 +69,7 @@ impl AuditEntry {
                 400..500 => phrase!(language, "refused: {asked}", "被拒绝：{asked}"),
                 500.. => phrase!(language, "failed, or unknown: {asked}", "失败或结果未知：{asked}"),
                 _ if before.is_null() => asked,
-                _ => phrase!(language, "nothing changed", "没有变化"),
+                _ => phrase!(language, "no visible change: {asked}", "没有可见的变化：{asked}"),
             };
         } else if old.is_empty() && new.is_empty() {
             return format!("{before} -> {after}");
@@ -352,7 +352,7 @@ mod tests {
         assert_eq!(of(json!({"weight": 1}), json!({"weight": 2}), 200), "weight: 1 -> 2");
         assert_eq!(of(Value::Null, json!({"name": "s"}), 200), r#"name: nothing -> "s""#);
         assert_eq!(of(json!(["n1"]), json!(["n1", "n2"]), 200), r#"["n1"] -> ["n1","n2"]"#);
-        assert_eq!(of(json!({}), json!({}), 200), "nothing changed");
+        assert_eq!(of(json!({}), json!({}), 200), r#"no visible change: serviceName="a""#);
         assert_eq!(of(json!({}), json!({}), 400), r#"refused: serviceName="a""#);
         assert_eq!(of(Value::Null, Value::Null, 200), r#"serviceName="a""#);
     }

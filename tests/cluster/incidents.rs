@@ -86,7 +86,8 @@ async fn changes_name_their_author_and_both_values_on_all_nodes() {
         assert!(!succeeded && said.contains(error), "{said}");
     }
     says(one, "instance drain orders 127.0.0.5:80 --undo", &[]).await;
-    says(other, "audit", &["drainInstance public:DEFAULT_GROUP:naming/orders 127.0.0.5:80 200 nothing changed"]).await;
+    says(other, "audit", &["drainInstance public:DEFAULT_GROUP:naming/orders 127.0.0.5:80 200 no visible change"])
+        .await;
     says(other, "audit", &["naming/orders 127.0.0.5:80 200 weight: 2.0 -> 100.0", "400 refused"]).await;
 
     says(one, "instance register ledger --ip 127.0.0.1 --port 1 --persistent --namespace implicit", &[]).await;

@@ -87,7 +87,7 @@ async function wrongWeight(page, node, pictures) {
 async function deadHost(page, node) {
   const services = ["cart", "catalog", "coupons", "invoices", "mail", "ratings", "returns", "search", "shipping", "wishlist"];
   const hosts = await Promise.all(range(3).map((host) => Promise.all(services.map((service) => start(node, service, `10.0.2.${host}`)))));
-  const text = /10 services lost 10 instances on the host 10.0.2.2/;
+  const text = /10 services lost 10 instances .* ago on the host 10.0.2.2/;
   await noticed(page, node, text, () => hosts[1].forEach((client) => client.kill()));
   must((await losses(page).count()) === 1, "it is one line");
 }

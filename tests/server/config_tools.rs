@@ -81,6 +81,8 @@ async fn a_connection_gets_the_gray_release_of_its_address_or_tag() {
     node.ok("DELETE", &format!("{ADMIN}/beta?dataId=a&groupName=DEFAULT_GROUP")).await;
     call(&plain, "ConfigRemoveRequest", json!({"dataId": "a", "tag": "blue"})).await;
     assert_eq!(contents().await, ["all", "all"]);
+    let audit = node.get("/roster/v1/access/audit?operation=removeConfig").await;
+    assert!(audit.to_string().contains(r#""before":{"gray release beta":"#), "{audit}");
     node.stop().await;
 }
 

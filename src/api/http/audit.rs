@@ -1,7 +1,7 @@
 //! Writes changes by people and tools to the audit trail.
 
 use axum::http::StatusCode;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::{
     api::{
@@ -11,7 +11,8 @@ use crate::{
     auth::audit::{AuditEntry, differences},
     engine::acl::{AccessTarget, ResourcePath},
     model::{
-        Address, HostPort, MetadataOperation, NamespaceOperation, PersistentOperation, Proposal, ServiceKey, limits,
+        Address, Audience, ConfigKey, HostPort, MetadataOperation, NamespaceOperation, PersistentOperation, Proposal,
+        ServiceKey, limits,
     },
 };
 
@@ -48,14 +49,8 @@ impl AuditedChange {
                 params.add(param.into(), value.clone());
             }
         }
-        Self {
-            target: target.clone(),
-            subject: None,
-            drain: None,
-            request,
-            before: current_state(context, params.clone()),
-            params,
-        }
+        let this = Self { target: target.clone(), subject: None, drain: None, request, before: Value::Null, params };
+        Self { before: this.state(context), ..this }
     }
 
     /// Notes the instance or the namespace that a proposal changes. Of several, only the first is shown.
@@ -103,6 +98,7 @@ impl AuditedChange {
         self.before = self.state(context);
     }
 
+    /// What is there now, with what the Nacos API does not show.
     fn state(&self, context: &Context) -> Value {
         let mut state = current_state(context, self.params.clone());
         if let Some(((service, address), members)) = self.drain.as_ref().zip(state.as_object_mut())
@@ -110,6 +106,16 @@ impl AuditedChange {
             && let Ok(Some((_, view))) = context.api.service(&service)
         {
             members.insert("drained".into(), view.is_drained(address).into());
+        }
+        if let AccessTarget::Configs(ResourcePath { namespace, group, name }) = &self.target
+            && (state.is_object() || state.is_null())
+            && let Ok(key) = ConfigKey::new(namespace, group, name)
+            && let Some(key) = context.api.authorizer.node().filter(context.operation, key)
+        {
+            let running = context.api.versions(&key).unwrap_or_default().into_iter().filter(|(_, end)| end.is_none());
+            for (gray, _) in running.filter(|(config, _)| config.audience != Audience::All) {
+                state[format!("gray release {}", gray.audience.gray_name())] = json!(gray.md5);
+            }
         }
         state
     }
@@ -142,6 +148,9 @@ fn current_state(Context { api, operation, .. }: &Context, params: Params) -> Va
     if let Some(shown) = shown.as_object_mut() {
         shown.remove("content");
         shown.remove("encryptedDataKey");
+        // The entry has the time.
+        shown.remove("createTime");
+        shown.remove("modifyTime");
     }
     shown
 }

@@ -147,7 +147,7 @@ impl LossReport {
         let what = match place {
             Some(place) => phrase!(
                 language,
-                "{count} services lost {lost} instances {place} {ago} ago",
+                "{count} services lost {lost} instances {ago} ago {place}",
                 "{count} 个服务于 {ago}前{place}丢失了 {lost} 个实例"
             ),
             None if had == 1 => {
