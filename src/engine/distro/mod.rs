@@ -296,8 +296,11 @@ impl Distro {
             );
             self.tombstones.remove(number);
             // Later news of a client never shorten its lease.
-            let lease_end = self.orphans.due(number).unwrap_or_default().max(now + remaining_lease(state));
-            self.orphans.remove(number);
+            let mut lease_end = now + remaining_lease(state);
+            if let Some(known) = self.orphans.due(number) {
+                lease_end = lease_end.max(known);
+                self.orphans.remove(number);
+            }
             self.settle(now, number, members.cluster(), |_, _| Some(lease_end));
             Some(number)
         } else {
