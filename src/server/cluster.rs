@@ -37,6 +37,11 @@ pub(super) fn peers(
 ) -> Result<(Arc<Peers>, Option<CertificateWatch>), StartError> {
     let cluster = &settings.cluster;
     let (tls, certificate) = cluster.tls.as_ref().map(|files| load_for_nodes(files, runtime)).transpose()?.unzip();
+    if cluster.previous_secret.is_some() || cluster.is_tls_optional {
+        tracing::warn!(
+            "remove peer_previous_secret and peer_tls_optional when all nodes have the new secret or their certificate"
+        );
+    }
     let member = |routed: &RoutedMember| match routed {
         RoutedMember::Node(id) => id.to_string(),
         RoutedMember::Address(address) => address.to_string(),
@@ -45,6 +50,8 @@ pub(super) fn peers(
         cluster: cluster.name.to_compact_string(),
         secret: cluster.secret.as_ref().map(|secret| secret.reveal().into()).unwrap_or_default(),
         tls,
+        previous_secret: cluster.previous_secret.as_ref().map(|secret| secret.reveal().into()),
+        is_tls_optional: cluster.is_tls_optional,
         unprotected: !settings.host.is_loopback() && !cluster.is_protected(),
         members,
         offset: PEER_OFFSET,

@@ -232,7 +232,7 @@ fn the_sample_file_has_every_setting_with_its_default() {
         sample.lines().map(|line| line.split(' ').next().unwrap_or_default().into()).collect();
     assert_eq!(named, flags);
     // These have no default. The sample shows an example.
-    let examples = ["advertise", "peer_secret", "admin_password", "tls"];
+    let examples = ["advertise", "peer_secret", "peer_previous_secret", "admin_password", "tls"];
     let is_default = |line: &&str| !names_a_file(line) && !examples.iter().any(|name| line.starts_with(name));
     let defaults: String = sample.lines().filter(is_default).map(|line| format!("{line}\n")).collect();
     assert_eq!(loaded(&defaults), loaded(""));

@@ -59,10 +59,16 @@ pub(super) async fn connect<C, S>(
     target: Uri,
 ) -> Result<(TokioIo<PeerStream<S>>, RemoteNode), BoxError>
 where
-    C: Service<Uri, Response = TokioIo<S>, Error: Into<BoxError>>,
+    C: Service<Uri, Response = TokioIo<S>, Error: Into<BoxError>> + Clone,
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    let socket = connector.oneshot(target).await.map_err(Into::into)?;
-    let (socket, node) = credentials.as_caller(socket.into_inner()).await?;
-    Ok((TokioIo::new(socket), node))
+    let mut refusal = None;
+    for method in credentials.methods() {
+        let socket = connector.clone().oneshot(target.clone()).await.map_err(Into::into)?;
+        match credentials.as_caller(method, socket.into_inner()).await {
+            Ok((socket, node)) => return Ok((TokioIo::new(socket), node)),
+            Err(error) => refusal = refusal.or(Some(error)),
+        }
+    }
+    Err(refusal.expect("there is at least one method").into())
 }

@@ -14,14 +14,14 @@ use compact_str::CompactString;
 use prost::Message;
 use ring::hmac;
 use thiserror::Error;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio_rustls::rustls;
 use tokio_util::either::Either;
 use tonic::{Code, Status};
 
 use crate::{
     cluster::peer::{
-        PeerSettings,
+        PeerSecret, PeerSettings,
         tls::{PeerStream, PeerTls, PeerTlsError, check_caller},
     },
     engine::membership::Cluster,
@@ -126,12 +126,18 @@ pub struct RemoteNode {
 /// How this node identifies itself, and what other nodes must know.
 pub(super) struct NodeCredentials {
     cluster: CompactString,
-    /// The secret of the cluster.
-    key: hmac::Key,
-    tls: Option<Arc<PeerTls>>,
+    /// Usually one. While the secret changes or certificates are introduced there are more, the preferred one first.
+    methods: Vec<AuthenticationMethod>,
     unprotected: bool,
     this: Incarnation,
     address: CompactString,
+}
+
+/// One way in which two nodes recognize each other.
+pub(super) struct AuthenticationMethod {
+    /// The secret of the cluster.
+    key: hmac::Key,
+    tls: Option<Arc<PeerTls>>,
 }
 
 /// The two ends of a connection.
@@ -156,22 +162,40 @@ impl Hellos {
 
 impl NodeCredentials {
     pub(super) fn new(settings: &PeerSettings, cluster: &Cluster) -> Self {
+        let secrets = || std::iter::once(&settings.secret).chain(&settings.previous_secret);
+        let method = |secret: &PeerSecret, tls| AuthenticationMethod {
+            key: hmac::Key::new(hmac::HMAC_SHA256, secret.0.as_bytes()),
+            tls,
+        };
+        // Without a certificate, only a secret keeps strangers out.
+        let plain =
+            secrets().filter(|secret| settings.is_tls_optional && settings.tls.is_some() && !secret.0.is_empty());
+        let methods = secrets().map(|secret| method(secret, settings.tls.clone()));
         Self {
             cluster: settings.cluster.clone(),
-            key: hmac::Key::new(hmac::HMAC_SHA256, settings.secret.0.as_bytes()),
-            tls: settings.tls.clone(),
+            methods: methods.chain(plain.map(|secret| method(secret, None))).collect(),
             unprotected: settings.unprotected,
             this: cluster.this,
             address: cluster.address.clone(),
         }
     }
 
+    /// A caller tries these in their order, each on a new connection. There is at least one.
+    pub(super) fn methods(&self) -> &[AuthenticationMethod] {
+        &self.methods
+    }
+
     /// Does the handshake on a connection that this node opened. Returns who answers, and the connection for everything else.
-    pub(super) async fn as_caller<S>(&self, socket: S) -> Result<(PeerStream<S>, RemoteNode), HandshakeError>
+    pub(super) async fn as_caller<S>(
+        &self,
+        method: &AuthenticationMethod,
+        socket: S,
+    ) -> Result<(PeerStream<S>, RemoteNode), HandshakeError>
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
-        let mut socket = match &self.tls {
+        let socket = peekable(socket);
+        let mut socket = match &method.tls {
             None => Either::Left(socket),
             Some(tls) => Either::Right(Box::new(tls.call(socket).await?)),
         };
@@ -180,8 +204,8 @@ impl NodeCredentials {
         let listener = receive_hello(&mut socket).await?;
         let node = self.check(&listener)?;
         let hellos = Hellos { caller, listener };
-        send(&mut socket, Step::Proof(self.prove(HandshakeSide::Caller, &hellos))).await?;
-        self.verify(HandshakeSide::Listener, &hellos, &receive_proof(&mut socket).await?)?;
+        send(&mut socket, Step::Proof(method.prove(HandshakeSide::Caller, &hellos))).await?;
+        method.verify(HandshakeSide::Listener, &hellos, &receive_proof(&mut socket).await?)?;
         Ok((socket, node))
     }
 
@@ -191,7 +215,11 @@ impl NodeCredentials {
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
-        let mut socket = match &self.tls {
+        let mut socket = peekable(socket);
+        let is_tls = socket.fill_buf().await?.first().is_some_and(|byte| TLS_RECORDS.contains(&u16::from(*byte)));
+        // Without a matching method the handshake fails, and says why.
+        let method = self.methods.iter().find(|method| method.tls.is_some() == is_tls).unwrap_or(&self.methods[0]);
+        let mut socket = match &method.tls {
             None => Either::Left(socket),
             Some(tls) => Either::Right(Box::new(tls.answer(socket).await?)),
         };
@@ -215,8 +243,11 @@ impl NodeCredentials {
         let listener = self.hello()?;
         send(socket, Step::Hello(listener.clone())).await?;
         let hellos = Hellos { caller, listener };
-        self.verify(HandshakeSide::Caller, &hellos, &receive_proof(socket).await?)?;
-        send(socket, Step::Proof(self.prove(HandshakeSide::Listener, &hellos))).await?;
+        let (proof, is_tls) = (receive_proof(socket).await?, matches!(socket, Either::Right(_)));
+        let mut methods = self.methods.iter().filter(|method| method.tls.is_some() == is_tls);
+        let method = methods.find(|method| method.verify(HandshakeSide::Caller, &hellos, &proof).is_ok());
+        send(socket, Step::Proof(method.ok_or(HandshakeError::Secret)?.prove(HandshakeSide::Listener, &hellos)))
+            .await?;
         Ok(node)
     }
 
@@ -250,7 +281,9 @@ impl NodeCredentials {
         }
         Ok(RemoteNode { life, address: hello.address.into() })
     }
+}
 
+impl AuthenticationMethod {
     fn prove(&self, side: HandshakeSide, hellos: &Hellos) -> Bytes {
         Bytes::copy_from_slice(hmac::sign(&self.key, &hellos.signed_by(side)).as_ref())
     }
@@ -259,6 +292,11 @@ impl NodeCredentials {
     fn verify(&self, side: HandshakeSide, hellos: &Hellos, proof: &[u8]) -> Result<(), HandshakeError> {
         hmac::verify(&self.key, &hellos.signed_by(side), proof).map_err(|_| HandshakeError::Secret)
     }
+}
+
+/// The first byte tells whether a caller uses TLS. Longer reads pass by the buffer.
+fn peekable<S: AsyncRead>(socket: S) -> BufReader<S> {
+    BufReader::with_capacity(1, socket)
 }
 
 async fn send(socket: &mut (impl AsyncWrite + Unpin), step: Step) -> Result<(), HandshakeError> {
@@ -302,183 +340,5 @@ async fn receive_proof(socket: &mut (impl AsyncRead + Unpin)) -> Result<Bytes, H
 }
 
 #[cfg(test)]
-mod tests {
-    use tokio::io::duplex;
-
-    use super::*;
-    use crate::wire::peer::Phase;
-
-    fn credentials(id: u128, cluster: &str, secret: &str) -> NodeCredentials {
-        let settings = PeerSettings { cluster: cluster.into(), secret: secret.into(), ..PeerSettings::default() };
-        let this = Incarnation { node: NodeId(id), since: 5 };
-        NodeCredentials::new(
-            &settings,
-            &Cluster { this, address: "n:8848".into(), phase: Phase::Serving, peers: Vec::new() },
-        )
-    }
-
-    /// The results of the caller and of the listener.
-    async fn shake(
-        caller: &NodeCredentials,
-        listener: &NodeCredentials,
-    ) -> [Result<(Incarnation, CompactString), HandshakeError>; 2] {
-        let (mut one, mut two) = duplex(10_000);
-        let (greeted, welcomed) = tokio::join!(caller.as_caller(&mut one), listener.as_listener(&mut two));
-        let of = |(_, node): (_, RemoteNode)| (node.life, node.address);
-        [greeted.map(of), welcomed.map(of)]
-    }
-
-    #[tokio::test]
-    async fn both_nodes_learn_who_the_other_is() {
-        for secret in ["", "s"] {
-            let (caller, listener) = (credentials(1, "a", secret), credentials(2, "a", secret));
-            let node = |id| Ok((Incarnation { node: NodeId(id), since: 5 }, "n:8848".into()));
-            assert_eq!(shake(&caller, &listener).await, [node(2), node(1)]);
-        }
-    }
-
-    #[tokio::test]
-    async fn both_nodes_learn_why_they_do_not_match() {
-        let listener = credentials(2, "a", "s");
-        let cluster = HandshakeError::Cluster { ours: "a".into(), theirs: "b".into() };
-        for (caller, expected) in [
-            (credentials(1, "a", "t"), HandshakeError::Secret),
-            (credentials(1, "a", ""), HandshakeError::Secret),
-            (credentials(1, "b", "s"), cluster),
-            (credentials(2, "a", "s"), HandshakeError::OwnId(NodeId(2))),
-        ] {
-            let told = HandshakeError::Told(expected.to_string());
-            assert_eq!(shake(&caller, &listener).await, [Err(told), Err(expected)]);
-        }
-        let without = credentials(2, "a", "");
-        assert_eq!(shake(&credentials(1, "a", "s"), &without).await[1], Err(HandshakeError::Secret));
-    }
-
-    #[tokio::test]
-    async fn a_node_that_cannot_recognize_others_refuses_them() {
-        let unprotected = NodeCredentials { unprotected: true, ..credentials(2, "a", "") };
-        let told = HandshakeError::Told(HandshakeError::Unprotected.to_string());
-        assert_eq!(shake(&credentials(1, "a", ""), &unprotected).await, [Err(told), Err(HandshakeError::Unprotected)]);
-        let hello = credentials(1, "a", "").hello().expect("random numbers");
-        assert_eq!(unprotected.check(&hello).map(|_| ()), Err(HandshakeError::Unprotected), "also when it calls");
-    }
-
-    #[test]
-    fn a_hello_of_another_version_or_without_a_life_is_refused() {
-        let hello = credentials(1, "a", "s").hello().expect("random numbers");
-        let hello = proto::Hello::decode(hello).expect("a hello");
-        let refusal = |hello: proto::Hello| credentials(2, "a", "s").check(&hello.encode_to_vec().into()).map(|_| ());
-        assert_eq!(
-            refusal(proto::Hello { version: 1, cluster: "b".into(), ..hello.clone() }),
-            Err(HandshakeError::Version(1))
-        );
-        assert!(matches!(refusal(proto::Hello { life: None, ..hello }), Err(HandshakeError::Illegible(_))));
-    }
-
-    #[test]
-    fn a_proof_is_only_valid_for_its_side_and_both_unchanged_hellos() {
-        let (caller, listener) = (credentials(1, "a", "s"), credentials(2, "a", "s"));
-        let hello = |of: &NodeCredentials| of.hello().expect("random numbers");
-        let hellos = Hellos { caller: hello(&caller), listener: hello(&listener) };
-        let proof = caller.prove(HandshakeSide::Caller, &hellos);
-        assert_eq!(listener.verify(HandshakeSide::Caller, &hellos, &proof), Ok(()));
-        assert_eq!(caller.verify(HandshakeSide::Listener, &hellos, &proof), Err(HandshakeError::Secret), "sent back");
-        assert_eq!(
-            listener.verify(HandshakeSide::Caller, &hellos, &proof[..31]),
-            Err(HandshakeError::Secret),
-            "too short"
-        );
-        assert_eq!(listener.verify(HandshakeSide::Caller, &hellos, &[]), Err(HandshakeError::Secret), "empty");
-
-        let changes: [fn(&mut proto::Hello); 6] = [
-            |hello| hello.version += 1,
-            |hello| hello.cluster.push('b'),
-            |hello| hello.challenge = vec![7; 16].into(),
-            |hello| hello.address.push('0'),
-            |hello| hello.life.as_mut().and_then(|life| life.node.as_mut()).expect("a node").low += 1,
-            |hello| hello.life.as_mut().expect("a life").since += 1,
-        ];
-        for change in changes {
-            let changed = |hello: &Bytes| {
-                let mut hello = proto::Hello::decode(hello.clone()).expect("a hello");
-                change(&mut hello);
-                Bytes::from(hello.encode_to_vec())
-            };
-            let of_caller = Hellos { caller: changed(&hellos.caller), listener: hellos.listener.clone() };
-            let of_listener = Hellos { caller: hellos.caller.clone(), listener: changed(&hellos.listener) };
-            for changed in [of_caller, of_listener] {
-                assert_eq!(listener.verify(HandshakeSide::Caller, &changed, &proof), Err(HandshakeError::Secret));
-            }
-        }
-        let moved = [&*hellos.caller, &*hellos.listener].concat();
-        let moved = Hellos { caller: moved.into(), listener: Bytes::new() };
-        assert_eq!(
-            listener.verify(HandshakeSide::Caller, &moved, &proof),
-            Err(HandshakeError::Secret),
-            "another border"
-        );
-    }
-
-    #[tokio::test]
-    async fn a_caller_refuses_a_listener_that_accepts_it_without_a_proof() {
-        let (mut one, mut two) = duplex(10_000);
-        let impostor = async {
-            receive_hello(&mut two).await.expect("a hello");
-            let hello = credentials(2, "a", "guess").hello().expect("random numbers");
-            send(&mut two, Step::Hello(hello)).await.expect("sent");
-            let proof = receive_proof(&mut two).await.expect("a proof");
-            send(&mut two, Step::Proof(proof)).await.expect("sent");
-        };
-        let caller = credentials(1, "a", "s");
-        let (greeted, ()) = tokio::join!(caller.as_caller(&mut one), impostor);
-        assert_eq!(greeted.map(|_| ()), Err(HandshakeError::Secret));
-    }
-
-    #[tokio::test]
-    async fn a_caller_without_the_secret_gets_no_proof() {
-        let (mut one, mut two) = duplex(10_000);
-        let guesser = async {
-            let hello = credentials(1, "a", "guess").hello().expect("random numbers");
-            send(&mut one, Step::Hello(hello)).await.expect("sent");
-            receive_hello(&mut one).await.expect("a hello");
-            send(&mut one, Step::Proof(vec![7; 32].into())).await.expect("sent");
-            receive(&mut one).await
-        };
-        let listener = credentials(2, "a", "s");
-        let (answer, welcomed) = tokio::join!(guesser, listener.as_listener(&mut two));
-        assert!(matches!(answer, Err(HandshakeError::Told(_))), "{answer:?}");
-        assert_eq!(welcomed.map(|_| ()), Err(HandshakeError::Secret));
-    }
-
-    #[tokio::test]
-    async fn other_protocols_are_refused_at_once() {
-        let illegible = HandshakeError::Illegible(MessageError::Range("the length of a handshake"));
-        let others: [(&[u8], _); 5] = [
-            (b"PRI * HTTP/2.0", illegible.clone()),
-            (b"GET / HTTP/1.1", illegible.clone()),
-            (&[0xff; 40], illegible),
-            (&[0, 0], MessageError::Missing("a step of the handshake").into()),
-            (b"\x16\x03\x01\x02\x00", PeerTlsError::OneSided.into()),
-        ];
-        for (bytes, expected) in others {
-            let (mut one, mut two) = duplex(10_000);
-            one.write_all(bytes).await.expect("sent");
-            // `one` stays open, so nothing waits for more bytes.
-            let welcomed = credentials(2, "a", "s").as_listener(&mut two).await.map(|_| ());
-            assert_eq!(welcomed, Err(expected));
-        }
-    }
-
-    #[tokio::test]
-    async fn a_refusal_is_one_line() {
-        let (mut one, mut two) = duplex(10_000);
-        send(&mut one, Step::Refusal("no\n2026 ERROR".into())).await.expect("sent");
-        assert_eq!(receive(&mut two).await, Err(HandshakeError::Told("no 2026 ERROR".into())));
-    }
-
-    #[test]
-    fn a_secret_is_not_shown() {
-        let shown = format!("{:?}", PeerSettings { secret: "hush".into(), ..PeerSettings::default() });
-        assert!(!shown.contains("hush"), "{shown}");
-    }
-}
+#[path = "handshake_test.rs"]
+mod handshake_test;

@@ -69,6 +69,10 @@ pub struct PeerSettings {
     pub secret: PeerSecret,
     /// The certificate of this node and the CA of the cluster. Then all connections use TLS.
     pub tls: Option<Arc<PeerTls>>,
+    /// While the secret changes: the one that some nodes still have.
+    pub previous_secret: Option<PeerSecret>,
+    /// While certificates are introduced: nodes without one are accepted if they know the secret.
+    pub is_tls_optional: bool,
     /// Other machines can connect, but there is neither a secret nor a certificate. Then all nodes are refused.
     pub unprotected: bool,
     /// Main addresses (`host:port`) of the members at the start. [`Peers::set_members`] changes them.

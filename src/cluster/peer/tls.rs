@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 use thiserror::Error;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncWrite, BufReader};
 use tokio_rustls::{
     TlsAcceptor, TlsConnector, TlsStream,
     rustls::{CertificateError, ClientConfig, Error, ServerConfig, pki_types::ServerName},
@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// A connection between two nodes, with or without TLS.
-pub(super) type PeerStream<S> = Either<S, Box<TlsStream<S>>>;
+pub(super) type PeerStream<S> = Either<BufReader<S>, Box<TlsStream<BufReader<S>>>>;
 
 /// Why two nodes cannot use TLS with each other.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -204,7 +204,12 @@ mod tests {
         });
         let (one, two) = duplex(100_000);
         let (greeted, welcomed) = tokio::join!(
-            async { caller.as_caller(one).await.map(|(socket, _)| assert!(matches!(socket, Either::Right(_)))) },
+            async {
+                caller
+                    .as_caller(&caller.methods()[0], one)
+                    .await
+                    .map(|(socket, _)| assert!(matches!(socket, Either::Right(_))))
+            },
             async { called.as_listener(two).await.map(|(socket, _)| assert!(matches!(socket, Either::Right(_)))) },
         );
         [greeted, welcomed]

@@ -27,6 +27,10 @@ pub struct ClusterSettings {
     pub secret: Option<SecretSetting>,
     /// The certificate of this node for other nodes, its key, and the CA of all nodes. Then the nodes use TLS.
     pub tls: Option<TlsFiles>,
+    /// While the secret changes: the one that some nodes still have.
+    pub previous_secret: Option<SecretSetting>,
+    /// While certificates are introduced: nodes without one are accepted if they know the secret.
+    pub is_tls_optional: bool,
     /// Members whose cluster port is reached through another address. Only tests set this.
     pub routes: Vec<MemberRoute>,
 }
@@ -35,6 +39,19 @@ impl ClusterSettings {
     /// Whether other nodes must prove that they belong to the cluster.
     pub(crate) fn is_protected(&self) -> bool {
         self.secret.is_some() || self.tls.is_some()
+    }
+
+    /// Checks the settings for a change of the protection. An error names the setting, and says what to do.
+    pub(super) fn check_transition(&self) -> Result<(), (&'static str, String)> {
+        if self.previous_secret.is_some() && !self.is_protected() {
+            Err(("peer_previous_secret", "also set the new peer_secret, or certificates".into()))
+        } else if self.is_tls_optional
+            && (self.tls.is_none() || (self.secret.is_none() && self.previous_secret.is_none()))
+        {
+            Err(("peer_tls_optional", "it needs certificates, and the secret of the nodes that have none".into()))
+        } else {
+            Ok(())
+        }
     }
 
     /// Checks that strangers cannot join the cluster. An error says what to do.

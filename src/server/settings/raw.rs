@@ -135,6 +135,10 @@ settings! {
     peer_key: OptionalSetting<PathBuf> = OptionalSetting(None);
     /// PEM file with the CA of all nodes; nodes without a certificate of this CA are refused [default: none]
     peer_ca: OptionalSetting<PathBuf> = OptionalSetting(None);
+    /// While the secret changes: also accept nodes with this one; use ROSTER_PEER_PREVIOUS_SECRET or the file [default: none]
+    peer_previous_secret: OptionalSetting<SecretSetting> = OptionalSetting(None);
+    /// While certificates are introduced: also accept nodes without one that know the secret [default: false]
+    peer_tls_optional: bool = false;
 
     [Some("Cluster")]
     /// Name of the cluster; nodes with another cluster name are refused [default: roster]
@@ -379,10 +383,12 @@ impl CompleteSettings {
             name: std::mem::take(&mut self.cluster),
             secret: self.peer_secret.0.take(),
             tls: peer_files(files)?,
+            previous_secret: self.peer_previous_secret.0.take(),
+            is_tls_optional: self.peer_tls_optional,
             routes: std::mem::take(&mut self.peer_route.0),
         };
         cluster.check_protection(self.host).map_err(|problem| ("host", problem))?;
-        Ok(cluster)
+        cluster.check_transition().map(|()| cluster)
     }
 
     fn dns(&mut self) -> Result<Option<DnsSettings>, (&'static str, String)> {

@@ -65,6 +65,8 @@ fn a_wrong_value_is_refused_with_the_name_of_its_setting() {
         ("peers = 'n1:1'\nport = 0", "setting `port`", "not 0"),
         ("cluster = ' '", "setting `cluster`", "must not be empty"),
         ("peer_secret = ''", "setting `peer_secret`", "must not be empty"),
+        ("peer_previous_secret = 'old'", "setting `peer_previous_secret`", "the new peer_secret"),
+        ("peer_tls_optional = true", "setting `peer_tls_optional`", "needs certificates"),
         ("peer_secret = 4711", "setting `peer_secret`", "double quotes"),
         ("peer_route = 'n1=n2'", "setting `peer_route`", "`n1=n2` is no route"),
         ("peer_suspect = '500ms'", "setting `peer_suspect`", "must be longer than peer_heartbeat"),

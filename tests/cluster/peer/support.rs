@@ -130,6 +130,8 @@ impl Member {
             secret: setup.secret.into(),
             tls: setup.tls,
             unprotected: false,
+            previous_secret: None,
+            is_tls_optional: false,
             members: setup.others.iter().map(|(id, _)| main_address(*id).into()).collect(),
             offset: 1_001,
             routes,
