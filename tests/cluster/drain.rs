@@ -149,10 +149,10 @@ async fn no_call_within_the_grace_period_fails_when_instances_are_drained_and_st
         calling.spawn(call_all_the_time(client.clone(), ended.clone()));
     }
     // The program starts again and again with the same address, as a systemd unit does.
-    let mut port = 0;
+    // Not a port that the system picks: a caller could get it as its own while the program is stopped.
+    let port = roster::chaos::free_ports(1).expect("a free port")[0];
     for round in 0..DRAINS {
         let server = Server::start(port).await;
-        port = server.port;
         register(&server).await;
         if round == 0 {
             wait_until_known(&cluster, port).await;
