@@ -1,6 +1,6 @@
 # Common commands. Every change must pass `make verify`.
 
-.PHONY: run verify test fix clients frameworks bench fuzz sim chaos deploy release audit
+.PHONY: run verify test fix clients frameworks bench fuzz sim chaos upgrade-test deploy release audit
 
 run: ## start a node on this machine
 	cargo run --release -- server
@@ -26,15 +26,10 @@ frameworks: ## test applications with Dubbo, Spring Cloud Alibaba, Seata and SOF
 bench: ## compare this server with minimal servers
 	cargo bench --features load --bench floor
 
-fuzz: ## fuzz each input for a minute; needs a nightly compiler and cargo-fuzz
-	cd fuzz && cargo run --bin seeds && cargo +nightly fuzz run payload -- -max_total_time=60 \
-		&& cargo +nightly fuzz run body -- -max_total_time=60 \
-		&& cargo +nightly fuzz run ack -- -max_total_time=60 \
-		&& cargo +nightly fuzz run dns -- -max_total_time=60 \
-		&& cargo +nightly fuzz run xds -- -max_total_time=60 \
-		&& cargo +nightly fuzz run token -- -max_total_time=60 \
-		&& cargo +nightly fuzz run http -- -max_total_time=60 \
-		&& cargo +nightly fuzz run frame -- -max_total_time=60
+FUZZ_SECONDS ?= 60
+fuzz: ## fuzz each target for FUZZ_SECONDS; needs cargo-fuzz
+	cd fuzz && cargo run --bin seeds && for target in $$(cargo fuzz list | grep -v seeds); do \
+		RUSTC_BOOTSTRAP=1 cargo fuzz run --sanitizer none $$target -- -max_total_time=$(FUZZ_SECONDS) || exit; done
 
 SEEDS ?= 1000
 FROM ?= 1
@@ -45,6 +40,9 @@ DURATION ?= 1h
 SEED ?= 1
 chaos: ## test a real cluster with all faults
 	cargo run --release -- chaos --duration $(DURATION) --seed $(SEED)
+
+upgrade-test: ## upgrade a cluster from the last release and roll it back, under load
+	tests/releases/upgrade-test
 
 deploy: ## check the files in deploy/, and run docs/deploying.md; needs root
 	cargo build --release --features load

@@ -2,9 +2,10 @@
 
 use std::{fs, io, path::Path};
 
+use base64::{Engine, prelude::BASE64_STANDARD};
 use prost::Message;
 use roster::chaos::envelope::payload;
-use shared::{check, dns, http, peer, samples, xds};
+use shared::{check, dns, http, peer, raft, samples, xds};
 
 /// Writes samples into the corpus of a target.
 fn write(target: &str, samples: impl IntoIterator<Item = impl AsRef<[u8]>>) -> io::Result<()> {
@@ -23,6 +24,11 @@ fn main() -> io::Result<()> {
     write("xds", xds::samples())?;
     write("token", [check::CLAIMS])?;
     write("frame", peer::samples().iter().map(|frame| [&[0], &frame[..]].concat()))?;
+    let commands = include_str!("../tests/releases/0.1.0/proposals").lines().flat_map(|line| BASE64_STANDARD.decode(line));
+    let commands: Vec<_> = commands.collect();
+    write("raft", commands.windows(3).map(|some| raft::append_request(some.to_vec())))?;
+    let backup = include_bytes!("../tests/releases/0.1.0/backup");
+    write("backup", [&backup[..backup.len() - 4]])?;
     let as_query_and_form = |(operation, number): (http::Operation, u8)| {
         let example = operation.example.as_bytes();
         [[&[number, 0], example, b"\n"].concat(), [&[number, 1, b'\n'], example].concat()]

@@ -8,6 +8,8 @@ pub mod dns;
 pub mod http;
 #[path = "../tests/decoder/peer.rs"]
 pub mod peer;
+#[path = "../tests/decoder/raft.rs"]
+pub mod raft;
 #[path = "../tests/decoder/samples.rs"]
 pub mod samples;
 #[path = "../tests/decoder/xds.rs"]

@@ -1,16 +1,12 @@
 //! What a cluster of three nodes costs: CPU time per persistent write, memory and disk.
 
-use std::{
-    fs,
-    io::{self, Write},
-    net::TcpStream,
-    path::Path,
-    thread,
-    time::Duration,
-};
+use std::{io::Write, net::TcpStream, path::Path, thread, time::Duration};
 
 use anyhow::{Context, Result, ensure};
-use roster::{bench::TemporaryCluster, chaos::ProcessStats};
+use roster::{
+    bench::TemporaryCluster,
+    chaos::{ProcessStats, file_bytes},
+};
 
 use crate::{Options, run_bench};
 
@@ -85,12 +81,5 @@ fn restart(program: &Path, options: &Options) -> Result<Vec<f64>> {
     persist(&cluster, options, "--writers 256 --instances 96000 --count 96000")?;
     cluster.restart()?;
     thread::sleep(2 * SETTLE);
-    Ok(vec![resident_bytes(&cluster)? / f64::from(1 << 20), (disk_bytes(cluster.dir())? / NODES as u64) as f64 / 1e6])
-}
-
-fn disk_bytes(path: &Path) -> io::Result<u64> {
-    match path.is_dir() {
-        true => fs::read_dir(path)?.map(|entry| disk_bytes(&entry?.path())).sum(),
-        false => Ok(path.metadata()?.len()),
-    }
+    Ok(vec![resident_bytes(&cluster)? / f64::from(1 << 20), (file_bytes(cluster.dir()) / NODES as u64) as f64 / 1e6])
 }

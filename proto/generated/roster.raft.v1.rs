@@ -23,6 +23,11 @@ pub struct StatusAnswer {
     pub members: ::prost::alloc::vec::Vec<u64>,
     #[prost(uint64, tag = "7")]
     pub members_at: u64,
+    /// The newest cluster version that the node understands, and the newest that its operator also allows.
+    #[prost(uint32, tag = "8")]
+    pub newest_version: u32,
+    #[prost(uint32, tag = "9")]
+    pub allowed_version: u32,
 }
 /// Which member of which group a node is.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -406,6 +411,9 @@ pub struct SnapshotFile {
     /// How many pairs of key and value follow.
     #[prost(uint64, tag = "3")]
     pub pairs: u64,
+    /// The cluster version of the state.
+    #[prost(uint32, tag = "4")]
+    pub version: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Pair {

@@ -67,6 +67,10 @@ pub(crate) enum FaultKind {
     SlowSubscriber,
     /// Send invalid requests and messages.
     HostileClient,
+    /// Restart a node with this binary, and let it lead. Needs --previous.
+    Upgrade,
+    /// Restart a node with the binary of --previous, and let it lead.
+    Rollback,
 }
 
 /// Faults of one group happen one after the other. The groups run at the same time.
@@ -92,6 +96,8 @@ impl FaultKind {
             | Self::KillMajority
             | Self::KillAll
             | Self::Terminate
+            | Self::Upgrade
+            | Self::Rollback
             | Self::Pause
             | Self::SlowRestart
             | Self::EmptiedDisk
@@ -112,7 +118,7 @@ impl FaultKind {
     /// How often the fault is injected, compared with the rarest faults of its group.
     pub(crate) fn frequency(self) -> usize {
         match self {
-            Self::KillFollower | Self::KillLeader | Self::Terminate | Self::Pause => 3,
+            Self::KillFollower | Self::KillLeader | Self::Terminate | Self::Pause | Self::Upgrade | Self::Rollback => 3,
             Self::CutOff | Self::OneWay | Self::ConnectionStorm | Self::EmptiedDisk | Self::SlowRestart => 2,
             _ => 1,
         }
@@ -121,6 +127,11 @@ impl FaultKind {
     /// False if the fault hits all nodes.
     pub(crate) fn has_node(self) -> bool {
         !matches!(self, Self::KillAll | Self::Delay | Self::Loss)
+    }
+
+    /// Whether the fault needs the binary of another release.
+    pub(crate) fn needs_previous(self) -> bool {
+        matches!(self, Self::Upgrade | Self::Rollback)
     }
 
     /// Whether the fault needs the preloaded library of `shim/mod.rs`.

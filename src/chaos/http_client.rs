@@ -29,13 +29,14 @@ impl HttpClient {
         Ok(Self(Client::builder(TokioExecutor::new()).pool_idle_timeout(Duration::from_secs(5)).build(connector)))
     }
 
-    /// Sends a request and returns the status and the body.
-    pub(crate) async fn call(&self, method: Method, node: &str, target: &str, form: Bytes) -> Result<(u16, Bytes)> {
+    /// Sends a request and returns the status and the body. The body of the request is a form or a JSON object.
+    pub(crate) async fn call(&self, method: Method, node: &str, target: &str, body: Bytes) -> Result<(u16, Bytes)> {
         let mut request = Request::builder().method(method).uri(format!("http://{node}{target}"));
-        if !form.is_empty() {
-            request = request.header(hyper::header::CONTENT_TYPE, "application/x-www-form-urlencoded");
+        if !body.is_empty() {
+            let kind = if body.starts_with(b"{") { "application/json" } else { "application/x-www-form-urlencoded" };
+            request = request.header(hyper::header::CONTENT_TYPE, kind);
         }
-        let request = request.body(Full::new(form))?;
+        let request = request.body(Full::new(body))?;
         let exchange = async {
             let answer = self.0.request(request).await?;
             let status = answer.status().as_u16();

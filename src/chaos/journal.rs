@@ -68,6 +68,8 @@ pub(crate) struct RunSample {
     /// Resident memory in bytes, and open files, of the node with the most.
     pub resident: u64,
     pub descriptors: usize,
+    /// Bytes in the largest data directory.
+    pub disk: u64,
 }
 
 /// All records.

@@ -57,7 +57,9 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-pub use self::{child::ChildProcess, client::envelope, ports::free_ports, process_stats::ProcessStats};
+pub use self::{
+    child::ChildProcess, client::envelope, ports::free_ports, process_stats::ProcessStats, sample::file_bytes,
+};
 use self::{
     fault::{FaultGroup, FaultKind},
     inject::Injector,
@@ -97,6 +99,9 @@ pub struct ChaosArgs {
     /// Inject only these faults, each as FAULT:NODE@TIME, such as cut-off:3@0s,pause:1@2.5s. A failed run prints its schedule
     #[arg(long, value_delimiter = ',', conflicts_with_all = ["faults", "duration"])]
     schedule: Vec<ScheduledFault>,
+    /// Start the nodes with this binary of an earlier release, and upgrade them and roll them back. At the end all are upgraded
+    #[arg(long, value_name = "BINARY")]
+    previous: Option<PathBuf>,
     /// Directory for the report, the timeline picture, and the logs of a failed run
     #[arg(long, value_name = "DIR")]
     report: Option<PathBuf>,
@@ -138,7 +143,7 @@ pub async fn run(args: ChaosArgs) -> Result<ExitCode> {
     );
     fs::create_dir(&data)?;
     // The preloaded library recognizes the files of a node by their real path.
-    let platform = Platform::test(&data.canonicalize()?);
+    let platform = Platform::test(&data.canonicalize()?, args.previous.clone());
     let (kinds, skipped) = platform.select(args.requested()).inspect_err(|_| drop(fs::remove_dir_all(temporary)))?;
     skipped.iter().for_each(|what| say(format_args!("skipped: {what}")));
     let seconds = args.planned().as_secs() + 10;
@@ -162,8 +167,6 @@ async fn break_cluster(
     skipped: Vec<String>,
 ) -> Result<ChaosReport> {
     let nodes = Arc::new(ChaosCluster::start(args.nodes.into(), platform).await?);
-    nodes.all_ready().await?;
-    nodes.leader().await?;
     let journal = Arc::new(RunJournal::begin(ProgressDisplay::new(args.planned())));
     let mut load = ChaosWorkload::begin(&nodes, &journal, args.seed).await?;
     let end = CancellationToken::new();
@@ -232,13 +235,14 @@ async fn inject_all(
 ) -> Result<()> {
     let start = Instant::now();
     let mut groups = JoinSet::new();
+    let injector = |number: usize| Injector {
+        nodes: nodes.clone(),
+        journal: journal.clone(),
+        servers: load.servers.clone(),
+        chance: SeededRng::new(args.seed, 2_000 + number as u64),
+    };
     for (number, group) in FaultGroup::ALL.into_iter().enumerate() {
-        let injector = Injector {
-            nodes: nodes.clone(),
-            journal: journal.clone(),
-            servers: load.servers.clone(),
-            chance: SeededRng::new(args.seed, 2_000 + number as u64),
-        };
+        let injector = injector(number);
         if args.schedule.is_empty() {
             let kinds = kinds.iter().copied().filter(|kind| kind.group() == group);
             groups.spawn(inject_random(injector, kinds.collect(), start + args.duration));
@@ -249,6 +253,9 @@ async fn inject_all(
     }
     while let Some(group) = groups.join_next().await {
         group.context("a task that injects faults panicked")??;
+    }
+    if args.previous.is_some() {
+        injector(0).finish_upgrade().await?;
     }
     Ok(())
 }

@@ -1,20 +1,21 @@
-//! The nodes: processes of this binary on this machine, connected by the proxy of `proxy.rs`.
+//! The nodes: processes on this machine, connected by the proxy of `proxy.rs`.
 //!
 //! They stop when this process ends.
 
 use std::{
     fs::File,
     net::{Ipv4Addr, SocketAddr},
-    path::PathBuf,
+    path::{Path, PathBuf},
     process::{Child, Command, ExitStatus, Stdio},
-    sync::Arc,
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
 use anyhow::{Context, Result, bail, ensure};
+use hyper::Method;
 use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, waitid};
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::{ChildProcess, free_ports, http_client::HttpClient, platform::Platform, proxy::ProxyLinks, shim::Shim};
@@ -26,6 +27,17 @@ const LOOK: Duration = Duration::from_millis(50);
 /// Longest wait for a node to stop after SIGTERM.
 const STOPPING: Duration = Duration::from_secs(30);
 
+/// Which binary a node runs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Release {
+    /// This one.
+    This,
+    /// This one, with a limit for the cluster version, so that the node can be rolled back.
+    ThisHeldBack,
+    /// That of `--previous`.
+    Previous,
+}
+
 /// A node and its process.
 pub(crate) struct ChaosNode {
     /// Counts from 0.
@@ -35,9 +47,11 @@ pub(crate) struct ChaosNode {
     /// The address by which the other nodes know it.
     pub advertised: String,
     pub log: PathBuf,
-    data: PathBuf,
+    pub data: PathBuf,
     arguments: Vec<String>,
     pub shim: Option<Shim>,
+    /// For its next start.
+    pub release: Mutex<Release>,
     child: Mutex<Option<ChildProcess>>,
 }
 
@@ -46,10 +60,13 @@ pub(crate) struct ChaosCluster {
     pub all: Vec<ChaosNode>,
     pub links: Arc<ProxyLinks>,
     pub http: HttpClient,
+    previous: Option<PathBuf>,
+    /// The newest cluster version of the release that the nodes started with.
+    first_version: OnceLock<u64>,
 }
 
 impl ChaosCluster {
-    /// Starts the nodes. They use the proxy and the preloaded library if these work here.
+    /// Starts the nodes, and waits until they are ready. They use the proxy and the preloaded library if these work here.
     pub(crate) async fn start(count: usize, platform: &Platform) -> Result<Self> {
         let ports = free_ports(count)?;
         let links = ProxyLinks::new(count);
@@ -75,20 +92,40 @@ impl ChaosCluster {
                     .transpose()?,
                 arguments: arguments.map(str::to_owned).to_vec(),
                 data,
+                release: Mutex::new(if platform.previous.is_some() { Release::Previous } else { Release::This }),
                 child: Mutex::default(),
             });
         }
-        let nodes = Self { all, links, http: HttpClient::new()? };
+        let nodes = Self {
+            all,
+            links,
+            http: HttpClient::new()?,
+            previous: platform.previous.clone(),
+            first_version: OnceLock::new(),
+        };
         for number in 0..count {
             nodes.launch(number)?;
         }
+        nodes.all_ready().await?;
+        let seen = nodes.cluster(nodes.leader().await?).await;
+        let newest = seen.and_then(|seen| seen["node"]["newestVersion"].as_u64());
+        let newest =
+            newest.context("the nodes name no cluster version; the oldest release that can be upgraded is 0.1.0")?;
+        nodes.first_version.get_or_init(|| newest);
         Ok(nodes)
     }
 
     /// Starts the process of a node.
     pub(crate) fn launch(&self, number: usize) -> Result<()> {
         let node = &self.all[number];
-        let child = node.spawn().with_context(|| format!("cannot start node {}", number + 1))?;
+        let release = *node.release.lock();
+        let program = match (release, &self.previous) {
+            (Release::Previous, Some(previous)) => previous.clone(),
+            _ => std::env::current_exe().context("cannot find the file of this program")?,
+        };
+        let limit = self.first_version.get().filter(|_| release == Release::ThisHeldBack);
+        let child = node.spawn(&program, limit.copied().unwrap_or(0));
+        let child = child.with_context(|| format!("cannot start {} as node {}", program.display(), number + 1))?;
         *node.child.lock() = Some(ChildProcess(child));
         Ok(())
     }
@@ -119,6 +156,13 @@ impl ChaosCluster {
         self.http.get(&self.all[number].main, "/roster/v1/cluster").await
     }
 
+    /// Asks the group to make a node the leader. That may fail while other faults go on.
+    pub(crate) async fn ask_to_lead(&self, number: usize) {
+        let ChaosNode { main, advertised, .. } = &self.all[number];
+        let body = json!({"address": advertised}).to_string();
+        let _ = self.http.call(Method::POST, main, "/roster/v1/cluster/leader", body.into()).await;
+    }
+
     /// Waits for a leader and returns it.
     pub(crate) async fn leader(&self) -> Result<usize> {
         let until = Instant::now() + READY;
@@ -135,11 +179,11 @@ impl ChaosCluster {
 }
 
 impl ChaosNode {
-    fn spawn(&self) -> Result<Child> {
+    fn spawn(&self, program: &Path, max_version: u64) -> Result<Child> {
         let log = File::options().create(true).append(true).open(&self.log)?;
-        let mut command = Command::new(std::env::current_exe().context("cannot find the file of this program")?);
+        let mut command = Command::new(program);
         command.args(["server", "--exit-with-parent", "--host", "127.0.0.1", "--context-path", "/nacos"]);
-        command.args(["--log-format", "json", "--data"]);
+        command.args(["--max-cluster-version", &max_version.to_string(), "--log-format", "json", "--data"]);
         command.arg(&self.data).args(&self.arguments);
         if let Some(shim) = &self.shim {
             shim.preload_into(&mut command);

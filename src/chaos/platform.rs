@@ -32,17 +32,19 @@ pub(crate) struct Platform {
     pub proxy: Result<()>,
     /// Whether the memory and the open files of a process can be read.
     pub measures_processes: bool,
+    /// The binary of an earlier release.
+    pub previous: Option<PathBuf>,
 }
 
 impl Platform {
-    pub(crate) fn test(dir: &Path) -> Self {
+    pub(crate) fn test(dir: &Path, previous: Option<PathBuf>) -> Self {
         let limit = getrlimit(Resource::Nofile);
         if limit.current.is_some_and(|current| current < OPEN_FILES) {
             // If this fails, storms are smaller.
             let _ = setrlimit(Resource::Nofile, Rlimit { current: Some(OPEN_FILES), ..limit });
         }
         let measures_processes = ProcessStats::take(process::id()).is_ok();
-        Self { dir: dir.to_owned(), library: test_library(dir), proxy: test_proxy(), measures_processes }
+        Self { dir: dir.to_owned(), library: test_library(dir), proxy: test_proxy(), measures_processes, previous }
     }
 
     /// Returns the faults to inject, and what is skipped with the reason. Without a request these are all faults that work here.
@@ -50,6 +52,10 @@ impl Platform {
     pub(crate) fn select(&self, requested: Vec<FaultKind>) -> Result<(Vec<FaultKind>, Vec<String>)> {
         let is_default = requested.is_empty();
         let mut kinds = if is_default { FaultKind::value_variants().to_vec() } else { requested };
+        if self.previous.is_none() {
+            let removed = kinds.extract_if(.., |kind| kind.needs_previous()).count();
+            ensure!(is_default || removed == 0, "upgrade and rollback need --previous");
+        }
         let mut skipped = Vec::new();
         let mut require = |error: Option<&anyhow::Error>, needs_it: fn(FaultKind) -> bool| {
             let Some(error) = error else { return Ok(()) };
@@ -98,7 +104,8 @@ mod tests {
     #[test]
     fn faults_that_do_not_work_are_skipped_unless_they_were_requested() {
         let (library, proxy) = (Err(anyhow!("no library")), Err(anyhow!("no proxy")));
-        let platform = Platform { dir: PathBuf::new(), library, proxy, measures_processes: false };
+        let platform =
+            Platform { dir: PathBuf::new(), library, proxy, measures_processes: false, previous: Some(PathBuf::new()) };
         let (kinds, skipped) = platform.select(Vec::new()).unwrap();
         assert!(kinds.contains(&FaultKind::KillLeader));
         assert_eq!(skipped[0], "clock-jump, full-disk, failing-sync: no library");

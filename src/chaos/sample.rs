@@ -2,6 +2,7 @@
 
 use std::{
     fs,
+    path::Path,
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
@@ -41,6 +42,7 @@ impl Sampler {
         while end.run_until_cancelled(ticks.tick()).await.is_some() {
             let mut sample = RunSample { at: self.journal.seconds(), ..RunSample::default() };
             (sample.resident, sample.descriptors) = self.sizes();
+            sample.disk = self.nodes.all.iter().map(|node| file_bytes(&node.data)).max().unwrap_or(0);
             let (now_answered, now_failed) = (self.callers.answered.load(Relaxed), self.callers.failed.load(Relaxed));
             (sample.answered, sample.failed) = (now_answered - answered, now_failed - failed);
             (answered, failed) = (now_answered, now_failed);
@@ -80,5 +82,13 @@ impl Sampler {
             pids().filter_map(|pid| ProcessStats::take(pid).ok()).map(|reading| reading.resident_bytes).max();
         let open = pids().filter_map(|pid| Some(fs::read_dir(format!("/proc/{pid}/fd")).ok()?.count())).max();
         (resident.unwrap_or(0), open.unwrap_or(0))
+    }
+}
+
+/// The length of a file, or of all files below a directory. What is removed meanwhile counts as empty.
+pub fn file_bytes(path: &Path) -> u64 {
+    match fs::read_dir(path) {
+        Ok(entries) => entries.flatten().map(|entry| file_bytes(&entry.path())).sum(),
+        Err(_) => path.metadata().map_or(0, |file| file.len()),
     }
 }

@@ -170,7 +170,7 @@ fn group(raft: &Value) -> String {
     }
     let index = |key: &str| raft[key].as_u64().map_or("none".to_owned(), |index| index.to_string());
     let out = format!(
-        "persistent instances: {} {} in term {}, leader {}; applied {} of {} (snapshot {}), state {}",
+        "persistent instances: {} {} in term {}, leader {}; applied {} of {} (snapshot {}), state {}, cluster version {}",
         text(raft, "role"),
         raft["id"],
         raft["term"],
@@ -179,6 +179,7 @@ fn group(raft: &Value) -> String {
         index("last"),
         index("snapshot"),
         text(raft, "hash"),
+        index("version"),
     );
     let mut voters = table(&["MEMBER", "ADDRESS", "ID", "VOTES", "HAS"]);
     for voter in items(&raft["voters"]) {

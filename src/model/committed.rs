@@ -8,8 +8,8 @@ use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 
 use crate::model::{
-    Address, ClusterMetadata, Config, ConfigKey, FormerConfig, HybridTime, Instance, Namespace, Override, Permission,
-    Requester, RoleMember, ServiceKey, ServiceMetadata, Switch, TokenKeys, User,
+    Address, ClusterMetadata, ClusterVersion, Config, ConfigKey, FormerConfig, HybridTime, Instance, Namespace,
+    Override, Permission, Requester, RoleMember, ServiceKey, ServiceMetadata, Switch, TokenKeys, User,
 };
 
 /// A value in the Raft state machine.
@@ -42,6 +42,8 @@ pub enum CommittedValue {
     FormerConfig(Box<FormerConfig>),
     /// An instance that is about to stop. Lists do not show what was registered before `at`.
     Drained { service: ServiceKey, address: Address, at: HybridTime },
+    /// The cluster version, once it was raised.
+    ClusterVersion(ClusterVersion),
 }
 
 /// The key of a [`CommittedValue`]. Keys of one kind and service sort next to each other.
@@ -73,6 +75,8 @@ pub enum CommittedKey {
     FormerConfig(ConfigKey, u64),
     /// An instance that is about to stop.
     Drained(ServiceKey, Address),
+    /// The cluster version.
+    ClusterVersion,
 }
 
 /// A change of the state machine.
@@ -137,6 +141,7 @@ impl CommittedValue {
             CommittedValue::RoleMember(member) => CommittedKey::RoleMember(member.clone()),
             CommittedValue::Permission(permission) => CommittedKey::Permission(permission.clone()),
             CommittedValue::TokenKeys(_) => CommittedKey::TokenKeys,
+            CommittedValue::ClusterVersion(_) => CommittedKey::ClusterVersion,
             CommittedValue::Config(config) => CommittedKey::Config(config.key.clone(), config.audience.gray_name()),
             CommittedValue::FormerConfig(former) => {
                 CommittedKey::FormerConfig(former.config.key.clone(), former.end.revision)

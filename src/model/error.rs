@@ -4,7 +4,7 @@ use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::model::{AccessError, ClientId, ConfigError, ServiceKey, limits};
+use crate::model::{AccessError, ClientId, ClusterVersion, ConfigError, ServiceKey, limits};
 
 /// Why a change was refused. It changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
@@ -66,6 +66,13 @@ pub enum RegistryError {
     #[serde(skip)]
     #[error("fuzzy watch pattern over limit")]
     TooManyPatterns,
+    /// Not all members may understand this kind of change: it needs the first version, and the cluster has the second. Never part of
+    /// an outcome.
+    #[serde(skip)]
+    #[error(
+        "this needs cluster version {0}, and the cluster has version {1}; upgrade all nodes, and remove their setting max_cluster_version"
+    )]
+    NeedsUpgrade(ClusterVersion, ClusterVersion),
 }
 
 impl RegistryError {

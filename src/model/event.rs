@@ -56,7 +56,6 @@ pub enum EventKind {
         revision: HybridTime,
         subscribers: u32,
         /// Further subscribers that left without an ack, or for which the list is too long.
-        #[serde(default)]
         missed: u32,
     },
     /// Something happened to the member with this main address, as this node sees it.

@@ -17,25 +17,44 @@ const YES: [&str; 5] = ["true", "on", "yes", "y", "t"];
 /// Metadata key that names how the id of an instance is made.
 const ID_GENERATOR: &str = "preserved.instance.id.generator";
 
-/// One address of a service (Nacos `InstancePublishInfo`).
+/// One address of a service (Nacos `InstancePublishInfo`). Its encoding has no defaults, because the Raft state keeps it in memory.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Instance {
     /// An IP or a host name; may be empty, the protocol allows it.
     pub ip: CompactString,
     /// Zero is legal.
     pub port: u16,
     /// Never blank.
+    #[serde(skip_serializing_if = "is_default_cluster")]
     pub cluster: CompactString,
     /// Finite; not limited to a range, as on the gRPC side of Nacos.
+    #[serde(skip_serializing_if = "is_default_weight")]
     pub weight: f64,
     /// As the client said: a gRPC client has no heart beat, its connection is.
+    #[serde(skip_serializing_if = "Clone::clone")]
     pub healthy: bool,
     /// A disabled instance is never shown to readers.
+    #[serde(skip_serializing_if = "Clone::clone")]
     pub enabled: bool,
     /// Labels.
+    #[serde(skip_serializing_if = "Metadata::is_empty")]
     pub metadata: Metadata,
     /// The id readers see.
+    #[serde(skip_serializing_if = "is_derived")]
     pub id: InstanceId,
+}
+
+fn is_default_cluster(cluster: &str) -> bool {
+    cluster == DEFAULT_CLUSTER
+}
+
+fn is_default_weight(weight: &f64) -> bool {
+    *weight == 1.0
+}
+
+fn is_derived(id: &InstanceId) -> bool {
+    *id == InstanceId::Derived
 }
 
 /// Where the id of an instance comes from. Most are derived, so most cost nothing to keep.

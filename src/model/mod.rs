@@ -3,7 +3,8 @@
 //! Start in `instance.rs` and `name.rs`.
 //!
 //! - Naming: `instance.rs`, `publication.rs` (a client's instances of one service), `service_metadata.rs`, `probe.rs`.
-//! - Raft: `proposal.rs` goes into the log, `committed.rs` comes out of the state machine.
+//! - Raft: `proposal.rs` goes into the log, `committed.rs` comes out of the state machine. `cluster_version.rs` says
+//!   which of them all members understand.
 //! - Configs and access control: `config.rs`, `config_content.rs`, `acl.rs`.
 //! - Clocks: `time.rs` (monotonic and hybrid) and `steady.rs` (orders writes across nodes).
 //! - `limits.rs` has all fixed limits, `switches.rs` the Nacos switches.
@@ -13,6 +14,7 @@ mod attributes;
 mod cause;
 mod client_id;
 mod cluster_filter;
+mod cluster_version;
 mod committed;
 mod config;
 mod config_content;
@@ -47,6 +49,7 @@ pub use attributes::Attributes;
 pub use cause::{Cause, CloseReason, Requester};
 pub use client_id::ClientId;
 pub use cluster_filter::ClusterFilter;
+pub use cluster_version::{BinaryTooOld, ClusterVersion};
 pub use committed::{CommittedChange, CommittedKey, CommittedValue};
 pub(crate) use config::ConfigError;
 pub use config::{

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use compact_str::CompactString;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 use thiserror::Error;
 
 use crate::model::limits;
@@ -16,7 +16,7 @@ pub(crate) const DEFAULT_GROUP: &str = "DEFAULT_GROUP";
 pub(crate) const DEFAULT_CLUSTER: &str = "DEFAULT";
 
 /// Identifies a service. All parts have only legal characters.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
 #[serde(try_from = "(CompactString, CompactString, CompactString)")]
 pub struct ServiceKey {
     /// The namespace, which need not exist.
@@ -42,6 +42,12 @@ impl ServiceKey {
     /// `<group>@@<name>`, which Nacos calls the grouped name.
     pub fn grouped(&self) -> impl fmt::Display {
         fmt::from_fn(|out| write!(out, "{}@@{}", self.group, self.name))
+    }
+}
+
+impl Serialize for ServiceKey {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        (&self.namespace, &self.group, &self.name).serialize(serializer)
     }
 }
 

@@ -7,8 +7,8 @@ use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 
 use crate::model::{
-    AccessOperation, Address, Amendment, ClusterMetadata, CommittedKey, ConfigOperation, HybridTime, Instance,
-    NamespaceOperation, RegistryError, Requester, ServiceKey, ServiceMetadata, Switch,
+    AccessOperation, Address, Amendment, ClusterMetadata, ClusterVersion, CommittedKey, ConfigOperation, HybridTime,
+    Instance, NamespaceOperation, RegistryError, Requester, ServiceKey, ServiceMetadata, Switch,
 };
 
 /// A change that is proposed to the Raft log.
@@ -30,12 +30,29 @@ pub enum Proposal {
     Config(ConfigOperation),
     /// A change of a service by a person or a tool. All nodes record who asked for it.
     Requested(Requester, Box<Proposal>),
+    /// Raises the cluster version, unless it is that high already.
+    RaiseVersion(ClusterVersion),
 }
 
 impl Proposal {
     /// The change itself, without its requester.
     pub fn change(&self) -> &Self {
         if let Self::Requested(_, change) = self { change } else { self }
+    }
+
+    /// The first cluster version that has this kind of proposal, and all the fields that it uses.
+    pub fn since(&self) -> ClusterVersion {
+        match self {
+            Self::Requested(_, change) => change.since(),
+            Self::Instance(_)
+            | Self::Metadata(_)
+            | Self::Namespace(_)
+            | Self::Switch(_)
+            | Self::Forget(_)
+            | Self::Access(_)
+            | Self::Config(_)
+            | Self::RaiseVersion(_) => ClusterVersion::FIRST,
+        }
     }
 }
 

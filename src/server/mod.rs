@@ -45,7 +45,7 @@ use crate::{
     auth::{Authorizer, FirstAdmin},
     cluster::{
         peer::AddressError,
-        raft::{Group, MemberIdentityError},
+        raft::{Group, MemberIdentityError, VersionFileError, check_version},
     },
     engine::node::{Input, Membership},
     model::EventKind,
@@ -68,6 +68,9 @@ pub enum StartError {
     /// The data directory cannot be used.
     #[error(transparent)]
     DataDir(#[from] DataDirError),
+    /// A newer release has written the data.
+    #[error(transparent)]
+    Version(#[from] VersionFileError),
     /// The clock file cannot be read or written.
     #[error(transparent)]
     Ceiling(#[from] CeilingError),
@@ -170,6 +173,7 @@ impl Server {
         let addresses = [local(&listeners[0])?, local(&listeners[1])?];
         let place = own_entry::find(&settings.cluster, addresses[0], reachable(addresses[0])).await?;
         let data = Arc::new(DataDir::open(&settings.data)?);
+        check_version(&data.raft(), settings.raft.newest_version)?;
         let metrics = Metrics::install()?;
         let membership = Membership {
             this: data.node_id()?,

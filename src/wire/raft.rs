@@ -1,7 +1,8 @@
 //! Encodes proposals and committed values in MessagePack, for the log, the store and other members.
 //!
-//! The same value is the same bytes on every node. Fields have no names in the bytes, and variants have: whoever adds a field
-//! appends it with `#[serde(default)]`, and a variant may be added anywhere. Any other change needs a new format of the store.
+//! The same value is the same bytes on every node, in all releases: the fingerprints of the state depend on that. Fields and
+//! variants are encoded by name, and unknown fields are ignored. So both can be added anywhere, but never renamed. Tuples cannot
+//! grow. A new field needs `#[serde(default, skip_serializing_if = "…")]`. Decision 34 says when it may be used.
 
 use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
@@ -17,9 +18,14 @@ pub struct DecodeError(String);
 /// Encodes a value.
 pub fn encode(value: &impl Serialize) -> Bytes {
     let mut bytes = Vec::with_capacity(512);
-    rmp_serde::encode::write(&mut bytes, value).expect("these types have no values that cannot be encoded");
+    append(value, &mut bytes);
     // Without the unused capacity, because the state keeps the bytes.
     Bytes::copy_from_slice(&bytes)
+}
+
+/// Appends what [`encode`] returns.
+pub(crate) fn append(value: &impl Serialize, to: &mut Vec<u8>) {
+    rmp_serde::encode::write_named(to, value).expect("these types have no values that cannot be encoded");
 }
 
 /// Decodes a value. Bytes after its end are an error.
@@ -37,7 +43,3 @@ pub fn encode_command(id: &ProposalId, proposal: &Proposal) -> Bytes {
 pub fn decode_command(bytes: &[u8]) -> Result<(ProposalId, Proposal), DecodeError> {
     decode(bytes)
 }
-
-#[cfg(test)]
-#[path = "raft_test.rs"]
-mod raft_test;

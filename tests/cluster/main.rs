@@ -30,6 +30,7 @@ mod peer;
 mod persistent;
 mod power_cut;
 mod process;
+mod releases;
 mod rolling_restart;
 mod size;
 mod support;

@@ -5,6 +5,9 @@ mod check;
 mod dns;
 mod http;
 mod peer;
+mod raft;
+mod raft_data;
+mod releases;
 mod samples;
 mod xds;
 
@@ -184,7 +187,32 @@ fn dns_queries_of_all_forms_are_answered() {
     assert!((30..=48).contains(&answered), "{answered}");
 }
 
+/// The backup of the first release, without its checksum.
+fn backup() -> Vec<u8> {
+    let whole = include_bytes!("../releases/0.1.0/backup");
+    whole[..whole.len() - 4].to_vec()
+}
+
+#[test]
+fn log_entries_and_backups_are_accepted() {
+    assert_eq!(raft::append(&raft::append_request(raft_data::commands())), raft_data::commands().len());
+    assert!(raft::restore(&backup()));
+}
+
 proptest! {
+    #[test]
+    fn broken_log_entries(sample in any::<Index>(), damages in damage()) {
+        let mut commands = raft_data::commands();
+        let command = sample.get_mut(&mut commands);
+        *command = broken(command.clone(), &damages);
+        raft::append(&raft::append_request(commands));
+    }
+
+    #[test]
+    fn broken_backups(damages in damage()) {
+        raft::restore(&broken(backup(), &damages));
+    }
+
     #[test]
     fn any_frame(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
         peer::receive(&bytes);

@@ -9,7 +9,7 @@ use crate::{
         membership::{Cluster, Peer},
         node::MemberDetail,
     },
-    model::Incarnation,
+    model::{ClusterVersion, Incarnation},
     wire::peer::{MemberState, Phase},
 };
 
@@ -67,6 +67,7 @@ fn raft_group(Status { part, why, member }: Status) -> Value {
             "purged": status.purged,
             "hash": format!("{:016x}", status.hash),
             "pairs": status.pairs,
+            "version": status.version,
             "voters": status.members.into_iter().map(voter).collect::<Value>(),
         })
     });
@@ -80,7 +81,8 @@ fn raft_group(Status { part, why, member }: Status) -> Value {
 fn to_json(cluster: &Cluster, members: Vec<MemberDetail>, raft: Status) -> Value {
     let Incarnation { node, since } = cluster.this;
     json!({
-        "node": {"id": node.to_string(), "since": since, "address": cluster.address, "phase": phase_name(cluster.phase)},
+        "node": {"id": node.to_string(), "since": since, "address": cluster.address, "phase": phase_name(cluster.phase),
+            "release": env!("CARGO_PKG_VERSION"), "newestVersion": ClusterVersion::NEWEST},
         "members": members.into_iter().map(member).collect::<Value>(),
         "raft": raft_group(raft),
     })

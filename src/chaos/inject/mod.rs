@@ -6,6 +6,7 @@
 mod clients;
 mod network;
 mod processes;
+mod releases;
 
 use std::{sync::Arc, time::Duration};
 
@@ -14,7 +15,7 @@ use anyhow::Result;
 use super::{
     fault::{FaultKind, LARGEST_JUMP, TargetedFault},
     journal::{InjectedFault, RunJournal},
-    nodes::ChaosCluster,
+    nodes::{ChaosCluster, Release},
     shim::ShimFault,
 };
 use crate::chaos::{client::ServerEndpoint, random::SeededRng};
@@ -42,6 +43,8 @@ impl Injector {
             FaultKind::KillMajority
             | FaultKind::KillAll
             | FaultKind::Terminate
+            | FaultKind::Upgrade
+            | FaultKind::Rollback
             | FaultKind::Pause
             | FaultKind::EmptiedDisk
             | FaultKind::FullDisk
@@ -82,6 +85,8 @@ impl Injector {
             FaultKind::KillMajority => self.kill_some(node, self.nodes.all.len() / 2 + 1).await,
             FaultKind::KillAll => self.kill_some(node, self.nodes.all.len()).await,
             FaultKind::Terminate => self.terminate(node).await,
+            FaultKind::Upgrade => self.switch(node, Release::ThisHeldBack, Release::Previous).await,
+            FaultKind::Rollback => self.switch(node, Release::Previous, Release::ThisHeldBack).await,
             FaultKind::Pause => self.pause(node).await,
             FaultKind::EmptiedDisk => self.empty(node).await,
             FaultKind::ClockJump => self.jump(node, jump).await,

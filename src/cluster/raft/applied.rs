@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use crate::{
     cluster::raft::types::{Entry, LogId, RaftMembership, SnapshotMeta, StoredMembership},
     engine::state_machine::{Pair, State},
-    model::{CommittedChange, Outcome, Proposal, ProposalId},
+    model::{ClusterVersion, CommittedChange, Outcome, Proposal, ProposalId},
     wire::raft::decode_command,
 };
 
@@ -97,12 +97,29 @@ pub struct SharedAppliedState {
     current: RwLock<AppliedState>,
     /// Index of the last log entry whose changes the registry shows. 0 before the first.
     shown: watch::Sender<u64>,
+    version: watch::Sender<ClusterVersion>,
 }
 
 impl SharedAppliedState {
     pub(super) fn new(state: AppliedState) -> Self {
-        let shown = watch::Sender::new(state.index());
-        Self { current: RwLock::new(state), shown }
+        let (shown, version) = (watch::Sender::new(state.index()), watch::Sender::new(state.state.version()));
+        Self { current: RwLock::new(state), shown, version }
+    }
+
+    /// The cluster version that this node has applied.
+    pub(super) fn version(&self) -> ClusterVersion {
+        *self.version.borrow()
+    }
+
+    /// Waits for a newer cluster version than `known`.
+    pub(super) async fn version_after(&self, known: ClusterVersion) -> ClusterVersion {
+        let mut versions = self.version.subscribe();
+        *versions.wait_for(|version| *version > known).await.expect("`self` holds the sender")
+    }
+
+    fn announce_version(&self, state: &State) {
+        let new = state.version();
+        self.version.send_if_modified(|version| std::mem::replace(version, new) != new);
     }
 
     /// Returns when the registry shows the changes of the log entry with this index.
@@ -131,6 +148,7 @@ impl SharedAppliedState {
         let meta = {
             let mut current = self.current.write();
             entries.into_iter().for_each(|entry| current.apply(entry, &mut effects));
+            self.announce_version(&current.state);
             current.meta.clone()
         };
         show(effects.changes);
@@ -141,6 +159,7 @@ impl SharedAppliedState {
     /// Replaces the whole state. `show` must return once the registry shows the new one.
     pub(super) fn replace(&self, state: AppliedState, show: impl FnOnce()) {
         let index = state.index();
+        self.announce_version(&state.state);
         *self.current.write() = state;
         show();
         self.shown.send_replace(index);

@@ -28,7 +28,7 @@ use crate::{
             types::RaftMember,
         },
     },
-    model::NodeId,
+    model::{ClusterVersion, NodeId},
     proto::{raft as proto, raft::change_answer},
     runtime::draw_bits,
     wire::peer::decode_node,
@@ -43,19 +43,22 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 const REMOVAL_CHECK: Duration = Duration::from_secs(2);
 
 /// What another node says of itself.
-struct NodeStatus {
+pub(super) struct NodeStatus {
     address: CompactString,
     /// None if it belongs to no group.
     identity: Option<MemberIdentity>,
-    has_data: bool,
+    pub(super) has_data: bool,
     /// The nodes that it is to bootstrap a group with.
     initial_members: Vec<String>,
     /// Main address of the leader. Empty if the node knows none.
     leader: String,
-    disk_id: NodeId,
+    pub(super) disk_id: NodeId,
     /// Ids of the members, and the index of the log entry that set them.
     members: Vec<u64>,
     members_at: u64,
+    /// The newest cluster version that it understands, and the newest that its operator also allows.
+    pub(super) newest_version: ClusterVersion,
+    pub(super) allowed_version: ClusterVersion,
 }
 
 /// What a node without a vote does next.
@@ -155,10 +158,20 @@ impl Group {
         BootstrapStep::Bootstrap((1..).zip(members).collect())
     }
 
-    /// The disk id of the node at an address, and whether it has data of a group.
-    pub(super) async fn node_at(&self, address: &str) -> Result<(NodeId, bool), String> {
-        let node = status(self.client_at(address)?, address.into()).await?;
-        Ok((node.disk_id, node.has_data))
+    /// What the node at an address says of itself.
+    pub(super) async fn node_at(&self, address: &str) -> Result<NodeStatus, String> {
+        status(self.client_at(address)?, address.into()).await
+    }
+
+    /// What the other members say of themselves, and how many of them do not answer.
+    pub(super) async fn ask_other_members(&self, running: &RunningRaft) -> (Vec<NodeStatus>, usize) {
+        let metrics = running.metrics();
+        let others = metrics.membership_config.nodes().filter(|(id, _)| **id != running.identity.id);
+        let others = others.map(|(_, member)| {
+            (member.address.clone(), self.client_of(member).map_err(|status| status.message().to_owned()))
+        });
+        let (answers, silent) = ask_all(others).await;
+        (answers, silent.len())
     }
 
     /// Returns when the group has removed this node. The other members stop sending anything to a removed node, so it has to ask.
@@ -166,16 +179,11 @@ impl Group {
         loop {
             sleep(REMOVAL_CHECK.mul_f64(self.jitter())).await;
             let own = running.identity;
-            let metrics = running.metrics();
-            if metrics.current_leader == Some(own.id) {
+            if running.metrics().current_leader == Some(own.id) {
                 continue;
             }
-            let others = metrics.membership_config.nodes().filter(|(id, _)| **id != own.id);
-            let others = others.map(|(_, member)| {
-                (member.address.clone(), self.client_of(member).map_err(|status| status.message().to_owned()))
-            });
             let (known_at, known) = running.committed_members();
-            let (answers, _) = ask_all(others).await;
+            let (answers, _) = self.ask_other_members(running).await;
             let removed_us = |other: &NodeStatus| {
                 let same_group = other.identity.is_some_and(|theirs| theirs.group == own.group);
                 same_group && other.members_at > known_at && !other.members.contains(&own.id)
@@ -322,5 +330,7 @@ async fn status(mut client: MemberClient, address: CompactString) -> Result<Node
         disk_id: answer.node.map(decode_node).ok_or("the answer lacks the id of the node")?,
         members: answer.members,
         members_at: answer.members_at,
+        newest_version: ClusterVersion(answer.newest_version),
+        allowed_version: ClusterVersion(answer.allowed_version),
     })
 }

@@ -31,7 +31,8 @@ pub(super) fn decode_log_id(id: proto::LogId) -> LogId {
     LogId::new(LeaderId::new(id.term, id.node), id.index)
 }
 
-pub(super) fn encode_entry(entry: &Entry) -> proto::Entry {
+/// A log entry as a message.
+pub fn encode_entry(entry: &Entry) -> proto::Entry {
     let payload = match &entry.payload {
         EntryPayload::Blank => None,
         EntryPayload::Normal(command) => Some(Payload::Command(command.0.clone())),
@@ -40,7 +41,8 @@ pub(super) fn encode_entry(entry: &Entry) -> proto::Entry {
     proto::Entry { id: Some(encode_log_id(&entry.log_id)), payload }
 }
 
-pub(super) fn decode_entry(entry: proto::Entry) -> Result<Entry, MessageError> {
+/// A message as a log entry. Its proposal stays encoded.
+pub fn decode_entry(entry: proto::Entry) -> Result<Entry, MessageError> {
     let id = entry.id.ok_or(MessageError::Missing("the id of an entry"))?;
     let payload = match entry.payload {
         None => EntryPayload::Blank,

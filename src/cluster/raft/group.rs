@@ -36,7 +36,7 @@ use crate::{
             types::{RaftMember, RaftMetrics, TypeConfig},
         },
     },
-    model::NodeId,
+    model::{ClusterVersion, NodeId},
     runtime::{Runtime, draw_bits},
 };
 
@@ -65,6 +65,10 @@ pub struct RaftSettings {
     pub recovery: Duration,
     /// Seed for elections, pauses and proposal ids. Must differ in each run of each node. Random if none is given.
     pub seed: Option<u64>,
+    /// The newest cluster version that this node understands. Only tests pretend another one than that of the binary.
+    pub newest_version: ClusterVersion,
+    /// The cluster version is not raised above this one while this node is a member.
+    pub max_version: Option<ClusterVersion>,
 }
 
 impl RaftSettings {
@@ -77,7 +81,14 @@ impl RaftSettings {
         kept_entries: 10_000,
         recovery: Duration::from_secs(5),
         seed: None,
+        newest_version: ClusterVersion::NEWEST,
+        max_version: None,
     };
+
+    /// The newest cluster version that this node understands and its operator allows.
+    pub(super) fn allowed_version(&self) -> ClusterVersion {
+        self.max_version.map_or(self.newest_version, |max| max.min(self.newest_version))
+    }
 }
 
 /// Where a node keeps its data, and how it finds its group at the first start.

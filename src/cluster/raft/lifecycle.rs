@@ -229,7 +229,9 @@ impl Group {
             () = self.identity_changed.notified() => StopReason::IdentityChanged,
             end = self.watch_members(running) => end,
             () = self.removed_by_others(running) => StopReason::Removed,
+            why = self.follow_version(running) => StopReason::Broken(why),
             // These never return.
+            () = self.raise_version(running) => StopReason::Stopped,
             () = become_voter => StopReason::Stopped,
             () = self.recover() => StopReason::Stopped,
             () = self.forget(running) => StopReason::Stopped,
@@ -265,7 +267,7 @@ impl Group {
                 running.raft.runtime_config().tick(ticks);
             }
             if !members.is_empty() && known.as_ref() != Some(&members) {
-                self.set_cluster_members(&members);
+                self.set_cluster_members(&members, running.identity.id);
                 known = Some(members);
             }
             if changes.changed().await.is_err() {
@@ -274,9 +276,11 @@ impl Group {
         }
     }
 
-    /// The members of the raft group are also the members of the cluster.
-    fn set_cluster_members(&self, members: &BTreeMap<u64, RaftMember>) {
-        let addresses: Vec<CompactString> = members.values().map(|member| member.address.clone()).collect();
+    /// The members of the raft group are also the members of the cluster. A former address of this node is no other member.
+    fn set_cluster_members(&self, members: &BTreeMap<u64, RaftMember>, own: u64) {
+        let address =
+            |(id, member): (&u64, &RaftMember)| if *id == own { self.address() } else { member.address.clone() };
+        let addresses: Vec<CompactString> = members.iter().map(address).collect();
         self.retain_clients(members);
         if let Err(error) = self.peers.set_members(&addresses) {
             tracing::error!(%error, "cannot connect to a member");

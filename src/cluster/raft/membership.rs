@@ -15,9 +15,11 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::{
     cluster::raft::{
         GroupError,
+        bootstrap::NodeStatus,
         group::{Group, RunningRaft},
         types::{RaftMember, RaftMetrics, TypeConfig},
     },
+    model::BinaryTooOld,
     proto::{raft as proto, raft::change_request::Change},
     wire::peer::MemberState,
 };
@@ -142,7 +144,9 @@ impl Group {
         address: &str,
         deadline: Instant,
     ) -> Result<u64, MemberChangeError> {
-        let (disk_id, has_data) = self.node_at(address).await?;
+        let NodeStatus { disk_id, has_data, newest_version, .. } = self.node_at(address).await?;
+        BinaryTooOld::check(running.shared.version(), newest_version)
+            .map_err(|error| format!("{address} cannot join: {error}"))?;
         let known = running.member_at(address);
         let id = match known {
             // An earlier attempt added it, but did not make it a voter.

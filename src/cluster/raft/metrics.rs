@@ -36,6 +36,7 @@ pub(crate) fn publish_metrics(status: &Status) {
         gauge!(names::RAFT_MEMBERS, "votes" => votes).set(count as f64);
     }
     gauge!(names::RAFT_PAIRS).set(member.pairs as f64);
+    gauge!(names::CLUSTER_VERSION).set(f64::from(member.version.0));
     // A gauge is a double: it holds 32 bits of the hash exactly, but not 64.
     gauge!(names::RAFT_HASH).set((member.hash >> 32) as f64);
 }

@@ -8,7 +8,7 @@
 //! - If the store fails, this node stops taking part in the group. Everything else on the node keeps working.
 //!
 //! Start with `propose.rs`: it shows how a change is made. `outbox.rs` sends it to the leader, and `state_machine.rs` applies
-//! it. `bootstrap.rs` shows how a node becomes a member.
+//! it. `bootstrap.rs` shows how a node becomes a member, and `version.rs` how releases work together.
 
 mod applied;
 mod blocking;
@@ -37,7 +37,9 @@ mod state_machine;
 mod status;
 pub mod store;
 pub mod types;
+mod version;
 
+pub use codec::{decode_entry, encode_entry};
 pub use consensus::{Consensus, MemberChange};
 pub use error::GroupError;
 pub(crate) use group::PROPOSALS;
@@ -47,3 +49,5 @@ pub(crate) use membership::OPERATION_TIMEOUT;
 pub(crate) use metrics::publish_metrics;
 pub(crate) use offline::{recover, restore};
 pub use status::{KnownMember, MemberStatus, Status};
+pub use version::VersionFileError;
+pub(crate) use version::check_version;

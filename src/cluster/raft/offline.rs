@@ -21,8 +21,9 @@ use crate::{
         identity::{IdentityFile, MemberIdentity, MemberIdentityError},
         store::{Store, StoreError, read_snapshot},
         types::{Entry, LeaderId, LogId, RaftMember, SnapshotMeta, TypeConfig, Vote},
+        version::{VersionFileError, check_version, note_version},
     },
-    model::NodeId,
+    model::{ClusterVersion, NodeId},
     runtime::{DataDir, DataDirError, draw_bits, durable},
 };
 
@@ -38,6 +39,9 @@ pub(crate) enum OfflineError {
     /// The store, or the backup, cannot be read or written.
     #[error(transparent)]
     Store(#[from] StoreError),
+    /// A newer release has written the data.
+    #[error(transparent)]
+    Version(#[from] VersionFileError),
     /// The store cannot be written.
     #[error("the store cannot be written: {0}")]
     Io(#[from] std::io::Error),
@@ -91,6 +95,7 @@ async fn fill(dir: &Path, backup: &Path, address: &str) -> Result<usize, Offline
     let members = alone(identity.id, address, IdentityFile::new(dir).disk_id()?)?;
     let meta = SnapshotMeta { last_log_id: Some(last), last_membership: StoredMembership::new(Some(last), members) };
     let things = state.count();
+    note_version(dir, state.version())?;
     let (meta, snapshot) = store.snapshots().write(state, meta).await?;
     // A stopped node has no registry that needs the changes.
     store.state_machine(Arc::new(drop)).install_snapshot(&meta, snapshot).await?;
@@ -107,6 +112,7 @@ async fn fill(dir: &Path, backup: &Path, address: &str) -> Result<usize, Offline
 pub(crate) async fn recover(data: &Path, address: &str, dry_run: bool) -> Result<String, OfflineError> {
     let directory = DataDir::open(data)?;
     let dir = directory.raft();
+    check_version(&dir, ClusterVersion::NEWEST)?;
     let file = IdentityFile::new(&dir);
     let Some(identity) = file.load()? else { return Err(OfflineError::Empty(dir)) };
     let store = Store::open(&dir.join("store"))?;

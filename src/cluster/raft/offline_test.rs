@@ -18,7 +18,10 @@ use super::{
     store::Store,
     types::SnapshotMeta,
 };
-use crate::engine::state_machine::State;
+use crate::{
+    engine::state_machine::State,
+    model::{ClusterVersion, Proposal, ProposalId},
+};
 
 const ADDRESS: &str = "127.0.0.1:8848";
 
@@ -44,10 +47,10 @@ fn finished<T>(command: impl Future<Output = Result<T, OfflineError>>) -> T {
     interrupted(command, usize::MAX).expect("is not interrupted").expect("succeeds")
 }
 
-/// An empty backup.
-fn backup(dir: &Path) -> PathBuf {
+/// A backup of a state.
+fn backup(dir: &Path, state: &State) -> PathBuf {
     let (path, store) = (dir.join("backup"), Store::open(&dir.join("store")).expect("is made"));
-    let mut copy = store.snapshots().copy(&State::default(), &SnapshotMeta::default()).expect("is written");
+    let mut copy = store.snapshots().copy(state, &SnapshotMeta::default()).expect("is written");
     io::copy(&mut copy, &mut File::create(&path).expect("a file")).expect("is written");
     path
 }
@@ -62,7 +65,7 @@ fn kept(data: &Path) -> (Option<u64>, usize) {
 #[test]
 fn a_restore_can_be_repeated_after_an_interruption() {
     let dir = tempfile::tempdir().expect("a directory");
-    let backup = backup(dir.path());
+    let backup = backup(dir.path(), &State::default());
     for waits in 0.. {
         let data = dir.path().join(format!("data{waits}"));
         let file = IdentityFile::new(&data.join("raft"));
@@ -94,13 +97,13 @@ fn a_restore_that_fails_leaves_the_directory_empty() {
     fs::write(&broken, "no backup").expect("is written");
     interrupted(restore(&broken, &data, ADDRESS), usize::MAX).expect("ends").expect_err("is refused");
     IdentityFile::new(&data.join("raft")).check_finished().expect("a node may start");
-    finished(restore(&backup(dir.path()), &data, ADDRESS));
+    finished(restore(&backup(dir.path(), &State::default()), &data, ADDRESS));
 }
 
 #[test]
 fn an_interrupted_recovery_blocks_the_start_until_it_is_repeated() {
     let dir = tempfile::tempdir().expect("a directory");
-    let backup = backup(dir.path());
+    let backup = backup(dir.path(), &State::default());
     for waits in 0.. {
         let data = dir.path().join(format!("data{waits}"));
         finished(restore(&backup, &data, ADDRESS));
@@ -117,4 +120,18 @@ fn an_interrupted_recovery_blocks_the_start_until_it_is_repeated() {
         let new = file.load().expect("reads").expect("an identity");
         assert!(new.group != old.group && new.id == old.id);
     }
+}
+
+#[test]
+fn a_backup_with_a_newer_cluster_version_is_refused() {
+    let (dir, mut state) = (tempfile::tempdir().expect("a directory"), State::default());
+    let newer = ClusterVersion(ClusterVersion::NEWEST.0 + 1);
+    for (number, version) in [(1, newer), (2, ClusterVersion::FIRST)] {
+        state.apply(&ProposalId { origin: 1, number, oldest: 0 }, Proposal::RaiseVersion(version));
+    }
+    assert_eq!(state.version(), newer, "it only grows");
+    let data = dir.path().join("data");
+    let refused = interrupted(restore(&backup(dir.path(), &state), &data, ADDRESS), usize::MAX).expect("ends");
+    assert!(refused.is_err_and(|error| error.to_string().contains("Use a newer release")));
+    assert!(!data.join("raft").exists());
 }

@@ -71,6 +71,8 @@ impl Raft for RaftService {
         let mut answer = proto::StatusAnswer {
             initial_members: group.initial_members().iter().map(ToString::to_string).collect(),
             node: Some(encode_node(group.disk_id)),
+            newest_version: group.settings.newest_version.0,
+            allowed_version: group.settings.allowed_version().0,
             ..proto::StatusAnswer::default()
         };
         match group.part() {

@@ -4,7 +4,7 @@ use openraft::{Instant, ServerState};
 
 use crate::{
     cluster::raft::group::{Group, Participation, RunningRaft, STARTING},
-    model::{Millis, NodeId},
+    model::{ClusterVersion, Millis, NodeId},
 };
 
 /// How this node takes part in the group.
@@ -49,6 +49,8 @@ pub struct MemberStatus {
     pub hash: u64,
     /// Number of keys in the applied state.
     pub pairs: usize,
+    /// The cluster version that this node has applied.
+    pub version: ClusterVersion,
     /// All members, sorted by id.
     pub members: Vec<KnownMember>,
 }
@@ -136,6 +138,7 @@ impl RunningRaft {
             purged: metrics.purged.map(|id| id.index),
             hash: applied.state.hash(),
             pairs: applied.state.len(),
+            version: applied.state.version(),
             members: members.collect(),
         }
     }

@@ -27,6 +27,7 @@ impl Node {
                 }
                 CommittedChange::Put(CommittedValue::Switch(switch)) => self.switch(|all| all.set(switch)),
                 CommittedChange::Gone(CommittedKey::Switch(name)) => self.switch(|all| all.reset(&name)),
+                CommittedChange::Put(CommittedValue::ClusterVersion(version)) => self.cluster_version = version,
                 change if self.reader.change_access(&change) => {}
                 change if let Some(change) = self.reader.change_configs(&change) => self.config_changed(now, change),
                 change => {
@@ -42,6 +43,9 @@ impl Node {
         if let Proposal::Requested(by, change) = *proposal {
             let Reply::Validated(Some(change)) = self.validate(now, change)? else { return Ok(Reply::Validated(None)) };
             return Ok(Reply::Validated(Some(Box::new(Proposal::Requested(by, change)))));
+        }
+        if proposal.since() > self.cluster_version {
+            return Err(RegistryError::NeedsUpgrade(proposal.since(), self.cluster_version).into());
         }
         match &*proposal {
             Proposal::Config(ConfigOperation::Publish { config, .. }) => self.reader.configs().check([&**config]),

@@ -80,8 +80,8 @@ use crate::{
         task::DelayedTasks,
     },
     model::{
-        Cause, ClientId, CloseReason, HybridClock, HybridTime, Incarnation, Millis, NodeId, Now, SharedClock,
-        SteadyTime, Tick, Version, WatchedName, limits,
+        Cause, ClientId, CloseReason, ClusterVersion, HybridClock, HybridTime, Incarnation, Millis, NodeId, Now,
+        SharedClock, SteadyTime, Tick, Version, WatchedName, limits,
     },
     wire::peer::Phase,
 };
@@ -190,6 +190,7 @@ pub struct Node {
     loading: Option<Loading>,
     loading_limit: Millis,
     pause: Pause,
+    cluster_version: ClusterVersion,
     /// When the write was received that is being done, if it had to wait.
     received: Option<SteadyTime>,
     /// Whether the node leaves, and `Output::Left` is still to come.
@@ -225,6 +226,7 @@ impl Node {
             preservation: SelfPreservation::new(settings.self_preservation),
             loading,
             pause: Pause::default(),
+            cluster_version: ClusterVersion::FIRST,
             received: None,
             leaving: false,
             outputs: Vec::new(),

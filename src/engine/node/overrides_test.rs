@@ -3,7 +3,7 @@
 use super::{nodes_test::*, *};
 use crate::{
     engine::state_machine::StandaloneMachine,
-    model::{Amended, Amendment, EventKind, MetadataOperation, Proposal, Published},
+    model::{Amended, Amendment, CommittedChange, CommittedValue, EventKind, MetadataOperation, Proposal, Published},
     wire::peer::Message,
 };
 
@@ -100,4 +100,20 @@ fn the_old_connection_of_a_client_stays_disabled() {
     nodes.publish(1, "new", "s", 1);
     deregister(&mut nodes, 1, "new");
     assert_eq!(shown(&mut nodes), [0; 3]);
+}
+
+/// No kind of proposal is newer than the first version yet, so the cluster pretends an even older one.
+#[test]
+fn a_proposal_is_refused_until_the_cluster_has_its_version() {
+    let (mut nodes, _) = disabled();
+    let mut validate = |version| {
+        let raised = CommittedChange::Put(CommittedValue::ClusterVersion(ClusterVersion(version)));
+        nodes.handle(0, Input::Committed(vec![raised]));
+        let protect = MetadataOperation::Protect { service: key("s"), threshold: Some(0.5) };
+        let now = nodes.now();
+        nodes.nodes[0].as_mut().expect("runs").handle(now, Input::Validate(Proposal::Metadata(protect).into()))
+    };
+    let refused = validate(0).expect_err("too early").to_string();
+    assert!(refused.contains("needs cluster version 1, and the cluster has version 0"), "{refused}");
+    assert!(validate(1).is_ok());
 }

@@ -64,6 +64,8 @@ impl Edit<'_> {
             }
             Proposal::Switch(switch) => self.put(CommittedValue::Switch(switch)),
             Proposal::Forget(things) => things.into_iter().for_each(|thing| self.forget(thing)),
+            Proposal::RaiseVersion(to) if to > self.state.version() => self.put(CommittedValue::ClusterVersion(to)),
+            Proposal::RaiseVersion(_) => {}
         }
         Outcome::Done
     }

@@ -9,7 +9,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::{
     engine::state_machine::{configs::FormerConfigs, deduplication::AppliedProposal},
-    model::{CommittedChange, CommittedKey, CommittedValue, ConfigKey},
+    model::{ClusterVersion, CommittedChange, CommittedKey, CommittedValue, ConfigKey},
     wire::raft::{DecodeError, decode, encode},
 };
 
@@ -56,6 +56,14 @@ impl State {
     /// The value with this key.
     pub fn get(&self, key: &CommittedKey) -> Option<CommittedValue> {
         self.pairs.get(&PairKey::Thing(key.clone())).map(decoded)
+    }
+
+    /// The cluster version.
+    pub fn version(&self) -> ClusterVersion {
+        match self.get(&CommittedKey::ClusterVersion) {
+            Some(CommittedValue::ClusterVersion(version)) => version,
+            _ => ClusterVersion::FIRST,
+        }
     }
 
     /// The fingerprint of the value with this key.

@@ -13,7 +13,7 @@ use crate::{
     ops::recorder::EventFilter,
     wire::{
         compress::{compress, decompress},
-        raft::decode,
+        raft::{append, decode},
     },
 };
 
@@ -36,7 +36,7 @@ impl EventBlock {
         self.bytes.extend([0; 4]);
         self.bytes.extend(service.to_be_bytes());
         self.bytes.extend(ip.to_be_bytes());
-        rmp_serde::encode::write(&mut self.bytes, event).expect("events have no values that cannot be encoded");
+        append(event, &mut self.bytes);
         let length = (self.bytes.len() - start - RECORD_HEAD) as u32;
         self.bytes[start..start + 4].copy_from_slice(&length.to_be_bytes());
         self.events += 1;

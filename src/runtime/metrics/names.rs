@@ -133,6 +133,7 @@ pub const RAFT_INDEX: &str = "roster_raft_index";
 /// Members of the Raft group, by whether they vote (`votes`).
 pub const RAFT_MEMBERS: &str = "roster_raft_members";
 /// Keys in the applied Raft state.
+pub(crate) const CLUSTER_VERSION: &str = "roster_cluster_version";
 pub(crate) const RAFT_PAIRS: &str = "roster_raft_pairs";
 /// Upper half of the hash of the applied Raft state. Nodes that applied the same log entries have the same hash.
 pub(crate) const RAFT_HASH: &str = "roster_raft_state_hash";
@@ -145,7 +146,7 @@ pub(crate) const PROPOSAL_DELAY: &str = "roster_proposal_seconds";
 pub(crate) const LOCK_HOLD: &str = "roster_lock_hold_seconds_max";
 
 /// All metrics with their types and descriptions.
-pub const ALL: [(&str, MetricKind, &str); 63] = [
+pub const ALL: [(&str, MetricKind, &str); 64] = [
     (LOCK_HOLD, MetricKind::Gauge, "Longest time that the node's lock was held since the start, in seconds"),
     (CONNECTIONS, MetricKind::Gauge, "Client connections that are set up"),
     (DISCONNECTIONS, MetricKind::Counter, "Closed client connections, by reason"),
@@ -213,6 +214,7 @@ pub const ALL: [(&str, MetricKind, &str); 63] = [
     (RAFT_TERM, MetricKind::Gauge, "Newest Raft term that this node knows"),
     (RAFT_INDEX, MetricKind::Gauge, "Raft log indexes: last entry, committed, applied, in a snapshot, purged"),
     (RAFT_MEMBERS, MetricKind::Gauge, "Members of the Raft group, by whether they vote"),
+    (CLUSTER_VERSION, MetricKind::Gauge, "The cluster version that this node has applied"),
     (RAFT_PAIRS, MetricKind::Gauge, "Keys in the applied Raft state"),
     (
         RAFT_HASH,

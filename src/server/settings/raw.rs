@@ -22,7 +22,7 @@ use crate::{
     auth::AuthMode,
     cluster::raft,
     engine::{configs::ConfigLimits, membership::MemberSettings, node, push, registry},
-    model::{DEFAULT_NAMESPACE, HostPort, Millis, limits},
+    model::{ClusterVersion, DEFAULT_NAMESPACE, HostPort, Millis, limits},
     ops::recorder::RecorderSettings,
     runtime::{
         connection,
@@ -164,6 +164,8 @@ settings! {
     raft_election: DurationSetting = DurationSetting(Duration::from_millis(650)), SHORT_POSITIVE;
     /// Write a Raft snapshot after this many log entries [default: 20000]
     snapshot_entries: u64 = 20_000, 1..=1_000_000_000;
+    /// Do not raise the cluster version above this, so that an upgrade can be rolled back; 0 for no limit [default: 0]
+    max_cluster_version: u32 = 0;
     /// While starting, refuse lists of persistent instances for at most this long if they may be outdated [default: 5s]
     recovery_limit: DurationSetting = DurationSetting(Duration::from_secs(5));
 
@@ -423,6 +425,7 @@ impl CompleteSettings {
             election: (self.raft_election.0, self.raft_election.0.mul_f64(1.5)),
             snapshot_entries: self.snapshot_entries,
             recovery: self.recovery_limit.0,
+            max_version: (self.max_cluster_version > 0).then_some(ClusterVersion(self.max_cluster_version)),
             ..raft::RaftSettings::DEFAULT
         }
     }

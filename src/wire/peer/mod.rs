@@ -1,7 +1,7 @@
 //! The messages between nodes, and their encoding (`proto/peer.proto`).
 //!
-//! Each message is self-contained: loss, duplication and delay do no harm. Frames carry a version. Unknown versions are refused,
-//! and unknown fields are ignored.
+//! Each message is self-contained: loss, duplication and delay do no harm. Unknown fields are ignored, and frames of an
+//! unknown kind are skipped.
 
 #[cfg(test)]
 mod codec_test;
@@ -25,5 +25,5 @@ pub(crate) use state::{
 pub use states::{JournalEntry, JournalTime};
 pub(crate) use states::{StatesError, append_state, begin_states, decode_states};
 
-/// Version of what is said on the cluster port.
-pub(crate) const PROTOCOL_VERSION: u32 = 5;
+/// Version of what is said on the cluster port. Nodes with different ones refuse each other, so releases only add to this one.
+pub(crate) const PROTOCOL_VERSION: u32 = 6;

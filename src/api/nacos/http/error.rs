@@ -256,6 +256,7 @@ impl From<NodeError> for NacosError {
             | RegistryError::TakesNoBatch(_)
             | RegistryError::IsEphemeral(_)
             | RegistryError::NoRoom(_)
+            | RegistryError::NeedsUpgrade(..)
             | RegistryError::LabelsTooLong(..)
             | RegistryError::TooManyLabels(_) => Self::bad_request(rejection.to_string()),
             RegistryError::ClientGone(_) | RegistryError::TooManyPatterns => Self::server_error(rejection.to_string()),

@@ -8,7 +8,10 @@ use std::collections::BTreeMap;
 use openraft::ServerState;
 
 use super::{machine::Machine, trace::Trace};
-use crate::cluster::raft::group::{Participation, RunningRaft};
+use crate::{
+    cluster::raft::group::{Participation, RunningRaft},
+    model::ClusterVersion,
+};
 
 /// What is visible of a node at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -24,6 +27,7 @@ pub(super) struct NodeState {
     pub(super) leader: Option<u64>,
     pub(super) applied: u64,
     pub(super) hash: u64,
+    pub(super) version: ClusterVersion,
     /// Index of the last purged log entry.
     pub(super) purged: u64,
     pub(super) members: Vec<u64>,
@@ -64,6 +68,7 @@ fn look_at(running: &RunningRaft, life: u64) -> NodeState {
         joint: running.metrics().membership_config.get_joint_config().len() > 1,
         leader: metrics.current_leader,
         applied: applied.meta.last_log_id.map_or(0, |last| last.index),
+        version: running.shared.version(),
         hash: applied.state.hash(),
         purged: metrics.purged.map_or(0, |last| last.index),
         members: metrics.membership_config.nodes().map(|(id, _)| *id).collect(),

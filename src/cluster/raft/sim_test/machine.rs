@@ -31,7 +31,7 @@ use crate::{
         },
     },
     engine::node::{self, Input, Membership},
-    model::NodeId,
+    model::{ClusterVersion, NodeId},
     runtime::{Clock, DataDir, Runtime, durable},
 };
 
@@ -49,6 +49,8 @@ pub(super) struct Machine {
     pub(super) disk: MemoryDisk,
     data: DataDirectory,
     pub(super) lives: u64,
+    /// The newest cluster version of its binary, and the limit that its operator set.
+    pub(super) versions: (ClusterVersion, Option<ClusterVersion>),
     /// How many milliseconds its clock is ahead.
     pub(super) clock_off: Arc<AtomicI64>,
     /// Where callers send their requests. None while the node does not run.
@@ -98,6 +100,7 @@ impl Machine {
             disk: MemoryDisk::default(),
             data: DataDirectory::new(number as u128 + 1),
             lives: 0,
+            versions: (ClusterVersion::NEWEST, None),
             clock_off: Arc::default(),
             requests: None,
             group: Weak::new(),
@@ -116,11 +119,13 @@ impl Machine {
             snapshot_entries: 60,
             kept_entries: 20,
             seed: Some(seed ^ (self.data.id as u64) << 32 ^ self.lives),
+            newest_version: self.versions.0,
+            max_version: self.versions.1,
             ..RaftSettings::DEFAULT
         }
     }
 
-    fn dir(&self) -> PathBuf {
+    pub(super) fn dir(&self) -> PathBuf {
         self.data.dir.path().to_owned()
     }
 }

@@ -19,6 +19,7 @@ mod run;
 mod seeds;
 mod sockets;
 mod trace;
+mod versions;
 
 use std::{env, time::Duration};
 

@@ -11,8 +11,8 @@ use crate::cluster::raft::store::{
     disk::{Disk, DiskWrite, Tree},
 };
 
-/// The format of the whole store and of snapshots. Any change of what is in them needs another number.
-pub(super) const FORMAT: u8 = 5;
+/// The format of the whole store and of snapshots. New kinds of Raft data need no other number, but a new cluster version.
+pub(super) const FORMAT: u8 = 6;
 const HEAD: usize = 1 + 4 + 4;
 /// The most bytes of content in a part. With its head a part has 4 KiB.
 pub(super) const PART: usize = 4_096 - HEAD;

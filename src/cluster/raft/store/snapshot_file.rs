@@ -15,6 +15,7 @@ use crate::{
         types::SnapshotMeta,
     },
     engine::state_machine::State,
+    model::{BinaryTooOld, ClusterVersion},
     proto::raft as proto,
     wire::compress::{compress, decompress},
 };
@@ -29,7 +30,8 @@ pub(super) fn write(out: &mut impl Write, state: &State, meta: &SnapshotMeta) ->
     // The checksum is computed behind the buffer, because that is faster for many short writes.
     let mut out = io::BufWriter::with_capacity(1 << 16, ChecksumWriter { inner: out, crc: crc32fast::Hasher::new() });
     out.write_all(&[FORMAT])?;
-    let head = proto::SnapshotFile { meta: Some(encode_meta(meta)), hash: state.hash(), pairs: state.len() as u64 };
+    let (meta, version) = (Some(encode_meta(meta)), state.version().0);
+    let head = proto::SnapshotFile { meta, hash: state.hash(), pairs: state.len() as u64, version };
     out.write_all(&head.encode_length_delimited_to_vec())?;
     let (mut pairs, mut block) = (state.pairs().peekable(), Vec::new());
     while let Some((key, value)) = pairs.next() {
@@ -59,6 +61,8 @@ pub(super) fn read(from: &str, input: impl Read, size: u64) -> Result<(State, Sn
     }
     let unreadable = |error: prost::DecodeError| refused(error.to_string());
     let head = proto::SnapshotFile::decode(&*input.frame().map_err(refused)?).map_err(unreadable)?;
+    BinaryTooOld::check(ClusterVersion(head.version), ClusterVersion::NEWEST)
+        .map_err(|old| refused(old.to_string()))?;
     let meta = decode_meta(head.meta).map_err(|error| refused(error.to_string()))?;
     let (mut state, mut block) = (State::default(), Bytes::new());
     for _ in 0..head.pairs {

@@ -1,18 +1,27 @@
-//! What nodes agree on in bytes: samples of each kind.
+//! What nodes agree on in bytes: samples of each kind. `releases.rs` compares them with those of each release.
+
+use std::{fmt::Debug, sync::Arc};
 
 use proptest::prelude::*;
-use serde_json::{Value, json};
-
-use crate::{
+use roster::{
     model::{
-        AccessOperation, Action, Address, Amended, AmendedMetadata, Amendment, Audience, ChangedBy, ClusterMetadata,
-        CommittedKey, CommittedValue, Config, ConfigAttributes, ConfigFormat, ConfigKey, ConfigOperation, ExpiredValue,
-        FormerConfig, HealthChecker, Instance, InstanceId, Metadata, MetadataOperation, Namespace, NamespaceOperation,
-        Override, Permission, PersistentOperation, Precondition, ProbePace, Proposal, ProposalId, RoleMember, Selector,
-        ServiceKey, ServiceMetadata, Switch, TokenKeys, User, VersionEnd,
+        AccessOperation, Action, Address, Amended, AmendedMetadata, Amendment, Audience, Cause, ChangedBy,
+        ClusterMetadata, ClusterVersion, CommittedKey, CommittedValue, Config, ConfigAttributes, ConfigFormat,
+        ConfigKey, ConfigOperation, Event, EventKind, ExpiredValue, FormerConfig, HealthChecker, HybridTime, Instance,
+        InstanceDiff, InstanceId, Metadata, MetadataOperation, Namespace, NamespaceOperation, Outcome, Override,
+        Permission, PersistentOperation, Precondition, ProbePace, Proposal, ProposalId, RegistryError, Requester,
+        RoleMember, Selector, ServiceKey, ServiceMetadata, Switch, TokenKeys, User, VersionEnd,
     },
     wire::raft::{decode, decode_command, encode, encode_command},
 };
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde_json::{Value, json};
+
+use crate::releases::assert_unchanged;
+
+fn requester() -> Requester {
+    Requester { address: [10, 0, 0, 2].into(), user: Some("ann".into()) }
+}
 
 fn service() -> ServiceKey {
     ServiceKey::new("dev", "g", "orders").expect("legal")
@@ -139,6 +148,7 @@ fn proposals() -> Vec<Proposal> {
     ];
     let amendments = all.map(|metadata| (address(), amended(metadata))).into();
     let forgotten = ExpiredValue { key: CommittedKey::Override(service(), address()), was: 7 };
+    let drain = MetadataOperation::Drain { service: service(), address: address(), at: Some(HybridTime(5)) };
     let mut proposals = vec![
         Proposal::Instance(PersistentOperation::Register { service: service(), instance: Box::new(instance()) }),
         Proposal::Instance(PersistentOperation::Deregister { service: service(), ip: ip(), port: 80 }),
@@ -153,6 +163,13 @@ fn proposals() -> Vec<Proposal> {
         Proposal::Namespace(NamespaceOperation::Update(namespace())),
         Proposal::Namespace(NamespaceOperation::Delete("dev".into())),
         Proposal::Forget(vec![forgotten]),
+        Proposal::RaiseVersion(ClusterVersion::FIRST),
+        Proposal::Metadata(MetadataOperation::HealthCheck {
+            service: service(),
+            cluster: "c".into(),
+            metadata: ClusterMetadata::default(),
+        }),
+        Proposal::Requested(requester(), Box::new(Proposal::Metadata(drain))),
     ];
     proposals.extend(checkers().map(|checker| {
         let (service, cluster) = (service(), ("c".into(), cluster(checker)));
@@ -170,6 +187,9 @@ fn things() -> Vec<CommittedValue> {
         CommittedValue::Service { service: service(), ephemeral: false, metadata: set() },
         CommittedValue::Override { service: service(), address: address(), value },
         CommittedValue::Instance { service: service(), instance: Box::new(instance()) },
+        CommittedValue::Instance { service: service(), instance: Box::default() },
+        CommittedValue::Drained { service: service(), address: address(), at: HybridTime(5) },
+        CommittedValue::ClusterVersion(ClusterVersion::FIRST),
         CommittedValue::Namespace(namespace()),
         CommittedValue::User(user()),
         CommittedValue::RoleMember(member()),
@@ -190,22 +210,67 @@ fn things() -> Vec<CommittedValue> {
     things
 }
 
-/// Whoever changes these bytes makes another format of the store: `cluster/raft/store/record.rs`.
-#[test]
-fn raft_data_has_the_bytes_of_format_5() {
-    let id = ProposalId { origin: 1 << 64 | 2, number: 9, oldest: 7 };
-    let mut all = Vec::new();
-    for proposal in proposals() {
+fn events() -> Vec<Event> {
+    let (client, published, cause) = (|| "own".into(), HybridTime(5), || Cause::Request(Box::new(requester())));
+    let changes = || InstanceDiff { weight: Some((1.0, 2.0)), enabled: Some(false), metadata: vec!["a".into()] };
+    let kinds = [
+        EventKind::Registered { client: client(), agent: "Java".into(), published, cause: cause() },
+        EventKind::Changed { client: client(), published, changes: changes(), cause: Cause::Client },
+        EventKind::Health { client: client(), healthy: false, cause: Cause::Silence(9) },
+        EventKind::Ended { client: client(), published, cause: cause(), zone: "z".into(), healthy: true },
+        EventKind::Set { value: None, changes: changes(), by: Some(requester()) },
+        EventKind::Acknowledged { revision: published, subscribers: 3, missed: 1 },
+    ];
+    let (service, address) = (Some(Arc::new(service())), Some(address()));
+    kinds
+        .map(|kind| Event { at: HybridTime(6), ahead: 7, service: service.clone(), address: address.clone(), kind })
+        .into()
+}
+
+/// Encodes values, and checks that they are decoded again.
+fn encoded<T: Serialize + DeserializeOwned + PartialEq + Debug>(values: impl IntoIterator<Item = T>) -> Vec<Vec<u8>> {
+    let checked = |value: T| {
+        let bytes = encode(&value);
+        assert_eq!(decode(&bytes), Ok(value));
+        bytes.to_vec()
+    };
+    values.into_iter().map(checked).collect()
+}
+
+/// All kinds of proposals, as log entries carry them. New ones belong at the end.
+pub fn commands() -> Vec<Vec<u8>> {
+    let checked = |(proposal, number): (Proposal, u64)| {
+        let id = ProposalId { origin: 1 << 64 | 2, number, oldest: 7 };
         let bytes = encode_command(&id, &proposal);
         assert_eq!(decode_command(&bytes), Ok((id, proposal)));
-        all.extend(bytes);
+        bytes.to_vec()
+    };
+    proposals().into_iter().zip(9..).map(checked).collect()
+}
+
+#[test]
+fn proposals_are_those_of_all_releases() {
+    assert_unchanged("proposals", &commands());
+}
+
+#[test]
+fn values_are_those_of_all_releases() {
+    let outcomes = [Outcome::Done, Outcome::Deregistered(true), Outcome::Refused(RegistryError::NotEmpty(service()))];
+    let keys = encoded(things().iter().map(CommittedValue::key));
+    assert_unchanged("values", &[keys, encoded(things()), encoded(outcomes), encoded(events())].concat());
+}
+
+/// Without names of fields, rmp-serde 1.3.1 refuses the longer struct with `LengthMismatch`, even if the new value is `None`.
+#[test]
+fn a_field_that_a_later_release_adds_is_ignored() {
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    enum LaterValue {
+        Drained { service: ServiceKey, reason: Option<String>, address: Address, at: HybridTime },
     }
-    for thing in things() {
-        let (key, value) = (encode(&thing.key()), encode(&thing));
-        assert_eq!((decode(&key), decode(&value)), (Ok(thing.key()), Ok(thing)));
-        all.extend([key, value].concat());
-    }
-    assert_eq!((all.len(), crc32fast::hash(&all)), (3_853, 2_223_388_498));
+    let later = |reason| LaterValue::Drained { service: service(), reason, address: address(), at: HybridTime(5) };
+    let known = CommittedValue::Drained { service: service(), address: address(), at: HybridTime(5) };
+    assert_eq!(decode(&encode(&known)), Ok(later(None)));
+    assert_eq!(decode(&encode(&later(Some("update".into())))), Ok(known));
 }
 
 #[test]

@@ -1,0 +1,49 @@
+//! The cluster version: which kinds of Raft entries all members understand. It follows that of etcd.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+/// A set of kinds and fields of Raft data. Each version includes the earlier ones. That of a cluster only grows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ClusterVersion(pub u32);
+
+impl ClusterVersion {
+    /// That of Roster 0.1.0, and of each cluster before its first raise.
+    pub const FIRST: Self = Self(1);
+    /// The newest that this binary understands. `docs/compatibility.md` lists them all.
+    pub const NEWEST: Self = Self::FIRST;
+}
+
+impl Default for ClusterVersion {
+    fn default() -> Self {
+        Self::FIRST
+    }
+}
+
+impl fmt::Display for ClusterVersion {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(out)
+    }
+}
+
+/// A binary does not understand the data of a cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[error(
+    "the data has cluster version {data}, and the binary understands only versions up to {binary}. Use a newer release of Roster, \
+     or restore a backup from before the upgrade (docs/compatibility.md)"
+)]
+pub struct BinaryTooOld {
+    /// The version of the data.
+    pub data: ClusterVersion,
+    /// The newest version that the binary understands.
+    pub binary: ClusterVersion,
+}
+
+impl BinaryTooOld {
+    /// Fails if `data` is newer than `binary`.
+    pub fn check(data: ClusterVersion, binary: ClusterVersion) -> Result<(), Self> {
+        if data > binary { Err(Self { data, binary }) } else { Ok(()) }
+    }
+}

@@ -1,0 +1,76 @@
+//! The bytes of each release, in `tests/releases`. All later versions must decode them, and encode the same values to the same bytes.
+//!
+//! A file has one sample on each line, in Base64. A sample may be added to this version, but never changed.
+
+use std::{fs, path::Path};
+
+use base64::{Engine, prelude::BASE64_STANDARD};
+use prost::Message;
+use roster::{
+    cluster::raft::{decode_entry, encode_entry},
+    proto::peer::Node,
+    proto::raft::{
+        AppendRequest, Ballot, Entry, Identity, LogId, Member, Membership, ProposeRequest, StatusAnswer, VoteRequest,
+        Voters, entry::Payload,
+    },
+};
+
+use crate::{peer, raft_data};
+
+/// Compares the file `name` of each release with the samples of this version. Writes it for a version that has none yet.
+pub fn assert_unchanged(name: &str, samples: &[Vec<u8>]) {
+    let releases = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases");
+    let lines: Vec<String> = samples.iter().map(|sample| BASE64_STANDARD.encode(sample)).collect();
+    let own = releases.join(env!("CARGO_PKG_VERSION")).join(name);
+    if !own.exists() {
+        fs::create_dir_all(own.parent().expect("a directory")).expect("is made");
+        fs::write(&own, lines.join("\n") + "\n").expect("is written");
+        panic!("{} was missing. It is written now; commit it with the release", own.display());
+    }
+    for release in fs::read_dir(releases).expect("a directory").map(|entry| entry.expect("an entry").path()) {
+        let released =
+            if release.is_dir() { fs::read_to_string(release.join(name)).expect("a file") } else { continue };
+        if let Some(line) = released.lines().find(|line| !lines.iter().any(|own| own == line)) {
+            let bytes = BASE64_STANDARD.decode(line).expect("Base64");
+            panic!("{} encoded a sample of {name} in another way: {}", release.display(), bytes.escape_ascii());
+        }
+    }
+}
+
+#[test]
+fn distro_messages_are_those_of_all_releases() {
+    assert_unchanged("distro-messages", &peer::samples());
+}
+
+#[test]
+fn raft_messages_are_those_of_all_releases() {
+    let node = Some(Node { high: 1, low: 2 });
+    let (target, vote) = (Some(Identity { group: node, id: 3 }), Some(Ballot { term: 4, node: 5, committed: true }));
+    let at = |index| Some(LogId { term: 4, node: 5, index });
+    let members = vec![Member { id: 3, address: "n3:8848".into(), node }];
+    let command = bytes::Bytes::from(raft_data::commands().swap_remove(0));
+    let payloads = [
+        None,
+        Some(Payload::Membership(Membership { configs: vec![Voters { ids: vec![3] }], members })),
+        Some(Payload::Command(command.clone())),
+    ];
+    let entries = payloads.map(|payload| encode_entry(&decode_entry(Entry { id: at(8), payload }).expect("valid")));
+    let status = StatusAnswer {
+        identity: target,
+        has_data: true,
+        initial_members: vec!["n3:8848".into()],
+        leader: "n5:8848".into(),
+        node,
+        members: vec![3, 5],
+        members_at: 6,
+        newest_version: 2,
+        allowed_version: 1,
+    };
+    let samples = [
+        AppendRequest { target, vote, previous: at(7), entries: entries.into(), committed: at(6) }.encode_to_vec(),
+        VoteRequest { target, vote, last: at(7), transfer: true, pre: true }.encode_to_vec(),
+        ProposeRequest { target, commands: vec![command], patience: 900 }.encode_to_vec(),
+        status.encode_to_vec(),
+    ];
+    assert_unchanged("raft-messages", &samples);
+}
