@@ -1,6 +1,12 @@
 //! What a cluster of three nodes costs: CPU time per persistent write, memory and disk.
 
-use std::{io::Write, net::TcpStream, path::Path, thread, time::Duration};
+use std::{
+    io::{self, Write},
+    net::TcpStream,
+    path::Path,
+    thread,
+    time::Duration,
+};
 
 use anyhow::{Context, Result, ensure};
 use roster::{

@@ -28,6 +28,9 @@ pub struct StatusAnswer {
     pub newest_version: u32,
     #[prost(uint32, tag = "9")]
     pub allowed_version: u32,
+    /// The cluster version that it has applied. 0 if it is no member.
+    #[prost(uint32, tag = "10")]
+    pub version: u32,
 }
 /// Which member of which group a node is.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

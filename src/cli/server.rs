@@ -57,7 +57,9 @@ pub(super) async fn run(args: ServerArgs) -> anyhow::Result<ExitCode> {
     let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     let input = args.exit_with_parent.then(standard_input).transpose()?;
     let server = Server::start_with_log(&settings, Some(log)).await?;
+    let mut result = Ok(ExitCode::SUCCESS);
     tokio::select! {
+        error = server.outgrown() => result = Err(anyhow::Error::from(error).context("cannot be a member of this cluster")),
         _ = interrupt.recv() => {}
         _ = terminate.recv() => {}
         () = end_of(input) => {}
@@ -66,7 +68,7 @@ pub(super) async fn run(args: ServerArgs) -> anyhow::Result<ExitCode> {
     }
     tracing::info!("stopping: closing {} connections", server.connections().len());
     server.stop().await;
-    Ok(ExitCode::SUCCESS)
+    result
 }
 
 /// Standard input, which must be a pipe.

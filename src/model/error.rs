@@ -70,7 +70,8 @@ pub enum RegistryError {
     /// an outcome.
     #[serde(skip)]
     #[error(
-        "this needs cluster version {0}, and the cluster has version {1}; upgrade all nodes, and remove their setting max_cluster_version"
+        "this needs cluster version {0}, and the cluster has version {1}; all members must run, with the new release and \
+         without max_cluster_version. `roster doctor` shows which are ready"
     )]
     NeedsUpgrade(ClusterVersion, ClusterVersion),
 }

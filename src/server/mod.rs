@@ -48,7 +48,7 @@ use crate::{
         raft::{Group, MemberIdentityError, VersionFileError, check_version},
     },
     engine::node::{Input, Membership},
-    model::EventKind,
+    model::{BinaryTooOld, EventKind},
     ops::{Ops, operator_service, recorder::FlightRecorder, trend::SAMPLE_INTERVAL},
     runtime::{
         CeilingError, DataDir, DataDirError, Log, NodeIdFileError, Runtime, connection::Connections, metrics::Metrics,
@@ -255,6 +255,11 @@ impl Server {
     pub async fn ready(&self) {
         self.signals.loaded.cancelled().await;
         self.auth.ready().await;
+    }
+
+    /// Completes when the cluster turns out to be too new for this binary. The node must be stopped then.
+    pub async fn outgrown(&self) -> BinaryTooOld {
+        self.group.outgrown().await
     }
 
     /// Completes when this node was removed from the cluster.

@@ -7,6 +7,7 @@ use crate::support::{Cluster, DEADLINE, PATIENT, WriteOutcome, all_show, leader,
 const DAY: i64 = 24 * 3_600;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
 async fn every_node_takes_persistent_writes_while_a_clock_is_wrong() {
     let library = tempfile::tempdir().expect("a directory");
     let built = shim::install(library.path()).expect("a library");

@@ -28,6 +28,7 @@ mod operators;
 mod paused_node;
 mod peer;
 mod persistent;
+#[cfg(target_os = "linux")]
 mod power_cut;
 mod process;
 mod releases;

@@ -65,6 +65,7 @@ fn raft_messages_are_those_of_all_releases() {
         members_at: 6,
         newest_version: 2,
         allowed_version: 1,
+        version: 1,
     };
     let samples = [
         AppendRequest { target, vote, previous: at(7), entries: entries.into(), committed: at(6) }.encode_to_vec(),

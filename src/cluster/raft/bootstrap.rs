@@ -44,7 +44,7 @@ const REMOVAL_CHECK: Duration = Duration::from_secs(2);
 
 /// What another node says of itself.
 pub(super) struct NodeStatus {
-    address: CompactString,
+    pub(super) address: CompactString,
     /// None if it belongs to no group.
     identity: Option<MemberIdentity>,
     pub(super) has_data: bool,
@@ -59,6 +59,8 @@ pub(super) struct NodeStatus {
     /// The newest cluster version that it understands, and the newest that its operator also allows.
     pub(super) newest_version: ClusterVersion,
     pub(super) allowed_version: ClusterVersion,
+    /// The cluster version that it has applied.
+    version: ClusterVersion,
 }
 
 /// What a node without a vote does next.
@@ -108,11 +110,17 @@ impl Group {
         }
     }
 
+    /// What the other seeds say of themselves, and why some do not answer. Notices if their cluster is too new for this binary.
+    pub(super) async fn ask_seeds(&self) -> (Vec<NodeStatus>, Vec<(CompactString, String)>) {
+        let others = self.bootstrap.seeds.iter().filter(|seed| **seed != self.address());
+        let (answers, silent) = ask_all(others.map(|other| (other.clone(), self.client_at(other)))).await;
+        answers.iter().for_each(|other| self.meet_version(other.version));
+        (answers, silent)
+    }
+
     async fn next_step(&self, running: Option<&RunningRaft>) -> BootstrapStep {
         let own_address = self.address();
-        let others: Vec<_> = self.bootstrap.seeds.iter().filter(|seed| **seed != own_address).cloned().collect();
-        let clients = others.into_iter().map(|other| (other.clone(), self.client_at(&other)));
-        let (answers, silent) = ask_all(clients).await;
+        let (answers, silent) = self.ask_seeds().await;
         if let Some(member) = answers.iter().find(|other| other.has_data) {
             if !member.leader.is_empty() {
                 self.recovery.found_leader();
@@ -163,15 +171,17 @@ impl Group {
         status(self.client_at(address)?, address.into()).await
     }
 
-    /// What the other members say of themselves, and how many of them do not answer.
-    pub(super) async fn ask_other_members(&self, running: &RunningRaft) -> (Vec<NodeStatus>, usize) {
+    /// What the other members say of themselves, and why some do not answer.
+    pub(super) async fn ask_other_members(
+        &self,
+        running: &RunningRaft,
+    ) -> (Vec<NodeStatus>, Vec<(CompactString, String)>) {
         let metrics = running.metrics();
         let others = metrics.membership_config.nodes().filter(|(id, _)| **id != running.identity.id);
         let others = others.map(|(_, member)| {
             (member.address.clone(), self.client_of(member).map_err(|status| status.message().to_owned()))
         });
-        let (answers, silent) = ask_all(others).await;
-        (answers, silent.len())
+        ask_all(others).await
     }
 
     /// Returns when the group has removed this node. The other members stop sending anything to a removed node, so it has to ask.
@@ -332,5 +342,6 @@ async fn status(mut client: MemberClient, address: CompactString) -> Result<Node
         members_at: answer.members_at,
         newest_version: ClusterVersion(answer.newest_version),
         allowed_version: ClusterVersion(answer.allowed_version),
+        version: ClusterVersion(answer.version),
     })
 }

@@ -14,7 +14,7 @@ use compact_str::CompactString;
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
 use tokio::{
-    sync::{Notify, Semaphore, watch},
+    sync::{Notify, Semaphore, SetOnce, watch},
     time::Instant,
 };
 use tonic::service::Routes;
@@ -36,7 +36,7 @@ use crate::{
             types::{RaftMember, RaftMetrics, TypeConfig},
         },
     },
-    model::{ClusterVersion, NodeId},
+    model::{BinaryTooOld, ClusterVersion, NodeId},
     runtime::{Runtime, draw_bits},
 };
 
@@ -148,6 +148,8 @@ pub struct Group {
     random: AtomicU64,
     part: watch::Sender<Participation>,
     pub(super) recovery: Recovery,
+    /// Set when the cluster turns out to be too new for this binary.
+    pub(super) too_old: SetOnce<BinaryTooOld>,
     /// Notified when this node got another identity. Raft must then be started anew.
     pub(super) identity_changed: Notify,
     /// Held while an identity is stored.
@@ -207,6 +209,7 @@ impl Group {
             random: AtomicU64::new(random),
             part: watch::Sender::new(Participation::Starting),
             recovery: Recovery::default(),
+            too_old: SetOnce::new(),
             identity_changed: Notify::new(),
             storing_identity: tokio::sync::Mutex::default(),
             changing_members: Arc::default(),

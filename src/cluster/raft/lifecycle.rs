@@ -72,6 +72,10 @@ impl Group {
             self.run_until(stop).await;
             // Without raft this node learns nothing more, so it answers with what it has.
             self.set_recovering(false);
+            if matches!(self.part(), Participation::Broken(_)) {
+                // The cause may be an entry of a newer release.
+                self.ask_seeds().await;
+            }
         };
         DeterministicRng::<TokioRuntime>::scope(seed, run).await;
     }

@@ -84,6 +84,7 @@ impl Raft for RaftService {
             Participation::Running(running) => {
                 answer.identity = Some(running.identity.encode());
                 answer.has_data = running.has_data();
+                answer.version = running.shared.version().0;
                 answer.leader = running.leader().map_or_else(String::new, |(_, leader)| leader.address.into());
                 (answer.members_at, answer.members) = running.committed_members();
             }

@@ -3,7 +3,7 @@
 use openraft::{Instant, ServerState};
 
 use crate::{
-    cluster::raft::group::{Group, Participation, RunningRaft, STARTING},
+    cluster::raft::group::{Group, Participation, RaftSettings, RunningRaft, STARTING},
     model::{ClusterVersion, Millis, NodeId},
 };
 
@@ -51,6 +51,8 @@ pub struct MemberStatus {
     pub pairs: usize,
     /// The cluster version that this node has applied.
     pub version: ClusterVersion,
+    /// The newest cluster version that this node understands, and the newest that its operator also allows.
+    pub possible_versions: (ClusterVersion, ClusterVersion),
     /// All members, sorted by id.
     pub members: Vec<KnownMember>,
 }
@@ -87,7 +89,7 @@ impl Group {
     pub fn status(&self) -> Status {
         match self.part() {
             Participation::Running(running) => {
-                Status { part: "member", why: String::new(), member: Some(running.status()) }
+                Status { part: "member", why: String::new(), member: Some(running.status(&self.settings)) }
             }
             Participation::Starting => Status { part: "waiting", why: STARTING.into(), member: None },
             Participation::Waiting(why) => Status { part: "waiting", why, member: None },
@@ -100,7 +102,7 @@ impl Group {
 }
 
 impl RunningRaft {
-    fn status(&self) -> MemberStatus {
+    fn status(&self, settings: &RaftSettings) -> MemberStatus {
         let metrics = self.metrics();
         let applied = self.shared.current();
         let voters: Vec<u64> = metrics.membership_config.voter_ids().collect();
@@ -139,6 +141,7 @@ impl RunningRaft {
             hash: applied.state.hash(),
             pairs: applied.state.len(),
             version: applied.state.version(),
+            possible_versions: (settings.newest_version, settings.allowed_version()),
             members: members.collect(),
         }
     }

@@ -3,7 +3,7 @@
 //! The leader raises the version to the newest that all members allow. Each node then notes it in the file `version`, which has
 //! one line: `roster-cluster-version <version> <crc32>`. All releases keep this form, and read it before any other data.
 //!
-//! A node that is rolled back in the very moment of a raise has no such note yet. It leaves Raft when it applies the raise.
+//! A node that is rolled back in the very moment of a raise has no such note yet. It stops when it learns of the raise.
 
 use std::{
     io::{self, Write},
@@ -11,6 +11,8 @@ use std::{
     time::Duration,
 };
 
+use compact_str::CompactString;
+use openraft::ServerState;
 use thiserror::Error;
 use tokio::time::sleep;
 
@@ -63,6 +65,19 @@ pub(super) fn note_version(dir: &Path, version: ClusterVersion) -> Result<(), Ve
 }
 
 impl Group {
+    /// Returns when the cluster turns out to be too new for this binary. The node must stop then: its data would only get older.
+    pub(crate) async fn outgrown(&self) -> BinaryTooOld {
+        *self.too_old.wait().await
+    }
+
+    /// To be called with each version that the cluster is known to have.
+    pub(super) fn meet_version(&self, version: ClusterVersion) {
+        if let Err(error) = BinaryTooOld::check(version, self.settings.newest_version) {
+            // The first one is enough.
+            let _ = self.too_old.set(error);
+        }
+    }
+
     /// Notes each version that this node applies. Returns only with the reason why this node must leave Raft.
     pub(super) async fn follow_version(&self, running: &RunningRaft) -> String {
         let mut known = ClusterVersion::FIRST;
@@ -70,7 +85,9 @@ impl Group {
             known = running.shared.version_after(known).await;
             tracing::info!(version = known.0, "the cluster version was raised; older releases cannot join any more");
             let (dir, newest) = (self.bootstrap.dir.clone(), self.settings.newest_version);
-            match off_thread(move || note_version(&dir, known).and_then(|()| check_version(&dir, newest))).await {
+            let noted = off_thread(move || note_version(&dir, known).and_then(|()| check_version(&dir, newest))).await;
+            self.meet_version(known);
+            match noted {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => return error.to_string(),
                 Err(panic) => return panic.to_string(),
@@ -80,25 +97,40 @@ impl Group {
 
     /// Raises the version whenever this node leads and all members allow it. Never returns.
     pub(super) async fn raise_version(&self, running: &RunningRaft) {
-        while running.shared.version() < self.settings.allowed_version() {
+        let mut logged = Vec::new();
+        let leads = async || running.raft.wait(None).state(ServerState::Leader, "this node leads").await.is_ok();
+        let can_raise = || running.shared.version() < self.settings.allowed_version();
+        while can_raise() && leads().await && can_raise() {
             // With the lock no member joins between the question and the raise.
-            if running.leader().is_some_and(|(id, _)| id == running.identity.id)
-                && let Ok(_lock) = self.changing_members.try_lock()
-                && let Some(allowed) = self.version_allowed_by_all(running).await
-                && allowed > running.shared.version()
-                && let Err(error) = self.propose(Proposal::RaiseVersion(allowed)).await
-            {
-                tracing::debug!(%error, "the cluster version is not raised yet; trying again");
+            if let Ok(_lock) = self.changing_members.try_lock() {
+                match self.version_allowed_by_all(running).await {
+                    Ok(allowed) => {
+                        if let Err(error) = self.propose(Proposal::RaiseVersion(allowed)).await {
+                            tracing::debug!(%error, "the cluster version is not raised yet; trying again");
+                        }
+                    }
+                    Err(members) if members == logged => {}
+                    Err(members) => {
+                        tracing::info!(
+                            ?members,
+                            "the cluster version stays: these members are older, hold it back, or do not answer"
+                        );
+                        logged = members;
+                    }
+                }
             }
             sleep(PAUSE).await;
         }
         std::future::pending::<()>().await;
     }
 
-    /// None if a member does not answer: it may come back with an old binary.
-    async fn version_allowed_by_all(&self, running: &RunningRaft) -> Option<ClusterVersion> {
+    /// A newer version, or the members that prevent it. One that does not answer may come back with an old binary.
+    async fn version_allowed_by_all(&self, running: &RunningRaft) -> Result<ClusterVersion, Vec<CompactString>> {
         let (answers, silent) = self.ask_other_members(running).await;
-        let allowed = answers.iter().map(|other| other.allowed_version);
-        (silent == 0).then(|| allowed.fold(self.settings.allowed_version(), Ord::min))
+        let older = answers.iter().filter(|other| other.allowed_version <= running.shared.version());
+        let against: Vec<_> =
+            older.map(|other| other.address.clone()).chain(silent.into_iter().map(|(address, _)| address)).collect();
+        let allowed = answers.iter().map(|other| other.allowed_version).fold(self.settings.allowed_version(), Ord::min);
+        if against.is_empty() { Ok(allowed) } else { Err(against) }
     }
 }

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use crate::{
     auth::Refusal,
-    cluster::raft::Status,
+    cluster::raft::{MemberStatus, Status},
     engine::{
         membership::Peer,
         node::MemberDetail,
@@ -134,6 +134,34 @@ fn of_group(language: Language, group: &Status) -> Option<Finding> {
             ),
         )
     })
+}
+
+/// An upgrade that is not finished.
+fn of_version(language: Language, member: &MemberStatus) -> Option<Finding> {
+    let (version, (newest, allowed)) = (member.version, member.possible_versions);
+    let (problem, advice) = match allowed > version {
+        true => (
+            phrase!(
+                language,
+                "this node is ready for cluster version {allowed}, and the cluster has {version}",
+                "此节点已支持集群版本 {allowed}，而集群版本为 {version}"
+            ),
+            phrase!(language, "Upgrade the other nodes. All members must run.", "请升级其他节点。所有成员都必须运行。"),
+        ),
+        false => (
+            phrase!(
+                language,
+                "max_cluster_version holds this node at cluster version {version}",
+                "max_cluster_version 使此节点保持在集群版本 {version}"
+            ),
+            phrase!(
+                language,
+                "Remove the setting when you need no rollback any more.",
+                "不再需要回滚时，请删除该设置。"
+            ),
+        ),
+    };
+    (newest > version).then(|| Finding::new(false, "upgrade_unfinished", problem, advice))
 }
 
 /// A service that clients wait for.
@@ -302,7 +330,10 @@ impl Ops {
         let runtime = self.connections.runtime();
         let time = runtime.clock().now().wall;
         let mut all: Vec<Finding> = runtime.members().iter().filter_map(|member| of_member(language, member)).collect();
-        all.extend(of_group(language, &self.group.status()));
+        let group = self.group.status();
+        all.extend(
+            of_group(language, &group).into_iter().chain(group.member.and_then(|member| of_version(language, &member))),
+        );
         let refusals = self.authorizer.refusals();
         all.extend(refusals.iter().filter_map(|refusal| of_refusal(language, time, refusal)).take(NAMED));
         let now = Duration::from_millis(time);
@@ -333,6 +364,7 @@ impl Ops {
 mod tests {
     use super::*;
     use crate::cluster::raft::MemberStatus;
+    use crate::model::ClusterVersion;
 
     fn member(state: MemberState, skewed: bool) -> MemberDetail {
         let peer = Peer { state, skewed, ..Peer::unheard("n2:8848".into()) };
@@ -373,6 +405,20 @@ mod tests {
             of_group(Language::English, &waiting)
                 .is_some_and(|found| found.serious && found.problem.contains("n3 is missing"))
         );
+    }
+
+    #[test]
+    fn an_unfinished_upgrade_is_reported() {
+        let problem = |newest, allowed| {
+            let member = MemberStatus {
+                possible_versions: (ClusterVersion(newest), ClusterVersion(allowed)),
+                ..MemberStatus::default()
+            };
+            of_version(Language::English, &member).map(|found| found.problem).unwrap_or_default()
+        };
+        assert_eq!(problem(1, 1), "");
+        assert_eq!(problem(2, 2), "this node is ready for cluster version 2, and the cluster has 1");
+        assert_eq!(problem(2, 1), "max_cluster_version holds this node at cluster version 1");
     }
 
     #[test]

@@ -72,9 +72,14 @@ fn an_old_binary_takes_no_part_after_the_raise() {
     let answer = cluster.ask(0, Request::Members(MemberChange::Join(address(&cluster.name(joiner)).into())));
     assert!(matches!(&answer, Some(Answer::NotDone(why)) if why.contains("Use a newer release")), "{answer:?}");
 
+    let must_stop = |cluster: &Cluster, node: usize| {
+        cluster.machines[node].lock().group.upgrade().is_some_and(|group| group.too_old.initialized())
+    };
+    assert!(must_stop(&cluster, joiner) && !must_stop(&cluster, 2));
+
     // A server would not even start. This is what happens if the node was killed before it noted the version.
     cluster.crash(2, false, false);
     cluster.machines[2].lock().versions = (OLD, None);
     cluster.start(2);
-    cluster.until("it leaves raft", BOUND, |cluster| cluster.seen[2].part == "broken");
+    cluster.until("it leaves raft", BOUND, |cluster| cluster.seen[2].part == "broken" && must_stop(cluster, 2));
 }
