@@ -29,7 +29,7 @@ bench: ## compare this server with minimal servers
 FUZZ_SECONDS ?= 60
 fuzz: ## fuzz each target for FUZZ_SECONDS; needs cargo-fuzz
 	cd fuzz && cargo run --bin seeds && for target in $$(cargo fuzz list | grep -v seeds); do \
-		RUSTC_BOOTSTRAP=1 cargo fuzz run --sanitizer none $$target -- -max_total_time=$(FUZZ_SECONDS) || exit; done
+		RUSTC_BOOTSTRAP=1 cargo fuzz run --sanitizer none --codegen-units 16 $$target -- -max_total_time=$(FUZZ_SECONDS) || exit; done
 
 SEEDS ?= 1000
 FROM ?= 1

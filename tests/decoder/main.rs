@@ -187,6 +187,13 @@ fn dns_queries_of_all_forms_are_answered() {
     assert!((30..=48).contains(&answered), "{answered}");
 }
 
+/// Found by fuzzing: the answer repeated half of the pointer.
+#[test]
+fn a_dns_question_whose_name_points_into_the_header_is_a_format_error() {
+    let question = [0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0xC0, 0, 0, 1, 0, 1];
+    assert_eq!(dns::ask(&question), Some((domain::base::iana::Rcode::FORMERR, 0)));
+}
+
 /// The backup of the first release, without its checksum.
 fn backup() -> Vec<u8> {
     let whole = include_bytes!("../releases/0.1.0/backup");

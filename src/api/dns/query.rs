@@ -3,7 +3,7 @@
 use domain::base::{
     Header, Message, Rtype,
     iana::{Class, Opcode, Rcode},
-    name::ToLabelIter as _,
+    name::{ToLabelIter as _, ToName as _},
 };
 
 /// Length of the header of a message.
@@ -74,7 +74,9 @@ impl<'a> DnsQuery<'a> {
         }
         let Ok(asked) = message.sole_question() else { return Some(query) };
         let end = HEADER + usize::from(asked.qname().compose_len()) + 4;
-        if asked.qname().is_compressed() || end > bytes.len() {
+        // The answer repeats the bytes of the name. In domain 0.12.3 a name that is only a pointer does not count as compressed.
+        let is_in_place = asked.qname().as_flat_slice().is_some_and(|name| bytes[HEADER..].starts_with(name));
+        if !is_in_place || end > bytes.len() {
             return Some(query);
         }
         query.bytes = &bytes[HEADER..end];

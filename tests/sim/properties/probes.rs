@@ -93,7 +93,9 @@ fn is_forgotten(world: &World, last: Option<(Micros, usize)>) -> Option<&'static
         let is_alone = calm_since <= down + SECOND && world.databases.returned_at + RECOVERY < down;
         // Its last sign of life may arrive after its death.
         let heard = down + if world.plan.wild { OVERTAKEN } else { 0 };
-        return (is_alone && world.now > heard + TAKE_OVER && at <= down).then_some("is not taken over");
+        // Only a majority can know of a death, and after a cut it must first connect again.
+        let known = heard.max(world.databases.troubled_at + RECOVERY);
+        return (is_alone && world.now > known + TAKE_OVER && at <= down).then_some("is not taken over");
     }
     (world.now > calm_since.max(at) + PAUSE).then_some("is not checked any more")
 }
