@@ -53,16 +53,20 @@ impl std::fmt::Display for ConfigKey {
 
 /// When a config was changed, by whom, and why.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct ChangedBy {
     /// Milliseconds since 1970, by the clock of the node that was asked.
     pub at: Millis,
     /// The user. Empty if nobody had to log in.
+    #[serde(skip_serializing_if = "str::is_empty")]
     pub user: CompactString,
     /// The address that the request came from.
     pub address: CompactString,
     /// The author that the request names (Nacos `src_user`). Nobody checks it. May be empty.
+    #[serde(skip_serializing_if = "str::is_empty")]
     pub author: CompactString,
     /// The reason for the change. May be empty.
+    #[serde(skip_serializing_if = "str::is_empty")]
     pub message: CompactString,
 }
 

@@ -129,18 +129,25 @@ pub struct ConfigAttributes {
     /// The syntax of the content.
     pub format: ConfigFormat,
     /// Nacos `desc`.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub description: Option<CompactString>,
     /// The application (Nacos `appName`). It stays if a publication does not name it.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub app: Option<CompactString>,
     /// Words for searches, separated by commas (Nacos `configTags`). They stay if a publication does not name them.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub tags: Option<CompactString>,
     /// The key with which a plug-in of the client encrypted the content, itself encrypted (Nacos `encryptedDataKey`).
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub data_key: Option<CompactString>,
     /// Nacos `use`.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub usage: Option<CompactString>,
     /// Nacos `effect`.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub effect: Option<CompactString>,
     /// Nacos `schema`.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub schema: Option<CompactString>,
 }
 

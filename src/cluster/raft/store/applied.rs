@@ -32,7 +32,7 @@ const STEP: u8 = 2;
 const DELETED_AT_ONCE: usize = 1_024;
 /// A step is written once it has this many changed pairs, or this many bytes.
 const STEP_PAIRS: usize = 1_024;
-const STEP_BYTES: usize = 1 << 20;
+const STEP_BYTES: usize = 1 << 18;
 
 pub(crate) struct AppliedStore {
     disk: Arc<dyn Disk>,

@@ -32,8 +32,8 @@ use crate::{
     runtime::durable,
 };
 
-/// Size of sled's cache in bytes. Its default is 1 GiB.
-const CACHE: u64 = 8 << 20;
+/// Size of sled's cache in bytes. Its default is 1 GiB. Little is read from it: the state and the newest entries are in memory.
+const CACHE: u64 = 1 << 20;
 /// How long opening may take. A million log entries take less than a second, but a damaged file can keep sled in a loop.
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 /// How often opening is tried while another process has the database open, and the pause between. It may be about to exit.

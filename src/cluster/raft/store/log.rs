@@ -39,7 +39,7 @@ use crate::cluster::raft::{
 /// The newest entries are also kept in memory, up to this number and size, because they are read soon: to replicate and to
 /// apply them.
 const CACHED: usize = 4_096;
-const CACHED_BYTES: usize = 4 << 20;
+const CACHED_BYTES: usize = 1 << 20;
 /// The witness file is updated after this many entries. If the disk loses fewer entries than that, nobody notices.
 const WITNESS_INTERVAL: u64 = 1_024;
 /// Approximate size of one read for a follower.
