@@ -45,9 +45,14 @@ impl ServiceKey {
     }
 }
 
+/// An object in JSON. A tuple in Raft data and events, which have very many of them.
 impl Serialize for ServiceKey {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        (&self.namespace, &self.group, &self.name).serialize(serializer)
+        let Self { namespace, group, name } = self;
+        match serializer.is_human_readable() {
+            true => serializer.collect_map([("namespace", namespace), ("group", group), ("name", name)]),
+            false => (namespace, group, name).serialize(serializer),
+        }
     }
 }
 

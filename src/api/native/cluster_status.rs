@@ -123,7 +123,11 @@ mod tests {
         };
         let shown = to_json(&cluster, vec![detail(heard, Some(5)), detail(never, None)], Status::default());
         let id = |last: char| format!("{}{last}", "0".repeat(31));
-        assert_eq!(shown["node"], json!({"id": id('1'), "since": 7, "address": "n1:1", "phase": "loading"}));
+        assert_eq!(
+            shown["node"],
+            json!({"id": id('1'), "since": 7, "address": "n1:1", "phase": "loading",
+            "release": env!("CARGO_PKG_VERSION"), "newestVersion": ClusterVersion::NEWEST})
+        );
         assert_eq!(
             shown["members"][0],
             json!({"address": "n2:1", "id": id('2'), "since": 9, "state": "suspect", "phase": "leaving", "skewed": true,

@@ -88,7 +88,9 @@ pub(crate) async fn history(context: &Context) -> ApiResult {
         let mut shown = version(config);
         shown["current"] = end.is_none().into();
         if let Some(end) = end.as_ref().filter(|end| end.is_removal) {
-            shown["removed"] = json!(end.by);
+            let ChangedBy { at, user, address, author, message } = &end.by;
+            shown["removed"] =
+                json!({"at": at, "user": user, "address": address, "author": author, "message": message});
         }
         shown
     });
