@@ -11,7 +11,6 @@ use std::{
 
 use fastrand::Rng;
 use quinn_udp::{RecvMeta, Transmit, UdpSocketState};
-use rustix::net::sockopt::set_socket_recv_buffer_size_force;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::{
     io::Interest,
@@ -66,9 +65,13 @@ fn open_one(address: SocketAddr) -> io::Result<UdpSocket> {
     let socket = Socket::new(Domain::for_address(address), Type::DGRAM, Some(Protocol::UDP))?;
     socket.set_reuse_port(true)?;
     // Only an administrator may exceed the limit of the kernel.
-    if set_socket_recv_buffer_size_force(&socket, RECEIVE_BYTES).is_err() {
+    #[cfg(target_os = "linux")]
+    if rustix::net::sockopt::set_socket_recv_buffer_size_force(&socket, RECEIVE_BYTES).is_err() {
         socket.set_recv_buffer_size(RECEIVE_BYTES)?;
     }
+    // Other kernels may refuse the size instead of reducing it. Then their default stays.
+    #[cfg(not(target_os = "linux"))]
+    let _ = socket.set_recv_buffer_size(RECEIVE_BYTES);
     socket.set_nonblocking(true)?;
     socket.bind(&address.into())?;
     let state = UdpSocketState::new((&socket).into())?;

@@ -71,6 +71,7 @@ pub(super) async fn first(addresses: &[SocketAddr], bare: bool) -> Result<TcpStr
     Err(last)
 }
 
+#[cfg_attr(not(target_os = "linux"), expect(unused_variables, reason = "only Linux can hide a connection"))]
 async fn open(address: SocketAddr, bare: bool) -> io::Result<TcpStream> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     socket.set_zero_linger()?;

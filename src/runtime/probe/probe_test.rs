@@ -1,7 +1,5 @@
 //! Single checks of real sockets.
 
-use std::io::ErrorKind;
-
 use mysql_common::{
     constants::{CapabilityFlags, StatusFlags},
     packets::HandshakePacket,
@@ -69,9 +67,11 @@ async fn a_tcp_check_needs_somebody_who_listens() {
     {
         let listener = listener.into_std().expect("a socket");
         let seen = listener.accept().map(drop).map_err(|error| error.kind());
-        assert_eq!(seen, Err(ErrorKind::WouldBlock), "the program does not see the checks");
+        assert_eq!(seen, Err(std::io::ErrorKind::WouldBlock), "the program does not see the checks");
         drop(listener);
     }
+    #[cfg(not(target_os = "linux"))]
+    drop(listener);
     assert_eq!(check(port, HealthChecker::Tcp).await, failed(true, "connect: refused"));
     // No DNS query can contain an empty label, so the lookup fails on this machine.
     let unknown = Probe { timeout: 500, ..probe("no-such-host..invalid", 80, HealthChecker::Tcp) };
