@@ -241,6 +241,11 @@ impl ProbeScheduler {
         }
     }
 
+    /// This node did not run until now. Another one may have taken over its instances meanwhile.
+    pub(crate) fn overslept(&mut self, now: Tick) {
+        (self.awake, self.resumed, self.unsettled, self.silence) = (now, now, now, 0);
+    }
+
     /// The probes that are due, after a look at `limits::PROBES_PER_POLL` instances at most. `time` is hybrid time.
     pub(crate) fn poll(
         &mut self,
@@ -251,8 +256,7 @@ impl ProbeScheduler {
     ) -> Vec<ScheduledProbe> {
         let is_late = |due: Tick| now.since(due.max(self.looked)) > limits::OVERSLEPT_MILLIS;
         if self.instances.next_due().is_some_and(is_late) {
-            // This node did not run. Another one may probe its instances meanwhile.
-            (self.awake, self.resumed, self.unsettled, self.silence) = (now, now, now, 0);
+            self.overslept(now);
         }
         self.looked = now;
         let may_probe = self.is_enabled && cluster.phase == Phase::Serving && !is_cut_off(cluster);

@@ -32,6 +32,7 @@ impl Node {
         if late > limits::OVERSLEPT_MILLIS {
             self.members.overslept(now.tick, late);
             self.distro.overslept(now.tick, late);
+            self.probes.overslept(now.tick);
             // The ceiling did not follow meanwhile, and clients come from nodes whose clocks ran on.
             self.outputs.push(Output::Ceiling(self.clock.lock().run_on(now)));
         }
