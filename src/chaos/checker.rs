@@ -1,6 +1,11 @@
 //! The checks after all faults are repaired, and the result for each promise.
 
-use std::{collections::BTreeSet, fs, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeSet,
+    fs,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use anyhow::Result;
 use clap::ValueEnum;
@@ -13,7 +18,7 @@ use super::{
     incident::Incident,
     journal::{InjectedFault, Promise, RunJournal},
     nodes::ChaosCluster,
-    persistent::PersistentWorkload,
+    persistent::{PersistentWorkload, service},
     push_checker::CheckedSubscriber,
     workload::ExpectedLists,
 };
@@ -118,13 +123,15 @@ pub(crate) async fn histories(
     nodes: &ChaosCluster,
     journal: &RunJournal,
 ) -> Result<usize> {
+    let first_open = callers.first_open.load(Ordering::Acquire);
     for node in &nodes.all {
-        callers.read_all(&node.main).await?;
+        callers.read_eras(&node.main, first_open..).await?;
     }
-    let appends = callers.check_appends(&nodes.all[0].main).await?;
+    callers.check_appends(&nodes.all[0].main, first_open..).await?;
+    let appends = callers.appends.count();
     let (asked, broken) = tokio::task::spawn_blocking(move || callers.histories.check()).await?;
-    for ((kind, group, number), _) in broken {
-        let what = format!("the history of {kind:?} {number} of chaos-history-{group} is not linearizable");
+    for ((kind, era, number), _) in broken {
+        let what = format!("the history of {kind:?} {number} of {} in era {era} is not linearizable", service(era));
         journal.violated(Promise::Linearizable, what);
     }
     Ok(asked.values().sum::<usize>() + appends)

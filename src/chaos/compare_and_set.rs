@@ -3,6 +3,7 @@
 
 use std::{
     collections::BTreeMap,
+    ops::RangeBounds,
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
@@ -15,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     journal::Promise,
-    persistent::{PersistentWorkload, patiently},
+    persistent::{NAMES, PersistentWorkload, patiently},
     random::SeededRng,
 };
 use crate::model::md5_of;
@@ -26,8 +27,15 @@ const PAUSE: Duration = Duration::from_millis(40);
 #[derive(Default)]
 pub(crate) struct Appends(Mutex<BTreeMap<usize, BTreeMap<u64, bool>>>);
 
+impl Appends {
+    /// The number of changes with a known outcome.
+    pub(crate) fn count(&self) -> usize {
+        self.0.lock().values().map(BTreeMap::len).sum()
+    }
+}
+
 fn target(era: usize) -> String {
-    format!("/nacos/v2/cs/config?group=chaos-appends&dataId={era}")
+    format!("/nacos/v2/cs/config?group=chaos-appends&dataId={}", era % NAMES)
 }
 
 impl PersistentWorkload {
@@ -37,7 +45,10 @@ impl PersistentWorkload {
             let ([from, to], era) = ([(); 2].map(|()| &self.nodes[chance.below(self.nodes.len())]), self.era());
             if let Ok(before) = self.content(from, &target(era)).await {
                 let (before, number) = (before.unwrap_or_default(), self.versions.fetch_add(1, Relaxed));
-                let form = format!("casMd5={}&content={before}.{number}", md5_of(&before));
+                // The first change of an era replaces the numbers of the era that had this config before.
+                let head = format!("era{era}");
+                let kept = if before.split('.').next() == Some(&head) { &before } else { &head };
+                let form = format!("casMd5={}&content={kept}.{number}", md5_of(&before));
                 let is_made = match self.http.call(Method::POST, to, &target(era), form.into()).await {
                     Ok((200, _)) => Some(true),
                     Ok((500 | 503, _)) => Some(false),
@@ -49,12 +60,12 @@ impl PersistentWorkload {
         }
     }
 
-    /// Compares the configs at a node with what the callers were told. Returns the number of changes.
-    pub(crate) async fn check_appends(&self, node: &str) -> Result<usize> {
-        let all = self.appends.0.lock().clone();
+    /// Compares the configs of these eras at a node with what the callers were told.
+    pub(crate) async fn check_appends(&self, node: &str, eras: impl RangeBounds<usize>) -> Result<()> {
+        let all: Vec<_> = self.appends.0.lock().range(eras).map(|(era, changes)| (*era, changes.clone())).collect();
         for (era, changes) in &all {
             let target = format!("{}&consistency=strong", target(*era));
-            let content = patiently(async || self.content(node, &target).await).await?.unwrap_or_default();
+            let content = patiently(|| self.content(node, &target)).await?.unwrap_or_default();
             for (number, is_made) in changes {
                 let count = content.split('.').filter(|part| part.parse() == Ok(*number)).count();
                 if count != usize::from(*is_made) {
@@ -65,6 +76,6 @@ impl PersistentWorkload {
                 }
             }
         }
-        Ok(all.values().map(BTreeMap::len).sum())
+        Ok(())
     }
 }

@@ -1,9 +1,16 @@
 //! Callers that write and read persistent instances and configs over HTTP at random nodes, and record all calls and answers.
+//!
+//! Time is divided into eras, each with its own histories. A later era reuses the names of an earlier one, so the data of the nodes
+//! has a constant size. Before that the earlier era is closed: its last values are read, and the later era begins with them.
 
 use std::{
+    ops::RangeBounds,
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering::Relaxed},
+        atomic::{
+            AtomicU64, AtomicUsize,
+            Ordering::{Acquire, Relaxed, Release},
+        },
     },
     time::Duration,
 };
@@ -11,7 +18,7 @@ use std::{
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use hyper::Method;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::{compare_and_set::Appends, http_client::HttpClient, journal::RunJournal};
@@ -29,6 +36,8 @@ use crate::{
 const INSTANCES: usize = 12;
 /// How long a service is used, for the same reason.
 const ERA: Duration = Duration::from_secs(10);
+/// Number of eras with different names. An era is closed after half of them, when none of its calls can be on its way any more.
+pub(super) const NAMES: usize = 12;
 const PAUSE: Duration = Duration::from_millis(20);
 /// How often a list is read at the end until it succeeds, and the pause between attempts.
 const TRIES: usize = 40;
@@ -43,7 +52,7 @@ pub(crate) enum RegisterKind {
     Config,
 }
 
-/// An instance or a config: its kind, the number of its service or group, and its own number.
+/// An instance or a config: its kind, its era, and its own number.
 type RegisterKey = (RegisterKind, usize, u16);
 
 /// The outcome of a call.
@@ -61,6 +70,8 @@ pub(crate) struct PersistentWorkload {
     pub journal: Arc<RunJournal>,
     pub histories: Histories<RegisterKey>,
     pub appends: Appends,
+    /// The first era that is not closed.
+    pub first_open: AtomicUsize,
     pub versions: AtomicU64,
     pub answered: AtomicU64,
     pub failed: AtomicU64,
@@ -90,9 +101,34 @@ impl PersistentWorkload {
         }
     }
 
-    /// The number of the service and of the configs that are used now.
+    /// The current era. It lasts longer if the names of the next one are not free yet.
     pub(super) fn era(&self) -> usize {
-        (self.journal.elapsed().as_secs() / ERA.as_secs()) as usize
+        let due = (self.journal.elapsed().as_secs() / ERA.as_secs()) as usize;
+        due.min(self.first_open.load(Acquire) + NAMES - 1)
+    }
+
+    /// Closes one era after the other until `quiet`.
+    pub(crate) async fn close_eras(self: Arc<Self>, mut chance: SeededRng, quiet: CancellationToken) {
+        while quiet.run_until_cancelled(sleep(AGAIN)).await.is_some() {
+            let (era, node) = (self.first_open.load(Acquire), &self.nodes[chance.below(self.nodes.len())]);
+            if era + NAMES / 2 <= self.era() {
+                // If the node does not answer, another one is asked.
+                quiet.run_until_cancelled(timeout(ERA, self.close(node, era))).await;
+            }
+        }
+    }
+
+    async fn close(&self, node: &str, era: usize) -> Result<()> {
+        let last = self.read_eras(node, era..=era).await?;
+        self.check_appends(node, era..=era).await?;
+        let caller = self.histories.caller();
+        for ((kind, _, number), version) in last {
+            let (key, put) = ((kind, era + NAMES, number), RegisterOperation::Put(version));
+            self.histories.called(key, caller, put);
+            self.histories.answered(key, caller, put);
+        }
+        self.first_open.store(era + 1, Release);
+        Ok(())
     }
 
     async fn write(&self, node: &str, key: RegisterKey, caller: usize, operation: RegisterOperation) -> CallOutcome {
@@ -157,30 +193,32 @@ impl PersistentWorkload {
         serde_json::from_slice(&body).context("cannot parse the list")
     }
 
-    /// Reads all instances at a node and records the reads. Repeats a read, because a node that has just started refuses it.
-    pub(crate) async fn read_all(&self, node: &str) -> Result<()> {
-        let caller = self.histories.caller();
+    /// Reads all registers of these eras at a node, and records the reads. Returns those that have a version. Repeats a read,
+    /// because a node that has just started refuses it.
+    pub(crate) async fn read_eras(&self, node: &str, eras: impl RangeBounds<usize>) -> Result<Vec<(RegisterKey, u64)>> {
+        let (caller, mut versions) = (self.histories.caller(), Vec::new());
         let mut last: Option<(usize, ListedService)> = None;
-        for key @ (kind, number, port) in self.histories.keys() {
+        for key @ (kind, number, port) in self.histories.keys().into_iter().filter(|key| eras.contains(&key.1)) {
             self.histories.called(key, caller, RegisterOperation::Read(None));
             let seen = if kind == RegisterKind::Config {
-                patiently(async || self.config(node, key).await).await
+                patiently(|| self.config(node, key)).await
             } else {
                 let view = match last.take() {
                     Some((known, view)) if known == number => Ok(view),
-                    _ => patiently(async || self.list(node, number).await).await,
+                    _ => patiently(|| self.list(node, number)).await,
                 };
                 view.map(|view| version(&last.insert((number, view)).1, port))
             };
             let seen = seen.with_context(|| format!("{node} does not answer strong reads"))?;
             self.histories.answered(key, caller, RegisterOperation::Read(seen));
+            versions.extend(seen.map(|version| (key, version)));
         }
-        Ok(())
+        Ok(versions)
     }
 }
 
 /// Reads until it succeeds.
-pub(super) async fn patiently<T>(read: impl AsyncFn() -> Result<T>) -> Result<T> {
+pub(super) async fn patiently<T, F: Future<Output = Result<T>>>(read: impl Fn() -> F) -> Result<T> {
     for _ in 1..TRIES {
         if let Ok(seen) = read().await {
             return Ok(seen);
@@ -190,8 +228,9 @@ pub(super) async fn patiently<T>(read: impl AsyncFn() -> Result<T>) -> Result<T>
     read().await
 }
 
-fn service(number: usize) -> String {
-    format!("chaos-history-{number}")
+/// The name of the service of an era, and of the group of its configs.
+pub(super) fn service(era: usize) -> String {
+    format!("chaos-history-{}", era % NAMES)
 }
 
 fn version(view: &ListedService, port: u16) -> Option<u64> {

@@ -75,6 +75,7 @@ impl ChaosWorkload {
             journal: journal.clone(),
             histories: Default::default(),
             appends: Default::default(),
+            first_open: 0.into(),
             versions: 1.into(),
             answered: 0.into(),
             failed: 0.into(),
@@ -130,6 +131,7 @@ impl ChaosWorkload {
             let chance = SeededRng::new(seed, 1_000 + number as u64);
             self.calling.spawn(self.callers.clone().act(chance, self.quiet.clone()).boxed());
         }
+        self.calling.spawn(self.callers.clone().close_eras(SeededRng::new(seed, 1_400), self.quiet.clone()).boxed());
         for number in 0..APPENDERS {
             let chance = SeededRng::new(seed, 1_500 + number as u64);
             self.calling.spawn(self.callers.clone().append(chance, self.quiet.clone()).boxed());
