@@ -7,7 +7,7 @@ use std::{
     net::{Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
     process::{Child, Command, ExitStatus, Stdio},
-    sync::{Arc, OnceLock},
+    sync::Arc,
     time::Duration,
 };
 
@@ -16,7 +16,7 @@ use hyper::Method;
 use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, waitid};
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{ChildProcess, free_ports, http_client::HttpClient, platform::Platform, proxy::ProxyLinks, shim::Shim};
 use crate::server::settings::PEER_OFFSET;
@@ -62,7 +62,7 @@ pub(crate) struct ChaosCluster {
     pub http: HttpClient,
     previous: Option<PathBuf>,
     /// The newest cluster version of the release that the nodes started with.
-    first_version: OnceLock<u64>,
+    first_version: u64,
 }
 
 impl ChaosCluster {
@@ -96,22 +96,16 @@ impl ChaosCluster {
                 child: Mutex::default(),
             });
         }
-        let nodes = Self {
-            all,
-            links,
-            http: HttpClient::new()?,
-            previous: platform.previous.clone(),
-            first_version: OnceLock::new(),
-        };
+        let mut nodes =
+            Self { all, links, http: HttpClient::new()?, previous: platform.previous.clone(), first_version: 0 };
         for number in 0..count {
             nodes.launch(number)?;
         }
         nodes.all_ready().await?;
         let seen = nodes.cluster(nodes.leader().await?).await;
         let newest = seen.and_then(|seen| seen["node"]["newestVersion"].as_u64());
-        let newest =
+        nodes.first_version =
             newest.context("the nodes name no cluster version; the oldest release that can be upgraded is 0.1.0")?;
-        nodes.first_version.get_or_init(|| newest);
         Ok(nodes)
     }
 
@@ -123,8 +117,7 @@ impl ChaosCluster {
             (Release::Previous, Some(previous)) => previous.clone(),
             _ => std::env::current_exe().context("cannot find the file of this program")?,
         };
-        let limit = self.first_version.get().filter(|_| release == Release::ThisHeldBack);
-        let child = node.spawn(&program, limit.copied().unwrap_or(0));
+        let child = node.spawn(&program, if release == Release::ThisHeldBack { self.first_version } else { 0 });
         let child = child.with_context(|| format!("cannot start {} as node {}", program.display(), number + 1))?;
         *node.child.lock() = Some(ChildProcess(child));
         Ok(())
@@ -156,11 +149,22 @@ impl ChaosCluster {
         self.http.get(&self.all[number].main, "/roster/v1/cluster").await
     }
 
-    /// Asks the group to make a node the leader. That may fail while other faults go on.
-    pub(crate) async fn ask_to_lead(&self, number: usize) {
+    /// Transfers the leadership to a node. Returns whether that worked within `wait`.
+    pub(crate) async fn make_leader(&self, number: usize, wait: Duration) -> bool {
         let ChaosNode { main, advertised, .. } = &self.all[number];
-        let body = json!({"address": advertised}).to_string();
-        let _ = self.http.call(Method::POST, main, "/roster/v1/cluster/leader", body.into()).await;
+        let transfer = async {
+            while !self.is_leader(number).await {
+                let body = json!({"address": advertised}).to_string();
+                // The role shows whether it worked.
+                let _ = self.http.call(Method::POST, main, "/roster/v1/cluster/leader", body.into()).await;
+                sleep(LOOK).await;
+            }
+        };
+        timeout(wait, transfer).await.is_ok()
+    }
+
+    async fn is_leader(&self, number: usize) -> bool {
+        self.cluster(number).await.is_some_and(|cluster| cluster["raft"]["role"] == "leader")
     }
 
     /// Waits for a leader and returns it.
@@ -168,7 +172,7 @@ impl ChaosCluster {
         let until = Instant::now() + READY;
         while Instant::now() < until {
             for number in 0..self.all.len() {
-                if self.cluster(number).await.is_some_and(|cluster| cluster["raft"]["role"] == "leader") {
+                if self.is_leader(number).await {
                     return Ok(number);
                 }
             }

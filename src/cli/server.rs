@@ -59,7 +59,7 @@ pub(super) async fn run(args: ServerArgs) -> anyhow::Result<ExitCode> {
     let server = Server::start_with_log(&settings, Some(log)).await?;
     let mut result = Ok(ExitCode::SUCCESS);
     tokio::select! {
-        error = server.outgrown() => result = Err(anyhow::Error::from(error).context("cannot be a member of this cluster")),
+        error = server.binary_too_old() => result = Err(anyhow::Error::from(error).context("cannot be a member of this cluster")),
         _ = interrupt.recv() => {}
         _ = terminate.recv() => {}
         () = end_of(input) => {}

@@ -258,8 +258,8 @@ impl Server {
     }
 
     /// Completes when the cluster turns out to be too new for this binary. The node must be stopped then.
-    pub async fn outgrown(&self) -> BinaryTooOld {
-        self.group.outgrown().await
+    pub async fn binary_too_old(&self) -> BinaryTooOld {
+        self.group.binary_too_old().await
     }
 
     /// Completes when this node was removed from the cluster.

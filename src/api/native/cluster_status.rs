@@ -82,7 +82,7 @@ fn to_json(cluster: &Cluster, members: Vec<MemberDetail>, raft: Status) -> Value
     let Incarnation { node, since } = cluster.this;
     json!({
         "node": {"id": node.to_string(), "since": since, "address": cluster.address, "phase": phase_name(cluster.phase),
-            "release": env!("CARGO_PKG_VERSION"), "newestVersion": ClusterVersion::NEWEST},
+            "newestVersion": ClusterVersion::NEWEST},
         "members": members.into_iter().map(member).collect::<Value>(),
         "raft": raft_group(raft),
     })
@@ -126,7 +126,7 @@ mod tests {
         assert_eq!(
             shown["node"],
             json!({"id": id('1'), "since": 7, "address": "n1:1", "phase": "loading",
-            "release": env!("CARGO_PKG_VERSION"), "newestVersion": ClusterVersion::NEWEST})
+            "newestVersion": ClusterVersion::NEWEST})
         );
         assert_eq!(
             shown["members"][0],

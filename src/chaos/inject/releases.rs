@@ -13,30 +13,33 @@ use crate::{
 
 /// How long a node leads after it got another release. Only a leader sends its log and its snapshots to the others.
 const LEADS: Duration = Duration::from_secs(2);
+/// How long a transfer of the leadership is tried while other faults go on, which may prevent it.
+const TRANSFER: Duration = Duration::from_secs(3);
 const LOOK: Duration = Duration::from_millis(100);
 
 impl Injector {
     /// Restarts a node with a release. If it has that one already, it gets the other one first.
     pub(super) async fn switch(&mut self, node: usize, to: Release, from: Release) -> Result<Injection> {
         if *self.nodes.all[node].release.lock() == to {
-            self.restart_as(node, from).await?;
+            self.restart_as(node, from, TRANSFER).await?;
         }
-        self.restart_as(node, to).await?;
-        Ok(Injection { target: name(node), evidence: Some("started with the other release, and ready again".into()) })
+        let role = if self.restart_as(node, to, TRANSFER).await? { "led" } else { "did not become the leader" };
+        Ok(Injection { target: name(node), evidence: Some(format!("started with the other release, and {role}")) })
     }
 
-    async fn restart_as(&mut self, node: usize, release: Release) -> Result<()> {
+    /// Returns whether the node became the leader within `transfer`.
+    async fn restart_as(&mut self, node: usize, release: Release, transfer: Duration) -> Result<bool> {
         *self.nodes.all[node].release.lock() = release;
         self.terminate(node).await?;
-        self.nodes.ask_to_lead(node).await;
+        let leads = self.nodes.make_leader(node, transfer).await;
         sleep(LEADS).await;
-        Ok(())
+        Ok(leads)
     }
 
     /// Gives all nodes this release without a limit, and waits until they have its cluster version.
     pub(crate) async fn finish_upgrade(&mut self) -> Result<()> {
         for node in 0..self.nodes.all.len() {
-            self.restart_as(node, Release::This).await?;
+            ensure!(self.restart_as(node, Release::This, READY).await?, "{} cannot become the leader", name(node));
         }
         let until = Instant::now() + READY;
         for node in 0..self.nodes.all.len() {

@@ -114,7 +114,8 @@ impl Group {
     pub(super) async fn ask_seeds(&self) -> (Vec<NodeStatus>, Vec<(CompactString, String)>) {
         let others = self.bootstrap.seeds.iter().filter(|seed| **seed != self.address());
         let (answers, silent) = ask_all(others.map(|other| (other.clone(), self.client_at(other)))).await;
-        answers.iter().for_each(|other| self.meet_version(other.version));
+        // The server stops a node that is too old.
+        let _ = answers.iter().try_for_each(|other| self.check_binary(other.version));
         (answers, silent)
     }
 

@@ -66,16 +66,16 @@ pub(super) fn note_version(dir: &Path, version: ClusterVersion) -> Result<(), Ve
 
 impl Group {
     /// Returns when the cluster turns out to be too new for this binary. The node must stop then: its data would only get older.
-    pub(crate) async fn outgrown(&self) -> BinaryTooOld {
+    pub(crate) async fn binary_too_old(&self) -> BinaryTooOld {
         *self.too_old.wait().await
     }
 
-    /// To be called with each version that the cluster is known to have.
-    pub(super) fn meet_version(&self, version: ClusterVersion) {
-        if let Err(error) = BinaryTooOld::check(version, self.settings.newest_version) {
+    /// Checks a version that the cluster is known to have. If it is too new, [`Group::binary_too_old`] returns.
+    pub(super) fn check_binary(&self, version: ClusterVersion) -> Result<(), BinaryTooOld> {
+        BinaryTooOld::check(version, self.settings.newest_version).inspect_err(|error| {
             // The first one is enough.
-            let _ = self.too_old.set(error);
-        }
+            let _ = self.too_old.set(*error);
+        })
     }
 
     /// Notes each version that this node applies. Returns only with the reason why this node must leave Raft.
@@ -84,9 +84,11 @@ impl Group {
         loop {
             known = running.shared.version_after(known).await;
             tracing::info!(version = known.0, "the cluster version was raised; older releases cannot join any more");
-            let (dir, newest) = (self.bootstrap.dir.clone(), self.settings.newest_version);
-            let noted = off_thread(move || note_version(&dir, known).and_then(|()| check_version(&dir, newest))).await;
-            self.meet_version(known);
+            let dir = self.bootstrap.dir.clone();
+            let noted = off_thread(move || note_version(&dir, known)).await;
+            if let Err(error) = self.check_binary(known) {
+                return error.to_string();
+            }
             match noted {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => return error.to_string(),
