@@ -88,7 +88,9 @@ class Host:
             said = (late.stdout or b"").decode(errors="replace")
             raise Failed(f"{self.name}: not done in {seconds} s: {script}\n{said}{self.log()}") from None
         if done.returncode:
-            raise Failed(f"{self.name}: exit code {done.returncode}: {script}\n{done.stdout}{self.log()}")
+            # Summaries have only the first line, so the reason is there too.
+            reason = " / ".join(done.stdout.strip().splitlines()[-3:])
+            raise Failed(f"{self.name}: exit code {done.returncode}: {reason}\n{script}\n{done.stdout}{self.log()}")
         return done.stdout
 
     def start(self, *command, env=None, log="log"):
