@@ -3,12 +3,13 @@
 
 use std::{
     iter,
-    net::{Ipv4Addr, TcpListener},
+    net::Ipv4Addr,
     ops::Range,
     sync::atomic::{AtomicU16, Ordering},
 };
 
 use anyhow::{Result, ensure};
+use tokio::net::TcpSocket;
 
 use crate::server::settings::{GRPC_OFFSET, PEER_OFFSET};
 
@@ -24,7 +25,6 @@ pub fn free_ports(count: usize) -> Result<Vec<u16>> {
     // Leave gaps, so that the gRPC port of one node is not the main port of another.
     let some = iter::repeat_with(|| NEXT.fetch_add(3, Ordering::Relaxed))
         .map(|step| PORTS.start + first.wrapping_add(step) % PORTS.len() as u16);
-    let is_free = |port: u16| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok();
     let free = some
         .take(PORTS.len())
         .filter(|port| [0, GRPC_OFFSET, PEER_OFFSET].iter().all(|above| is_free(port + above)))
@@ -32,4 +32,11 @@ pub fn free_ports(count: usize) -> Result<Vec<u16>> {
     let ports: Vec<u16> = free.collect();
     ensure!(ports.len() == count, "no free ports for {count} nodes");
     Ok(ports)
+}
+
+/// The socket does not listen. A process that is just being started has a copy of it, and a listening one would keep the port.
+fn is_free(port: u16) -> bool {
+    let bind =
+        |socket: TcpSocket| socket.set_reuseaddr(true).and_then(|()| socket.bind((Ipv4Addr::LOCALHOST, port).into()));
+    TcpSocket::new_v4().and_then(bind).is_ok()
 }

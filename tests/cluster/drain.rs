@@ -3,7 +3,10 @@
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering::Relaxed},
+        atomic::{
+            AtomicBool, AtomicU64,
+            Ordering::{Relaxed, SeqCst},
+        },
     },
     time::Duration,
 };
@@ -14,7 +17,7 @@ use serde_json::{Value, json};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::{TcpListener, TcpStream},
-    task::{JoinHandle, JoinSet},
+    task::JoinSet,
     time::{Instant, timeout},
 };
 
@@ -35,25 +38,31 @@ async fn start(settings: &[&str]) -> Cluster {
     cluster
 }
 
-/// A program that answers calls. It counts them.
+/// A program that answers calls while it runs. It counts them.
+///
+/// It keeps its port while it is stopped. It could not be sure to get it again: a process that another test is just starting has a
+/// copy of each socket.
 struct Server {
     port: u16,
     calls: Arc<AtomicU64>,
-    accepting: JoinHandle<()>,
+    runs: Arc<AtomicBool>,
 }
 
 impl Server {
-    async fn start(port: u16) -> Self {
-        let listener = TcpListener::bind(("127.0.0.1", port)).await.expect("a free port");
-        let (port, calls) = (listener.local_addr().expect("an address").port(), Arc::new(AtomicU64::new(0)));
-        let counted = calls.clone();
-        let accepting = tokio::spawn(async move {
+    async fn start() -> Self {
+        let listener = TcpListener::bind(("127.0.0.1", 0)).await.expect("a free port");
+        let port = listener.local_addr().expect("an address").port();
+        let (calls, runs) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicBool::new(true)));
+        let (counted, answers) = (calls.clone(), runs.clone());
+        tokio::spawn(async move {
             while let Ok((mut caller, _)) = listener.accept().await {
-                counted.fetch_add(1, Relaxed);
-                tokio::spawn(async move { caller.write_all(b"ok").await });
+                if answers.load(SeqCst) {
+                    counted.fetch_add(1, Relaxed);
+                    tokio::spawn(async move { caller.write_all(b"ok").await });
+                }
             }
         });
-        Self { port, calls, accepting }
+        Self { port, calls, runs }
     }
 
     /// Waits until this is called more often than now.
@@ -64,12 +73,6 @@ impl Server {
 
     fn instance(&self) -> ServiceInstance {
         ServiceInstance { ip: "127.0.0.1".to_owned(), port: self.port.into(), ..Default::default() }
-    }
-
-    /// New calls fail from now on.
-    async fn stop(self) {
-        self.accepting.abort();
-        assert!(self.accepting.await.is_err_and(|ended| ended.is_cancelled()), "it accepted calls until now");
     }
 }
 
@@ -137,7 +140,7 @@ async fn no_call_within_the_grace_period_fails_when_instances_are_drained_and_st
         let registered = publisher.register_instance(SERVICE.to_owned(), None, server.instance());
         timeout(DEADLINE, registered).await.expect("in time").expect("registers");
     };
-    let stays = Server::start(0).await;
+    let stays = Server::start().await;
     let other = client(&cluster.addresses()).await;
     other.register_instance(SERVICE.to_owned(), None, stays.instance()).await.expect("registers");
 
@@ -149,17 +152,17 @@ async fn no_call_within_the_grace_period_fails_when_instances_are_drained_and_st
         calling.spawn(call_all_the_time(client.clone(), ended.clone()));
     }
     // The program starts again and again with the same address, as a systemd unit does.
-    // Not a port that the system picks: a caller could get it as its own while the program is stopped.
-    let port = roster::chaos::free_ports(1).expect("a free port")[0];
+    let server = Server::start().await;
+    let port = server.port;
     for round in 0..DRAINS {
-        let server = Server::start(port).await;
+        server.runs.store(true, SeqCst);
         register(&server).await;
         if round == 0 {
             wait_until_known(&cluster, port).await;
         }
         server.is_called().await;
         drain(&cluster.nodes[round % 3].address, "127.0.0.1", port).await;
-        server.stop().await;
+        server.runs.store(false, SeqCst);
         for client in callers.iter().flatten() {
             let list = client.get_all_instances(SERVICE.to_owned(), None, Vec::new(), true).await.expect("a list");
             assert!(list.iter().all(|instance| instance.port != i32::from(port)), "round {round}: {list:?}");
