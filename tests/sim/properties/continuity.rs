@@ -107,7 +107,7 @@ fn outlives_restart(world: &World, (host, service, client): (usize, u8, usize), 
 }
 
 /// Whether two hosts took these writes over HTTP within the delay of a message. No clock can order them (decision 10).
-fn are_concurrent(world: &World, client: usize, revisions: [u32; 2]) -> bool {
+pub fn are_concurrent(world: &World, client: usize, revisions: [u32; 2]) -> bool {
     let [Some(older), Some(newer)] = revisions.map(|revision| world.oracle.writes.get(&(client, revision))) else {
         return false;
     };
