@@ -58,7 +58,11 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 pub use self::{
-    child::ChildProcess, client::envelope, ports::free_ports, process_stats::ProcessStats, sample::file_bytes,
+    child::ChildProcess,
+    client::envelope,
+    ports::{free_ports, is_free_port},
+    process_stats::ProcessStats,
+    sample::file_bytes,
 };
 use self::{
     fault::{FaultGroup, FaultKind},

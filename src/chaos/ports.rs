@@ -27,15 +27,16 @@ pub fn free_ports(count: usize) -> Result<Vec<u16>> {
         .map(|step| PORTS.start + first.wrapping_add(step) % PORTS.len() as u16);
     let free = some
         .take(PORTS.len())
-        .filter(|port| [0, GRPC_OFFSET, PEER_OFFSET].iter().all(|above| is_free(port + above)))
+        .filter(|port| [0, GRPC_OFFSET, PEER_OFFSET].iter().all(|above| is_free_port(port + above)))
         .take(count);
     let ports: Vec<u16> = free.collect();
     ensure!(ports.len() == count, "no free ports for {count} nodes");
     Ok(ports)
 }
 
-/// The socket does not listen. A process that is just being started has a copy of it, and a listening one would keep the port.
-fn is_free(port: u16) -> bool {
+/// Whether a server could listen on this port of the loopback address.
+pub fn is_free_port(port: u16) -> bool {
+    // It does not listen. A process that is just being started has a copy of the socket, and that would keep the port.
     let bind =
         |socket: TcpSocket| socket.set_reuseaddr(true).and_then(|()| socket.bind((Ipv4Addr::LOCALHOST, port).into()));
     TcpSocket::new_v4().and_then(bind).is_ok()

@@ -11,7 +11,7 @@ use std::{
 };
 
 use parking_lot::{Mutex, MutexGuard};
-use roster::chaos::{ChildProcess, free_ports};
+use roster::chaos::{ChildProcess, free_ports, is_free_port};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::support::{roster, send_lines};
@@ -31,9 +31,8 @@ static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
 
 /// The first main port of three nodes, ten ports apart, whose ports are all free.
 fn first_port() -> u16 {
-    let is_free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
     let all_free = |first: &u16| {
-        [0, 10, 20].iter().all(|node| [0, 1_000, 1_001].iter().all(|above| is_free(first + node + above)))
+        [0, 10, 20].iter().all(|node| [0, 1_000, 1_001].iter().all(|above| is_free_port(first + node + above)))
     };
     // Eight ports span those of the three nodes, so no other test gets one in between.
     (0..100).map(|_| free_ports(8).expect("free ports")[0]).find(all_free).expect("free ports")

@@ -89,7 +89,8 @@ impl Beats {
         self.beating.get_mut((service, client)).into_iter().for_each(|beating| beating.registered = Some(self.epoch));
     }
 
-    /// The members changed. One of them may have taken a write that it could not forward, and died with it.
+    /// The members changed. One of them may have taken a write that it could not forward. It may have died with it, or
+    /// the write may have lost against one of the same moment.
     pub(crate) fn doubt_all(&mut self) {
         self.epoch = self.epoch.wrapping_add(1);
     }

@@ -75,6 +75,12 @@ impl Cluster {
         self.phase == other.phase && self.peers.iter().map(of).eq(other.peers.iter().map(of))
     }
 
+    /// Whether a member is up that was not before. Until now it and this node did not forward writes to each other.
+    pub(crate) fn has_regained_member(&self, before: &Self) -> bool {
+        let is_up = |peer: &Peer| peer.state == MemberState::Up;
+        self.peers.iter().zip(&before.peers).any(|(now, before)| is_up(now) && !is_up(before))
+    }
+
     /// The member with this id.
     pub fn peer(&self, id: NodeId) -> Option<&Peer> {
         self.peers.iter().find(|peer| peer.id() == Some(id))

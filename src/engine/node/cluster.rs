@@ -40,7 +40,7 @@ impl Node {
     pub(super) fn follow_members(&mut self, now: Now) {
         let Some(before) = self.distro.follow(now.tick, &self.registry, &mut self.members) else { return };
         self.probes.follow_members(now.tick, &before, self.members.cluster());
-        if !before.owns_alike(self.members.cluster()) {
+        if !before.owns_alike(self.members.cluster()) || self.members.cluster().has_regained_member(&before) {
             self.beats.doubt_all();
         }
     }
