@@ -1,6 +1,9 @@
 //! Property 3: no copy is newer than the state of its owner, and a newer state is never replaced by an older one.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use roster::{
     engine::node::{Input, Reply},
@@ -19,6 +22,8 @@ use crate::{
 #[derive(Debug, Default)]
 pub struct Versions {
     newest: BTreeMap<(usize, u32, PublicationId), (Version, Micros, bool)>,
+    /// Those of them that the host has forgotten since.
+    forgotten: BTreeSet<(usize, u32, PublicationId)>,
     looked: Micros,
 }
 
@@ -55,6 +60,8 @@ impl Versions {
                     // A node without members has no use for tombstones.
                     if forgotten || world.hosts[host].is_alone() {
                         self.newest.remove(&key);
+                    } else if self.newest.get(&key).is_some_and(|(_, _, was_gone)| *was_gone) {
+                        self.forgotten.insert(key);
                     }
                     continue;
                 };
@@ -65,6 +72,12 @@ impl Versions {
                 if owner.is_some_and(|owner| state.version > owner.version && !agrees(owner)) {
                     world.fail("versions", format!("host {host} has {state:?}, its owner {owner:?}"));
                 }
+                // A host that has forgotten a removal may hear of an older one. An older registration would be a ghost.
+                let is_older = self.newest.get(&key).is_some_and(|(last, ..)| *last > state.version);
+                if is_older && state.publication.is_none() && self.forgotten.contains(&key) {
+                    continue;
+                }
+                self.forgotten.remove(&key);
                 let (last, since, was_gone) = self.newest.entry(key).or_insert((state.version, world.now, false));
                 let is_made_up = std::mem::replace(was_gone, state.publication.is_none()) && agrees(state);
                 // It may have been without members since the last look.
