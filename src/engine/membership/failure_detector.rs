@@ -57,9 +57,9 @@ pub struct Member {
     /// When it was heard last.
     pub heard: Option<Tick>,
     /// When it was heard last, if that is too long ago.
-    missed_since: Option<Tick>,
+    pub(super) missed_since: Option<Tick>,
     /// The members that it misses itself.
-    misses: BTreeSet<NodeId>,
+    pub(super) misses: BTreeSet<NodeId>,
     /// Whether it says that it does not hear this node.
     is_deaf: bool,
     /// When this node last found that it has all that the member owns. None since the member was away.
@@ -70,12 +70,12 @@ pub struct Member {
     /// The numbers of messages from it that are to be acknowledged once there is a stream to it.
     owed_acks: Vec<u64>,
     /// What it knows of the members that this node lacks.
-    known: Vec<MemberGossip>,
+    pub(super) known: Vec<MemberGossip>,
 }
 
 impl Member {
     /// Whether it is heard and not missed.
-    fn is_heard(&self) -> bool {
+    pub(super) fn is_heard(&self) -> bool {
         self.heard.is_some() && self.missed_since.is_none()
     }
 
@@ -115,7 +115,7 @@ impl Member {
     }
 
     /// Sets how it is shown. Says whether it was down and is not any more.
-    fn show(&mut self, state: MemberState, phase: Phase) -> Option<Transition> {
+    pub(super) fn show(&mut self, state: MemberState, phase: Phase) -> Option<Transition> {
         let returned = self.peer.state == MemberState::Down && state != MemberState::Down;
         (self.peer.state, self.peer.phase) = (state, phase);
         self.peer.incarnation.filter(|_| returned).map(Transition::Returned)
@@ -254,7 +254,7 @@ impl Members {
     }
 
     /// Where the member is that says it is `from` at `address`. None if it is no member, or says so in an earlier life.
-    fn find(&self, address: &str, from: Incarnation) -> Option<usize> {
+    pub(super) fn find(&self, address: &str, from: Incarnation) -> Option<usize> {
         let known = self.all.iter().position(|member| member.peer.id() == Some(from.node));
         let index = known.or_else(|| self.all.iter().position(|member| member.peer.told == address))?;
         let known = self.all[index].peer.incarnation;
@@ -312,54 +312,6 @@ impl Members {
             self.transitions.extend(member.peer.incarnation.map(Transition::Leaving));
         }
         self.hear_of(now.tick, heartbeat.map_or(&[], |heartbeat| &heartbeat.known));
-    }
-
-    /// Notes the members that another one knows to serve, and that this node lacks. They count as heard now and
-    /// silent since. So their clients have an owner, and others pass on their changes.
-    fn hear_of(&mut self, now: Tick, known: &[MemberGossip]) {
-        let lacks = self.lacks();
-        for MemberGossip { address, life, .. } in known.iter().filter(|known| lacks.contains(&known.address)) {
-            let Some(life) = *life else { continue };
-            let is_unheard = |member: &&Member| member.peer.incarnation != Some(life) || member.heard.is_none();
-            let found = self.find(address, life).map(|index| &self.all[index]).filter(is_unheard);
-            let Some(found) = found.filter(|member| member.peer.told == address) else { continue };
-            let said = found.peer.address.clone();
-            let Some(member) = self.meet(&said, life) else { continue };
-            (member.heard, member.missed_since) = (Some(now), Some(now));
-            let returned = member.show(MemberState::Suspect, Phase::Serving);
-            self.transitions.extend(returned);
-        }
-    }
-
-    /// What is known here of the members that another lacks. A node that loads itself knows nothing for certain.
-    fn look_up(&self, addresses: &[CompactString]) -> Vec<MemberGossip> {
-        let life =
-            |address: &CompactString| self.all.iter().find(|member| member.peer.told == address)?.peer.incarnation;
-        let known =
-            |address: &CompactString| MemberGossip { address: address.clone(), life: life(address), told: false };
-        if self.phase == Phase::Serving { addresses.iter().map(known).collect() } else { Vec::new() }
-    }
-
-    /// The addresses of the members that this node lacks: it neither reaches nor hears them, and has not loaded their data or
-    /// never knew them. It could not confirm the death of a member that it does not know, nor agree on responsible nodes.
-    pub(crate) fn lacks(&self) -> Vec<CompactString> {
-        let is_unloaded = |member: &Member| self.phase == Phase::Loading && member.has_all.is_none();
-        let lacks = |member: &&Member| member.is_away() && (is_unloaded(member) || member.heard.is_none());
-        self.all.iter().filter(lacks).map(|member| member.peer.told.clone()).collect()
-    }
-
-    /// Whether this node may serve without having heard from a member itself. All who serve must have told what they know of
-    /// it. When nobody serves, only a member that is not there can be done without: another may be alive,
-    /// and this node may be the one that is cut off.
-    pub(crate) fn can_do_without(&self, member: &Member) -> bool {
-        let helps = |other: &&Member| other.peer.phase == Phase::Serving && other.progress.is_linked();
-        let told = |known: &MemberGossip| known.told && known.address == member.peer.told;
-        let mut helpers = self.all.iter().filter(helps).peekable();
-        member.is_away()
-            && match helpers.peek() {
-                None => member.progress.link == StreamState::Refused && member.heard.is_none(),
-                Some(_) => helpers.all(|other| other.known.iter().any(told)),
-            }
     }
 
     /// Marks silent members as suspect or down.
@@ -437,11 +389,6 @@ impl Members {
             _ if to.is_heard() => MemberState::Up,
             _ => MemberState::Suspect,
         };
-        // Said at once, so that the member does not take clients of a living node for orphans.
-        let serves = |life: &Incarnation| {
-            self.all.iter().any(|member| member.peer.incarnation == Some(*life) && member.peer.takes_clients())
-        };
-        let known = |lack: &MemberGossip| MemberGossip { life: lack.life.filter(serves), ..lack.clone() };
         let stale_since = self.all.iter().filter_map(|member| member.missed_since.and(member.stale_since));
         Heartbeat {
             time,
@@ -452,7 +399,7 @@ impl Members {
             stale_for: stale_since.min().map_or(0, |since| now.tick.since(since)),
             regard,
             lacks: self.lacks(),
-            known: to.progress.lacks.iter().map(known).collect(),
+            known: self.gossip_for(to),
             status_digest,
         }
     }

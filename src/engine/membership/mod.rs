@@ -9,6 +9,7 @@ mod cluster;
 mod failure_detector;
 #[cfg(test)]
 mod failure_detector_test;
+mod gossip;
 mod progress;
 mod responsible_node;
 

@@ -69,7 +69,7 @@ pub struct Heartbeat {
     pub regard: MemberState,
     /// Main addresses of members that the sender has not heard from, and does not reach.
     pub lacks: Vec<CompactString>,
-    /// What the sender knows of those that the receiver lacks.
+    /// What the sender knows of those that the receiver lacks, or may know by a former id.
     pub known: Vec<MemberGossip>,
     /// The sum of the hashes of all health statuses that the sender knows.
     pub status_digest: u64,
