@@ -17,7 +17,7 @@ const YES: [&str; 5] = ["true", "on", "yes", "y", "t"];
 /// Metadata key that names how the id of an instance is made.
 const ID_GENERATOR: &str = "preserved.instance.id.generator";
 
-/// One address of a service (Nacos `InstancePublishInfo`). Its encoding has no defaults, because the Raft state keeps it in memory.
+/// One address of a service (Nacos `InstancePublishInfo`). Its encoding leaves out the defaults.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Instance {

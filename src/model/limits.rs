@@ -38,7 +38,7 @@ pub(crate) const CONFIG_TAGS: usize = 5;
 pub(crate) const BETA_ADDRESSES: usize = 4_096;
 /// Gray releases of one config, as in Nacos.
 pub(crate) const GRAY_RELEASES: usize = 10;
-/// Former versions that are kept of each config.
+/// Former versions that are kept of each config, and of all its gray releases.
 pub(crate) const FORMER_CONFIGS: usize = 30;
 /// Bytes of all former versions of configs. The oldest are removed first.
 pub(crate) const FORMER_CONFIG_BYTES: usize = 64 * 1024 * 1024;

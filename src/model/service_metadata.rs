@@ -138,8 +138,6 @@ pub enum Amended<T> {
     Set(T),
     /// The published value counts again.
     Unset,
-    /// Sets the value, unless one is set. Only in the logs of earlier versions.
-    Keep(T),
 }
 
 /// A change of the labels in an [`Override`].
@@ -178,7 +176,6 @@ impl Amendment {
 impl<T: Copy> Amended<T> {
     fn amend(self, before: Option<T>) -> Option<T> {
         match self {
-            Amended::Keep(value) => before.or(Some(value)),
             Amended::Set(value) => Some(value),
             Amended::Unchanged => before,
             Amended::Unset => None,

@@ -134,12 +134,8 @@ fn access_operations() -> [AccessOperation; 10] {
 
 fn proposals() -> Vec<Proposal> {
     let ip = || "10.0.0.1".into();
-    let amended = |metadata| Amendment {
-        weight: Amended::Set(2.0),
-        enabled: Amended::Keep(true),
-        metadata,
-        ..Amendment::default()
-    };
+    let amended =
+        |metadata| Amendment { weight: Amended::Set(2.0), enabled: Amended::Unset, metadata, ..Amendment::default() };
     let all = [
         AmendedMetadata::Keep,
         AmendedMetadata::Replace(labels()),

@@ -54,7 +54,7 @@ impl Edit<'_> {
             }
             AccessOperation::RemoveRole(role, user) => self.remove_role(&role, user.as_deref())?,
             AccessOperation::AddPermission(permission) => self.add_permission(permission)?,
-            AccessOperation::RemovePermission(permission) => drop(self.remove(CommittedKey::Permission(permission))),
+            AccessOperation::RemovePermission(permission) => self.remove(CommittedKey::Permission(permission)),
             AccessOperation::FirstKey(key) => {
                 if self.state.get(&CommittedKey::TokenKeys).is_none() {
                     self.put(CommittedValue::TokenKeys(TokenKeys { current: key, ..TokenKeys::default() }));

@@ -1,19 +1,14 @@
 //! Applies proposals.
 
-use bytes::Bytes;
 use compact_str::CompactString;
 
 use crate::{
-    engine::state_machine::{
-        State,
-        state::{Pair, PairKey, put},
-    },
+    engine::state_machine::{State, state::Pair},
     model::{
         Address, Amended, Amendment, ClusterMetadata, CommittedChange, CommittedKey, CommittedValue, DEFAULT_NAMESPACE,
         ExpiredValue, MetadataOperation, NamespaceOperation, Outcome, PersistentOperation, Proposal, ProposalId,
         RegistryError, ServiceKey, ServiceMetadata, limits,
     },
-    wire::raft::encode,
 };
 
 /// What a proposal did.
@@ -45,7 +40,7 @@ impl State {
 pub(super) struct Edit<'a> {
     pub(super) state: &'a mut State,
     changes: Vec<CommittedChange>,
-    pairs: Vec<Pair>,
+    pub(super) pairs: Vec<Pair>,
 }
 
 impl Edit<'_> {
@@ -149,7 +144,7 @@ impl Edit<'_> {
     fn settings(&self, service: &ServiceKey) -> (bool, ServiceMetadata) {
         match self.state.get(&CommittedKey::Service(service.clone())) {
             Some(CommittedValue::Service { ephemeral, metadata, .. }) => (ephemeral, metadata),
-            _ => (!self.has_instances(service), ServiceMetadata::default()),
+            _ => (!self.state.instances.has_service(service), ServiceMetadata::default()),
         }
     }
 
@@ -160,12 +155,8 @@ impl Edit<'_> {
         }
     }
 
-    fn has_instances(&self, service: &ServiceKey) -> bool {
-        self.state.keys_like(CommittedKey::Instance(service.clone(), "".into(), 0)).next().is_some()
-    }
-
     fn remove_service(&mut self, service: ServiceKey) -> Outcome {
-        if self.has_instances(&service) {
+        if self.state.instances.has_service(&service) {
             return Outcome::Refused(RegistryError::NotEmpty(service));
         }
         let clusters = self.state.keys_like(CommittedKey::Cluster(service.clone(), "".into()));
@@ -229,29 +220,17 @@ impl Edit<'_> {
         }
     }
 
-    pub(super) fn put(&mut self, thing: CommittedValue) {
-        let (key, value) = (thing.key(), encode(&thing));
-        if self.set(PairKey::Thing(key), Some(value.clone())) {
-            self.changes.push(put(thing, &value));
+    pub(super) fn put(&mut self, value: CommittedValue) {
+        if let Some((key, Some(bytes))) = self.state.insert(&value) {
+            self.changes.push(CommittedChange::Put(value.sharing(&bytes)));
+            self.pairs.push((key, Some(bytes)));
         }
     }
 
-    /// Returns whether it existed.
-    pub(super) fn remove(&mut self, key: CommittedKey) -> bool {
-        let was_there = self.set(PairKey::Thing(key.clone()), None);
-        if was_there {
+    pub(super) fn remove(&mut self, key: CommittedKey) {
+        if let Some(pair) = self.state.remove(&key) {
             self.changes.push(CommittedChange::Gone(key));
+            self.pairs.push(pair);
         }
-        was_there
-    }
-
-    /// Sets the value of a pair, or removes the pair. Returns whether that changed anything.
-    pub(super) fn set(&mut self, key: PairKey, value: Option<Bytes>) -> bool {
-        let encoded = encode(&key);
-        let changed = self.state.set((key, &encoded), value.clone());
-        if changed {
-            self.pairs.push((encoded, value));
-        }
-        changed
     }
 }

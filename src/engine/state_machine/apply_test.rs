@@ -4,13 +4,12 @@ use bytes::Bytes;
 use proptest::prelude::*;
 
 use crate::{
-    engine::state_machine::{StandaloneMachine, State, deduplication, state::PairKey},
+    engine::state_machine::{StandaloneMachine, State, deduplication},
     model::{
         Address, Amended, AmendedMetadata, Amendment, ClusterMetadata, CommittedChange, CommittedKey, CommittedValue,
         ExpiredValue, Instance, MetadataOperation, Namespace, NamespaceOperation, Outcome, PersistentOperation,
         Proposal, ProposalId, RegistryError, ServiceKey, ServiceMetadata, Switch, limits,
     },
-    wire::raft::encode,
 };
 
 fn exists(namespace: &str) -> Outcome {
@@ -195,8 +194,8 @@ fn overrides_build_on_what_was_set_before() {
         let amendments = vec![(address.clone(), amendment)];
         group.propose(Proposal::Metadata(MetadataOperation::Override { service: service("s"), amendments }));
     };
-    amend(Amended::Set(3.0), Amended::Keep(true));
-    amend(Amended::Keep(9.0), Amended::Set(false));
+    amend(Amended::Set(3.0), Amended::Set(true));
+    amend(Amended::Unchanged, Amended::Set(false));
     let set = group.state.get(&CommittedKey::Override(service("s"), address));
     assert!(
         matches!(set, Some(CommittedValue::Override { value, .. }) if (value.weight, value.enabled) == (Some(3.0), Some(false)))
@@ -235,7 +234,7 @@ fn an_id_of_a_namespace_is_taken_once_and_the_default_one_always() {
     assert_eq!(group.propose(delete()).1.len(), 1);
     for number in 1..limits::NAMESPACES {
         let one = CommittedValue::Namespace(namespace(&number.to_string(), ""));
-        group.state.restore(&encode(&PairKey::Thing(one.key())), Some(&encode(&one))).expect("legal");
+        group.state.insert(&one);
     }
     assert_eq!(group.propose(make("last")).0, Outcome::Done);
     assert_eq!(group.propose(make("dev")).0, Outcome::Refused(RegistryError::TooManyNamespaces(limits::NAMESPACES)));

@@ -1,37 +1,46 @@
 //! Applies changes of configs, and keeps their former versions.
 
-use std::mem::size_of;
-
 use compact_str::CompactString;
 use imbl::OrdMap;
 
 use crate::{
-    engine::state_machine::{apply::Edit, state::PairKey},
+    engine::state_machine::apply::Edit,
     model::{
-        ChangedBy, CommittedKey, CommittedValue, Config, ConfigError, ConfigKey, ConfigOperation, FormerConfig,
-        Outcome, Precondition, VersionEnd, limits,
+        Audience, ChangedBy, CommittedKey, CommittedValue, Config, ConfigError, ConfigKey, ConfigOperation,
+        FormerConfig, Outcome, Precondition, VersionEnd, limits,
     },
 };
+
+/// About the memory of a former version beside its encoding. It decides which ones are removed, so it must be the same in all
+/// builds.
+const FORMER_OVERHEAD: usize = 768;
 
 /// All former versions of configs. It follows from the pairs of the state.
 #[derive(Clone, Debug, Default)]
 pub(super) struct FormerConfigs {
     /// By the revision of the change that ended them, so the one that ended first is the first.
-    by_age: OrdMap<u64, ConfigKey>,
+    by_age: OrdMap<u64, FormerEntry>,
+    bytes: usize,
+}
+
+#[derive(Clone, Debug)]
+struct FormerEntry {
+    key: ConfigKey,
+    is_gray: bool,
     bytes: usize,
 }
 
 impl FormerConfigs {
-    /// Follows a pair whose value had `old` bytes and has `new` ones. 0 if there is none.
-    pub(super) fn follow(&mut self, key: &PairKey, old: usize, new: usize) {
-        let PairKey::Thing(CommittedKey::FormerConfig(config, until)) = key else { return };
-        let size = |value| if value == 0 { 0 } else { value + size_of::<(PairKey, FormerConfig)>() };
-        self.bytes = self.bytes + size(new) - size(old);
-        if new == 0 {
-            self.by_age.remove(until);
-        } else if old == 0 {
-            self.by_age.insert(*until, config.clone());
-        }
+    /// Adds a version whose encoding has this length.
+    pub(super) fn insert(&mut self, FormerConfig { end, config }: &FormerConfig, length: usize) {
+        self.remove(end.revision);
+        let (key, is_gray, bytes) = (config.key.clone(), config.audience != Audience::All, length + FORMER_OVERHEAD);
+        self.bytes += bytes;
+        self.by_age.insert(end.revision, FormerEntry { key, is_gray, bytes });
+    }
+
+    pub(super) fn remove(&mut self, until: u64) {
+        self.bytes -= self.by_age.remove(&until).map_or(0, |entry| entry.bytes);
     }
 }
 
@@ -125,15 +134,16 @@ impl Edit<'_> {
     /// Keeps a version that this proposal ends, and removes the oldest ones if there are too many.
     fn add_former_version(&mut self, config: Config, by: ChangedBy, is_removal: bool) {
         let (key, end) = (config.key.clone(), VersionEnd { revision: self.next_revision(), by, is_removal });
+        let is_gray = config.audience != Audience::All;
         self.put(CommittedValue::FormerConfig(Box::new(FormerConfig { end, config })));
-        let mut all = self.state.former_configs(&key);
-        let excess = all.nth_back(limits::FORMER_CONFIGS).cloned();
-        drop(all);
+        // Gray releases are counted apart, so that trying them never removes the version to go back to.
+        let is_alike = |until: &u64| self.state.former.by_age.get(until).is_some_and(|one| one.is_gray == is_gray);
+        let excess = self.state.former_configs(&key).filter(is_alike).nth_back(limits::FORMER_CONFIGS);
         if let Some(oldest) = excess {
-            self.remove(oldest);
+            self.remove(CommittedKey::FormerConfig(key, oldest));
         }
         while self.state.former.bytes > limits::FORMER_CONFIG_BYTES {
-            let Some((until, key)) = self.state.former.by_age.get_min().cloned() else { return };
+            let Some((until, FormerEntry { key, .. })) = self.state.former.by_age.get_min().cloned() else { return };
             self.remove(CommittedKey::FormerConfig(key, until));
         }
     }

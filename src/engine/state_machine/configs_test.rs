@@ -139,3 +139,16 @@ fn a_restored_state_keeps_the_same_versions() {
     assert_eq!(configs.versions(&key("a")).len(), 1 + limits::FORMER_CONFIGS);
     assert_eq!(configs.with_serial(1).map(|config| config.content.text()), Some("59".into()));
 }
+
+#[test]
+fn gray_releases_push_out_no_version_of_the_config() {
+    let mut scene = Scene::new();
+    for content in ["good", "bad"] {
+        scene.publish(config("a", content));
+    }
+    for number in 0..2 * limits::FORMER_CONFIGS {
+        scene.publish(Config { audience: Audience::Tag("blue".into()), ..config("a", &number.to_string()) });
+    }
+    let versions = scene.versions("a");
+    assert_eq!((versions.len(), versions.last().expect("some").as_str()), (3 + limits::FORMER_CONFIGS, "good ann"));
+}

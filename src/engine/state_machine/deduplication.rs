@@ -6,17 +6,11 @@
 
 use std::iter;
 
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    engine::state_machine::{
-        State,
-        apply::Edit,
-        state::{PairKey, decoded},
-    },
+    engine::state_machine::{State, apply::Edit},
     model::{Outcome, ProposalId},
-    wire::raft::encode,
 };
 
 /// How many numbers an origin may be ahead of a proposal that somebody still waits for. If it is further ahead, that proposal
@@ -41,33 +35,32 @@ pub(super) struct AppliedProposal {
 impl State {
     /// The outcome of a proposal that was applied before, or came too late. None if it is to be applied.
     pub(super) fn known(&self, id: &ProposalId) -> Option<Outcome> {
-        if let Some(done) = self.pairs.get(&PairKey::Done(id.origin, id.number)) {
-            return Some(decoded::<AppliedProposal>(done).outcome);
+        if let Some(done) = self.applied.get(&(id.origin, id.number)) {
+            return Some(done.0.outcome.clone());
         }
         (id.number < self.oldest(id.origin)).then_some(Outcome::Late)
     }
 
     /// The numbers that are remembered of an origin, in their order.
-    fn numbers(&self, origin: u128) -> impl DoubleEndedIterator<Item = (u64, &Bytes)> {
-        let all = self.pairs.range(PairKey::Done(origin, 0)..=PairKey::Done(origin, u64::MAX));
-        all.filter_map(|(key, done)| if let PairKey::Done(_, number) = **key { Some((number, done)) } else { None })
+    fn numbers(&self, origin: u128) -> impl DoubleEndedIterator<Item = (u64, &AppliedProposal)> {
+        self.applied.range((origin, 0)..=(origin, u64::MAX)).map(|((_, number), done)| (*number, &done.0))
     }
 
     /// The oldest number of an origin that is not late. It follows from the newest number alone, which is never forgotten
     /// before the others. So it is the same after a restart.
     fn oldest(&self, origin: u128) -> u64 {
         let newest = self.numbers(origin).next_back();
-        newest.map_or(0, |(newest, done)| decoded::<AppliedProposal>(done).oldest.max(newest.saturating_sub(WINDOW)))
+        newest.map_or(0, |(newest, done)| done.oldest.max(newest.saturating_sub(WINDOW)))
     }
 
     /// Each origin, with the turn of its newest proposal.
     fn origins(&self) -> impl Iterator<Item = (u64, u128)> {
         let mut next = Some(0);
         iter::from_fn(move || {
-            let PairKey::Done(origin, _) = **self.pairs.range(PairKey::Done(next?, 0)..).next()?.0 else { return None };
+            let (origin, _) = *self.applied.range((next?, 0)..).next()?.0;
             next = origin.checked_add(1);
             let (_, newest) = self.numbers(origin).next_back()?;
-            Some((decoded::<AppliedProposal>(newest).turn, origin))
+            Some((newest.turn, origin))
         })
     }
 }
@@ -78,7 +71,7 @@ impl Edit<'_> {
         let is_new_origin = self.state.numbers(id.origin).next().is_none();
         self.state.turn += 1;
         let done = AppliedProposal { outcome, oldest: id.oldest.min(id.number), turn: self.state.turn };
-        self.set(PairKey::Done(id.origin, id.number), Some(encode(&done)));
+        self.pairs.extend(self.state.set_applied((id.origin, id.number), Some(done)));
         let oldest = self.state.oldest(id.origin);
         let settled = self.state.numbers(id.origin).map(|(number, _)| number).take_while(|number| *number < oldest);
         self.forget_done(id.origin, settled.take(FORGOTTEN_AT_ONCE).collect());
@@ -90,7 +83,7 @@ impl Edit<'_> {
 
     fn forget_done(&mut self, origin: u128, numbers: Vec<u64>) {
         for number in numbers {
-            self.set(PairKey::Done(origin, number), None);
+            self.pairs.extend(self.state.set_applied((origin, number), None));
         }
     }
 }

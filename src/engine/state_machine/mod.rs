@@ -14,6 +14,7 @@ mod configs;
 #[cfg(test)]
 mod configs_test;
 mod deduplication;
+mod instances;
 #[cfg(test)]
 mod standalone;
 mod state;

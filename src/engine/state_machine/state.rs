@@ -1,15 +1,15 @@
-//! The state as encoded pairs: memory, disk and snapshots hold the same bytes.
+//! The state as encoded pairs: the disk, snapshots and the hash have the same bytes on all nodes.
 
 use std::{mem::discriminant, sync::Arc};
 
 use bytes::Bytes;
 use imbl::OrdMap;
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::{
-    engine::state_machine::{configs::FormerConfigs, deduplication::AppliedProposal},
-    model::{ClusterVersion, CommittedChange, CommittedKey, CommittedValue, ConfigKey},
+    engine::state_machine::{configs::FormerConfigs, deduplication::AppliedProposal, instances::PersistentInstances},
+    model::{ClusterVersion, CommittedChange, CommittedKey, CommittedValue, ConfigKey, ServiceKey},
     wire::raft::{DecodeError, decode, encode},
 };
 
@@ -17,19 +17,22 @@ use crate::{
 pub type Pair = (Bytes, Option<Bytes>);
 
 /// What a pair is about.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) enum PairKey {
-    /// Something that is committed. Its value is an [`CommittedValue`].
-    Thing(CommittedKey),
-    /// A proposal that was applied, by its origin and its number. Its value is a [`AppliedProposal`].
+#[derive(Serialize, Deserialize)]
+enum PairKey<K = CommittedKey> {
+    /// Something that is committed. Its value is a [`CommittedValue`].
+    Thing(K),
+    /// A proposal that was applied, by its origin and its number. Its value is an [`AppliedProposal`].
     Done(u128, u64),
 }
 
 /// All that is committed, and which proposals were applied lately.
 #[derive(Clone, Debug, Default)]
 pub struct State {
-    /// Keys are long, and the nodes of the map are half empty. So they hold pointers.
-    pub(super) pairs: OrdMap<Arc<PairKey>, Bytes>,
+    /// All but instances, encoded. Keys are long, and the nodes of the map are half empty. So they hold pointers.
+    values: OrdMap<Arc<CommittedKey>, Bytes>,
+    pub(super) instances: PersistentInstances,
+    /// By origin and number, each with the hash of its pair.
+    pub(super) applied: OrdMap<(u128, u64), Arc<(AppliedProposal, u64)>>,
     /// The sum of the hashes of all pairs.
     hash: u64,
     /// Grows with each proposal. It numbers the revisions of configs.
@@ -45,17 +48,20 @@ impl State {
 
     /// How many pairs there are.
     pub fn len(&self) -> usize {
-        self.pairs.len()
+        self.count() + self.applied.len()
     }
 
     /// Whether nothing was ever committed.
     pub fn is_empty(&self) -> bool {
-        self.pairs.is_empty()
+        self.len() == 0
     }
 
     /// The value with this key.
     pub fn get(&self, key: &CommittedKey) -> Option<CommittedValue> {
-        self.pairs.get(&PairKey::Thing(key.clone())).map(decoded)
+        match key {
+            CommittedKey::Instance(service, ip, port) => self.instances.get(service, ip, *port),
+            key => self.values.get(key).map(decoded),
+        }
     }
 
     /// The cluster version.
@@ -68,88 +74,126 @@ impl State {
 
     /// The fingerprint of the value with this key.
     pub fn fingerprint(&self, key: &CommittedKey) -> Option<u64> {
-        self.pairs.get(&PairKey::Thing(key.clone())).map(|value| xxh3_64(value))
+        self.get(key).map(|value| xxh3_64(&encode(&value)))
     }
 
     /// How many things are committed.
     pub fn count(&self) -> usize {
-        self.encoded_things().count()
+        self.values.len() + self.instances.count
     }
 
     /// The changes that make an empty registry equal to this state, by key.
     pub fn changes(&self) -> impl Iterator<Item = CommittedChange> + '_ {
-        self.encoded_things().map(|(_, value)| put(decoded(value), value))
+        self.all_values().map(CommittedChange::Put)
     }
 
-    /// The former versions of a config, the oldest first.
-    pub(super) fn former_configs(&self, key: &ConfigKey) -> impl DoubleEndedIterator<Item = &CommittedKey> {
-        let bound = |until| PairKey::Thing(CommittedKey::FormerConfig(key.clone(), until));
-        let all = self.pairs.range(bound(0)..=bound(u64::MAX));
-        all.filter_map(|(key, _)| if let PairKey::Thing(key) = &**key { Some(key) } else { None })
+    /// All values, by key.
+    fn all_values(&self) -> impl Iterator<Item = CommittedValue> {
+        let first = CommittedKey::Instance(ServiceKey::default(), "".into(), 0);
+        let (before, after) = (self.values.range(..first.clone()), self.values.range(first..));
+        let value = |(_, value)| decoded(value);
+        before.map(value).chain(self.instances.values()).chain(after.map(value))
     }
 
-    fn encoded_things(&self) -> impl Iterator<Item = (&CommittedKey, &Bytes)> {
-        self.pairs
-            .iter()
-            .filter_map(|(key, value)| if let PairKey::Thing(key) = &**key { Some((key, value)) } else { None })
+    /// The revisions that ended the former versions of a config, the oldest first.
+    pub(super) fn former_configs(&self, key: &ConfigKey) -> impl DoubleEndedIterator<Item = u64> {
+        let bound = |until| CommittedKey::FormerConfig(key.clone(), until);
+        let all = self.values.range(bound(0)..=bound(u64::MAX));
+        all.filter_map(|(key, _)| if let CommittedKey::FormerConfig(_, until) = **key { Some(until) } else { None })
     }
 
     /// All pairs.
     pub fn pairs(&self) -> impl Iterator<Item = (Bytes, Bytes)> + '_ {
-        self.pairs.iter().map(|(key, value)| (encode(&**key), value.clone()))
+        let values = self.values.iter().map(|(key, value)| (value_key(key), value.clone()));
+        let instances = self.instances.values().map(|value| (value_key(&value.key()), encode(&value)));
+        values.chain(instances).chain(self.applied.iter().map(|(id, done)| (applied_key(*id), encode(&done.0))))
     }
 
     /// Takes a pair from a disk or a snapshot. No value: the pair was removed.
-    pub fn restore(&mut self, encoded: &[u8], value: Option<&[u8]>) -> Result<(), DecodeError> {
-        let key = decode(encoded)?;
-        match (&key, value) {
-            (PairKey::Thing(_), Some(value)) => drop(decode::<CommittedValue>(value)?),
-            (PairKey::Done(..), Some(value)) => self.turn = self.turn.max(decode::<AppliedProposal>(value)?.turn),
-            (_, None) => {}
-        }
-        self.set((key, encoded), value.map(Bytes::copy_from_slice));
+    pub fn restore(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), DecodeError> {
+        match (decode(key)?, value) {
+            (PairKey::Thing(_), Some(value)) => self.insert(&decode(value)?),
+            (PairKey::Thing(key), None) => self.remove(&key),
+            (PairKey::Done(origin, number), value) => {
+                self.set_applied((origin, number), value.map(decode).transpose()?)
+            }
+        };
         Ok(())
     }
 
     /// How `newer` differs: the changes that make this state equal to it.
     pub fn differences(&self, newer: &Self) -> Vec<CommittedChange> {
-        let (before, after) = (|key: &CommittedKey| self.pairs.get(&PairKey::Thing(key.clone())), &newer.pairs);
-        let gone = self.encoded_things().filter(|(key, _)| !after.contains_key(&PairKey::Thing((*key).clone())));
-        let news = newer.encoded_things().filter(|(key, value)| before(key) != Some(*value));
+        let gone = self.all_values().map(|value| value.key()).filter(|key| newer.get(key).is_none());
+        let news =
+            newer.all_values().filter(|value| self.get(&value.key()).is_none_or(|old| encode(&old) != encode(value)));
         // First what is gone, because something new may need the same address.
-        let gone = gone.map(|(key, _)| CommittedChange::Gone(key.clone()));
-        gone.chain(news.map(|(_, value)| put(decoded(value), value))).collect()
+        gone.map(CommittedChange::Gone).chain(news.map(CommittedChange::Put)).collect()
     }
 
-    /// The keys from `first` on that are of the same kind, and of the same service if they belong to one.
+    /// The keys from `first` on that are of the same kind, and of the same service if they belong to one. Not for instances.
     pub(super) fn keys_like(&self, first: CommittedKey) -> impl Iterator<Item = &CommittedKey> {
-        let keys = self.pairs.range(PairKey::Thing(first.clone())..).map(|(key, _)| &**key);
-        let things = keys.map_while(|key| if let PairKey::Thing(key) = key { Some(key) } else { None });
-        things.take_while(move |key| discriminant(*key) == discriminant(&first) && key.service() == first.service())
+        let keys = self.values.range(first.clone()..).map(|(key, _)| &**key);
+        keys.take_while(move |key| discriminant(*key) == discriminant(&first) && key.service() == first.service())
     }
 
-    /// Sets the value of a pair, or removes the pair. The key comes with its encoding. Returns whether that changed anything.
-    pub(super) fn set(&mut self, (key, encoded): (PairKey, &[u8]), value: Option<Bytes>) -> bool {
-        let (key, seed) = (Arc::new(key), xxh3_64(encoded));
-        let measure = |value: &Bytes| (xxh3_64_with_seed(value, seed), value.len());
-        let (new, new_length) = value.as_ref().map_or((0, 0), measure);
-        let before = match value {
-            Some(value) => self.pairs.insert(key.clone(), value),
-            None => self.pairs.remove(&key),
+    /// Adds or replaces a value. Returns its pair, if that changed.
+    pub(super) fn insert(&mut self, value: &CommittedValue) -> Option<Pair> {
+        let (key, bytes) = (value.key(), encode(value));
+        let name = value_key(&key);
+        let new = pair_hash(&name, &bytes);
+        if let CommittedValue::FormerConfig(former) = value {
+            self.former.insert(former, bytes.len());
+        }
+        let old = match value {
+            CommittedValue::Instance { service, instance } => self.instances.insert(service, (**instance).clone(), new),
+            _ => self.values.insert(Arc::new(key), bytes.clone()).map(|old| pair_hash(&name, &old)),
         };
-        let (old, old_length) = before.as_ref().map_or((0, 0), measure);
-        self.former.follow(&key, old_length, new_length);
-        self.hash = self.hash.wrapping_add(new).wrapping_sub(old);
-        new != old
+        self.replace_hash(old, Some(new)).then_some((name, Some(bytes)))
+    }
+
+    /// Removes a value. Returns its pair, if it existed.
+    pub(super) fn remove(&mut self, key: &CommittedKey) -> Option<Pair> {
+        let old = match key {
+            CommittedKey::Instance(service, ip, port) => self.instances.remove(service, ip, *port),
+            key => self.values.remove(key).map(|old| pair_hash(&value_key(key), &old)),
+        };
+        if let CommittedKey::FormerConfig(_, until) = key {
+            self.former.remove(*until);
+        }
+        self.replace_hash(old, None).then(|| (value_key(key), None))
+    }
+
+    /// Remembers or forgets a proposal. Returns its pair, if that changed.
+    pub(super) fn set_applied(&mut self, id: (u128, u64), done: Option<AppliedProposal>) -> Option<Pair> {
+        let (name, bytes) = (applied_key(id), done.as_ref().map(encode));
+        let new = bytes.as_ref().map(|bytes| pair_hash(&name, bytes));
+        self.turn = self.turn.max(done.as_ref().map_or(0, |done| done.turn));
+        let old = match done.zip(new) {
+            Some(done) => self.applied.insert(id, Arc::new(done)),
+            None => self.applied.remove(&id),
+        };
+        self.replace_hash(old.map(|old| old.1), new).then_some((name, bytes))
+    }
+
+    /// Returns whether the two differ.
+    fn replace_hash(&mut self, old: Option<u64>, new: Option<u64>) -> bool {
+        self.hash = self.hash.wrapping_add(new.unwrap_or(0)).wrapping_sub(old.unwrap_or(0));
+        old != new
     }
 }
 
-/// The change that adds a thing with this encoding.
-pub(super) fn put(thing: CommittedValue, encoded: &Bytes) -> CommittedChange {
-    CommittedChange::Put(thing.sharing(encoded))
+fn value_key(key: &CommittedKey) -> Bytes {
+    encode(&PairKey::Thing(key))
 }
 
-/// Decodes a value of a state. All values were encoded here, or checked when they were restored.
-pub(super) fn decoded<T: DeserializeOwned>(value: &Bytes) -> T {
-    decode(value).expect("values of a state can be decoded")
+fn applied_key((origin, number): (u128, u64)) -> Bytes {
+    encode(&<PairKey>::Done(origin, number))
+}
+
+fn pair_hash(key: &[u8], value: &[u8]) -> u64 {
+    xxh3_64_with_seed(value, xxh3_64(key))
+}
+
+fn decoded(bytes: &Bytes) -> CommittedValue {
+    decode::<CommittedValue>(bytes).expect("the state has encoded it").sharing(bytes)
 }

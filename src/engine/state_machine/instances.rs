@@ -1,0 +1,83 @@
+//! The persistent instances of the state. There may be very many, so they share the name of their service and are not encoded.
+
+use std::cmp::Ordering;
+
+use imbl::{OrdMap, OrdSet};
+use triomphe::Arc;
+
+use crate::model::{CommittedValue, Instance, ServiceKey};
+
+/// An instance with the hash of its pair. Ordered by IP and port.
+#[derive(Clone, Debug)]
+struct StoredInstance(Arc<(Instance, u64)>);
+
+impl StoredInstance {
+    fn at(ip: &str, port: u16) -> Self {
+        Self(Arc::new((Instance { ip: ip.into(), port, ..Instance::default() }, 0)))
+    }
+
+    fn value(&self, service: &ServiceKey) -> CommittedValue {
+        CommittedValue::Instance { service: service.clone(), instance: Box::new(self.0.0.clone()) }
+    }
+}
+
+impl Ord for StoredInstance {
+    fn cmp(&self, other: &Self) -> Ordering {
+        let ((own, _), (other, _)) = (&*self.0, &*other.0);
+        (&own.ip, own.port).cmp(&(&other.ip, other.port))
+    }
+}
+
+impl PartialOrd for StoredInstance {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for StoredInstance {
+    fn eq(&self, other: &Self) -> bool {
+        self.cmp(other).is_eq()
+    }
+}
+
+impl Eq for StoredInstance {}
+
+/// All persistent instances. No service is empty.
+#[derive(Clone, Debug, Default)]
+pub(super) struct PersistentInstances {
+    services: OrdMap<ServiceKey, OrdSet<StoredInstance>>,
+    pub(super) count: usize,
+}
+
+impl PersistentInstances {
+    pub(super) fn has_service(&self, service: &ServiceKey) -> bool {
+        self.services.contains_key(service)
+    }
+
+    pub(super) fn get(&self, service: &ServiceKey, ip: &str, port: u16) -> Option<CommittedValue> {
+        Some(self.services.get(service)?.get(&StoredInstance::at(ip, port))?.value(service))
+    }
+
+    pub(super) fn values(&self) -> impl Iterator<Item = CommittedValue> {
+        self.services.iter().flat_map(|(service, all)| all.iter().map(|one| one.value(service)))
+    }
+
+    /// Returns the hash of the instance that this one replaces.
+    pub(super) fn insert(&mut self, service: &ServiceKey, instance: Instance, hash: u64) -> Option<u64> {
+        let all = self.services.entry(service.clone()).or_default();
+        let replaced = all.insert(StoredInstance(Arc::new((instance, hash))));
+        self.count += usize::from(replaced.is_none());
+        replaced.map(|one| one.0.1)
+    }
+
+    /// Returns the hash of the removed instance.
+    pub(super) fn remove(&mut self, service: &ServiceKey, ip: &str, port: u16) -> Option<u64> {
+        let all = self.services.get_mut(service)?;
+        let removed = all.remove(&StoredInstance::at(ip, port))?;
+        if all.is_empty() {
+            self.services.remove(service);
+        }
+        self.count -= 1;
+        Some(removed.0.1)
+    }
+}
