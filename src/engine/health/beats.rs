@@ -55,7 +55,7 @@ impl Task for BeatState {}
 pub(crate) struct Beats {
     /// Due no later than the silence of the instance counts. A beat does not move the due time.
     beating: DelayedTasks<BeatKey, BeatState>,
-    /// When this node last began to run again after a pause. All instances count as heard then.
+    /// When this node last began to run again after a pause, or joined others. All instances count as heard then.
     awake: Tick,
     /// When it last looked for silent instances.
     looked: Tick,
@@ -95,6 +95,11 @@ impl Beats {
         self.epoch = self.epoch.wrapping_add(1);
     }
 
+    /// This node could not get heartbeats until now, so their absence says nothing.
+    pub(crate) fn restart_timeouts(&mut self, now: Tick) {
+        self.awake = now;
+    }
+
     /// Whether another node may have known a newer registration of an instance.
     pub(crate) fn may_be_stale(&self, service: ServiceNo, client: ClientNo) -> bool {
         self.beating.get((service, client)).is_some_and(|beating| beating.registered != Some(self.epoch))
@@ -129,7 +134,7 @@ impl Beats {
     ) -> Vec<(ServiceNo, ClientNo, Millis, Silence)> {
         let mut silent = Vec::new();
         if self.overslept(now) {
-            self.awake = now;
+            self.restart_timeouts(now);
         }
         self.looked = now;
         for _ in 0..limits::SILENT_PER_POLL {

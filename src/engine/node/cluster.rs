@@ -43,6 +43,10 @@ impl Node {
         if !before.owns_alike(self.members.cluster()) || self.members.cluster().has_regained_member(&before) {
             self.beats.doubt_all();
         }
+        // Alone it took over all clients, although their heartbeats may have gone to the others.
+        if before.peers.is_empty() && !self.members.is_alone() {
+            self.beats.restart_timeouts(now.tick);
+        }
     }
 
     /// A stream to a member is open.

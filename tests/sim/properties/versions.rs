@@ -55,10 +55,11 @@ impl Versions {
             });
             for (host, state) in states.iter().enumerate() {
                 let key = (host, world.hosts[host].life, id.clone());
+                // A node without members keeps no tombstones. It may have got members since the last look.
+                let was_alone = world.hosts[host].alone_until > looked;
                 let Some(state) = state else {
                     let forgotten = self.newest.get(&key).is_some_and(|(_, since, _)| world.now - since >= REMEMBERED);
-                    // A node without members has no use for tombstones.
-                    if forgotten || world.hosts[host].is_alone() {
+                    if forgotten || was_alone || world.hosts[host].is_alone() {
                         self.newest.remove(&key);
                     } else if self.newest.get(&key).is_some_and(|(_, _, was_gone)| *was_gone) {
                         self.forgotten.insert(key);
@@ -80,8 +81,7 @@ impl Versions {
                 self.forgotten.remove(&key);
                 let (last, since, was_gone) = self.newest.entry(key).or_insert((state.version, world.now, false));
                 let is_made_up = std::mem::replace(was_gone, state.publication.is_none()) && agrees(state);
-                // It may have been without members since the last look.
-                if *last > state.version && !is_made_up && world.hosts[host].alone_until <= looked {
+                if *last > state.version && !is_made_up && !was_alone {
                     world.fail("versions", format!("host {host} had {last:?} and has {state:?}"));
                 }
                 if *last != state.version {
