@@ -1,14 +1,10 @@
 //! Finds free ports for nodes that this process starts. Another program may take a port before the node does; then the node
 //! fails to start.
 
-use std::{
-    iter,
-    net::Ipv4Addr,
-    ops::Range,
-    sync::atomic::{AtomicU16, Ordering},
-};
+use std::{iter, net::Ipv4Addr, ops::Range};
 
 use anyhow::{Result, ensure};
+use parking_lot::Mutex;
 use tokio::net::TcpSocket;
 
 use crate::server::settings::{GRPC_OFFSET, PEER_OFFSET};
@@ -17,14 +13,18 @@ use crate::server::settings::{GRPC_OFFSET, PEER_OFFSET};
 /// taken.
 const PORTS: Range<u16> = 10_000..28_000;
 
-/// Finds main ports. The ports above them for gRPC and for other nodes are free too. Two calls in one process return different
-/// ports. Fails if there are too few.
+/// Finds main ports. The ports above them for gRPC and for other nodes are free too. Two calls in one process return ranges that do
+/// not overlap. Fails if there are too few.
 pub fn free_ports(count: usize) -> Result<Vec<u16>> {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
+    static NEXT: Mutex<u16> = Mutex::new(0);
+    let mut next = NEXT.lock();
     let first = (std::process::id() % 997) as u16 * 20;
     // Leave gaps, so that the gRPC port of one node is not the main port of another.
-    let some = iter::repeat_with(|| NEXT.fetch_add(3, Ordering::Relaxed))
-        .map(|step| PORTS.start + first.wrapping_add(step) % PORTS.len() as u16);
+    let some = iter::repeat_with(|| {
+        *next = next.wrapping_add(3);
+        *next
+    })
+    .map(|step| PORTS.start + first.wrapping_add(step) % PORTS.len() as u16);
     let free = some
         .take(PORTS.len())
         .filter(|port| [0, GRPC_OFFSET, PEER_OFFSET].iter().all(|above| is_free_port(port + above)))
