@@ -288,6 +288,15 @@ pub struct ConfigListener {
     /// Of the content that it last named or was given. Empty if it has none.
     #[prost(string, tag = "8")]
     pub md5: ::prost::alloc::string::String,
+    /// Whether it is a long poll that was told of a change, and whose client has not polled this node again.
+    #[prost(bool, tag = "9")]
+    pub answered: bool,
+    /// Whether it is a long poll that followed no answered one at this node. Its client may come from another node.
+    #[prost(bool, tag = "10")]
+    pub arrived: bool,
+    /// Milliseconds since it began.
+    #[prost(uint64, tag = "11")]
+    pub age: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AuditRequest {

@@ -114,6 +114,11 @@ impl ConfigFormat {
         Self::ALL.into_iter().find(|format| format.name().eq_ignore_ascii_case(name.trim()))
     }
 
+    /// This format, unless it is text. Nacos clients publish that when they name none.
+    pub(crate) fn or(self, other: Self) -> Self {
+        if self == Self::Text { other } else { self }
+    }
+
     /// The format that the extension of a file name suggests.
     pub(crate) fn of_file(name: &str) -> Self {
         match name.rsplit_once('.') {

@@ -43,6 +43,8 @@ pub(crate) enum ArchiveError {
     Zip(#[from] ZipError),
     #[error("the zip has more than {FILES} files or {} MiB; export and import one group at a time", UNPACKED_BYTES >> 20)]
     TooLarge,
+    #[error("the zip is damaged, or has two files with one name")]
+    Directory,
     #[error("the file {0:?} in the zip is invalid: {1}")]
     File(String, String),
 }
@@ -119,6 +121,11 @@ fn unpack(bytes: &[u8]) -> Result<Vec<(String, Vec<u8>)>, ArchiveError> {
     if zip.len() > FILES {
         return Err(ArchiveError::TooLarge);
     }
+    // The reader silently skips a repeated name, and all records after the number that the zip states.
+    let directory = bytes.get(zip.central_directory_start() as usize..).unwrap_or_default();
+    if directory.windows(4).filter(|start| start == b"PK\x01\x02").count() != zip.len() {
+        return Err(ArchiveError::Directory);
+    }
     let (mut files, mut room) = (Vec::new(), UNPACKED_BYTES);
     for index in 0..zip.len() {
         let file = zip.by_index(index)?;
@@ -149,10 +156,14 @@ pub(crate) fn read(bytes: &[u8], namespace: &str, by: &ChangedBy) -> Result<Conf
     let mut entries = yaml.as_deref().map(read_index).transpose()?;
     let mut archive = ConfigArchive::default();
     for (name, bytes) in files {
-        let Some((group, id)) = name.split_once('/').filter(|(_, id)| !id.contains('/')) else {
+        let is_config = |&(group, id): &(&str, &str)| !id.contains('/') && group != "__MACOSX" && id != ".DS_Store";
+        let Some((group, id)) = name.split_once('/').filter(is_config) else {
             archive.unrecognized.push(name);
             continue;
         };
+        if entries.is_none() && [IndexFormat::Lines, IndexFormat::Yaml].map(IndexFormat::file_name).contains(&id) {
+            return Err(invalid(&name, "the index must be at the top; zip the content of the folder, not the folder"));
+        }
         let entry = entries.as_mut().map(|entries| entries.remove(&name));
         if let Some(None) = entry {
             archive.unrecognized.push(format!("Item not found in metadata: {name}"));

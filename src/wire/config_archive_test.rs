@@ -67,6 +67,7 @@ fn bad_names_and_contents_are_refused() {
         ("g/a b", b"x"),
         ("g/a", b"\xff"),
         (".metadata.yml", b"metadata: ["),
+        ("export/.metadata.yml", b"metadata: []"),
     ] {
         let error = parse(&zipped(&[("g/good", b"x"), (name, bytes)])).expect_err(name).to_string();
         assert!(error.contains(name), "{error}");
@@ -81,4 +82,14 @@ fn a_zip_that_unpacks_to_too_much_is_refused() {
         zip.raw_copy_file_rename(one.by_index(0).expect("a file"), format!("g/{number}")).expect("written");
     }
     assert!(matches!(parse(&zip.finish().expect("written").into_inner()), Err(ArchiveError::TooLarge)));
+}
+
+#[test]
+fn no_file_is_left_out_silently_and_macos_adds_no_config() {
+    let zip = zipped(&[("g/a", b"1"), ("g/b", b"2"), ("g/.DS_Store", b"x"), ("__MACOSX/._g", b"x")]);
+    let archive = parse(&zip).expect("readable");
+    assert_eq!((archive.configs.len(), archive.unrecognized.len()), (2, 2));
+    let mut twice = zip.clone();
+    (0..zip.len()).filter(|at| zip[*at..].starts_with(b"g/b")).for_each(|at| twice[at + 2] = b'a');
+    assert!(matches!(parse(&twice), Err(ArchiveError::Directory)));
 }

@@ -1,6 +1,9 @@
 //! Checks the syntax of a config by its format, before a person saves it.
 
-use quick_xml::events::Event;
+use quick_xml::{
+    escape::{resolve_predefined_entity, unescape_with},
+    events::Event,
+};
 use serde::de::IgnoredAny;
 use thiserror::Error;
 
@@ -87,11 +90,16 @@ fn properties(text: &str) -> Result<(), Mistake> {
 
 fn xml(text: &str) -> Result<(), Mistake> {
     let mut reader = quick_xml::Reader::from_str(text);
+    reader.config_mut().check_comments = true;
     // Where the open elements begin, and how many elements have no parent.
     let (mut open, mut roots) = (Vec::new(), 0);
     // A document type may declare more entities.
     let has_doctype = text.contains("<!DOCTYPE");
-    let is_escaped = |part: &str| has_doctype || quick_xml::escape::unescape(part).is_ok();
+    let is_escaped = |part: &str| {
+        let is_name = |name: &str| name.chars().all(|c| c.is_alphanumeric() || "._-:".contains(c));
+        let entity = |name: &str| resolve_predefined_entity(name).or((has_doctype && is_name(name)).then_some(""));
+        unescape_with(part, entity).is_ok()
+    };
     loop {
         let at = reader.buffer_position() as usize;
         let mistake = |at, problem: &dyn ToString| Err((position(text, at), problem.to_string()));
@@ -106,11 +114,14 @@ fn xml(text: &str) -> Result<(), Mistake> {
                 roots += usize::from(open.is_empty());
                 if let Some(error) = element.attributes().find_map(Result::err) {
                     return mistake(at, &error);
+                } else if text[at + 1..reader.buffer_position() as usize].contains('<') {
+                    return mistake(at, &"write < in an attribute as &lt;");
                 } else if roots > 1 {
                     return mistake(at, &"a document has one root element");
                 }
                 open.extend(matches!(event, Event::Start(_)).then_some(at));
             }
+            Ok(Event::Decl(_)) if at > 0 => return mistake(at, &"nothing may come before <?xml"),
             Ok(Event::End(_)) => drop(open.pop()),
             Ok(Event::Text(_)) if open.is_empty() && !text[at..reader.buffer_position() as usize].trim().is_empty() => {
                 return mistake(at, &"this text is outside of the root element");
@@ -162,6 +173,9 @@ mod tests {
             (Xml, "<a/><b/>", (1, 5)),
             (Xml, "<a b=1/>", (1, 1)),
             (Xml, "a=1", (1, 1)),
+            (Xml, "\n<?xml version=\"1.0\"?><a/>", (2, 1)),
+            (Xml, "<a b=\"<\"/>", (1, 1)),
+            (Xml, "<!DOCTYPE a>\n<a url=\"x?a=1&b=2\"/>", (2, 1)),
             (Xml, "<a>\n<b url=\"x?a=1&b=2\"/></a>", (2, 1)),
             (Xml, "<a>&nbsp;</a>", (1, 4)),
             (Toml, "a = 1\nb = \n", (2, 5)),

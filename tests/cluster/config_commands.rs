@@ -36,6 +36,23 @@ async fn configs_are_managed_from_the_command_line() {
     run("remove a.yaml", true, &["removed"]).await;
     run("import all.zip", true, &["imported 1 configs", "skipped SHOP/b.json"]).await;
     run("get a.yaml", true, &["a: 2"]).await;
+    keeps_attributes_with_their_versions(&cluster.nodes[0], dir.path()).await;
+}
+
+async fn keeps_attributes_with_their_versions(node: &Node, dir: &Path) {
+    let run = async |words: &str, succeeds, texts: &[&str]| expect(node, dir, words, succeeds, texts).await;
+    node.ok("POST", "/nacos/v1/cs/configs?group=DEFAULT_GROUP&dataId=c.json&content=1", "").await;
+    let first = node.get("/roster/v1/configs/content?dataId=c.json").await.expect("it is there");
+    run("set c.json one", false, &["invalid json"]).await;
+    for (clients, error) in [("--tag \t", "blank"), ("--beta-ips \t", "IP addresses"), ("--beta-ips x", "IP addresses")]
+    {
+        run(&format!("set c.json one --skip-check {clients}"), false, &[error]).await;
+    }
+    run("set c.json one --tag blue --format yaml --app shop", true, &[]).await;
+    run("promote c.json --tag blue", true, &[]).await;
+    run("get c.json --json", true, &[r#""format":"yaml""#, r#""app":"shop""#]).await;
+    run(&format!("restore c.json --revision {}", first["revision"]), true, &[]).await;
+    run("get c.json --json", true, &[r#""format":"text""#, r#""app":"""#]).await;
 }
 
 async fn waits_for_listeners_of_other_nodes(cluster: &Cluster, dir: &Path) {
@@ -56,7 +73,7 @@ async fn waits_for_listeners_of_other_nodes(cluster: &Cluster, dir: &Path) {
     };
     tokio::select! {
         () = reads => {}
-        () = run("set a.yaml two --tag blue --wait", true, &["1 of 1 listeners have"]) => {}
+        () = run("set a.yaml two --tag blue --wait", true, &["1 of 1 listeners have", "is for 0 of them"]) => {}
     }
     run("get a.yaml", true, &["a: 1"]).await;
     run("promote a.yaml --tag blue -m works", true, &[]).await;

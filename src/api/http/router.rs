@@ -26,7 +26,7 @@ use crate::{
         nacos::{http as nacos, http::ApiVersion},
         native,
     },
-    engine::acl::Need,
+    engine::acl::{Need, Scope},
     runtime::metrics::UNKNOWN,
 };
 
@@ -60,6 +60,9 @@ impl Handler<(), ()> for BoxHandler {
 pub(super) fn routes() -> impl Iterator<Item = &'static Route> {
     nacos::routes().chain(native::ROUTES).chain(pages::ROUTES)
 }
+
+/// How long a read of configs waits for changes that other nodes have acknowledged.
+const LEADER_WAIT: std::time::Duration = std::time::Duration::from_millis(500);
 
 /// The router of the HTTP API. Each request is counted in the metrics.
 pub fn router(api: &Arc<Api>) -> Router {
@@ -125,6 +128,10 @@ async fn serve(api: Arc<Api>, route: &'static Route, request: Request) -> Respon
         Ok(context) => context,
         Err(refusal) => return refusal,
     };
+    if let Need::Read(Scope::Config | Scope::Configs) = route.operation.need() {
+        // Behind a load balancer, tools read at another node what they have just written. Without a leader, this node answers alone.
+        let _ = Box::pin(timeout(LEADER_WAIT, context.api.group.catch_up())).await;
+    }
     let response = match route.handler {
         RouteHandler::Nacos(version, operation) => nacos::respond(&context, route, version, operation).await,
         RouteHandler::Native(run) => match native::check_names(&context, route) {

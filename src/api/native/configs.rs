@@ -101,9 +101,12 @@ pub(crate) async fn history(context: &Context) -> ApiResult {
 pub(crate) async fn listeners(context: &Context) -> ApiResult {
     let mut all = context.api.config_listeners(&context.config()?).await?;
     all.entries.sort_by(|(_, (a, is_a)), (_, (b, is_b))| (is_a, &a.address).cmp(&(is_b, &b.address)));
-    let shown = all.entries.into_iter().map(|(node, (ConfigListener { address, tag, agent, app, md5, .. }, current))| {
-        json!({"address": address, "tag": tag, "agent": agent, "app": app, "md5": md5, "current": current, "node": node})
-    });
+    let shown = all.entries.into_iter().map(
+        |(node, (ConfigListener { address, tag, agent, app, md5, answered, .. }, current))| {
+            json!({"address": address, "tag": tag, "agent": agent, "app": app, "md5": md5,
+            "current": current, "answered": answered, "node": node})
+        },
+    );
     Ok(json_response(&json!({"listeners": shown.collect::<Value>(), "silentNodes": all.silent, "downNodes": all.down})))
 }
 
@@ -149,11 +152,16 @@ pub(crate) async fn publish(context: &Context) -> ApiResult {
     let (key, change, by) = context.config_change()?;
     let ConfigChangeBody { content, description, app, tags, skip_check, .. } = change;
     let audience = Audience::new(&change.beta_ips, &change.tag).map_err(bad_request)?;
-    let known = context.api.config(&key, "")?.map(|known| known.attributes);
-    let known =
-        known.unwrap_or(ConfigAttributes { format: ConfigFormat::of_file(&key.id), ..ConfigAttributes::default() });
+    let is_address = |text: &str| text.trim().parse::<std::net::IpAddr>().is_ok();
+    if !change.beta_ips.is_empty() && !change.beta_ips.split(',').all(is_address) {
+        return Err(bad_request("betaIps are IP addresses, separated by commas"));
+    } else if !change.tag.is_empty() && audience == Audience::All {
+        return Err(bad_request("the tag is blank"));
+    }
+    let known = context.api.config(&key, "")?.map(|known| known.attributes).unwrap_or_default();
+    let usual = known.format.or(ConfigFormat::of_file(&key.id));
     let names = ConfigFormat::ALL.map(ConfigFormat::name).join(", ");
-    let format = if change.format.is_empty() { Some(known.format) } else { ConfigFormat::named(&change.format) };
+    let format = if change.format.is_empty() { Some(usual) } else { ConfigFormat::named(&change.format) };
     let format = format.ok_or_else(|| bad_request(format!("format must be one of {names}")))?;
     let description = description.or(known.description).filter(|text| !text.is_empty());
     let (attributes, named) =
@@ -182,10 +190,13 @@ pub(crate) async fn compare_draft(context: &Context) -> ApiResult {
 pub(crate) async fn restore(context: &Context) -> ApiResult {
     let (key, change, changed) = context.config_change()?;
     let revision = change.revision.ok_or_else(|| bad_request("revision is missing"))?;
-    let former = find(&context.api, &key, "", Some(revision))?;
+    let mut former = find(&context.api, &key, "", Some(revision))?;
     if former.audience != Audience::All {
         return Err(bad_request(format!("revision {revision} is of a gray release; start a new one with its content")));
     }
+    // Without a value, these would stay as they are now.
+    former.attributes.app.get_or_insert_default();
+    former.attributes.tags.get_or_insert_default();
     context.change_config(&key, ConfigOperation::publish(Config { changed, ..former })).await?;
     Ok(json_response(&json!({"restored": key.to_string(), "revision": revision})))
 }
@@ -198,15 +209,17 @@ pub(crate) async fn promote(context: &Context) -> ApiResult {
     }
     context.api.group.catch_up().await?;
     let gray = find(&context.api, &key, &change.gray, None)?;
-    let (md5, data_key) = (gray.md5.clone(), gray.attributes.data_key.clone());
+    let md5 = gray.md5.clone();
     if change.expected_md5.is_some_and(|expected| expected != md5) {
         return Err(ApiError(
             axum::http::StatusCode::CONFLICT,
             "the gray release has changed; look at it again".into(),
         ));
     }
-    let attributes = context.api.config(&key, "")?.map_or(gray.attributes, |known| known.attributes);
-    let attributes = ConfigAttributes { data_key, ..attributes };
+    let known = context.api.config(&key, "")?.map_or_else(|| gray.attributes.clone(), |known| known.attributes);
+    let ConfigAttributes { format, description, app, tags, data_key, .. } = gray.attributes;
+    let (format, description) = (format.or(known.format), description.or(known.description));
+    let attributes = ConfigAttributes { format, description, app, tags, data_key, ..known };
     let promoted = Config { audience: Audience::All, attributes, changed: by.clone(), ..gray };
     context.change_config(&key, ConfigOperation::publish(promoted)).await?;
     let stop = ConfigOperation::remove(ConfigKey::clone(&key), &change.gray, by);

@@ -107,6 +107,9 @@ impl DirectoryArgs {
         }
         ensure!(!groups.is_empty(), "{} has no group; put each config into a file GROUP/dataId", self.dir.display());
         let all = self.target.get("/configs", &[("namespace", &self.namespace)]).await?;
+        if items(&all).is_empty() {
+            say(format_args!("the namespace {} has no configs yet; check its name", self.namespace));
+        }
         let key = |one: &Value| ConfigKey::new(&self.namespace, &text(one, "group"), &text(one, "dataId")).ok();
         let known: BTreeMap<ConfigKey, &Value> = items(&all).iter().filter_map(|one| Some((key(one)?, one))).collect();
         for key in
@@ -117,7 +120,7 @@ impl DirectoryArgs {
         let (mut changes, mut current) = (Vec::new(), SeenContents::new());
         for (key, content) in files {
             let member = |name| known.get(&key).map(|one| text(one, name)).unwrap_or_default();
-            let format = ConfigFormat::named(&member("format")).unwrap_or_else(|| ConfigFormat::of_file(&key.id));
+            let format = ConfigFormat::named(&member("format")).unwrap_or_default().or(ConfigFormat::of_file(&key.id));
             let change = PlannedChange { md5: member("md5"), format, key, content };
             current.insert(change.path(), change.md5.clone());
             if change.content.as_deref().is_none_or(|content| md5_of(content) != change.md5) {
@@ -183,7 +186,10 @@ impl DirectoryArgs {
         }
         remember(&file, &current);
         self.target.report(&json!(done), &if done.is_empty() { "nothing to do".into() } else { done.join("\n") })?;
-        options.wait.until_delivered(&self.target, &changes.iter().map(PlannedChange::names).collect::<Vec<_>>()).await
+        options
+            .wait
+            .until_delivered(&self.target, &changes.iter().map(PlannedChange::names).collect::<Vec<_>>(), None)
+            .await
     }
 
     /// Changes a config if it is still as it was planned. The syntax is checked already.

@@ -1,6 +1,6 @@
 //! Shows the listeners of a config, and waits until they have its content.
 
-use std::{process::ExitCode, time::Duration};
+use std::{collections::BTreeMap, process::ExitCode, time::Duration};
 
 use clap::Args;
 use serde_json::Value;
@@ -25,31 +25,55 @@ pub(super) struct WaitOption {
     timeout: Duration,
 }
 
+/// For each address whose long polls were told of the change: one of them, and the most listeners that the address had.
+#[derive(Default)]
+struct PollingClients(BTreeMap<String, (Value, usize)>);
+
+impl PollingClients {
+    /// Takes the present listeners. Returns those that were told, never polled again, and are forgotten by their node.
+    fn silent(&mut self, all: &[Value]) -> Vec<Value> {
+        let mut counts = BTreeMap::<String, usize>::new();
+        all.iter().for_each(|one| *counts.entry(text(one, "address")).or_default() += 1);
+        for one in all.iter().filter(|one| one["answered"] == true && one["current"] != true) {
+            let (_, most) = self.0.entry(text(one, "address")).or_insert_with(|| (one.clone(), 0));
+            *most = counts[&text(one, "address")].max(*most);
+        }
+        let missing = self.0.iter().filter(|(address, (_, most))| counts.get(*address) < Some(most));
+        missing.map(|(_, (one, _))| one.clone()).collect()
+    }
+}
+
 impl WaitOption {
     /// With `--wait`, waits until all listeners of these configs have their content, and all nodes that are not down have said so.
+    /// `published` is the MD5 of a new content.
     pub(super) async fn until_delivered(
         &self,
         target: &ApiArgs,
         configs: &[ConfigNames<'_>],
+        published: Option<&str>,
     ) -> anyhow::Result<ExitCode> {
         let (deadline, mut code) = (Instant::now() + self.timeout, ExitCode::SUCCESS);
         for names in configs.iter().filter(|_| self.wait) {
             let [.., (_, name)] = names.0;
-            let mut most = 0;
+            let mut polling = PollingClients::default();
             loop {
                 let answer = target.get("/configs/listeners", &names.0).await?;
                 let all = items(&answer["listeners"]);
-                most = all.len().max(most);
-                let behind: Vec<&Value> = all.iter().filter(|one| one["current"] != true).collect();
+                let silent = polling.silent(all);
+                let behind: Vec<&Value> = all.iter().filter(|one| one["current"] != true).chain(&silent).collect();
                 if behind.is_empty() && items(&answer["silentNodes"]).is_empty() {
                     say(format_args!("{name}: {0} of {0} listeners have their content", all.len()));
-                    (most > all.len())
-                        .then(|| say(format_args!("{name}: {} more have left meanwhile", most - all.len())));
+                    if let Some(md5) = published {
+                        let count = all.iter().filter(|one| one["md5"] == md5).count();
+                        if count < all.len() {
+                            say(format_args!("{name}: the new content is for {count} of them"));
+                        }
+                    }
                 } else if Instant::now() < deadline {
                     sleep(PAUSE).await;
                     continue;
                 } else {
-                    let count = format!("{} of {} listeners", behind.len(), all.len());
+                    let count = format!("{} of {} listeners", behind.len(), all.len() + silent.len());
                     say(format_args!("{name}: {count} do not have their content yet:\n{}", listed(behind.into_iter())));
                     code = ExitCode::FAILURE;
                 }
@@ -75,4 +99,20 @@ pub(super) async fn show(config: &ConfigArgs) -> anyhow::Result<ExitCode> {
     let answer = config.target.get("/configs/listeners", &config.names().0).await?;
     say_missing(&answer);
     config.target.report(&answer, &listed(items(&answer["listeners"]).iter()))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_client_that_never_polls_again_does_not_count_as_current() {
+        let one = |current: bool| json!({"address": "127.0.0.1", "current": current, "answered": !current});
+        let mut polling = PollingClients::default();
+        assert!(polling.silent(&[one(false), one(false)]).is_empty());
+        assert_eq!(polling.silent(&[one(true)]), [one(false)]);
+        assert!(polling.silent(&[one(true), one(true)]).is_empty());
+    }
 }

@@ -223,8 +223,9 @@ impl ConfigArgs {
         done: &str,
     ) -> anyhow::Result<ExitCode> {
         members["message"] = change.message.as_str().into();
-        self.target.report(&self.target.post(path, &self.names().body(members)).await?, done)?;
-        change.wait.until_delivered(&self.target, &[self.names()]).await
+        let answer = self.target.post(path, &self.names().body(members)).await?;
+        self.target.report(&answer, done)?;
+        change.wait.until_delivered(&self.target, &[self.names()], answer["md5"].as_str()).await
     }
 
     /// Removes the config, or stops the gray release `gray`.
@@ -238,7 +239,7 @@ impl ConfigArgs {
             (false, _) => format!("nothing to do: {name} has no gray release {gray}"),
         };
         self.target.report(&answer, &done)?;
-        change.wait.until_delivered(&self.target, &[self.names()]).await
+        change.wait.until_delivered(&self.target, &[self.names()], None).await
     }
 }
 

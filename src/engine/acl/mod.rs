@@ -4,9 +4,7 @@ mod operation;
 mod rules;
 mod target;
 
-pub(crate) use operation::Need;
 pub use operation::OperationId;
-#[cfg(test)]
-pub(crate) use operation::Scope;
+pub(crate) use operation::{Need, Scope};
 pub use rules::{AccessRules, Session, Visibility};
 pub use target::{AccessTarget, Protected, ResourcePath};

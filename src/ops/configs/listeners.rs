@@ -1,17 +1,38 @@
 //! Asks all nodes which clients listen to configs, and which content they have.
 
+use std::{cmp::Reverse, collections::BTreeMap};
+
+use compact_str::CompactString;
+
 use crate::{
     auth::{Authorized, Principal},
     engine::{acl::OperationId, node::NodeError},
     model::{ConfigKey, Recipient},
     ops::{Gathered, Ops},
     proto::operator::{ConfigListener, ConfigListenersAnswer, ConfigListenersRequest},
+    runtime::connection::HeldContent,
 };
 
 impl ConfigListener {
     fn key(&self) -> ConfigKey {
         ConfigKey { namespace: (&self.namespace).into(), group: (&self.group).into(), id: (&self.data_id).into() }
     }
+}
+
+/// Leaves out the answered long polls whose clients now poll another node, as they do behind a load balancer.
+fn without_moved(mut all: Vec<(CompactString, ConfigListener)>) -> Vec<(CompactString, ConfigListener)> {
+    all.sort_by_key(|(_, one)| Reverse(one.age));
+    let (mut answered, mut others) = (BTreeMap::<String, Vec<(_, ConfigListener)>>::new(), Vec::new());
+    for (node, one) in all {
+        let earlier = answered.entry(one.address.clone()).or_default();
+        if one.arrived
+            && let Some(moved) = earlier.iter().position(|(_, old)| old.md5 != one.md5)
+        {
+            earlier.swap_remove(moved);
+        }
+        if one.answered { earlier } else { &mut others }.push((node, one));
+    }
+    others.into_iter().chain(answered.into_values().flatten()).collect()
 }
 
 impl Ops {
@@ -24,7 +45,7 @@ impl Ops {
         let Gathered { entries, silent, down } =
             self.gather_listeners(ConfigListenersRequest { namespace, group, data_id, address: None }).await;
         let configs = self.all_configs()?;
-        let entries = entries.into_iter().map(|(node, listener)| {
+        let entries = without_moved(entries).into_iter().map(|(node, listener)| {
             let client = Recipient { address: (&listener.address).into(), tag: (&listener.tag).into() };
             let is_current = configs.served_md5(key, &client) == listener.md5;
             (node, (listener, is_current))
@@ -59,7 +80,7 @@ impl Ops {
                 table.of_config(&ConfigKey { namespace: namespace.into(), group: group.into(), id: data_id.into() })
             }
         };
-        let encoded = all.into_iter().map(|(client, key, md5)| ConfigListener {
+        let encoded = all.into_iter().map(|HeldContent { client, key, md5, answered, arrived, age }| ConfigListener {
             namespace: key.namespace.to_string(),
             group: key.group.to_string(),
             data_id: key.id.to_string(),
@@ -68,7 +89,28 @@ impl Ops {
             agent: client.agent.to_string(),
             app: client.app.to_string(),
             md5: md5.into(),
+            answered,
+            arrived,
+            age: age.as_millis() as u64,
         });
         encoded.collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_poll_at_another_node_takes_the_place_of_one_earlier_poll() {
+        let left = |polls: &[(&str, bool, bool)]| {
+            let all = polls.iter().rev().zip(0..).map(|(&(md5, answered, arrived), age)| {
+                ("node".into(), ConfigListener { md5: md5.into(), answered, arrived, age, ..Default::default() })
+            });
+            without_moved(all.collect()).into_iter().map(|(_, one)| one.md5).collect::<String>()
+        };
+        assert_eq!(left(&[("a", true, true), ("b", true, true), ("c", false, true)]), "c");
+        assert_eq!(left(&[("a", true, true), ("a", true, true), ("b", false, true)]), "ba", "one of two clients moved");
+        assert_eq!(left(&[("a", true, true), ("b", false, false)]), "ba", "the other client stayed at its node");
     }
 }

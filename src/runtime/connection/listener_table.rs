@@ -8,7 +8,7 @@ use std::{
 
 use compact_str::CompactString;
 use parking_lot::Mutex;
-use tokio::task::AbortHandle;
+use tokio::{task::AbortHandle, time::Instant};
 
 use crate::model::{ConfigKey, Recipient};
 
@@ -29,8 +29,23 @@ pub(crate) struct ListeningClient {
     pub(crate) app: CompactString,
 }
 
-/// A client, a config that it listens to, and the MD5 that it last sent or was given.
-pub(crate) type HeldContent = (Arc<ListeningClient>, Arc<ConfigKey>, CompactString);
+/// A client and a config that it listens to. `ConfigListener` in `proto/operator.proto` explains the fields.
+pub(crate) struct HeldContent {
+    pub(crate) client: Arc<ListeningClient>,
+    pub(crate) key: Arc<ConfigKey>,
+    pub(crate) md5: CompactString,
+    pub(crate) answered: bool,
+    pub(crate) arrived: bool,
+    pub(crate) age: Duration,
+}
+
+#[derive(Debug)]
+struct ListenerRecord {
+    client: Arc<ListeningClient>,
+    keys: BTreeSet<Arc<ConfigKey>>,
+    since: Instant,
+    arrived: bool,
+}
 
 /// The address of a listener, and a number.
 type ListenerId = (CompactString, u64);
@@ -41,7 +56,7 @@ pub(crate) struct ListenerTable(Mutex<ListenerIndex>);
 
 #[derive(Debug, Default)]
 struct ListenerIndex {
-    listeners: BTreeMap<ListenerId, (Arc<ListeningClient>, BTreeSet<Arc<ConfigKey>>)>,
+    listeners: BTreeMap<ListenerId, ListenerRecord>,
     md5s: BTreeMap<(Arc<ConfigKey>, ListenerId), CompactString>,
     /// Long polls that were told of a change, each with the task that ends it.
     answered: BTreeMap<ListenerId, AbortHandle>,
@@ -71,7 +86,9 @@ impl ListenerTable {
         let mut index = self.0.lock();
         index.last_number += 1;
         let id = (client.recipient.address.clone(), index.last_number);
-        index.listeners.insert(id.clone(), (Arc::new(client), BTreeSet::new()));
+        let row =
+            ListenerRecord { client: Arc::new(client), keys: BTreeSet::new(), since: Instant::now(), arrived: false };
+        index.listeners.insert(id.clone(), row);
         ListenerEntry { table: self.clone(), id }
     }
 
@@ -80,23 +97,35 @@ impl ListenerTable {
         let index = self.0.lock();
         let all = index.md5s.range((Arc::new(key.clone()), ListenerId::default())..);
         let all = all.take_while(|((of, _), _)| **of == *key);
-        all.map(|((key, id), md5)| (index.listeners[id].0.clone(), key.clone(), md5.clone())).collect()
+        all.map(|((key, id), _)| index.held(key, id)).collect()
     }
 
     /// The listeners at an address.
     pub(crate) fn at_address(&self, address: &str) -> Vec<HeldContent> {
-        let (index, mut all) = (self.0.lock(), Vec::new());
-        for (id, (client, keys)) in index.listeners.range(ids_at(address)) {
-            let md5 = |key: &Arc<ConfigKey>| index.md5s[&(key.clone(), id.clone())].clone();
-            all.extend(keys.iter().map(|key| (client.clone(), key.clone(), md5(key))));
-        }
-        all
+        let index = &*self.0.lock();
+        index
+            .listeners
+            .range(ids_at(address))
+            .flat_map(|(id, row)| row.keys.iter().map(|key| index.held(key, id)))
+            .collect()
     }
 }
 
 impl ListenerIndex {
+    fn held(&self, key: &Arc<ConfigKey>, id: &ListenerId) -> HeldContent {
+        let row = &self.listeners[id];
+        HeldContent {
+            client: row.client.clone(),
+            key: key.clone(),
+            md5: self.md5s[&(key.clone(), id.clone())].clone(),
+            answered: self.answered.contains_key(id),
+            arrived: row.arrived,
+            age: row.since.elapsed(),
+        }
+    }
+
     fn remove(&mut self, id: &ListenerId) {
-        let Some((_, keys)) = self.listeners.remove(id) else { return };
+        let Some(ListenerRecord { keys, .. }) = self.listeners.remove(id) else { return };
         if let Some(task) = self.answered.remove(id) {
             self.answered_configs -= keys.len();
             task.abort();
@@ -111,7 +140,7 @@ impl ListenerEntry {
     /// The client listens to a config, and has the content with this MD5.
     pub(crate) fn listen(&self, key: &ConfigKey, md5: &str) {
         let index = &mut *self.table.0.lock();
-        let Some((_, keys)) = index.listeners.get_mut(&self.id) else { return };
+        let Some(ListenerRecord { keys, .. }) = index.listeners.get_mut(&self.id) else { return };
         let key = Arc::new(key.clone());
         // All listeners of a config share its name.
         let known = index.md5s.range((key.clone(), ListenerId::default())..).next().map(|((known, _), _)| known);
@@ -130,7 +159,7 @@ impl ListenerEntry {
     /// The client does not listen to a config any more.
     pub(crate) fn unlisten(&self, key: &ConfigKey) {
         let index = &mut *self.table.0.lock();
-        if let Some(key) = index.listeners.get_mut(&self.id).and_then(|(_, keys)| keys.take(key)) {
+        if let Some(key) = index.listeners.get_mut(&self.id).and_then(|row| row.keys.take(key)) {
             index.md5s.remove(&(key, self.id.clone()));
         }
     }
@@ -143,7 +172,7 @@ impl ListenerEntry {
             drop(self);
         });
         let mut index = table.0.lock();
-        match index.listeners.get(&id).map(|(_, keys)| index.answered_configs + keys.len()) {
+        match index.listeners.get(&id).map(|row| index.answered_configs + row.keys.len()) {
             Some(count) if count <= CONFIGS_BETWEEN_POLLS => {
                 index.answered_configs = count;
                 index.answered.insert(id, task.abort_handle());
@@ -155,11 +184,13 @@ impl ListenerEntry {
     /// This long poll takes the place of one from the same address, with one of the same configs, that was told of a change.
     pub(crate) fn replace_last_poll(&self) {
         let mut index = self.table.0.lock();
-        let keys = |id| &index.listeners[id].1;
+        let keys = |id| &index.listeners[id].keys;
         let last =
             index.answered.range(ids_at(&self.id.0)).map(|(id, _)| id).find(|id| !keys(id).is_disjoint(keys(&self.id)));
         if let Some(last) = last.cloned() {
             index.remove(&last);
+        } else if let Some(row) = index.listeners.get_mut(&self.id) {
+            row.arrived = true;
         }
     }
 }
@@ -183,7 +214,7 @@ mod tests {
             entry.replace_last_poll();
             entry
         };
-        let held = || table.of_config(&key).into_iter().map(|(.., md5)| md5).collect::<Vec<_>>();
+        let held = || table.of_config(&key).into_iter().map(|held| held.md5).collect::<Vec<_>>();
         [poll("old"), poll("old")].into_iter().for_each(ListenerEntry::keep_until_next_poll);
         let next = poll("new");
         assert_eq!(held(), ["old", "new"]);

@@ -33,7 +33,7 @@ use tokio::sync::Notify;
 pub(crate) use budget::{BudgetError, ReadGuard, Reservation};
 pub use idle_ejector::Liveness;
 pub(crate) use listen::listen;
-pub(crate) use listener_table::{ListenerEntry, ListenerTable, ListeningClient};
+pub(crate) use listener_table::{HeldContent, ListenerEntry, ListenerTable, ListeningClient};
 pub use login::ConnectionLogin;
 pub use outbound::Outbound;
 pub(crate) use outbound::{OutboundBody, payload};

@@ -96,10 +96,17 @@ impl NacosCall<'_> {
 
 pub(super) fn export(call: &NacosCall<'_>, format: IndexFormat) -> Result<NextStep, NacosError> {
     call.refuse_other_modes(&["export", "exportV2"])?;
-    let filter = ConfigFilter { serials: call.serials()?, ..read::filter(call)? };
+    let mut filter = ConfigFilter { serials: call.serials()?, ..read::filter(call)? };
+    // Ids are unique in all namespaces, as for a clone or a removal.
+    if !filter.serials.is_empty() && call.config_namespace()?.is_empty() {
+        filter.namespace = "*".into();
+    }
     let (api, principal) = (call.context.api.clone(), call.context.authorize_each());
     Ok(NextStep::wait(async move {
         let (_, configs) = api.find_configs(&principal, filter, 0..usize::MAX).await?;
+        if configs.iter().any(|one| one.key.namespace != configs[0].key.namespace) {
+            return Err(NacosError::validation("a zip has one namespace, but these ids are of several"));
+        }
         let zip = api.work_on_configs(&principal, move || config_archive::write(&configs, format)).await?;
         Ok(NacosAnswer::Zip(zip.map_err(|error| NacosError::server_error(error.to_string()))?))
     }))
