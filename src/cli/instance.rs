@@ -33,6 +33,8 @@ pub(super) enum InstanceCommand {
     Enable(OverrideArgs),
     /// Take an instance out of all lists until it is enabled. It stays out if its process restarts.
     Disable(OverrideArgs),
+    /// Take back `weight`, `enable` and `disable`. What the client publishes counts again.
+    Reset(OverrideArgs),
     /// Register an instance that needs no heartbeats. It stays until it is deregistered.
     Register(Box<RegisterArgs>),
     /// Take an instance out of all lists, and wait until no client uses it any more. Then it can be stopped.
@@ -60,12 +62,9 @@ pub(super) struct OverrideArgs {
     service: String,
     /// IP and port of the instance.
     address: HostPort,
-    /// Cluster of the instance.
-    #[arg(long, default_value = crate::model::DEFAULT_CLUSTER)]
+    /// Cluster of the instance, if several have this address.
+    #[arg(long, default_value = "", hide_default_value = true)]
     cluster: String,
-    /// This takes back an earlier change. If the client publishes this value, its later values count again.
-    #[arg(long)]
-    undo: bool,
     #[command(flatten)]
     place: ServiceGroup,
     #[command(flatten)]
@@ -142,6 +141,7 @@ pub(super) async fn run(command: InstanceCommand) -> anyhow::Result<ExitCode> {
         }
         InstanceCommand::Enable(instance) => change(instance, "enabled", true.into()).await,
         InstanceCommand::Disable(instance) => change(instance, "enabled", false.into()).await,
+        InstanceCommand::Reset(instance) => change(instance, "undo", true.into()).await,
         InstanceCommand::Register(args) => register(*args).await,
         InstanceCommand::Drain(args) => drain::run(args).await,
         InstanceCommand::Deregister(args) => deregister(args).await,
@@ -203,16 +203,17 @@ async fn unhealthy(namespace: &str, target: &ApiArgs) -> anyhow::Result<ExitCode
     target.report(&found.into(), &table.to_string())
 }
 
-/// Sets one value of an instance.
+/// Changes an instance with one member of the request.
 async fn change(args: OverrideArgs, name: &str, value: Value) -> anyhow::Result<ExitCode> {
-    let OverrideArgs { service, address, cluster, undo, place, target } = args;
+    let OverrideArgs { service, address, cluster, place, target } = args;
     let body = json!({
         "namespace": place.namespace, "group": place.group, "service": service,
-        "ip": address.host, "port": address.port, "cluster": cluster, name: value, "undo": undo,
+        "ip": address.host, "port": address.port, "cluster": cluster, name: value,
     });
     let answer = target.post("/instances/override", &body).await?;
-    let (before, after) = (&answer["before"][name], &answer["after"][name]);
-    target.report(&answer, &format!("{address} of {service}: {name} was {before}, and is {after}"))
+    let shown = ["weight", "enabled"].into_iter().filter(|one| [*one, "undo"].contains(&name));
+    let shown = shown.map(|name| format!("{name} was {}, and is {}", answer["before"][name], answer["after"][name]));
+    target.report(&answer, &format!("{address} of {service}: {}", shown.collect::<Vec<_>>().join("; ")))
 }
 
 async fn register(args: RegisterArgs) -> anyhow::Result<ExitCode> {

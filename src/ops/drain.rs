@@ -113,7 +113,7 @@ impl Ops {
     }
 
     /// The instances with this IP and port that lists show, and when each was published.
-    fn addresses_at(
+    pub(crate) fn addresses_at(
         &self,
         service: &Authorized<ServiceKey>,
         ip: &str,

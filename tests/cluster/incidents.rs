@@ -77,8 +77,7 @@ async fn changes_name_their_author_and_both_values_on_all_nodes() {
     says(one, "instance disable orders 127.0.0.5:80", &["enabled was true, and is false"]).await;
     let changes = ["Somebody at 127.0.0.1 changed the weight from 2 to 100.", "Somebody at 127.0.0.1 disabled it."];
     says(other, "explain orders", &changes).await;
-    says(other, "instance enable orders 127.0.0.5:80 --undo", &["is true"]).await;
-    says(other, "instance weight orders 127.0.0.5:80 2 --undo", &["is 2.0"]).await;
+    says(other, "instance reset orders 127.0.0.5:80", &["and is 2.0; enabled was false, and is true"]).await;
     says(one, "instance register orders --ip 127.0.0.5 --port 80 --weight 3", &[]).await;
     says(one, "instance list orders", &["DEFAULT 3.0"]).await;
     for (words, error) in [("orders 127.0.0.6:80 1", "no instance"), ("orders 127.0.0.5:80 10001", "between 0 and")] {
@@ -92,6 +91,8 @@ async fn changes_name_their_author_and_both_values_on_all_nodes() {
 
     says(one, "instance register ledger --ip 127.0.0.1 --port 1 --persistent --namespace implicit", &[]).await;
     says(other, "instance unhealthy", &["implicit DEFAULT_GROUP ledger 127.0.0.1:1"]).await;
+    says(one, "instance register far --ip 127.0.0.5 --port 80 --cluster west", &[]).await;
+    says(one, "instance weight far 127.0.0.5:80 5", &["is 5.0"]).await;
     says(one, "namespace add prod --description live", &[]).await;
     says(other, "namespace list", &["implicit implicit false", "prod prod true live"]).await;
     assert!(!roster(other, "namespace remove implicit").await.0);

@@ -52,7 +52,11 @@ async fn a_team_sees_only_the_losses_and_callers_of_its_namespace() {
     assert_eq!((grant(with("action", "rw")).await, grant(team.clone()).await), (200, 200));
     let bea = log_in(&node, "bea", "a password").await;
     let get = async |token: &str, path: &str| ask(&node, "GET", &format!("/roster/v1{path}"), token, None).await.1;
-    assert!(get(&admin, "/access/audit").await.contains(r#""target":"role team-b""#));
+    done(&node, "POST", "/nacos/v3/auth/user?username=zed&password=a-password", &admin).await;
+    let trail = get(&admin, "/access/audit").await;
+    for target in ["role team-b of user bea", "user zed"] {
+        assert!(trail.contains(&format!(r#""target":"{target}""#)), "{trail}");
+    }
 
     let write = ask(&node, "POST", "/nacos/v1/ns/service?serviceName=s&namespaceId=b", &bea, None).await;
     assert_eq!(write.0, 403, "the second grant replaced the first");
@@ -85,5 +89,30 @@ async fn a_team_sees_only_the_losses_and_callers_of_its_namespace() {
         parsed(&get(&bea, "/namespaces").await),
         json!([{"id": "b", "name": "b", "description": null, "created": false}])
     );
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_weight_can_be_undone_after_its_instance_restarted() {
+    let node = Node::start().await;
+    let start = async || {
+        let session = Session::connect(&node).await;
+        let register = named("orders", json!({"type": "registerInstance", "instance": instance(80)}));
+        session.client.unary(signed("InstanceRequest", &register, "")).await.expect("answered");
+        session
+    };
+    let page_with = async |text: &str| {
+        eventually(async || {
+            Some(node.ok("GET", "/console/service?service=orders").await).filter(|page| page.contains(text))
+        })
+        .await
+    };
+    let first = start().await;
+    let change = json!({"service": "orders", "ip": instance(80)["ip"], "port": 80, "weight": 100});
+    assert_eq!(ask(&node, "POST", "/roster/v1/instances/override", "", Some(&change)).await.0, 200);
+    drop(first);
+    assert!(!page_with("Lost all instances").await.contains("/instances/override"));
+    let _second = start().await;
+    assert!(page_with("It inherited").await.contains("/instances/override"));
     node.stop().await;
 }

@@ -94,15 +94,16 @@ impl HistoryView {
 
     /// Keeps the earlier values only for changes that are still in effect, and that the visitor may take back.
     fn with_undo(mut self, visit: &Visit) -> Self {
-        let mut replaced = BTreeSet::new();
+        let (mut replaced, mut inherited) = (BTreeSet::new(), BTreeSet::new());
         for one in self.events.iter_mut().rev() {
             let (Some(namespace), Some(group), Some(service)) = (&one.namespace, &one.group, &one.service) else {
                 continue;
             };
             let instance = (namespace.clone(), group.clone(), service.clone(), one.ip.clone(), one.port);
+            inherited.extend((one.event == "inherited").then(|| instance.clone()));
             let ended: &[&str] = match one.event.as_str() {
-                "ended" => &["weight", "enabled", "drained"],
-                "registered" | "undrained" => &["drained"],
+                "ended" if !inherited.remove(&instance) => &["weight", "enabled", "drained"],
+                "ended" | "registered" | "undrained" => &["drained"],
                 _ => &[],
             };
             replaced.extend(ended.iter().map(|name| (instance.clone(), (*name).to_owned())));

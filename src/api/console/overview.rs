@@ -41,6 +41,7 @@ struct LossRow {
     service: ServiceLink,
     lost: usize,
     left: usize,
+    outage: bool,
     callers: Vec<DependencyRow>,
 }
 
@@ -52,9 +53,9 @@ impl LossListView {
 }
 
 impl IncidentRow {
-    /// Whether a service has no healthy instance left.
+    /// Whether a service has no instance left that clients call.
     fn is_outage(&self) -> bool {
-        self.services.iter().any(|one| one.left == 0)
+        self.services.iter().any(|one| one.outage)
     }
 
     /// The page of its host, or of its only service.

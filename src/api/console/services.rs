@@ -42,9 +42,9 @@ pub(super) struct ServiceTotalsView {
 }
 
 impl SearchResultView {
-    /// Whether there is no service at all.
+    /// Whether it is known that there is no service at all.
     pub(super) fn is_empty(&self) -> bool {
-        self.totals.as_ref().is_none_or(|totals| totals.services == 0) && self.services.is_empty()
+        self.totals.as_ref().is_some_and(|totals| totals.services == 0) && self.services.is_empty()
     }
 }
 

@@ -59,7 +59,10 @@ impl AuditedChange {
             vec![("ip", ip.clone()), ("port", port.to_string().into()), ("clusterName", cluster.clone())]
         };
         self.subject = match proposal {
-            Proposal::Access(operation) => operation.subject(),
+            // Of the several changes of a grant, the longest subject has both the role and the user.
+            Proposal::Access(operation) => {
+                self.subject.take().into_iter().chain(operation.subject()).max_by_key(String::len)
+            }
             Proposal::Namespace(NamespaceOperation::Create(one) | NamespaceOperation::Update(one)) => {
                 Some(format!("namespace {}", one.id))
             }

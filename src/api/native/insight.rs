@@ -30,6 +30,7 @@ pub(crate) async fn losses(context: &Context) -> ApiResult {
             "service": *loss.service,
             "lost": loss.lost,
             "left": loss.left,
+            "outage": loss.is_outage,
             "at": report.clock(loss, now),
             "subscribers": dependencies.subscribers,
             "callers": listed(&dependencies.callers),

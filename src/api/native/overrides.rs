@@ -40,12 +40,16 @@ fn values(instance: &Instance) -> Value {
 
 pub(crate) async fn change(context: &Context) -> ApiResult {
     let (OverrideBody { ip, port, cluster, weight, enabled, undo }, service) = (context.body()?, context.service()?);
-    if weight.is_none() && enabled.is_none() {
+    let is_reset = weight.is_none() && enabled.is_none();
+    if is_reset && !undo {
         return Err(bad_request("set weight or enabled"));
     } else if weight.is_some_and(|weight| !limits::WEIGHTS.contains(&weight)) {
         return Err(bad_request(format!("weight must be between 0 and {}", limits::WEIGHTS.end())));
     }
-    let at = Address { ip, port, cluster: probes::cluster_name(&cluster)? };
+    let at = match context.api.addresses_at(&service, &ip, port)?.as_slice() {
+        [(only, _)] if cluster.is_empty() => only.clone(),
+        _ => Address { ip, port, cluster: probes::cluster_name(&cluster)? },
+    };
     let view = || Ok::<_, ApiError>(context.api.service(&service)?.map(|(_, view)| view));
     let missing =
         || ApiError::not_found(format!("there is no instance {} in the cluster {}", at.host_port(), at.cluster));
@@ -53,12 +57,15 @@ pub(crate) async fn change(context: &Context) -> ApiResult {
     let (_, shown) = before.instance(&at).ok_or_else(missing)?;
     let published = before.publisher_at(&at).and_then(|one| one.instances().iter().rfind(|one| address(one) == at));
     let restored = published.filter(|_| undo);
-    let amendment = Amendment {
+    let mut amendment = Amendment {
         weight: amended(weight, restored.map(|one| one.weight)),
         // Only an explicit value ends a drain.
         enabled: amended(enabled, restored.filter(|_| before.drained(&at).is_none()).map(|one| one.enabled)),
         ..Amendment::default()
     };
+    if is_reset {
+        (amendment.weight, amendment.enabled) = (Amended::Unset, Amended::Unset);
+    }
     let amendments = vec![(at.clone(), amendment)];
     let operation = |service| Proposal::Metadata(MetadataOperation::Override { service, amendments });
     context.propose(service.clone().map(operation)).await?;

@@ -38,7 +38,11 @@ const WORDS: Param = Param::text("text", "10.0.", "Beginnings of words.");
 const FAILING: Param = Param::boolean("failing", "false", "Only services that lack usable instances.");
 const UNHEALTHY: Param =
     Param::boolean("unhealthy", "false", "Only services with unhealthy instances, which are named.");
-const RESTORE: Param = Param::boolean("undo", "false", "A value that the client publishes needs no override any more.");
+const RESTORE: Param = Param::boolean(
+    "undo",
+    "false",
+    "A value that the client publishes needs no override any more. Without values: all of them.",
+);
 const NAME_WORDS: Param = Param::text("words", "orders", "Parts of the name or the group, in any case.");
 const ROLE: Param = Param::text("role", "team-b", "Name of a role.").required();
 const ACTION: Param = Param::text("action", "r", "`r` to read, `w` to change, `rw` for both.").required();

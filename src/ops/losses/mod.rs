@@ -77,7 +77,7 @@ fn severity(services: &[ServiceLoss]) -> impl Ord + use<> {
     let shares: usize =
         services.iter().map(|ServiceLoss { loss, .. }| 1_000 * loss.lost / (loss.lost + loss.left)).sum();
     let subscribers: u64 = subscribed().map(|one| one.dependencies.subscribers).sum();
-    let outages = subscribed().filter(|one| one.loss.left == 0).count();
+    let outages = subscribed().filter(|one| one.loss.is_outage).count();
     (outages, subscribers > 0, shares, subscribers, Reverse(services[0].loss.service.clone()))
 }
 
@@ -85,9 +85,8 @@ fn severity(services: &[ServiceLoss]) -> impl Ord + use<> {
 fn causes(tracker: &LossTracker, loss: &Loss) -> Vec<(CommonCause, usize)> {
     let shared = |of: fn(&Departure) -> Option<CommonCause>| {
         let last = of(tracker.lost(&loss.service).max_by_key(|one| one.at)?)?;
-        let (same, other): (Vec<_>, Vec<_>) =
-            tracker.lost(&loss.service).partition(|one| of(one).as_ref() == Some(&last));
-        other.iter().all(|one| loss.left > 0 && one.at + BURST < loss.at).then_some((last, same.len()))
+        let other: Vec<_> = tracker.lost(&loss.service).filter(|one| of(one).as_ref() != Some(&last)).collect();
+        other.iter().all(|one| loss.left > 0 && one.at + BURST < loss.at).then_some((last, loss.lost - other.len()))
     };
     let node = shared(|one| match one.cause.as_ref()?.origin().0 {
         Cause::LeaseOver(node) => Some(CommonCause::Node(*node)),
@@ -241,7 +240,7 @@ impl Ops {
         let counted = recorder.with_losses(|tracker, views| {
             let mut counts = [[0_u32; 2]; 2];
             for loss in tracker.current(views) {
-                counts[usize::from(loss.left == 0)][usize::from(loss.is_subscribed(views))] += 1;
+                counts[usize::from(loss.is_outage)][usize::from(loss.is_subscribed(views))] += 1;
             }
             counts
         });

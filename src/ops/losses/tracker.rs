@@ -54,6 +54,8 @@ pub(crate) struct Loss {
     pub(crate) lost: usize,
     /// The number of healthy instances that are left.
     pub(crate) left: usize,
+    /// Whether clients call none of them. They may be drained or disabled.
+    pub(crate) is_outage: bool,
     /// When the last one departed.
     pub(crate) at: Millis,
     /// Whether it is so old that only its subscribers still make it matter.
@@ -74,7 +76,11 @@ struct TrackedService {
     /// Healthy instances now, and before the departures.
     healthy: usize,
     expected: usize,
+    /// Whether clients call one of the healthy instances.
+    is_callable: bool,
     missing: Vec<Departure>,
+    /// Further lost instances. There was no room for their departures.
+    unnamed: usize,
     /// Departures that were not judged yet.
     fresh: Vec<Departure>,
     /// Departures that a younger instance seemed to replace. If all instances follow at once, that was wrong.
@@ -146,7 +152,8 @@ impl TrackedService {
         fresh.sort_by_key(|one| (one.is_orderly, Reverse(one.at)));
         let deficit = self.expected.saturating_sub(healthy.len());
         self.missing.truncate(deficit);
-        let replaced = fresh.split_off(fresh.len().min(deficit - self.missing.len()));
+        self.unnamed = self.unnamed.min(deficit - self.missing.len());
+        let replaced = fresh.split_off(fresh.len().min(deficit - self.missing.len() - self.unnamed));
         self.missing.append(&mut fresh);
         self.covered.extend(replaced);
         // A departure stays covered if an instance came after it.
@@ -154,18 +161,29 @@ impl TrackedService {
         let newest = self.missing.iter().chain(&self.covered).map(|one| one.registered).fold(newest, Millis::max);
         self.covered.retain(|one| one.at >= newest && now < one.at + TOGETHER);
         self.healthy = healthy.len();
+        self.is_callable = view.is_some_and(|view| view.visible().any(|(_, instance)| instance.is_callable()));
         if self.healthy == 0 {
             self.missing.append(&mut self.covered);
-            self.expected = self.missing.len();
+            self.expected = self.missing.len() + self.unnamed;
         }
-        self.missing.truncate(CAPACITY / 2);
-        self.missing.shrink_to_fit();
-        self.covered.truncate(CAPACITY / 2);
+        self.trim(CAPACITY / 2);
         let zone = self.missing.iter().find(|one| !one.is_orderly).map(|one| &one.zone).filter(|zone| !zone.is_empty());
         let is_dead = |zone: &&CompactString| {
             self.lost().all(|one| one.zone == *zone) && healthy.values().all(|(instance, _)| instance.zone() != *zone)
         };
         self.dead_zone = zone.filter(is_dead).cloned();
+    }
+
+    /// Keeps at most so many missing and covered departures. The others are only counted.
+    fn trim(&mut self, most: usize) {
+        if self.missing.len() > most {
+            let lost = self.lost().count();
+            self.missing.sort_by_key(|one| (one.is_orderly, Reverse(one.at)));
+            self.missing.truncate(most);
+            self.unnamed += lost.saturating_sub(self.lost().count());
+        }
+        self.missing.shrink_to_fit();
+        self.covered.truncate(most);
     }
 
     /// The newest departure of each address that was not missing before.
@@ -202,7 +220,8 @@ impl TrackedService {
 
     fn loss(&self, service: &Arc<ServiceKey>, now: Millis) -> Option<Loss> {
         let (at, is_old) = (self.lost().map(|one| one.at).max()?, self.lost().all(|one| one.is_expired(now)));
-        Some(Loss { service: service.clone(), lost: self.lost().count(), left: self.healthy, at, is_old })
+        let (lost, left) = (self.lost().count() + self.unnamed, self.healthy);
+        Some(Loss { service: service.clone(), lost, left, is_outage: !self.is_callable, at, is_old })
     }
 
     fn size(&self) -> usize {
@@ -264,7 +283,8 @@ impl LossTracker {
             let (before, is_total) = (tracked.missing.len(), tracked.healthy == 0);
             tracked.missing.retain(|one| !one.is_expired(now) || (is_total && now < one.at + retention));
             tracked.covered.retain(|one| now < one.at + TOGETHER);
-            tracked.expected = tracked.expected.saturating_sub(before - tracked.missing.len());
+            let unnamed = if tracked.missing.is_empty() { take(&mut tracked.unnamed) } else { 0 };
+            tracked.expected = tracked.expected.saturating_sub(before + unnamed - tracked.missing.len());
             !tracked.missing.is_empty() || now < tracked.last_departure + ROLLOUT
         });
         self.vanished.retain(|_, at| now < *at + retention);
@@ -272,7 +292,8 @@ impl LossTracker {
         (self.expired_at, self.version) = (now, self.version + 1);
     }
 
-    /// Makes room. Services stay longest that have a loss and subscribers.
+    /// Makes room. First the details of large losses go. Services stay longest that have a loss and subscribers, and among
+    /// these the namespaces take turns.
     fn evict(&mut self, views: &Views) {
         if self.vanished.len() > CAPACITY {
             let mut all = Vec::from_iter(take(&mut self.vanished));
@@ -281,12 +302,19 @@ impl LossTracker {
         }
         if self.size > CAPACITY * 3 / 4 {
             let mut all = Vec::from_iter(take(&mut self.services));
-            all.sort_by_cached_key(|(key, tracked)| {
-                let loss = tracked.loss(key, self.now).map(|loss| (loss.is_subscribed(views), loss.left == 0));
-                (loss, tracked.last_departure)
-            });
+            let share = (CAPACITY / 2 / all.len()).max(1);
+            all.sort_by_key(|(_, tracked)| Reverse(tracked.last_departure));
+            let (mut turns, mut ranked) = (HashMap::<_, usize>::new(), Vec::new());
+            for (key, mut tracked) in all {
+                tracked.trim(share);
+                let weight = tracked.loss(&key, self.now).map(|loss| (loss.is_subscribed(views), loss.is_outage));
+                let turn = turns.entry((weight, key.namespace.clone())).or_default();
+                *turn += 1;
+                ranked.push(((Reverse(weight), *turn), key, tracked));
+            }
+            ranked.sort_by_key(|(rank, ..)| *rank);
             self.size = 0;
-            for (key, tracked) in all.into_iter().rev() {
+            for (_, key, tracked) in ranked {
                 if self.size + tracked.size() <= CAPACITY * 3 / 4 {
                     self.size += tracked.size();
                     self.services.insert(key, tracked);

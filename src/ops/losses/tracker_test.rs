@@ -248,3 +248,27 @@ fn a_flood_of_harmless_departures_is_bounded_and_displaces_no_loss() {
     }
     assert_eq!(fleet.wait(0), [(1, 0)]);
 }
+
+#[test]
+fn large_outages_keep_their_numbers_and_displace_no_other() {
+    let (names, hosts) = (Vec::from_iter((0..40).map(|number| format!("large-{number}"))), Vec::from_iter(1..=250));
+    let mut fleet = Fleet::of(&Vec::from_iter(names.iter().map(String::as_str)), &hosts);
+    for name in &names {
+        hosts.iter().for_each(|host| fleet.stop(name, *host, KILLED));
+        fleet.wait(1);
+    }
+    assert_eq!(fleet.wait(MINUTE), [(250, 0); 40]);
+    names.iter().for_each(|name| fleet.start(name, 251));
+    assert_eq!(fleet.wait(0), [(249, 1); 40]);
+}
+
+#[test]
+fn a_disabled_instance_does_not_hide_an_outage() {
+    let mut fleet = Fleet::of(&["orders"], &[1, 2]);
+    let is_outage = |fleet: &mut Fleet| fleet.wait(0) == [(1, 1)] && fleet.tracker.losses().all(|loss| loss.is_outage);
+    fleet.stop("orders", 1, KILLED);
+    assert!(!is_outage(&mut fleet));
+    let disabled = Published::One(Instance { enabled: false, ..instance(2) });
+    fleet.publish("orders", 2, disabled, |_| EventKind::Drained { at: None, by: None });
+    assert!(is_outage(&mut fleet));
+}

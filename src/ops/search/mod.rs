@@ -187,7 +187,9 @@ impl SearchIndex {
         let after = query.after.as_deref().map(|after| IndexEntry::parse(after).ok_or(CursorError)).transpose()?;
         let size = query.size.clamp(1, limits::FOUND);
         let mut page = SearchPage::default();
-        for (looked, entry) in self.entries(query, words.first(), after).enumerate() {
+        // The cursor shows an entry, so nothing below may see one that the caller may not read.
+        let readable = self.entries(query, words.first(), after).filter(|entry| may_read(&entry.service));
+        for (looked, entry) in readable.enumerate() {
             let service = &entry.service;
             let terms = if self.index.has(service) { &self.index } else { &self.absent };
             let is_failing = self.index.is_failing(service) || self.is_lost(service);
@@ -195,8 +197,7 @@ impl SearchIndex {
             let is_match = words.first().is_none_or(|word| terms.first_like(service, word) == Some(&entry.term))
                 && words.iter().skip(1).all(|word| terms.first_like(service, word).is_some())
                 && (!query.failing || is_failing)
-                && (!query.unhealthy || self.index.is_unhealthy(service))
-                && may_read(service);
+                && (!query.unhealthy || self.index.is_unhealthy(service));
             if is_match {
                 let named =
                     self.index.unhealthy_instances(service).take(if query.unhealthy { MAX_UNHEALTHY } else { 0 });

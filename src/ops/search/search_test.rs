@@ -113,10 +113,24 @@ fn a_request_looks_at_a_limited_number_of_entries() {
     }
     let mut search = SearchIndex::new(true);
     search.follow(registry.views());
-    let query = SearchQuery { size: 100, text: "s".into(), ..SearchQuery::default() };
-    let page = search.find(&query, |_| false).expect("the first page");
+    let query = SearchQuery { size: 100, text: "s".into(), failing: true, ..SearchQuery::default() };
+    let page = search.find(&query, |_| true).expect("the first page");
     assert!(page.found.is_empty() && page.next.is_some(), "the rest is on the next page");
     let next = SearchQuery { after: page.next, ..query };
-    assert_eq!(search.find(&next, |_| false), Ok(SearchPage::default()), "the last page");
+    assert_eq!(search.find(&next, |_| true), Ok(SearchPage::default()), "the last page");
     assert_eq!(search.find(&SearchQuery { after: Some("s1".into()), ..next }, |_| true), Err(CursorError));
+}
+
+#[test]
+fn a_large_service_of_others_is_in_no_cursor_and_hides_nothing() {
+    let (mut registry, mut search) = (registry(), SearchIndex::new(true));
+    for (namespace, count) in [("others", limits::SEARCHED as u16 + 1), ("own", 1)] {
+        let all = (0..count).map(|port| Instance { ip: "127.0.0.1".into(), port, ..Instance::default() });
+        let service = ServiceKey::new(namespace, "", "orders").expect("legal");
+        registry.replicate(&"client".into(), &service, Publication::newest(Published::Batch(all.collect())));
+    }
+    search.follow(registry.views());
+    let query = SearchQuery { text: "127".into(), size: 10, ..SearchQuery::default() };
+    let page = search.find(&query, |service| service.namespace == "own").expect("the first page");
+    assert_eq!((page.found.len(), page.next), (1, None));
 }

@@ -69,6 +69,7 @@ function update(old, next) {
 const PAUSE = 1000; // milliseconds between two refreshes
 let last = 0;
 let waiting;
+let took = 0; // milliseconds of the last refresh
 
 /** Loads the page again soon, once for many changes. */
 function refresh() {
@@ -92,8 +93,9 @@ async function load() {
     // The next event or the next connection refreshes the page.
     offline.hidden = false;
   } finally {
-    // A page that costs the nodes much is loaded less often.
-    last = Date.now() + 9 * (Date.now() - begin);
+    // A page that costs the nodes much is loaded less often. One slow answer, as when a node dies, does not count.
+    last = Date.now() + 9 * Math.min(took, Date.now() - begin);
+    took = Date.now() - begin;
     waiting = undefined;
   }
 }

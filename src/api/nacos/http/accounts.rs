@@ -166,12 +166,11 @@ fn with_password(
     // Also before the slow work.
     call.authorize(AccessTarget::Account(user.into()))?;
     let (user, password, version) = (user.to_owned(), password.to_owned(), call.version);
-    let (api, principal, id) = (call.context.api.clone(), call.principal.clone(), call.context.operation);
-    Ok(NextStep::wait(async move {
+    let (api, principal) = (call.context.api.clone(), call.principal.clone());
+    Ok(NextStep::Wait(Box::pin(async move {
         let user = api.authorizer.user_with(&user, &password, &principal).await?;
-        api.group.propose(principal.authorize(id, Proposal::Access(operation(user)))?.into_inner()).await?;
-        Ok(done(version, text))
-    }))
+        Ok(NextStep::propose_for(Proposal::Access(operation(user)), done(version, text)))
+    })))
 }
 
 fn create_user(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {

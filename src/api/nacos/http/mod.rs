@@ -167,19 +167,21 @@ async fn perform(call: NacosCall<'_>, operation: &Operation) -> Result<NacosAnsw
         true => Some(Box::pin(api.pages.turn(principal.party())).await),
         false => None,
     };
-    let step = (operation.run)(&call)?;
+    let mut step = (operation.run)(&call)?;
     drop(turn);
-    match step {
-        NextStep::Answer(answer) => Ok(answer),
-        NextStep::Write(input, then) => {
-            let write = Box::pin(api.write(context.authorize(*input)?));
-            then(write.await?)
+    loop {
+        match step {
+            NextStep::Answer(answer) => return Ok(answer),
+            NextStep::Write(input, then) => {
+                let write = Box::pin(api.write(context.authorize(*input)?));
+                return then(write.await?);
+            }
+            NextStep::Propose(proposal, then) => {
+                let propose = Box::pin(context.propose(context.authorize(*proposal)?));
+                return then(propose.await?);
+            }
+            NextStep::Wait(next) => step = next.await?,
         }
-        NextStep::Propose(proposal, then) => {
-            let propose = Box::pin(context.propose(context.authorize(*proposal)?));
-            then(propose.await?)
-        }
-        NextStep::Wait(answer) => answer.await,
     }
 }
 

@@ -22,8 +22,8 @@ pub(super) enum NextStep {
     Write(Box<Input>, Continuation),
     /// Propose a change to the Raft group.
     Propose(Box<Proposal>, Continuation),
-    /// Wait for the responses of other nodes.
-    Wait(Pin<Box<dyn Future<Output = Result<NacosAnswer, NacosError>> + Send>>),
+    /// Wait for other nodes or for slow work.
+    Wait(Pin<Box<dyn Future<Output = Result<NextStep, NacosError>> + Send>>),
 }
 
 /// Converts the reply of the node to the result.
@@ -37,7 +37,7 @@ impl NextStep {
 
     /// A result that depends on other nodes.
     pub(super) fn wait(answer: impl Future<Output = Result<NacosAnswer, NacosError>> + Send + 'static) -> Self {
-        Self::Wait(Box::pin(answer))
+        Self::Wait(Box::pin(futures_util::TryFutureExt::map_ok(answer, Self::Answer)))
     }
 
     /// A proposal with the response `ok`.
