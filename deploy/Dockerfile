@@ -9,6 +9,8 @@
 FROM rust:1.95.0-slim-bookworm AS build
 WORKDIR /source
 COPY . .
+# What `roster --version` names: --build-arg BUILD_COMMIT="$(git rev-parse --short=12 HEAD)"
+ARG BUILD_COMMIT
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/source/target \
     cargo build --release --locked --bin roster \

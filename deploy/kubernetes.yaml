@@ -158,6 +158,12 @@ spec:
             secretKeyRef:
               name: roster
               key: peer-secret
+        - name: ROSTER_PEER_PREVIOUS_SECRET
+          valueFrom:
+            secretKeyRef:
+              name: roster
+              key: peer-previous-secret
+              optional: true
         - name: ROSTER_ADMIN_PASSWORD
           valueFrom:
             secretKeyRef:

@@ -31,6 +31,8 @@ jobs:
       with:
         path: dist
         merge-multiple: true
+    # Each build has the chart, with other bytes, and only one of them is kept.
+    - run: cd dist && rm SHA256SUMS && shasum -a 256 -- * > ../SHA256SUMS && mv ../SHA256SUMS .
     - run: gh release create "$GITHUB_REF_NAME" dist/* --draft --verify-tag --repo "$GITHUB_REPOSITORY"
       env:
         GH_TOKEN: ${{ github.token }}

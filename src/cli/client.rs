@@ -153,7 +153,8 @@ pub(super) async fn download(server: &NodeAddress, path: &str, file: &Path) -> a
 pub(super) async fn probe(server: &NodeAddress, probe: &str) -> anyhow::Result<bool> {
     // Nodes serve this path without a context path too, so the command need not know the context path.
     let request = Request::get(server.url(&format!("/v2/console/health/{probe}"))).body(Full::default())?;
-    Ok(exchange(PROBE_TIMEOUT, server, request).await?.0.is_success())
+    let (status, body) = exchange(PROBE_TIMEOUT, server, request).await?;
+    if status.is_client_error() { Err(refused(status, &body)) } else { Ok(status.is_success()) }
 }
 
 /// Adds the name of this program, and the user and the password from the environment. Other users of the machine could see them in a flag.

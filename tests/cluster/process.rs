@@ -360,7 +360,7 @@ fn commands_use_tls_and_the_log_says_why_a_client_is_refused() {
     assert!(roster().arg("health").envs(variables).status().expect("runs").success());
     assert!(error_of(&mut health(&[&url, "--ca", &file("n2.example.pem")])).contains("certificate"));
     node.wait_for_log("does not accept the certificate of this node");
-    assert!(error_of(&mut health(&[&node.address])).contains("is not alive"));
+    assert!(error_of(&mut health(&[&node.address])).contains("only accepts TLS"));
     node.wait_for_log("Write https:// in front");
 
     for (from, to) in [("n2.example.key", &key), ("n2.example.pem", &certificate)] {

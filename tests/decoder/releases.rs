@@ -75,3 +75,21 @@ fn raft_messages_are_those_of_all_releases() {
     ];
     assert_unchanged("raft-messages", &samples);
 }
+
+/// This also covers the messages without a sample.
+#[test]
+fn no_field_or_call_between_nodes_is_changed() {
+    let mut all = Vec::new();
+    for name in ["peer", "raft", "operator"] {
+        let text = fs::read_to_string(format!("{}/proto/{name}.proto", env!("CARGO_MANIFEST_DIR"))).expect("a file");
+        let mut within = "";
+        for line in text.lines().filter_map(|line| line.split("//").next()) {
+            if line.starts_with(char::is_alphabetic) {
+                within = line;
+            } else if line.contains(';') {
+                all.push(format!("{name} {within} {}", line.trim()).into_bytes());
+            }
+        }
+    }
+    assert_unchanged("fields", &all);
+}

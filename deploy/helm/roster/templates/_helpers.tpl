@@ -34,18 +34,27 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 
 {{/* Changes when an upgrade may replace the pods. */}}
 {{- define "roster.podChecksum" -}}
-{{- $values := omit .Values "replicas" "service" "networkPolicy" "updateWhileUnavailable" -}}
+{{- $values := omit .Values "replicas" "service" "networkPolicy" "repairRevision" -}}
 {{- list $values (include "roster.peers" .) .Chart.Version .Chart.AppVersion | toJson | sha256sum -}}
 {{- end -}}
 
 {{/* Kubernetes would delete a healthy pod while another one is down, whatever the disruption budget says. */}}
 {{- define "roster.requireAllAvailable" -}}
 {{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "roster.name" .) -}}
-{{- if and $running (not .Values.updateWhileUnavailable) -}}
+{{- if and $running (ne (int .Values.repairRevision) .Release.Revision) -}}
 {{- $available := int (dig "status" "availableReplicas" 0 $running) -}}
 {{- $replaces := ne (dig "metadata" "annotations" "checksum/pods" "" $running) (include "roster.podChecksum" .) -}}
-{{- if and $replaces (gt (int .Values.replicas) 0) (lt $available (int $running.spec.replicas)) -}}
-{{- fail (printf "only %d of %d nodes are available, so an update could end the majority. Repair them, or use `helm rollback`. If this update is the repair, add --set updateWhileUnavailable=true" $available (int $running.spec.replicas)) -}}
+{{- $staying := int (min .Values.replicas $running.spec.replicas) -}}
+{{- /* With fewer replicas, the last pods have left and are not available. */ -}}
+{{- $missing := false -}}
+{{- range $number := until $staying -}}
+{{- $pod := lookup "v1" "Pod" $.Release.Namespace (printf "%s-%d" (include "roster.name" $) $number) -}}
+{{- range dig "status" "conditions" list $pod -}}
+{{- $missing = or $missing (and (eq .type "Ready") (ne .status "True")) -}}
+{{- end -}}
+{{- end -}}
+{{- if and $replaces (or $missing (lt $available $staying)) -}}
+{{- fail (printf "only %d of %d nodes are available, so an update could end the majority. Repair them first. If this update is the repair, add --set repairRevision=%d" $available (int $running.spec.replicas) .Release.Revision) -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}

@@ -108,6 +108,12 @@ spec:
             secretKeyRef:
               name: {{ .Values.secret | default (include "roster.name" .) }}
               key: peer-secret
+        - name: ROSTER_PEER_PREVIOUS_SECRET
+          valueFrom:
+            secretKeyRef:
+              name: {{ .Values.secret | default (include "roster.name" .) }}
+              key: peer-previous-secret
+              optional: true
         # The password of the first admin, `nacos`. Commands in this container log in with it.
         - name: ROSTER_ADMIN_PASSWORD
           valueFrom:
