@@ -297,6 +297,9 @@ pub struct ConfigListener {
     /// Milliseconds since it began.
     #[prost(uint64, tag = "11")]
     pub age: u64,
+    /// Milliseconds since it was answered, if it was.
+    #[prost(uint64, tag = "12")]
+    pub answer_age: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AuditRequest {

@@ -1,6 +1,6 @@
 //! Builds the router from the route tables, and takes a request through the steps that all routes share.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use axum::{
     Router,
@@ -62,7 +62,7 @@ pub(super) fn routes() -> impl Iterator<Item = &'static Route> {
 }
 
 /// How long a read of configs waits for changes that other nodes have acknowledged.
-const LEADER_WAIT: std::time::Duration = std::time::Duration::from_millis(500);
+const LEADER_WAIT: Duration = Duration::from_millis(500);
 
 /// The router of the HTTP API. Each request is counted in the metrics.
 pub fn router(api: &Arc<Api>) -> Router {
@@ -128,7 +128,9 @@ async fn serve(api: Arc<Api>, route: &'static Route, request: Request) -> Respon
         Ok(context) => context,
         Err(refusal) => return refusal,
     };
-    if let Need::Read(Scope::Config | Scope::Configs) = route.operation.need() {
+    if let Need::Read(Scope::Config | Scope::Configs) = route.operation.need()
+        && context.api.group.status().member.is_some_and(|member| member.is_led())
+    {
         // Behind a load balancer, tools read at another node what they have just written. Without a leader, this node answers alone.
         let _ = Box::pin(timeout(LEADER_WAIT, context.api.group.catch_up())).await;
     }

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::{
     api::http::{ApiResult, bad_request, context::Context, json_response},
     engine::acl::OperationId,
-    model::{ServiceKey, limits},
+    model::{ResourceKind, ServiceKey, limits},
     ops::{
         reads::AllServices,
         search::{CursorError, SearchHit, SearchPage, SearchQuery, ServiceTotals},
@@ -23,7 +23,8 @@ pub(crate) async fn search(context: &Context) -> ApiResult {
         "*" => None,
         given => Some(ServiceKey::new(given, "", "").map_err(bad_request)?.namespace),
     };
-    let query = SearchQuery {
+    let mut query = SearchQuery {
+        skipped: Default::default(),
         namespace,
         text: params.text("text").to_owned(),
         failing: params.flag("failing", false)?,
@@ -37,6 +38,8 @@ pub(crate) async fn search(context: &Context) -> ApiResult {
     let principal = context.principal.clone();
     let for_words = !query.text.trim().is_empty();
     let found = api.with_index(&context.principal, for_words, move |search, _| {
+        let is_foreign = |id: &str| !principal.reads_some(ResourceKind::Services, Some(id));
+        query.skipped.extend(search.namespaces().filter(|id| is_foreign(id)).cloned());
         let page = search.find(&query, |service| principal.may_read(service))?;
         let may_list = |id: &str| principal.filter(OperationId::ListServices, AllServices(Some(id.into()))).is_some();
         let is_wanted = |id: &str| query.namespace.as_ref().is_none_or(|wanted| wanted == id) && may_list(id);

@@ -53,10 +53,11 @@ impl WaitOption {
         published: Option<&str>,
     ) -> anyhow::Result<ExitCode> {
         let (deadline, mut code) = (Instant::now() + self.timeout, ExitCode::SUCCESS);
-        for names in configs.iter().filter(|_| self.wait) {
-            let [.., (_, name)] = names.0;
-            let mut polling = PollingClients::default();
-            loop {
+        let mut pending =
+            Vec::from_iter(configs.iter().filter(|_| self.wait).map(|one| (one, PollingClients::default())));
+        while !pending.is_empty() {
+            for (names, mut polling) in std::mem::take(&mut pending) {
+                let [.., (_, name)] = names.0;
                 let answer = target.get("/configs/listeners", &names.0).await?;
                 let all = items(&answer["listeners"]);
                 let silent = polling.silent(all);
@@ -70,7 +71,7 @@ impl WaitOption {
                         }
                     }
                 } else if Instant::now() < deadline {
-                    sleep(PAUSE).await;
+                    pending.push((names, polling));
                     continue;
                 } else {
                     let count = format!("{} of {} listeners", behind.len(), all.len() + silent.len());
@@ -78,8 +79,8 @@ impl WaitOption {
                     code = ExitCode::FAILURE;
                 }
                 say_missing(&answer);
-                break;
             }
+            sleep(PAUSE).await;
         }
         Ok(code)
     }

@@ -22,11 +22,11 @@ impl ConfigListener {
 /// Leaves out the answered long polls whose clients now poll another node, as they do behind a load balancer.
 fn without_moved(mut all: Vec<(CompactString, ConfigListener)>) -> Vec<(CompactString, ConfigListener)> {
     all.sort_by_key(|(_, one)| Reverse(one.age));
-    let (mut answered, mut others) = (BTreeMap::<String, Vec<(_, ConfigListener)>>::new(), Vec::new());
+    let (mut answered, mut others) = (BTreeMap::<_, Vec<(_, ConfigListener)>>::new(), Vec::new());
     for (node, one) in all {
-        let earlier = answered.entry(one.address.clone()).or_default();
+        let earlier = answered.entry([&one.address, &one.tag, &one.app, &one.agent].map(String::clone)).or_default();
         if one.arrived
-            && let Some(moved) = earlier.iter().position(|(_, old)| old.md5 != one.md5)
+            && let Some(moved) = earlier.iter().position(|(_, old)| old.md5 != one.md5 || one.age < old.answer_age)
         {
             earlier.swap_remove(moved);
         }
@@ -80,19 +80,21 @@ impl Ops {
                 table.of_config(&ConfigKey { namespace: namespace.into(), group: group.into(), id: data_id.into() })
             }
         };
-        let encoded = all.into_iter().map(|HeldContent { client, key, md5, answered, arrived, age }| ConfigListener {
-            namespace: key.namespace.to_string(),
-            group: key.group.to_string(),
-            data_id: key.id.to_string(),
-            address: client.recipient.address.to_string(),
-            tag: client.recipient.tag.to_string(),
-            agent: client.agent.to_string(),
-            app: client.app.to_string(),
-            md5: md5.into(),
-            answered,
-            arrived,
-            age: age.as_millis() as u64,
-        });
+        let encoded =
+            all.into_iter().map(|HeldContent { client, key, md5, answer_age, arrived, age }| ConfigListener {
+                namespace: key.namespace.to_string(),
+                group: key.group.to_string(),
+                data_id: key.id.to_string(),
+                address: client.recipient.address.to_string(),
+                tag: client.recipient.tag.to_string(),
+                agent: client.agent.to_string(),
+                app: client.app.to_string(),
+                md5: md5.into(),
+                answered: answer_age.is_some(),
+                answer_age: answer_age.unwrap_or_default().as_millis() as u64,
+                arrived,
+                age: age.as_millis() as u64,
+            });
         encoded.collect()
     }
 }

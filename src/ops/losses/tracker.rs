@@ -81,6 +81,8 @@ struct TrackedService {
     missing: Vec<Departure>,
     /// Further lost instances. There was no room for their departures.
     unnamed: usize,
+    /// One of these departures. It gives the time and the kind of all.
+    sample: Option<Box<Departure>>,
     /// Departures that were not judged yet.
     fresh: Vec<Departure>,
     /// Departures that a younger instance seemed to replace. If all instances follow at once, that was wrong.
@@ -179,8 +181,10 @@ impl TrackedService {
         if self.missing.len() > most {
             let lost = self.lost().count();
             self.missing.sort_by_key(|one| (one.is_orderly, Reverse(one.at)));
-            self.missing.truncate(most);
-            self.unnamed += lost.saturating_sub(self.lost().count());
+            let sample = self.missing.drain(most..).next();
+            if let more @ 1.. = lost.saturating_sub(self.lost().count()) {
+                (self.unnamed, self.sample) = (self.unnamed + more, sample.map(Box::new));
+            }
         }
         self.missing.shrink_to_fit();
         self.covered.truncate(most);
@@ -219,8 +223,10 @@ impl TrackedService {
     }
 
     fn loss(&self, service: &Arc<ServiceKey>, now: Millis) -> Option<Loss> {
-        let (at, is_old) = (self.lost().map(|one| one.at).max()?, self.lost().all(|one| one.is_expired(now)));
-        let (lost, left) = (self.lost().count() + self.unnamed, self.healthy);
+        let sample = self.sample.as_deref().filter(|one| self.unnamed > 0 && (!one.is_orderly || self.healthy == 0));
+        let all = || self.lost().chain(sample);
+        let (at, is_old) = (all().map(|one| one.at).max()?, all().all(|one| one.is_expired(now)));
+        let (lost, left) = (self.lost().count() + sample.map_or(0, |_| self.unnamed), self.healthy);
         Some(Loss { service: service.clone(), lost, left, is_outage: !self.is_callable, at, is_old })
     }
 
@@ -281,11 +287,12 @@ impl LossTracker {
         let now = self.now;
         self.services.retain(|_, tracked| {
             let (before, is_total) = (tracked.missing.len(), tracked.healthy == 0);
-            tracked.missing.retain(|one| !one.is_expired(now) || (is_total && now < one.at + retention));
+            let stays = |one: &Departure| !one.is_expired(now) || (is_total && now < one.at + retention);
+            tracked.missing.retain(stays);
             tracked.covered.retain(|one| now < one.at + TOGETHER);
-            let unnamed = if tracked.missing.is_empty() { take(&mut tracked.unnamed) } else { 0 };
+            let unnamed = tracked.sample.take_if(|one| !stays(one)).map_or(0, |_| take(&mut tracked.unnamed));
             tracked.expected = tracked.expected.saturating_sub(before + unnamed - tracked.missing.len());
-            !tracked.missing.is_empty() || now < tracked.last_departure + ROLLOUT
+            tracked.missing.len() + tracked.unnamed > 0 || now < tracked.last_departure + ROLLOUT
         });
         self.vanished.retain(|_, at| now < *at + retention);
         self.size = self.services.values().map(TrackedService::size).sum();

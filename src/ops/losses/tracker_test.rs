@@ -258,8 +258,12 @@ fn large_outages_keep_their_numbers_and_displace_no_other() {
         fleet.wait(1);
     }
     assert_eq!(fleet.wait(MINUTE), [(250, 0); 40]);
-    names.iter().for_each(|name| fleet.start(name, 251));
-    assert_eq!(fleet.wait(0), [(249, 1); 40]);
+    names.iter().for_each(|name| {
+        let named = Vec::from_iter(fleet.tracker.lost(&key(name)).map(|one| one.address.ip.clone()));
+        let stays_away = hosts.iter().find(|host| !named.contains(&instance(**host).ip)).unwrap_or(&1);
+        hosts.iter().filter(|host| *host != stays_away).for_each(|host| fleet.start(name, *host));
+    });
+    assert_eq!(fleet.wait(20 * MINUTE), [(1, 249); 40]);
 }
 
 #[test]

@@ -220,36 +220,28 @@ impl TermIndex {
         query: &'a SearchQuery,
         word: Option<&'a String>,
         after: Option<IndexEntry>,
-    ) -> Box<dyn Iterator<Item = IndexEntry> + 'a> {
-        let is_in = |service: &ServiceKey| query.namespace.as_ref().is_none_or(|wanted| service.namespace == *wanted);
-        let Some(word) = word else {
-            let first = IndexEntry::first(query.namespace.as_deref().unwrap_or_default(), "").service;
-            let from = after.map_or(Bound::Included(first), |after| Bound::Excluded(after.service));
-            let range = (from, Bound::Unbounded);
-            let place = |service: &Arc<ServiceKey>| IndexEntry { term: "".into(), service: service.clone() };
-            return if query.failing || query.unhealthy {
-                Box::new(
-                    if query.failing { &self.failing } else { &self.unhealthy }
-                        .range(range)
-                        .take_while(move |it| is_in(it))
-                        .map(place),
-                )
-            } else {
-                Box::new(
-                    self.services.range(range).map(|(service, _)| service).take_while(move |it| is_in(it)).map(place),
-                )
-            };
-        };
-        let mut after = after;
+    ) -> impl Iterator<Item = IndexEntry> {
         let first = query.namespace.clone().or_else(|| after.as_ref().map(|after| after.service.namespace.clone()));
         let namespaces = self.totals.range(first.unwrap_or_default()..).map(|(namespace, _)| namespace);
         let namespaces = namespaces.take_while(|it| query.namespace.as_ref().is_none_or(|wanted| *it == wanted));
-        Box::new(namespaces.flat_map(move |namespace| {
-            let from = after.take().filter(|after| after.service.namespace == *namespace);
-            let from = from.map_or_else(|| Bound::Included(IndexEntry::first(namespace, word)), Bound::Excluded);
-            let places = self.places.range((from, Bound::Unbounded));
-            places.take_while(move |it| it.service.namespace == *namespace && it.term.starts_with(word)).cloned()
-        }))
+        namespaces.filter(|it| !query.skipped.contains(*it)).flat_map(move |namespace| {
+            let (from, start) =
+                (after.clone().filter(|it| it.service.namespace == *namespace), word.map_or("", |it| it));
+            let from = from.map_or_else(|| Bound::Included(IndexEntry::first(namespace, start)), Bound::Excluded);
+            let services = (from.clone().map(|from| from.service), Bound::Unbounded);
+            let entry = |service: &Arc<ServiceKey>| IndexEntry { term: "".into(), service: service.clone() };
+            let all: Box<dyn Iterator<Item = IndexEntry>> = match word {
+                Some(_) => Box::new(self.places.range((from, Bound::Unbounded)).cloned()),
+                None if query.failing => Box::new(self.failing.range(services).map(entry)),
+                None if query.unhealthy => Box::new(self.unhealthy.range(services).map(entry)),
+                None => Box::new(self.services.range(services).map(|(service, _)| service).map(entry)),
+            };
+            all.take_while(move |it| it.service.namespace == *namespace && it.term.starts_with(start))
+        })
+    }
+
+    pub(super) fn namespaces(&self) -> impl Iterator<Item = &CompactString> {
+        self.totals.keys()
     }
 
     /// The first term of a service that begins like this.

@@ -9,7 +9,10 @@ mod index;
 mod search_test;
 mod terms;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 pub(super) use cache::SearchCache;
 use compact_str::CompactString;
@@ -32,6 +35,8 @@ const MAX_UNHEALTHY: usize = 100;
 pub struct SearchQuery {
     /// The namespace to search. None means all of them.
     pub namespace: Option<CompactString>,
+    /// Namespaces that are not looked at.
+    pub skipped: BTreeSet<CompactString>,
     /// Words. A service matches if one of its terms begins with each word. Its terms are the words in its name and group, the
     /// addresses `ip:port`, and the metadata: each pair `key=value`, and each value. Without words all services match.
     pub text: String,
@@ -226,6 +231,11 @@ impl SearchIndex {
                 return all;
             }
         }
+    }
+
+    /// The namespaces with services.
+    pub(crate) fn namespaces(&self) -> impl Iterator<Item = &CompactString> {
+        self.index.namespaces()
     }
 
     /// Services without instances. Most of them disappear after a while.

@@ -82,6 +82,7 @@ fn pages_have_each_service_that_matches_once() {
             failing: chance.u8(..4) == 0,
             unhealthy: chance.u8(..4) == 0,
             after: None,
+            skipped: BTreeSet::new(),
             size: chance.usize(1..5),
         };
         let found = all(&search, &query);
@@ -133,4 +134,6 @@ fn a_large_service_of_others_is_in_no_cursor_and_hides_nothing() {
     let query = SearchQuery { text: "127".into(), size: 10, ..SearchQuery::default() };
     let page = search.find(&query, |service| service.namespace == "own").expect("the first page");
     assert_eq!((page.found.len(), page.next), (1, None));
+    let query = SearchQuery { skipped: ["others".into()].into(), ..query };
+    assert_eq!(search.find(&query, |_| true).map(|page| page.found), Ok(page.found), "it is not looked at");
 }

@@ -34,7 +34,7 @@ pub(crate) struct HeldContent {
     pub(crate) client: Arc<ListeningClient>,
     pub(crate) key: Arc<ConfigKey>,
     pub(crate) md5: CompactString,
-    pub(crate) answered: bool,
+    pub(crate) answer_age: Option<Duration>,
     pub(crate) arrived: bool,
     pub(crate) age: Duration,
 }
@@ -58,8 +58,8 @@ pub(crate) struct ListenerTable(Mutex<ListenerIndex>);
 struct ListenerIndex {
     listeners: BTreeMap<ListenerId, ListenerRecord>,
     md5s: BTreeMap<(Arc<ConfigKey>, ListenerId), CompactString>,
-    /// Long polls that were told of a change, each with the task that ends it.
-    answered: BTreeMap<ListenerId, AbortHandle>,
+    /// Long polls that were told of a change, each with that time and the task that ends it.
+    answered: BTreeMap<ListenerId, (Instant, AbortHandle)>,
     /// The configs of all of them.
     answered_configs: usize,
     last_number: u64,
@@ -118,7 +118,7 @@ impl ListenerIndex {
             client: row.client.clone(),
             key: key.clone(),
             md5: self.md5s[&(key.clone(), id.clone())].clone(),
-            answered: self.answered.contains_key(id),
+            answer_age: self.answered.get(id).map(|(at, _)| at.elapsed()),
             arrived: row.arrived,
             age: row.since.elapsed(),
         }
@@ -126,7 +126,7 @@ impl ListenerIndex {
 
     fn remove(&mut self, id: &ListenerId) {
         let Some(ListenerRecord { keys, .. }) = self.listeners.remove(id) else { return };
-        if let Some(task) = self.answered.remove(id) {
+        if let Some((_, task)) = self.answered.remove(id) {
             self.answered_configs -= keys.len();
             task.abort();
         }
@@ -175,7 +175,7 @@ impl ListenerEntry {
         match index.listeners.get(&id).map(|row| index.answered_configs + row.keys.len()) {
             Some(count) if count <= CONFIGS_BETWEEN_POLLS => {
                 index.answered_configs = count;
-                index.answered.insert(id, task.abort_handle());
+                index.answered.insert(id, (Instant::now(), task.abort_handle()));
             }
             _ => task.abort(),
         }

@@ -46,14 +46,14 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- $replaces := ne (dig "metadata" "annotations" "checksum/pods" "" $running) (include "roster.podChecksum" .) -}}
 {{- $staying := int (min .Values.replicas $running.spec.replicas) -}}
 {{- /* With fewer replicas, the last pods have left and are not available. */ -}}
-{{- $missing := false -}}
+{{- $ready := 0 -}}
 {{- range $number := until $staying -}}
 {{- $pod := lookup "v1" "Pod" $.Release.Namespace (printf "%s-%d" (include "roster.name" $) $number) -}}
 {{- range dig "status" "conditions" list $pod -}}
-{{- $missing = or $missing (and (eq .type "Ready") (ne .status "True")) -}}
+{{- if and (eq .type "Ready") (eq .status "True") }}{{ $ready = add1 $ready }}{{ end -}}
 {{- end -}}
 {{- end -}}
-{{- if and $replaces (or $missing (lt $available $staying)) -}}
+{{- if and $replaces (lt (int (min $ready $available)) $staying) -}}
 {{- fail (printf "only %d of %d nodes are available, so an update could end the majority. Repair them first. If this update is the repair, add --set repairRevision=%d" $available (int $running.spec.replicas) .Release.Revision) -}}
 {{- end -}}
 {{- end -}}
