@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use clap::{CommandFactory, FromArgMatches};
 use roster::cli::Cli;
 
-/// Chosen by measurement (`docs/performance.md`).
+/// Chosen by measurement (decision 51).
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

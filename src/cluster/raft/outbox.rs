@@ -253,16 +253,17 @@ impl Group {
         let Ok(_counted) = self.leader_proposals.try_acquire_many(count as u32) else { return Err(Attempt::Busy) };
         #[cfg(feature = "failpoints")]
         if crate::engine::failpoints::Bug::AcknowledgeBeforeCommit.is_planted() {
-            let raft = running.raft.clone();
-            let commands = commands.into_iter().map(RaftCommand).collect::<Vec<_>>();
-            tokio::spawn(async move { raft.client_write_many(commands).await });
+            let commands = commands.into_iter().map(RaftCommand);
+            let _ = running.raft.call(|raft| async move { raft.client_write_many(commands).await.map(drop) }).await;
             return Ok(vec![Attempt::Committed(crate::model::Outcome::Done, 0); count]);
         }
-        let mut attempts = Vec::with_capacity(count);
-        let writing = async {
-            let mut written = running.raft.client_write_many(commands.into_iter().map(RaftCommand)).await?;
+        // The results so far also count after a timeout.
+        let attempts = Arc::new(Mutex::new(Vec::with_capacity(count)));
+        let results = attempts.clone();
+        let writing = running.raft.call(|raft| async move {
+            let mut written = raft.client_write_many(commands.into_iter().map(RaftCommand)).await?;
             while let Some(one) = written.try_next().await? {
-                attempts.push(match one {
+                results.lock().push(match one {
                     Ok(written) => match written.response {
                         Some(outcome) => Attempt::Committed(outcome, written.log_id.index),
                         None => Attempt::Unknown("the state machine did not answer".into()),
@@ -272,12 +273,13 @@ impl Group {
                 });
             }
             Ok::<_, openraft::errors::Fatal<_>>(())
-        };
+        });
         let rest = match timeout(patience, writing).await {
             Ok(Ok(())) => "raft did not answer".into(),
             Ok(Err(fatal)) => fatal.to_string(),
             Err(_) => "no majority of the members confirmed the change in time".into(),
         };
+        let mut attempts = std::mem::take(&mut *attempts.lock());
         attempts.resize(count, Attempt::Unknown(rest));
         Ok(attempts)
     }

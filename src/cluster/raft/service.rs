@@ -110,7 +110,7 @@ impl Raft for RaftService {
             entries: request.entries.into_iter().map(decode_entry).collect::<Result<_, _>>()?,
             leader_commit: request.committed.map(decode_log_id),
         };
-        let result = running.raft.append_entries(rpc).await.map_err(internal)?;
+        let result = running.raft.call(|raft| async move { raft.append_entries(rpc).await }).await.map_err(internal)?;
         if !matches!(result, AppendEntriesResponse::HigherVote(_)) {
             *running.followed.lock() = Some(Instant::now());
         }
@@ -132,8 +132,8 @@ impl Raft for RaftService {
         let mut rpc = VoteRequest::<TypeConfig>::new(vote, request.last.map(decode_log_id));
         rpc.leadership_transfer = request.transfer;
         let answer = match request.pre {
-            true => running.raft.pre_vote(rpc).await,
-            false => running.raft.vote(rpc).await,
+            true => running.raft.call(|raft| async move { raft.pre_vote(rpc).await }).await,
+            false => running.raft.call(|raft| async move { raft.vote(rpc).await }).await,
         };
         let answer = answer.map_err(internal)?;
         Ok(Response::new(proto::VoteAnswer {
@@ -164,7 +164,11 @@ impl Raft for RaftService {
             receiving = written.map_err(internal)?.map_err(internal)?;
         }
         let snapshot = receiving.finish();
-        let answer = running.raft.install_full_snapshot(vote, Snapshot { meta, snapshot }).await.map_err(internal)?;
+        let answer = running
+            .raft
+            .call(|raft| async move { raft.install_full_snapshot(vote, Snapshot { meta, snapshot }).await })
+            .await
+            .map_err(internal)?;
         Ok(Response::new(proto::SnapshotAnswer { vote: Some(encode_vote(&answer.vote)) }))
     }
 
@@ -177,7 +181,12 @@ impl Raft for RaftService {
         let running = self.raft_of(request.target)?;
         let from = decode_vote(request.from)?;
         let rpc = TransferLeaderRequest::new(from, request.to, request.last.map(decode_log_id));
-        let refusal = match running.raft.handle_transfer_leader(rpc).await.map_err(internal)? {
+        let refusal = match running
+            .raft
+            .call(|raft| async move { raft.handle_transfer_leader(rpc).await })
+            .await
+            .map_err(internal)?
+        {
             Ok(()) => None,
             Err(TransferLeaderError::VoteChanged { actual, .. }) => Some(Refusal::Vote(encode_vote(&actual))),
             Err(TransferLeaderError::LogNotFlushed { actual, .. }) => {
