@@ -61,7 +61,9 @@ class Pod:
                 assert source["fieldRef"]["fieldPath"] == "metadata.name", source
                 env[variable["name"]] = self.name
             elif "secretKeyRef" in source:
-                env[variable["name"]] = SECRET[source["secretKeyRef"]["key"]]
+                secret = source["secretKeyRef"]
+                if secret["key"] in SECRET or not secret.get("optional"):
+                    env[variable["name"]] = SECRET[secret["key"]]
             else:
                 env[variable["name"]] = variable["value"]
         if self.cluster.spec.get("enableServiceLinks", True):
