@@ -13,8 +13,8 @@ use cluster::{INSTANCES, SERVICES, instance, service};
 use criterion::{BenchmarkId, Criterion, Throughput};
 use prost::Message;
 use roster::{
-    chaos::envelope::payload,
     proto::Payload,
+    wire::envelope::payload,
     wire::{self, EncodedList, RequestType, ServiceInfo},
 };
 

@@ -142,7 +142,7 @@ spec:
             app.kubernetes.io/instance: roster
       containers:
       - name: roster
-        image: roster:0.1.0
+        image: roster:0.2.0
         imagePullPolicy: IfNotPresent
         env:
         - name: POD_NAME

@@ -11,6 +11,7 @@ pub mod api;
 pub mod auth;
 #[cfg(feature = "load")]
 pub mod bench;
+pub mod bridge;
 pub mod chaos;
 pub mod cli;
 pub mod cluster;

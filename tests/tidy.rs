@@ -11,9 +11,9 @@ use std::{
 use syn::{spanned::Spanned, visit::Visit};
 
 /// The modules of `src/`, from the bottom. Each may only use those before it.
-const LAYERS: [&str; 15] = [
-    "proto", "model", "wire", "engine", "runtime", "cluster", "auth", "ops", "api", "server", "chaos", "bench", "cli",
-    "lib", "main",
+const LAYERS: [&str; 16] = [
+    "proto", "model", "wire", "engine", "runtime", "cluster", "auth", "bridge", "ops", "api", "server", "chaos",
+    "bench", "cli", "lib", "main",
 ];
 
 /// These modules have no sockets, files, clocks or tasks.

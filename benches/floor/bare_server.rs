@@ -16,13 +16,13 @@ use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use parking_lot::RwLock;
 use roster::{
-    chaos::envelope::{open, payload},
     proto::{
         Payload,
         bi_request_stream_server::{BiRequestStream, BiRequestStreamServer},
         request_server::{Request as RequestService, RequestServer},
     },
     server::settings::GRPC_OFFSET,
+    wire::envelope::{open, payload},
 };
 use serde_json::{Value, json};
 use tokio::sync::broadcast;

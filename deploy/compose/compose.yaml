@@ -11,7 +11,7 @@
 name: roster
 
 x-node: &node
-  image: ${ROSTER_IMAGE:-roster:0.1.0}
+  image: ${ROSTER_IMAGE:-roster:0.2.0}
   build:
     context: ../..
     dockerfile: deploy/Dockerfile

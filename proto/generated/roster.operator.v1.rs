@@ -355,6 +355,14 @@ pub struct StateAnswer {
     #[prost(fixed64, tag = "1")]
     pub hash: u64,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BridgesRequest {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BridgesAnswer {
+    /// A list of `BridgeReport` in MessagePack.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub reports: ::prost::bytes::Bytes,
+}
 /// Generated client implementations.
 pub mod operator_client {
     #![allow(
@@ -725,6 +733,28 @@ pub mod operator_client {
                 .insert(GrpcMethod::new("roster.operator.v1.Operator", "State"));
             self.inner.unary(req, path, codec).await
         }
+        /// The bridges to other registries that the called node runs.
+        pub async fn bridges(
+            &mut self,
+            request: impl tonic::IntoRequest<super::BridgesRequest>,
+        ) -> std::result::Result<tonic::Response<super::BridgesAnswer>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/roster.operator.v1.Operator/Bridges",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("roster.operator.v1.Operator", "Bridges"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -812,6 +842,11 @@ pub mod operator_server {
             &self,
             request: tonic::Request<super::StateRequest>,
         ) -> std::result::Result<tonic::Response<super::StateAnswer>, tonic::Status>;
+        /// The bridges to other registries that the called node runs.
+        async fn bridges(
+            &self,
+            request: tonic::Request<super::BridgesRequest>,
+        ) -> std::result::Result<tonic::Response<super::BridgesAnswer>, tonic::Status>;
     }
     /// On the cluster port, beside `roster.peer.v1.Peer`, behind the same header.
     #[derive(Debug)]
@@ -1399,6 +1434,49 @@ pub mod operator_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = StateSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/roster.operator.v1.Operator/Bridges" => {
+                    #[allow(non_camel_case_types)]
+                    struct BridgesSvc<T: Operator>(pub Arc<T>);
+                    impl<T: Operator> tonic::server::UnaryService<super::BridgesRequest>
+                    for BridgesSvc<T> {
+                        type Response = super::BridgesAnswer;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::BridgesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Operator>::bridges(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = BridgesSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -59,7 +59,6 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::{
     child::ChildProcess,
-    client::envelope,
     ports::{free_ports, is_free_port},
     process_stats::ProcessStats,
     sample::file_bytes,

@@ -69,9 +69,16 @@ fn report(service: &str, address: &HostPort, result: &Value, is_drained: bool) -
     if !down.is_empty() {
         print(format_args!("these nodes are down, and their clients get new lists from other nodes: {down}"))?;
     }
+    let (unseen, mut here) = (texts(&result["unseenOrigins"]), "");
+    if !unseen.is_empty() {
+        print(format_args!(
+            "this cluster cannot see the subscribers of {unseen}; they may use the instance for longer"
+        ))?;
+        here = " of this cluster";
+    }
     let seconds = result["millis"].as_u64().unwrap_or_default() as f64 / 1_000.0;
     if is_drained {
-        print(format_args!("drained {address} of {service} in {seconds:.1} s: no client uses it any more"))?;
+        print(format_args!("drained {address} of {service} in {seconds:.1} s: no client{here} uses it any more"))?;
         return Ok(());
     }
     print(format_args!("{address} of {service} is in no list any more, but some clients may still use it"))?;

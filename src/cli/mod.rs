@@ -21,14 +21,17 @@ mod health;
 mod insight;
 mod instance;
 mod manual;
+mod migrate;
 mod namespace;
 mod new_file;
 mod node_address;
 #[cfg(not(feature = "load"))]
 mod not_built;
+mod origins;
 mod probe;
 mod server;
 mod service;
+mod site;
 mod users;
 mod xds;
 
@@ -81,6 +84,12 @@ enum Subcommands {
     /// Read, change, list and restore configs, such as the configuration of applications.
     #[command(subcommand)]
     Config(config::ConfigCommand),
+    /// Move from a running Nacos. Set ROSTER_SOURCE_LOGIN to `user:password` of one of its admins.
+    #[command(subcommand)]
+    Migrate(migrate::MigrateCommand),
+    /// Use other Roster clusters as a reserve. Set ROSTER_SOURCE_LOGIN to `user:password` of a reader there.
+    #[command(subcommand)]
+    Site(site::SiteCommand),
     /// Help gRPC clients without a Nacos client to find services.
     #[command(subcommand)]
     Xds(xds::XdsCommand),
@@ -160,6 +169,8 @@ async fn execute(cli: Cli) -> anyhow::Result<ExitCode> {
         Subcommands::Namespace(command) => namespace::run(command).await,
         Subcommands::Explain(args) => explain::run(args).await,
         Subcommands::Config(command) => config::run(command).await,
+        Subcommands::Migrate(command) => migrate::run(command).await,
+        Subcommands::Site(command) => site::run(command).await,
         Subcommands::Xds(command) => xds::run(&command),
         Subcommands::User(command) => users::run_user(command).await,
         Subcommands::Role(command) => users::run_role(command).await,

@@ -6,6 +6,7 @@
 //!   `responsible_node.rs`.
 //! - `state_machine/` applies the Raft log: persistent instances, configs (`configs/`) and users (`acl/`).
 //! - Both feed `registry/`, the index, whose changes `push/` sends to subscribers. `push/retry.rs` repeats failed pushes.
+//! - `import/` has the rules for instances from other registries.
 //! - `health/` tracks heartbeats and schedules probes. `task/` is the delayed task engine that they all use.
 
 pub mod acl;
@@ -14,6 +15,7 @@ pub(crate) mod distro;
 #[cfg(feature = "failpoints")]
 pub(crate) mod failpoints;
 pub mod health;
+pub mod import;
 pub mod membership;
 pub mod node;
 pub mod push;

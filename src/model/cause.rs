@@ -84,14 +84,21 @@ pub enum Cause {
     Instead,
     /// This node learns what there was before it served. That is no event.
     Loaded,
+    /// The origin of an imported instance said so, or has ended.
+    Origin(Box<CompactString>),
 }
 
 impl Cause {
+    /// The cause of a write of this client.
+    pub(crate) fn of_write(client: &super::ClientId) -> Self {
+        client.origin().map_or(Self::Client, |origin| Self::Origin(Box::new(origin.into())))
+    }
+
     /// Whether another node or all nodes decided it. Then this node has nothing to tell the others.
     pub(crate) fn is_replicated(&self) -> bool {
         match self {
             Cause::Client | Cause::Request(_) | Cause::Closed(_) | Cause::Heard | Cause::Silence(_) => false,
-            Cause::Instead => false,
+            Cause::Instead | Cause::Origin(_) => false,
             Cause::LeaseOver(_)
             | Cause::Replaced
             | Cause::Unknown
@@ -124,6 +131,7 @@ impl Cause {
             Cause::Told(..) => "told_by_its_node",
             Cause::Instead => "registered_something_else",
             Cause::Loaded => "loaded",
+            Cause::Origin(_) => "origin",
         }
     }
 

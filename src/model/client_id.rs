@@ -8,8 +8,11 @@ use std::{
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use crate::model::{Address, Origin};
+
 /// `<millis>_<ip>_<port>` for a gRPC connection, `<ip>:<port>#true` for a client over HTTP (Nacos `IpPortBasedClient`), and
-/// `<ip>:<port>#false` for the publisher of a persistent instance. Consoles parse these forms.
+/// `<ip>:<port>#false` for the publisher of a persistent instance. Consoles parse these forms. An imported instance has the publisher
+/// `import/<origin>/<cluster>#<ip>:<port>`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClientId(Arc<str>);
 
@@ -27,6 +30,23 @@ impl ClientId {
     /// The publisher of a persistent instance.
     pub fn persistent(ip: &str, port: u16) -> Self {
         Self(format!("{ip}:{port}#false").into())
+    }
+
+    /// The publisher of an imported instance.
+    pub fn imported(origin: &str, Address { ip, port, cluster }: &Address) -> Self {
+        Self(format!("import/{origin}/{cluster}#{ip}:{port}").into())
+    }
+
+    /// The origin of the instance that it publishes, if that is imported.
+    pub fn origin(&self) -> Option<&str> {
+        // A client over HTTP chooses how its id begins, but not how it ends.
+        let rest = self.0.strip_prefix("import/").filter(|rest| rest.ends_with(|last: char| last.is_ascii_digit()))?;
+        Some(rest.split_once('/')?.0)
+    }
+
+    /// The same, if the origin is a linked site.
+    pub fn site(&self) -> Option<&str> {
+        self.origin().filter(|origin| Origin::is_site(origin))
     }
 
     /// Whether it publishes a persistent instance.
@@ -53,6 +73,7 @@ impl ClientId {
     /// Host and port of the client, in all forms of the id.
     pub(crate) fn host_port(&self) -> (&str, u16) {
         let parts = match self.0.split_once('#') {
+            Some((_, address)) if self.origin().is_some() => address.rsplit_once(':'),
             Some((address, _)) => address.rsplit_once(':'),
             None => self.0.split_once('_').and_then(|(_, peer)| peer.rsplit_once('_')),
         };

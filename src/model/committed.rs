@@ -7,6 +7,7 @@ use bytes::Bytes;
 use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 
+use crate::model::Origin;
 use crate::model::{
     Address, ClusterMetadata, ClusterVersion, Config, ConfigKey, FormerConfig, HybridTime, Instance, Namespace,
     Override, Permission, Requester, RoleMember, ServiceKey, ServiceMetadata, Switch, TokenKeys, User,
@@ -44,6 +45,10 @@ pub enum CommittedValue {
     Drained { service: ServiceKey, address: Address, at: HybridTime },
     /// The cluster version, once it was raised.
     ClusterVersion(ClusterVersion),
+    /// An origin of imported instances.
+    Origin(Box<Origin>),
+    /// The digest that a value had when it was last equal in Roster and in the source of a migration.
+    Copied(Box<CommittedKey>, u64),
 }
 
 /// The key of a [`CommittedValue`]. Keys of one kind and service sort next to each other.
@@ -77,6 +82,10 @@ pub enum CommittedKey {
     Drained(ServiceKey, Address),
     /// The cluster version.
     ClusterVersion,
+    /// An origin, by name.
+    Origin(CompactString),
+    /// The digest of the copied value with this key.
+    Copied(Box<CommittedKey>),
 }
 
 /// A change of the state machine.
@@ -142,6 +151,8 @@ impl CommittedValue {
             CommittedValue::Permission(permission) => CommittedKey::Permission(permission.clone()),
             CommittedValue::TokenKeys(_) => CommittedKey::TokenKeys,
             CommittedValue::ClusterVersion(_) => CommittedKey::ClusterVersion,
+            CommittedValue::Origin(origin) => CommittedKey::Origin(origin.name.clone()),
+            CommittedValue::Copied(key, _) => CommittedKey::Copied(key.clone()),
             CommittedValue::Config(config) => CommittedKey::Config(config.key.clone(), config.audience.gray_name()),
             CommittedValue::FormerConfig(former) => {
                 CommittedKey::FormerConfig(former.config.key.clone(), former.end.revision)

@@ -66,6 +66,8 @@ pub enum EventKind {
     Stopping,
     /// This many events could not be kept.
     Lost(u64),
+    /// The callers of the service get the instances of this site from now on. None: those of their own site.
+    Failover(Option<CompactString>),
 }
 
 impl EventKind {
@@ -91,6 +93,8 @@ impl EventKind {
             EventKind::Started => "started",
             EventKind::Stopping => "stopping",
             EventKind::Lost(_) => "lost",
+            EventKind::Failover(Some(_)) => "failover",
+            EventKind::Failover(None) => "failback",
         }
     }
 

@@ -178,7 +178,7 @@ impl Instance {
     }
 
     /// About how many bytes it takes to keep this.
-    fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         let id = if let InstanceId::Given(id) = &self.id { id.len() } else { 0 };
         size_of::<Self>() + self.ip.len() + self.cluster.len() + id + self.metadata.kept_bytes()
     }

@@ -216,4 +216,9 @@ pub(crate) const JOURNAL_OF_ALL_MILLIS: u64 = 10_000;
 /// Publications that are read for the disk under the node's lock at once.
 pub(crate) const JOURNAL_BATCH: usize = 256;
 
+/// Origins that run at once.
+pub(crate) const ORIGINS: usize = 32;
+/// Instances from Nacos or Kubernetes. One counts once for each KiB that it needs.
+pub(crate) const IMPORTS: usize = 2_000_000;
+
 const _: () = assert!(CLUSTER < GROUP && GROUP < SERVICE_NAME);

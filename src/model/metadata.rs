@@ -78,6 +78,11 @@ impl Metadata {
         Self::from_pairs(self.iter().chain(over.iter()).collect())
     }
 
+    /// These pairs and one more, which wins.
+    pub fn with(&self, key: &str, value: &str) -> Self {
+        Self::from_pairs(self.iter().chain([(key, value)]).collect())
+    }
+
     /// These pairs without the keys of `others`.
     pub fn without(&self, others: &Self) -> Self {
         Self::from_pairs(self.iter().filter(|(key, _)| others.get(key).is_none()).collect())
@@ -88,7 +93,8 @@ impl Metadata {
         self.0.is_empty()
     }
 
-    fn from_pairs(mut pairs: Vec<(&str, &str)>) -> Self {
+    /// These pairs, in any order.
+    pub(crate) fn from_pairs(mut pairs: Vec<(&str, &str)>) -> Self {
         // The last value of a key wins, as in JSON. The sort is stable.
         pairs.sort_by_key(|(key, _)| *key);
         let mut text = String::with_capacity(pairs.iter().map(|(key, value)| 2 + key.len() + value.len()).sum());

@@ -6,6 +6,7 @@
 //! - Raft: `proposal.rs` goes into the log, `committed.rs` comes out of the state machine. `cluster_version.rs` says
 //!   which of them all members understand.
 //! - Configs and access control: `config.rs`, `config_content.rs`, `acl.rs`.
+//! - `origin.rs`: migrations, linked sites and Kubernetes.
 //! - Clocks: `time.rs` (monotonic and hybrid) and `steady.rs` (orders writes across nodes).
 //! - `limits.rs` has all fixed limits, `switches.rs` the Nacos switches.
 
@@ -31,6 +32,7 @@ mod name;
 mod name_pattern;
 mod namespace;
 mod node_id;
+mod origin;
 mod probe;
 mod proposal;
 mod publication;
@@ -73,6 +75,7 @@ pub use name::{ParamError, ServiceKey};
 pub use name_pattern::{NamePattern, WatchedName};
 pub use namespace::{Namespace, NamespaceOperation};
 pub use node_id::{Incarnation, NodeId, NodeIdError};
+pub use origin::{Migration, Origin, OriginOperation, OriginSettings, Remote, SiteLink, SitePolicy, ValueCopy};
 pub(crate) use probe::ProbePaceError;
 pub use probe::{HealthStatus, HttpProbeError, InstanceHealth, Probe, ProbePace, ProbeResult};
 pub use proposal::{ExpiredValue, MetadataOperation, Outcome, PersistentOperation, Proposal, ProposalId};

@@ -6,6 +6,7 @@
 use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 
+use crate::model::OriginOperation;
 use crate::model::{
     AccessOperation, Address, Amendment, ClusterMetadata, ClusterVersion, CommittedKey, ConfigOperation, HybridTime,
     Instance, NamespaceOperation, RegistryError, Requester, ServiceKey, ServiceMetadata, Switch,
@@ -32,6 +33,8 @@ pub enum Proposal {
     Requested(Requester, Box<Proposal>),
     /// Raises the cluster version, unless it is that high already.
     RaiseVersion(ClusterVersion),
+    /// Changes the origins, or copies from one.
+    Origin(OriginOperation),
 }
 
 impl Proposal {
@@ -44,6 +47,7 @@ impl Proposal {
     pub fn since(&self) -> ClusterVersion {
         match self {
             Self::Requested(_, change) => change.since(),
+            Self::Origin(_) => ClusterVersion::ORIGINS,
             Self::Instance(_)
             | Self::Metadata(_)
             | Self::Namespace(_)

@@ -6,6 +6,7 @@
 //! - `losses/` finds services that lost instances, `dependencies.rs` who calls whom, and `trend/` has numbers over time.
 //! - `search/`, `name_patterns.rs`, `clients.rs` and `subscribers.rs` find services and their clients. `watch.rs` streams changes.
 //! - `configs/` has searches, history, imports and listeners of configs.
+//! - `origins.rs` starts, shows and ends migrations and links.
 //! - `reads.rs` reads the registry for all of them and for the HTTP handlers. Each read takes an authorization proof.
 //!
 //! One node answers for the whole cluster: `scatter_gather.rs` asks the other nodes, and `operator_service.rs` answers there.
@@ -22,6 +23,7 @@ pub(crate) mod losses;
 pub(crate) mod name_patterns;
 pub(crate) mod namespaces;
 mod operator_service;
+pub(crate) mod origins;
 pub(crate) mod reads;
 pub(crate) mod recorder;
 mod scatter_gather;
@@ -41,6 +43,7 @@ use thiserror::Error;
 
 use crate::{
     auth::{AuthError, Authorizer},
+    bridge::Bridges,
     cluster::{peer::Peers, raft::Consensus},
     engine::{membership::Cluster, node::NodeError},
     model::Millis,
@@ -55,6 +58,7 @@ pub struct Ops {
     pub(crate) peers: Arc<Peers>,
     pub(crate) group: Arc<dyn Consensus>,
     pub(crate) authorizer: Arc<Authorizer>,
+    pub(crate) bridges: Arc<Bridges>,
     /// `None` if the flight recorder is off.
     recorder: Option<Arc<FlightRecorder>>,
     search: SearchCache,
@@ -105,7 +109,20 @@ impl Ops {
         recorder: Option<Arc<FlightRecorder>>,
     ) -> Arc<Self> {
         let (search, load, scans, config_work) = Default::default();
-        Arc::new(Self { connections, metrics, peers, group, authorizer, recorder, search, load, scans, config_work })
+        let bridges = Bridges::new(connections.clone(), group.clone());
+        Arc::new(Self {
+            bridges,
+            connections,
+            metrics,
+            peers,
+            group,
+            authorizer,
+            recorder,
+            search,
+            load,
+            scans,
+            config_work,
+        })
     }
 
     /// The members of the cluster.

@@ -179,6 +179,10 @@ impl Operator for OperatorService {
         Ok(Response::new(proto::ExamineAnswer { findings: found.into_iter().map(finding).collect() }))
     }
 
+    async fn bridges(&self, _: Request<proto::BridgesRequest>) -> Result<Response<proto::BridgesAnswer>, Status> {
+        Ok(Response::new(proto::BridgesAnswer { reports: encode(&self.0.bridges.reports()) }))
+    }
+
     async fn state(&self, _: Request<proto::StateRequest>) -> Result<Response<proto::StateAnswer>, Status> {
         let StateHash(hash) = self.0.state_hash();
         Ok(Response::new(proto::StateAnswer { hash }))

@@ -212,6 +212,7 @@ impl Server {
         tasks.spawn(until(stop.clone(), udp.clone().send()));
         tasks.spawn(until(stop.clone(), udp.read()));
         tasks.spawn(until(stop.clone(), connections.clone().detect()));
+        tasks.spawn(until(stop.clone(), api.ops.bridges.clone().run(settings.kubernetes.clone())));
         tasks.spawn(until(stop.clone(), upkeep(api.ops.clone())));
         tasks.spawn(until(ended.clone(), runtime.clone().persist_clock_ceiling(data.clone())));
         tasks.spawn(until(stop.clone(), cluster_log::log_changes(runtime.clone(), recorder.clone())));

@@ -49,6 +49,14 @@ impl Default for InstanceForm {
     }
 }
 
+/// Reads an instance in a list of another server.
+pub(crate) fn decode_listed_instance(json: &serde_json::Value, service: &ServiceKey) -> Option<Instance> {
+    let form = InstanceForm { service_name: CompactString::default(), ..InstanceForm::deserialize(json).ok()? };
+    form.check_params().ok()?;
+    let instance = form.into_lenient_instance(service).ok().filter(|instance| instance.weight.is_finite())?;
+    Some(if instance.id.is_pending() { Instance { id: InstanceId::Derived, ..instance } } else { instance })
+}
+
 impl InstanceForm {
     /// The parameter check of Nacos, in its order.
     pub(super) fn check_params(&self) -> Result<(), RequestError> {

@@ -8,12 +8,12 @@ use std::{
 };
 
 use roster::{
-    chaos::envelope,
     proto::{
         Payload,
         bi_request_stream_server::{BiRequestStream, BiRequestStreamServer},
         request_server::{Request as RequestService, RequestServer},
     },
+    wire::envelope,
 };
 use serde_json::{Value, json};
 use tokio::{net::TcpListener, sync::mpsc, task::JoinHandle};

@@ -14,7 +14,7 @@ mod xds;
 use check::Outcome;
 use proptest::{prelude::*, sample::Index};
 use prost::Message;
-use roster::{api::xds::ResourceType, chaos::envelope::payload, proto::xds::DiscoveryRequest};
+use roster::{api::xds::ResourceType, proto::xds::DiscoveryRequest, wire::envelope::payload};
 use samples::SAMPLES;
 use serde_json::{Value, json};
 

@@ -17,6 +17,7 @@ mod frame;
 mod history;
 mod login;
 mod namespaces;
+mod origins;
 mod overview;
 mod problems;
 mod sentence;
@@ -67,7 +68,7 @@ type Renderer = for<'a> fn(&'a Visit) -> BoxFuture<'a, PageResult>;
 
 const OVERVIEW: Renderer = |visit| Box::pin(overview::show(visit));
 
-const PAGES: [(&str, Renderer); 13] = [
+const PAGES: [(&str, Renderer); 14] = [
     (ROOT, OVERVIEW),
     ("/console/services", |visit| Box::pin(services::show(visit))),
     ("/console/service", |visit| Box::pin(service::show(visit))),
@@ -77,6 +78,7 @@ const PAGES: [(&str, Renderer); 13] = [
     ("/console/config", |visit| Box::pin(configs::show(visit))),
     ("/console/problems", |visit| Box::pin(problems::show(visit))),
     ("/console/cluster", |visit| Box::pin(cluster::show(visit))),
+    ("/console/origins", |visit| Box::pin(origins::show(visit))),
     ("/console/namespaces", |visit| Box::pin(namespaces::show(visit))),
     ("/console/users", |visit| Box::pin(accounts::show(visit))),
     ("/console/account", |visit| Box::pin(accounts::own(visit))),

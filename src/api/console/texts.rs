@@ -295,6 +295,27 @@ texts! {
     hours: "h", "小时";
     minutes: "min", "分钟";
     seconds: "s", "秒";
+
+    // Origins.
+    origins: "Origins", "来源";
+    about_origins: "A migration from Nacos, linked sites, and Kubernetes.", "从 Nacos 迁移、已连接的站点和 Kubernetes。";
+    no_origins: "Nothing is imported. Begin with one of these commands:", "没有导入任何内容。请从以下命令之一开始：";
+    copying: "copying", "正在复制";
+    following: "up to date", "已同步";
+    stale: "stale", "已过时";
+    age: "Age of the data", "数据时效";
+    delay: "Delay", "延迟";
+    imported: "Imported", "已导入";
+    held: "Held", "暂时保留";
+    exported: "Exported", "已导出";
+    read_only: "read-only", "只读";
+    differences: "Differences", "差异";
+    on_nacos: "Clients on Nacos", "仍在 Nacos 上的客户端";
+    changed_in: "Configurations are changed in", "配置的修改位置：";
+    switch_configs: "Change them in Roster", "改为在 Roster 中修改";
+    finish: "Finish the migration", "完成迁移";
+    abort: "Go back to Nacos", "回退到 Nacos";
+    unseen: "Roster cannot see the subscribers of", "Roster 无法看到以下来源的订阅者：";
 }
 
 #[cfg(test)]

@@ -11,8 +11,8 @@ use crate::{
     auth::audit::{AuditEntry, differences},
     engine::acl::{AccessTarget, ResourcePath},
     model::{
-        Address, Audience, ConfigKey, HostPort, MetadataOperation, NamespaceOperation, PersistentOperation, Proposal,
-        ServiceKey, limits,
+        Address, Audience, ConfigKey, HostPort, MetadataOperation, NamespaceOperation, OriginOperation,
+        PersistentOperation, Proposal, ServiceKey, limits,
     },
 };
 
@@ -65,6 +65,9 @@ impl AuditedChange {
             }
             Proposal::Namespace(NamespaceOperation::Create(one) | NamespaceOperation::Update(one)) => {
                 Some(format!("namespace {}", one.id))
+            }
+            Proposal::Origin(OriginOperation::Start(origin)) => {
+                Some(format!("origin {} at {}", origin.name, origin.urls().join(", ")))
             }
             Proposal::Namespace(NamespaceOperation::Delete(id)) => Some(format!("namespace {id}")),
             Proposal::Metadata(MetadataOperation::Override { amendments, .. }) => match amendments.as_slice() {

@@ -21,8 +21,18 @@ use crate::{
 /// Limit for the number of parameters. No operation has more than twenty.
 const MOST: usize = 1_000;
 /// Parameters that nobody may read. The text of a config may contain passwords.
-const SECRETS: [&str; 8] =
-    ["encryptedDataKey", "password", "oldPassword", "newPassword", "accessToken", "key", "content", "text"];
+const SECRETS: [&str; 10] = [
+    "encryptedDataKey",
+    "password",
+    "oldPassword",
+    "newPassword",
+    "accessToken",
+    "key",
+    "content",
+    "text",
+    "login",
+    "urls",
+];
 /// Most requests have at most this many parameters.
 const EXPECTED: usize = 16;
 

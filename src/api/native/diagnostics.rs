@@ -53,6 +53,7 @@ pub(crate) async fn explain(context: &Context) -> ApiResult {
             "clusterName": address.cluster,
             "healthy": instance.healthy,
             "enabled": instance.enabled,
+            "origin": instance.origin,
             "weight": instance.weight,
         })
     });

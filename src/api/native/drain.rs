@@ -60,6 +60,7 @@ pub(crate) async fn drain(context: &Context) -> ApiResult {
         "waitingCount": report.waiting_count,
         "readersMillis": report.readers_millis,
         "silentNodes": report.silent_nodes,
+        "unseenOrigins": context.api.bridges.origins().into_iter().map(|origin| origin.name).collect::<Vec<_>>(),
         "downNodes": report.down_nodes,
     })))
 }

@@ -11,6 +11,7 @@ mod diagnostics;
 mod drain;
 mod insight;
 mod naming;
+mod origins;
 mod overrides;
 mod probes;
 mod routes;

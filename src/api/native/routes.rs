@@ -10,8 +10,8 @@ use crate::{
             },
         },
         native::{
-            auth, cluster_admin, cluster_status, configs, diagnostics, drain, insight, naming, overrides, probes,
-            search, service_instances, watch_sse,
+            auth, cluster_admin, cluster_status, configs, diagnostics, drain, insight, naming, origins, overrides,
+            probes, search, service_instances, watch_sse,
         },
     },
     cluster::raft::OPERATION_TIMEOUT,
@@ -144,6 +144,15 @@ routes! {
     Post "/cluster/snapshot" WriteSnapshot cluster_admin::snapshot, [], while_loading: true, timeout: OPERATION;
     Get "/cluster/backup" DownloadBackup cluster_admin::backup, [], while_loading: true, timeout: OPERATION,
         content_type: "application/octet-stream";
+    Get "/origins" ListOrigins origins::list, [origins::CLIENTS];
+    Post "/migration/check" CheckMigration origins::check, origins::MIGRATION, timeout: origins::CHECK_TIMEOUT;
+    Post "/migration/start" StartMigration origins::start, origins::MIGRATION, timeout: OPERATION;
+    Post "/migration/switch-config" SwitchConfigs origins::switch_configs, [origins::BACK, origins::FORCE], timeout: OPERATION;
+    Post "/migration/finish" FinishMigration origins::finish, [origins::FORCE], timeout: OPERATION;
+    Post "/migration/abort" AbortMigration origins::abort, [origins::FORCE], timeout: OPERATION;
+    Post "/sites" LinkSite origins::link, origins::LINK, timeout: OPERATION;
+    Delete "/sites" UnlinkSite origins::unlink, [origins::SITE];
+    Post "/services/sites" SetSitePolicy origins::set_policy, [NAMESPACE, GROUP, SERVICE, origins::POLICY];
     Get "/doctor" Examine diagnostics::doctor, [HERE, RECORDED], while_loading: true;
 
     Get "/access/refusals" ListRefusals auth::refusals, [], while_loading: true;

@@ -22,7 +22,8 @@ use tokio::{net::TcpStream, task::JoinSet, time};
 use super::{closed_loop::RunLength, session::BenchSession};
 use crate::{
     api::http::ContextPath,
-    chaos::client::{CallCounters, CallError, chain},
+    bridge::remote::chain,
+    chaos::client::{CallCounters, CallError},
 };
 use message::{HttpInstance, HttpRequest};
 

@@ -154,13 +154,6 @@ pub(crate) struct ServerResponse {
     pub service_info: Option<ListedService>,
 }
 
-/// The only field of a server's request that is needed to acknowledge it.
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub(crate) struct PushHead {
-    pub request_id: Option<CompactString>,
-}
-
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct PushBody {

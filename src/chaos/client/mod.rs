@@ -4,7 +4,6 @@
 //! The client acknowledges every push and sends the same health checks as the SDKs. It never reconnects, because a new
 //! connection is another client for the server. It never retries, because that would hide errors.
 
-pub mod envelope;
 pub(crate) mod message;
 mod stream;
 mod tally;
@@ -22,16 +21,18 @@ use serde_json::json;
 use tokio::{task::JoinHandle, time};
 use tonic::transport::{Channel, Endpoint};
 
-use self::{
-    envelope::{MESSAGE_LIMIT, open, payload},
-    message::{ClientAction, GROUP, ServerResponse},
-};
+use self::message::{ClientAction, GROUP, ServerResponse};
 pub(crate) use self::{
     message::{ClientInstance, ListedInstance, ListedService},
     stream::{PushCallback, ReceivedPush, ignore_pushes},
     tally::{CallCounters, CallError},
 };
-use crate::proto::request_client::RequestClient;
+use crate::{
+    bridge::remote::chain,
+    model::limits,
+    proto::request_client::RequestClient,
+    wire::envelope::{open, payload},
+};
 
 const HEALTH_CHECK_PERIOD: Duration = Duration::from_secs(5);
 const REGISTRATION_POLL: Duration = Duration::from_millis(10);
@@ -75,7 +76,7 @@ impl NacosClient {
             channel.map_err(|error| CallError::Failed(format!("connect to {}: {}", address.uri, chain(error))))?;
         let deadline = time::Instant::now() + address.timeout;
         let calls = Arc::new(UnaryCalls {
-            grpc: RequestClient::new(channel.clone()).max_decoding_message_size(MESSAGE_LIMIT),
+            grpc: RequestClient::new(channel.clone()).max_decoding_message_size(limits::LARGE_CLIENT_MESSAGE_BYTES),
             timeout: address.timeout,
             token: address.token.clone(),
             tally: Arc::clone(&tally),
@@ -246,11 +247,6 @@ fn view(reply: ServerResponse, service: &str) -> Result<ListedService, CallError
 
 fn elapsed_ms(since: Instant) -> u64 {
     u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX)
-}
-
-/// The error with all its causes. tonic itself says only "transport error".
-pub(crate) fn chain(error: impl Into<anyhow::Error>) -> String {
-    format!("{:#}", error.into())
 }
 
 #[cfg(test)]

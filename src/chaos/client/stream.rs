@@ -1,30 +1,19 @@
-//! The push stream of a client. It sends the set-up message, acknowledges the server's requests, and hands the pushes to the
-//! workload.
+//! Hands the pushes of a client to the workload.
 //!
 //! A push is acknowledged before the workload gets it, so a slow workload never looks like a slow client. A stream that ends
 //! while its client still exists counts as an error.
 
-use std::{
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{sync::Arc, time::Instant};
 
 use bytes::Bytes;
-use prost::Message;
-use tokio::{sync::mpsc, time};
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 
 use super::{
-    envelope::{MESSAGE_LIMIT, open, payload},
-    message::{ListedService, PushBody, PushHead},
+    message::{ListedService, PushBody},
     tally::CallCounters,
 };
-use crate::proto::{Payload, bi_request_stream_client::BiRequestStreamClient};
+use crate::{bridge::nacos::connection::receive_pushes, model::limits};
 
-/// How many acknowledgements may wait to be sent. They wait only if the server stops reading.
-const ACKS_WAITING: usize = 64;
-const ACK_DEADLINE: Duration = Duration::from_secs(5);
 /// The requests of the server that tell of a change.
 const PUSHES: [&str; 2] = ["NotifySubscriberRequest", "ConfigChangeNotifyRequest"];
 
@@ -53,64 +42,12 @@ pub(crate) fn ignore_pushes() -> PushCallback {
 
 /// Reads the stream until it ends or the client aborts this task.
 pub(crate) async fn listen(channel: Channel, tally: Arc<CallCounters>, on_push: PushCallback) {
-    let (acks, outgoing) = mpsc::channel(ACKS_WAITING);
-    let version = env!("CARGO_PKG_VERSION");
-    // Without an ability table the server sends no optional requests.
-    let setup = format!(
-        r#"{{"headers":{{}},"clientVersion":"Roster-Bench:v{version}","labels":{{"source":"sdk","module":"naming"}},"module":"internal"}}"#
-    );
-    if acks.try_send(payload("ConnectionSetupRequest", setup)).is_err() {
-        return;
-    }
-    let mut grpc = BiRequestStreamClient::new(channel).max_decoding_message_size(MESSAGE_LIMIT);
-    // The Java server sends the response headers only with its first push, so this may wait for the whole life of the stream.
-    // The health checks notice if the server is gone.
-    let mut incoming = match grpc.request_bi_stream(ReceiverStream::new(outgoing)).await {
-        Ok(response) => response.into_inner(),
-        Err(status) => {
-            return tally.error(&format!("the server refused the stream: {:?}: {}", status.code(), status.message()));
+    let receive = |kind: &str, body, size| {
+        if let Some(kind) = PUSHES.into_iter().find(|push| *push == kind) {
+            tally.push(size);
+            on_push(ReceivedPush { arrived: Instant::now(), kind, body });
         }
     };
-    loop {
-        match incoming.message().await {
-            Ok(Some(message)) => {
-                if let Err(text) = receive(message, &acks, &tally, &on_push).await {
-                    tally.error(&text);
-                }
-            }
-            Ok(None) => return tally.error("the server ended the stream"),
-            Err(status) => return tally.error(&format!("the stream broke: {:?}: {}", status.code(), status.message())),
-        }
-    }
-}
-
-async fn receive(
-    message: Payload,
-    acks: &mpsc::Sender<Payload>,
-    tally: &CallCounters,
-    on_push: &PushCallback,
-) -> Result<(), String> {
-    let arrived = Instant::now();
-    let size = message.encoded_len();
-    let (kind, body) = open(message);
-    let answer = match kind.as_str() {
-        "NotifySubscriberRequest" => "NotifySubscriberResponse",
-        "ConfigChangeNotifyRequest" => "ConfigChangeNotifyResponse",
-        "ClientDetectionRequest" => "ClientDetectionResponse",
-        "ConnectResetRequest" => "ConnectResetResponse",
-        _ => return Ok(()),
-    };
-    let head: PushHead = serde_json::from_slice(&body).map_err(|error| format!("cannot parse {kind}: {error}"))?;
-    let id = head.request_id.ok_or_else(|| format!("{kind} without requestId"))?;
-    let ack = serde_json::json!({ "resultCode": 200, "errorCode": 0, "success": true, "requestId": id }).to_string();
-    match time::timeout(ACK_DEADLINE, acks.send(payload(answer, ack))).await {
-        Ok(Ok(())) => {}
-        Ok(Err(_)) => return Err(format!("{kind}: the stream closed before the acknowledgement was sent")),
-        Err(_) => return Err(format!("{kind}: the server did not take the acknowledgement in {ACK_DEADLINE:?}")),
-    }
-    if let Some(kind) = PUSHES.into_iter().find(|push| *push == kind) {
-        tally.push(size);
-        on_push(ReceivedPush { arrived, kind, body });
-    }
-    Ok(())
+    let Err(error) = receive_pushes(channel, "Roster-Bench", limits::LARGE_CLIENT_MESSAGE_BYTES, &receive).await;
+    tally.error(&error.to_string());
 }

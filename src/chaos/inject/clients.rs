@@ -14,9 +14,10 @@ use tonic::transport::Endpoint;
 
 use super::{Injection, Injector, name};
 use crate::{
-    chaos::client::{ClientInstance, NacosClient, ServerEndpoint, envelope::payload, ignore_pushes},
+    chaos::client::{ClientInstance, NacosClient, ServerEndpoint, ignore_pushes},
     proto::request_client::RequestClient,
     server::settings::{GRPC_OFFSET, PEER_OFFSET},
+    wire::envelope::payload,
 };
 
 const STORM: usize = 300;

@@ -2,6 +2,7 @@
 
 use std::fs::File;
 
+use crate::engine::state_machine::State;
 use crate::{
     cluster::raft::{GroupError, Status},
     engine::node::Reply,
@@ -39,6 +40,11 @@ pub trait Consensus: Send + Sync {
     /// The state of the group as this node sees it.
     fn status(&self) -> Status {
         Status::default()
+    }
+
+    /// What this node has applied.
+    fn state(&self) -> Result<State, GroupError> {
+        Err(no_members())
     }
 
     /// Changes the members. Returns the id of the member that was added, removed or made the leader.

@@ -16,6 +16,7 @@ use openraft::{
 };
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use crate::engine::state_machine::State;
 use crate::{
     cluster::raft::{
         Consensus, GroupError, MemberChange, Status,
@@ -90,6 +91,10 @@ impl Consensus for Group {
 
     fn status(&self) -> Status {
         Group::status(self)
+    }
+
+    fn state(&self) -> Result<State, GroupError> {
+        Ok(self.running().map_err(GroupError::Unavailable)?.shared.current().state)
     }
 
     async fn change_members(&self, change: MemberChange) -> Result<u64, GroupError> {

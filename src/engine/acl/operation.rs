@@ -347,6 +347,24 @@ operations! {
     WriteSnapshot "writeSnapshot" Admin, Audited;
     /// Returns all persistent data, with the hashes of passwords and the keys for tokens.
     DownloadBackup "downloadBackup" Admin, Audited;
+    /// Returns the state of the migration, of linked sites and of the bridge to Kubernetes.
+    ListOrigins "listOrigins" Admin;
+    /// Reads a Nacos, and returns what it has and what cannot move. Changes nothing.
+    CheckMigration "checkMigration" Admin;
+    /// Starts a migration from Nacos, or changes its settings.
+    StartMigration "startMigration" Admin, Audited;
+    /// From now on configs are changed in Roster, and copied to Nacos.
+    SwitchConfigs "switchConfigs" Admin, Audited;
+    /// Ends the migration when no client uses Nacos any more.
+    FinishMigration "finishMigration" Admin, Audited;
+    /// Ends the migration when all clients are back on Nacos.
+    AbortMigration "abortMigration" Admin, Audited;
+    /// Follows another site, or changes the settings of its link.
+    LinkSite "linkSite" Admin, Audited;
+    /// Ends the link to a site, and removes its instances.
+    UnlinkSite "unlinkSite" Admin, Audited;
+    /// Sets which sites the callers of a service get.
+    SetSitePolicy "setSitePolicy" Write(Service), Audited GetService;
     /// Creates a user.
     CreateUser "createUser" Admin, Audited;
     /// Creates the first admin, if there is none.

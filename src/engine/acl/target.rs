@@ -138,9 +138,12 @@ impl Protected for Proposal {
             Self::Requested(_, change) => change.target(),
             Self::Access(AccessOperation::SetPassword(user)) => AccessTarget::Account(user.name.clone()),
             Self::Access(AccessOperation::LogOut(user, _)) => AccessTarget::Account(user.clone()),
-            Self::Access(_) | Self::Namespace(_) | Self::Switch(_) | Self::Forget(_) | Self::RaiseVersion(_) => {
-                AccessTarget::Server
-            }
+            Self::Access(_)
+            | Self::Namespace(_)
+            | Self::Switch(_)
+            | Self::Forget(_)
+            | Self::RaiseVersion(_)
+            | Self::Origin(_) => AccessTarget::Server,
         }
     }
 }

@@ -2,6 +2,8 @@
 
 use compact_str::CompactString;
 
+use crate::engine::membership::responsible_node::weight;
+use crate::model::Address;
 use crate::{
     engine::membership::responsible_node::responsible,
     model::{ClientId, Incarnation, NodeId},
@@ -61,6 +63,15 @@ impl Cluster {
         let this = (self.phase == Phase::Serving).then_some(self.this.node);
         let others = self.peers.iter().filter(|peer| peer.takes_clients()).filter_map(Peer::id);
         responsible(client, others.chain(this)).unwrap_or(self.this.node)
+    }
+
+    /// How many of the nodes that this one hears come before it for an origin. The first one follows the origin, so each part of
+    /// a split cluster does. None unless this node serves.
+    pub fn rank_for(&self, origin: &str) -> Option<usize> {
+        let client = ClientId::imported(origin, &Address::default());
+        let heard = self.peers.iter().filter(|peer| peer.state == MemberState::Up && peer.takes_clients());
+        let before = heard.filter_map(Peer::id).filter(|node| weight(&client, *node) > weight(&client, self.this.node));
+        (self.phase == Phase::Serving).then(|| before.count())
     }
 
     /// Whether a life of a node goes on: the node is neither down nor leaving, and did not restart.

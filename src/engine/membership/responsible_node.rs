@@ -2,7 +2,8 @@
 //!
 //! This is rendezvous hashing: each node has a weight for each client, and the node with the greatest weight is responsible.
 //! When a node dies, only its own clients move. The weight is XXH3 with 64 bits over the 16 bytes of the node's id, big endian,
-//! and the client's id. All nodes must compute the same, see the test vectors.
+//! and the client's id. All nodes must compute the same, see the test vectors. For an imported instance its origin stands
+//! for the id, so that one node has all instances of an origin.
 
 use xxhash_rust::xxh3::Xxh3;
 
@@ -13,10 +14,10 @@ pub(crate) fn responsible(client: &ClientId, nodes: impl IntoIterator<Item = Nod
     nodes.into_iter().max_by_key(|node| (weight(client, *node), *node))
 }
 
-fn weight(client: &ClientId, node: NodeId) -> u64 {
+pub(super) fn weight(client: &ClientId, node: NodeId) -> u64 {
     let mut hash = Xxh3::new();
     hash.update(&node.0.to_be_bytes());
-    hash.update(client.as_str().as_bytes());
+    hash.update(client.origin().unwrap_or(client.as_str()).as_bytes());
     hash.digest()
 }
 

@@ -28,6 +28,10 @@ impl Node {
                 CommittedChange::Put(CommittedValue::Switch(switch)) => self.switch(|all| all.set(switch)),
                 CommittedChange::Gone(CommittedKey::Switch(name)) => self.switch(|all| all.reset(&name)),
                 CommittedChange::Put(CommittedValue::ClusterVersion(version)) => self.cluster_version = version,
+                CommittedChange::Put(CommittedValue::Origin(origin)) => {
+                    self.reader.set_origin(*origin);
+                    self.registry.set_origins(now.tick, self.reader.origins().values());
+                }
                 change if self.reader.change_access(&change) => {}
                 change if let Some(change) = self.reader.change_configs(&change) => self.config_changed(now, change),
                 change => {

@@ -79,7 +79,7 @@ impl Node {
             }
             WriteOperation::Beat(instance) => self.beat(now, &client, &service, instance),
             WriteOperation::Deregister => {
-                self.deregister(now, &client, &service, by.map_or(Cause::Client, Cause::Request))
+                self.deregister(now, &client, &service, by.map_or_else(|| Cause::of_write(&client), Cause::Request))
             }
         };
         if let Some(before) = overridden {
@@ -102,7 +102,7 @@ impl Node {
         let rank = self.rank(now, client, service, &content);
         let publication = Publication { published, rank, beating, content };
         let register = |registry: &mut Registry| registry.register(client, service, publication);
-        let (service, client) = self.change(now, Cause::Client, register)?;
+        let (service, client) = self.change(now, Cause::of_write(client), register)?;
         // Not left to the changes of the registry: the same content again is no change, but it may begin or stop to beat.
         if beating {
             self.beats.watch(now.tick, service, client, &self.registry);

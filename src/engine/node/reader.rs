@@ -12,6 +12,7 @@ use std::{
 use compact_str::CompactString;
 use parking_lot::RwLock;
 
+use crate::model::Origin;
 use crate::{
     engine::{
         acl::AccessRules,
@@ -31,6 +32,7 @@ pub struct Reader {
     clock: SharedClock,
     switches: RwLock<Arc<Switches>>,
     namespaces: RwLock<Arc<Namespaces>>,
+    origins: RwLock<Arc<BTreeMap<CompactString, Origin>>>,
     access: RwLock<Arc<AccessRules>>,
     configs: RwLock<Configs>,
     recovering: AtomicBool,
@@ -64,6 +66,7 @@ impl Reader {
             clock,
             switches: RwLock::default(),
             namespaces: RwLock::default(),
+            origins: RwLock::default(),
             access: RwLock::default(),
             configs: RwLock::new(Configs::new(limits)),
             recovering: AtomicBool::new(false),
@@ -113,6 +116,15 @@ impl Reader {
     /// Applies a change of a config. `None` if the change is about something else.
     pub(super) fn change_configs(&self, change: &CommittedChange) -> Option<ConfigChange> {
         self.configs.write().change(change)
+    }
+
+    /// All origins by name, also those that have ended. While the node recovers they may be old.
+    pub fn origins(&self) -> Arc<BTreeMap<CompactString, Origin>> {
+        self.origins.read().clone()
+    }
+
+    pub(super) fn set_origin(&self, origin: Origin) {
+        Arc::make_mut(&mut self.origins.write()).insert(origin.name.clone(), origin);
     }
 
     pub(super) fn change_switches(&self, change: impl FnOnce(&mut Switches)) {

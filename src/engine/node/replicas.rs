@@ -27,8 +27,8 @@ impl Node {
         if !self.clock.lock().is_skewed(now, state.version.heard) {
             self.registry.advance(now.tick, state.version.heard);
         }
-        let is_by_client =
-            state.publication.is_some() || matches!(state.ended, Some(Cause::Client | Cause::Request(_)));
+        let is_by_client = state.publication.is_some()
+            || matches!(state.ended, Some(Cause::Client | Cause::Request(_) | Cause::Origin(_)));
         let overridden = self.registry.overridden(service, client).filter(|_| is_by_client);
         let location = match &state.publication {
             Some(publication) => Some(self.change(now, cause, |registry| {

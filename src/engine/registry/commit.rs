@@ -25,10 +25,15 @@ impl Registry {
     /// Changes a service. No reader sees it before the history has the change. If its revision changes, the node is told.
     pub(super) fn commit<T>(&mut self, number: ServiceNo, change: impl FnOnce(ServiceCommit<'_>) -> T) -> T {
         let revision = self.next_revision();
-        let Self { services, recorder: history, trace, statuses, .. } = self;
+        let Self { services, recorder: history, trace, statuses, failover, .. } = self;
         let service = &services[number.slot()];
         let mut view = service.lock();
         let result = change(ServiceCommit { key: &service.key, view: &mut view, revision, history, trace, statuses });
+        failover.follow(
+            self.now,
+            number,
+            ServiceCommit { key: &service.key, view: &mut view, revision, history, trace, statuses },
+        );
         self.views.history.lock().extend(history);
         if view.revision == revision {
             self.changes.push(Change::ServiceChanged(number));
@@ -43,6 +48,9 @@ impl Registry {
         publisher: Option<&SharedPublisher>,
     ) -> Option<SharedPublisher> {
         let now = self.now;
+        if self.client(client).id.site().is_some() {
+            self.failover.count_import(number, self.publisher(number, client).is_some(), publisher.is_some());
+        }
         let before = self.commit(number, |ServiceCommit { key, view, revision, history, trace, statuses }| {
             let before = view.replace(client, publisher);
             view.follow_presence(now, before.iter().chain(publisher).flat_map(|publisher| publisher.instances()));

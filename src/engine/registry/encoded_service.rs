@@ -85,7 +85,7 @@ impl ListWriter {
         client: &ClientId,
         instance: &Instance,
     ) -> Option<EncodedHost> {
-        let json = instance.enabled.then(|| self.next())?;
+        let json = view.serves(instance).then(|| self.next())?;
         let start = json.len();
         encode_host(json, key, instance, instance.healthy, !client.is_persistent());
         let labels = RequiredLabels::new(view.common_labels(), |label| instance.metadata.get(label));

@@ -176,6 +176,11 @@ pub(super) struct HistoryWriter {
 }
 
 impl HistoryWriter {
+    /// What this commit has changed so far.
+    pub(super) fn deltas(&self) -> impl Iterator<Item = &ServiceDelta> {
+        self.noted.iter().map(|entry| &entry.changed)
+    }
+
     /// A client publishes `now` instead of `before`. The view has it already. `forgotten` is the sum of the hashes of health statuses
     /// that ended with that.
     pub(super) fn published(

@@ -52,6 +52,10 @@ impl Registry {
     /// it again at `Registry::next_due`.
     pub fn expire(&mut self) {
         for _ in 0..limits::EXPIRED_PER_POLL {
+            let Some((number, ())) = self.failover.due.pop_due(self.now) else { break };
+            self.commit(number, |_| ());
+        }
+        for _ in 0..limits::EXPIRED_PER_POLL {
             let Some((number, ())) = self.empty.pop_due(self.now) else { break };
             self.set_listed(number, false);
             if let Some(record) = &mut self.service(number).lock().record {

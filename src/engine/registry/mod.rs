@@ -11,6 +11,7 @@
 //! - `config_listeners.rs`: clients listen to configs.
 //! - `committed.rs`: persistent instances, and what operators set. `proposals.rs` checks both before they are proposed.
 //! - `overrides.rs`: what operators set on an instance ends with its deregistration.
+//! - `failover.rs`: which site the callers of a service get.
 //! - `lifecycle.rs`: services are added, listed and removed.
 //! - `trace.rs`: what happens, for the flight recorder.
 
@@ -28,6 +29,7 @@ mod encoded_service;
 mod encodings;
 #[cfg(test)]
 mod encodings_test;
+mod failover;
 mod health_status;
 #[cfg(test)]
 mod health_status_test;
@@ -150,6 +152,7 @@ pub struct Registry {
     selecting: BTreeSet<ServiceNo>,
     /// What health checks found out.
     statuses: health_status::HealthStatuses,
+    failover: failover::Failover,
     /// The last revision of a service.
     revision: HybridTime,
     recorder: HistoryWriter,
@@ -183,6 +186,7 @@ impl Registry {
             ended_overrides: BTreeMap::new(),
             selecting: BTreeSet::new(),
             statuses: health_status::HealthStatuses::default(),
+            failover: failover::Failover::default(),
             revision: HybridTime::default(),
             recorder: HistoryWriter::default(),
             trace: trace::Trace::default(),
@@ -347,6 +351,6 @@ impl Registry {
     /// When [`Registry::expire`] has something to do.
     pub(crate) fn next_due(&self) -> Option<Tick> {
         let leaving = (!self.leaving.is_empty()).then_some(Tick(0));
-        [leaving, self.empty.next_due()].into_iter().flatten().min()
+        [leaving, self.empty.next_due(), self.failover.due.next_due()].into_iter().flatten().min()
     }
 }

@@ -24,7 +24,9 @@ impl Registry {
             Proposal::Metadata(operation) => self.validate_operation(operation),
             Proposal::Instance(PersistentOperation::Register { service, .. }) => {
                 let listed = self.listed(service);
-                let is_ephemeral = listed.is_some_and(|number| self.service(number).lock().ephemeral);
+                let is_ephemeral = listed
+                    .map(|number| self.service(number).lock())
+                    .is_some_and(|view| view.ephemeral && !view.has_only_imports());
                 if is_ephemeral { Err(RegistryError::IsEphemeral(service.clone())) } else { Ok(true) }
             }
             _ => Ok(true),

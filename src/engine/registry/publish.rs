@@ -14,7 +14,8 @@ impl Registry {
         service: &ServiceKey,
         publication: Publication,
     ) -> Result<(ServiceNo, ClientNo), RegistryError> {
-        let found = self.find_ephemeral(service, &publication)?;
+        let found =
+            if client.origin().is_some() { self.find(service) } else { self.find_ephemeral(service, &publication)? };
         let known = self.connected(client).ok();
         let before = found.zip(known).and_then(|(service, client)| self.publisher(service, client));
         let client = match known {
@@ -83,11 +84,16 @@ impl Registry {
             }
             return;
         }
-        let (is_first, is_new) = (service.publications.is_empty(), !service.listed);
-        if is_new {
-            service.ephemeral = !now.client.id.is_persistent();
-        }
+        let is_persistent = now.client.id.is_persistent();
+        let changes_kind = is_persistent && service.ephemeral && service.has_only_imports();
+        let (is_first, is_new) = (service.publications.is_empty(), !service.listed || changes_kind);
         drop(service);
+        if changes_kind {
+            self.set_listed(number, false);
+        }
+        if is_new {
+            self.service(number).lock().ephemeral = !is_persistent;
+        }
         self.changes.extend([Change::ClientRegistered, changed]);
         match self.commit_publisher((number, client), Some(&now)) {
             Some(replaced) => self.ended.push((number, replaced)),

@@ -15,6 +15,7 @@ use compact_str::CompactString;
 use imbl::OrdMap;
 use parking_lot::{Mutex, MutexGuard};
 
+use crate::engine::registry::failover::ServedSites;
 use crate::{
     engine::registry::{
         Client, ClientNo, StateHash, addresses::Addresses, encodings::CacheEntry, health_status::HashedStatus,
@@ -99,9 +100,11 @@ impl Publisher {
         self.publication.content.instances()
     }
 
-    /// Of two publishers of an address, lists show the greater one. It is the same on all nodes.
-    pub fn order(&self) -> (SteadyTime, HybridTime, &ClientId) {
-        (self.publication.rank, self.publication.published, &self.client.id)
+    /// Of two publishers of an address, lists show the greater one. It is the same on all nodes. A direct registration is greater
+    /// than an import, and the own site greater than another.
+    pub fn order(&self) -> (bool, bool, SteadyTime, HybridTime, &ClientId) {
+        let id = &self.client.id;
+        (id.origin().is_none(), id.site().is_none(), self.publication.rank, self.publication.published, id)
     }
 }
 
@@ -170,6 +173,7 @@ pub struct ServiceView {
     /// What operators set on it.
     pub(super) record: Option<Arc<ServiceRecord>>,
     pub(super) addresses: Addresses,
+    pub(super) sites: ServedSites,
     /// The last change in the history.
     pub(super) marked: u64,
     /// The hash of all that watchers see of it.
@@ -192,6 +196,7 @@ impl ServiceView {
             statuses: OrdMap::new(),
             record: None,
             addresses: Addresses::default(),
+            sites: ServedSites::Own,
             marked: 0,
             hash: StateHash::default(),
         }
@@ -227,6 +232,11 @@ impl ServiceView {
         self.instances = self.instances + now.len() - before.len();
         self.index(client, before, now);
         replaced
+    }
+
+    /// Whether it has instances, and all are imported. These do not decide whether it is ephemeral.
+    pub(crate) fn has_only_imports(&self) -> bool {
+        self.instances > 0 && self.publications.values().all(|publisher| publisher.client.id.origin().is_some())
     }
 
     /// Whether the service can be removed.

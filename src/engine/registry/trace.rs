@@ -86,7 +86,11 @@ impl Trace {
         before: Option<&SharedPublisher>,
         now: Option<&SharedPublisher>,
     ) {
-        if !self.is_on || self.cause == Cause::Loaded {
+        // Another site records its own instances.
+        if !self.is_on
+            || self.cause == Cause::Loaded
+            || before.or(now).is_some_and(|one| one.client.id.site().is_some())
+        {
             return;
         }
         let weight = [before, now].into_iter().flatten().map(|publisher| publisher.instances().len()).sum();
@@ -111,6 +115,13 @@ impl Trace {
     /// A registration gets what was set on its address before.
     pub(super) fn inherited(&mut self, at: HybridTime, service: &Arc<ServiceKey>, address: Address, value: &Override) {
         self.add(at, service, 0, || TraceKind::of(Some(address), EventKind::Inherited(value.clone())));
+    }
+
+    /// The callers of a service get this site from now on, or their own.
+    pub(super) fn failover(&mut self, at: HybridTime, service: &Arc<ServiceKey>, site: Option<&str>) {
+        if self.cause != Cause::Loaded {
+            self.add(at, service, 0, || TraceKind::of(None, EventKind::Failover(site.map(Into::into))));
+        }
     }
 
     /// Lists of services show a service from now on, or not any more.

@@ -71,9 +71,12 @@ impl ServiceView {
         newest.map(|(publisher, instance)| (&publisher.client.id, self.shown(publisher, instance)))
     }
 
-    /// The healthy instances as their clients publish them, each with the time of its registration. Disabled ones are among them.
+    /// The healthy instances as their clients publish them, each with the time of its registration. Disabled ones are among them,
+    /// and those of other sites are not.
     pub(crate) fn healthy(&self) -> impl Iterator<Item = (&Instance, HybridTime)> {
-        let healthy = self.newest().into_values().filter(|(publisher, instance)| self.is_healthy(publisher, instance));
+        let healthy = self.newest().into_values().filter(|(publisher, instance)| {
+            publisher.client.id.site().is_none() && self.is_healthy(publisher, instance)
+        });
         healthy.map(|(publisher, instance)| (instance, publisher.publication.published))
     }
 
@@ -92,7 +95,7 @@ impl ServiceView {
     /// The newest instance at each address, with its publisher.
     fn newest(&self) -> BTreeMap<InstanceAddress<'_>, (&Publisher, &Instance)> {
         let mut newest: BTreeMap<_, (&Publisher, &Instance)> = BTreeMap::new();
-        for publisher in self.publications.values() {
+        for publisher in self.publications.values().filter(|publisher| self.sites.shows(&publisher.client.id)) {
             steps::count(publisher.instances().len());
             for instance in publisher.instances() {
                 match newest.entry(instance.address()) {
@@ -118,7 +121,9 @@ impl ServiceView {
 
     /// Within one batch the last one counts.
     fn newest_at<'a>(&'a self, address: &'a Address) -> Option<(&'a Publisher, &'a Instance)> {
-        self.at(address.parts()).max_by_key(|(publisher, _)| publisher.order())
+        self.at(address.parts())
+            .filter(|(publisher, _)| self.sites.shows(&publisher.client.id))
+            .max_by_key(|(publisher, _)| publisher.order())
     }
 
     /// Who publishes the visible instance at an address.
@@ -133,7 +138,7 @@ impl ServiceView {
     }
 
     /// Applies what operators set on the instance, and what health checks found out.
-    fn shown<'a>(&'a self, publisher: &Publisher, instance: &'a Instance) -> Cow<'a, Instance> {
+    pub(super) fn shown<'a>(&'a self, publisher: &Publisher, instance: &'a Instance) -> Cow<'a, Instance> {
         let mut shown = match &self.record {
             None => Cow::Borrowed(instance),
             Some(record) => record.shown(instance, publisher.publication.published),
@@ -186,7 +191,7 @@ impl ServiceView {
 
     /// The instances that clients shall call: those that lists show as healthy, and that have a weight.
     pub(crate) fn callable(&self) -> Vec<Cow<'_, Instance>> {
-        let mut shown: Vec<_> = self.visible().map(|(_, instance)| instance).filter(|one| one.enabled).collect();
+        let mut shown: Vec<_> = self.visible().map(|(_, instance)| instance).filter(|one| self.serves(one)).collect();
         let protected = is_protected(self.threshold(), shown.iter().filter(|one| one.healthy).count(), shown.len());
         shown.retain(|instance| (instance.healthy || protected) && instance.weight > 0.0);
         shown

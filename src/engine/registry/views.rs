@@ -13,6 +13,7 @@ use std::{
 use compact_str::CompactString;
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 
+use crate::model::{Address, Instance};
 use crate::{
     engine::registry::{
         Client, ClientNo, Service, ServiceNo, ServiceView, StateHash, directory::Directory, encodings::Encodings,
@@ -243,6 +244,26 @@ impl Views {
             last = found.next();
             last.clone()
         })
+    }
+
+    /// Whether an origin has instances here.
+    pub fn has_imports(&self, origin: &str) -> bool {
+        let first = ClientId::imported(origin, &Address::default());
+        self.index.read().clients.range(first..).find_map(|(id, _)| id.origin()) == Some(origin)
+    }
+
+    /// Whether an origin has exactly this instance at an address of a service, or none.
+    pub(crate) fn is_imported(
+        &self,
+        origin: &str,
+        key: &ServiceKey,
+        address: &Address,
+        instance: Option<&Instance>,
+    ) -> bool {
+        let Some(service) = self.find(key) else { return instance.is_none() };
+        let view = service.lock();
+        view.at(address.parts()).find_map(|(by, found)| (by.client.id.origin() == Some(origin)).then_some(found))
+            == instance
     }
 
     /// What a client does.

@@ -131,6 +131,12 @@ impl WatchScope {
         })
     }
 
+    /// All services.
+    pub(crate) fn everything() -> Self {
+        let [namespace, group, name] = ["*"; 3].map(NamePart::parse);
+        Self { namespace, group, name }
+    }
+
     /// Whether a service is in it.
     pub fn matches(&self, service: &ServiceKey) -> bool {
         self.namespace.matches(&service.namespace)

@@ -44,13 +44,14 @@ pub(super) struct Edit<'a> {
 }
 
 impl Edit<'_> {
-    fn decide(&mut self, proposal: Proposal) -> Outcome {
+    pub(super) fn decide(&mut self, proposal: Proposal) -> Outcome {
         match proposal {
             Proposal::Instance(operation) => return self.instance(operation),
             Proposal::Metadata(operation) => return self.metadata(operation),
             Proposal::Namespace(operation) => return self.namespace(operation),
             Proposal::Access(operation) => return self.access(operation),
             Proposal::Config(operation) => return self.config(operation),
+            Proposal::Origin(operation) => return self.origin(operation),
             Proposal::Requested(by, change) => {
                 let outcome = self.decide(*change);
                 let requested = |change| CommittedChange::Requested(by.clone(), Box::new(change));

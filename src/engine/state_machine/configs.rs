@@ -97,6 +97,19 @@ impl Edit<'_> {
         Ok(())
     }
 
+    /// Adds a version that ended in another registry.
+    pub(super) fn archive(&mut self, FormerConfig { end, mut config }: FormerConfig) {
+        let is_it = |until| match self.state.get(&CommittedKey::FormerConfig(config.key.clone(), until)) {
+            Some(CommittedValue::FormerConfig(known)) => (&known.end.by, &known.config.md5) == (&end.by, &config.md5),
+            _ => false,
+        };
+        if !self.state.former_configs(&config.key).any(is_it) {
+            config.revision = self.next_revision();
+            self.state.turn += 1;
+            self.add_former_version(config, end.by, end.is_removal);
+        }
+    }
+
     /// The revision of what this proposal changes.
     fn next_revision(&self) -> u64 {
         self.state.turn + 1

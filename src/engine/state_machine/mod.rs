@@ -15,6 +15,7 @@ mod configs;
 mod configs_test;
 mod deduplication;
 mod instances;
+mod origins;
 #[cfg(test)]
 mod standalone;
 mod state;

@@ -40,20 +40,21 @@ impl<K, T> Default for DelayedTasks<K, T> {
     }
 }
 
-impl<K: Ord + Copy, T: Task> DelayedTasks<K, T> {
+#[expect(clippy::needless_pass_by_value, reason = "nearly all keys are numbers")]
+impl<K: Ord + Clone, T: Task> DelayedTasks<K, T> {
     /// Adds `task` for `key`, due at `at`. If the key has a task, the two merge and the earlier due time stays.
     pub(crate) fn add(&mut self, key: K, task: T, at: Tick) {
         steps::count(1);
         let at = Tick(at.0.saturating_sub(self.postponed));
         match self.tasks.get_mut(&key) {
             None => {
-                self.tasks.insert(key, (at, task));
+                self.tasks.insert(key.clone(), (at, task));
                 self.due.insert((at, key));
             }
             Some((due, present)) => {
                 present.merge(task);
                 if at < *due {
-                    self.due.remove(&(*due, key));
+                    self.due.remove(&(*due, key.clone()));
                     *due = at;
                     self.due.insert((at, key));
                 }
@@ -64,7 +65,7 @@ impl<K: Ord + Copy, T: Task> DelayedTasks<K, T> {
     /// Takes the task that has been due longest, if one is due at `now`.
     pub(crate) fn pop_due(&mut self, now: Tick) -> Option<(K, T)> {
         steps::count(1);
-        let (at, key) = *self.due.first()?;
+        let (at, key) = self.due.first()?.clone();
         if at + self.postponed > now {
             return None;
         }
@@ -94,7 +95,7 @@ impl<K: Ord + Copy, T: Task> DelayedTasks<K, T> {
 
     /// All keys, each with the time when its task is due.
     pub(crate) fn all(&self) -> impl Iterator<Item = (K, Tick)> + '_ {
-        self.tasks.iter().inspect(|_| steps::count(1)).map(|(key, (at, _))| (*key, *at + self.postponed))
+        self.tasks.iter().inspect(|_| steps::count(1)).map(|(key, (at, _))| (key.clone(), *at + self.postponed))
     }
 
     /// When the task of `key` is due.
@@ -131,7 +132,7 @@ impl<K: Ord + Copy, T: Task> DelayedTasks<K, T> {
     pub(crate) fn assert_invariants(&self) {
         assert_eq!(self.tasks.len(), self.due.len(), "every task has one due time");
         for (key, (at, _)) in &self.tasks {
-            assert!(self.due.contains(&(*at, *key)), "a task's due time is in the order");
+            assert!(self.due.contains(&(*at, key.clone())), "a task's due time is in the order");
         }
     }
 }

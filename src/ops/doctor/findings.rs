@@ -4,13 +4,14 @@ use std::{sync::Arc, time::Duration};
 
 use crate::{
     auth::Refusal,
+    bridge::task::{BridgeReport, Direction},
     cluster::raft::{MemberStatus, Status},
     engine::{
         membership::Peer,
         node::MemberDetail,
         registry::{Service, Views},
     },
-    model::{DEFAULT_GROUP, DEFAULT_NAMESPACE, Language, Millis, ServiceKey, limits, phrase},
+    model::{DEFAULT_GROUP, DEFAULT_NAMESPACE, Language, Millis, Origin, ServiceKey, limits, phrase},
     ops::{
         Ops, OpsError,
         recorder::FlappingInstance,
@@ -134,6 +135,45 @@ fn of_group(language: Language, group: &Status) -> Option<Finding> {
             ),
         )
     })
+}
+
+/// An origin that this node does not hear, or that differs from Roster.
+fn of_bridge(language: Language, report: BridgeReport) -> Option<Finding> {
+    let BridgeReport { origin, age, error, difference_count: count, differences, .. } = report;
+    let (seconds, why) = (age / 1_000, error.map(|error| format!(": {error}")).unwrap_or_default());
+    let (kind, problem) = match (report.is_stale, report.direction) {
+        (true, Direction::Import) => (
+            "origin_stale",
+            phrase!(
+                language,
+                "the list of {origin} is stale, and {seconds} s old{why}",
+                "{origin} 的列表已过时 {seconds} 秒{why}"
+            ),
+        ),
+        (true, Direction::Export) => (
+            "export_fails",
+            phrase!(
+                language,
+                "this node cannot mirror instances to {origin}{why}",
+                "此节点无法将实例镜像到 {origin}{why}"
+            ),
+        ),
+        (false, _) => {
+            let first = differences.first()?;
+            (
+                "origin_differs",
+                phrase!(
+                    language,
+                    "{count} things differ from {origin}, such as {first}",
+                    "与 {origin} 有 {count} 处差异，例如 {first}"
+                ),
+            )
+        }
+    };
+    let command = if origin == Origin::NACOS { "roster migrate status" } else { "roster site status" };
+    let advice =
+        phrase!(language, "See `{command}`. The last list stays in use.", "请查看 `{command}`。最后的列表仍在使用。");
+    Some(Finding::new(report.is_stale, kind, problem, advice))
 }
 
 /// An upgrade that is not finished.
@@ -334,6 +374,7 @@ impl Ops {
         all.extend(
             of_group(language, &group).into_iter().chain(group.member.and_then(|member| of_version(language, &member))),
         );
+        all.extend(self.bridges.reports().into_iter().filter_map(|report| of_bridge(language, report)));
         let refusals = self.authorizer.refusals();
         all.extend(refusals.iter().filter_map(|refusal| of_refusal(language, time, refusal)).take(NAMED));
         let now = Duration::from_millis(time);

@@ -28,7 +28,7 @@ pub(crate) struct ExplainScope {
 }
 
 /// An instance as it is registered now.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct InstanceState {
     /// When it was registered, in milliseconds since 1970. None for a persistent instance, whose registration has no time.
     pub since: Option<Millis>,
@@ -38,6 +38,12 @@ pub(crate) struct InstanceState {
     pub enabled: bool,
     /// Programs call instances with a greater weight more often, and those with weight 0 never.
     pub weight: f64,
+    /// Where it is imported from.
+    pub origin: Option<CompactString>,
+    /// When that origin was heard last, if its list is stale.
+    pub stale_since: Option<Millis>,
+    /// The site that callers get instead of it.
+    pub reserve: Option<CompactString>,
 }
 
 /// Answers in a sentence for each instance, first for those that are missing. `now` has the instances that are registered.
@@ -69,7 +75,18 @@ pub(crate) fn answer(
             ),
         }
     });
-    let here = now.iter().map(|(place, shown)| state(timeline, place, shown));
+    let here = now.iter().map(|(place, shown)| {
+        let origin =
+            shown.origin.as_ref().map(|origin| phrase!(language, "Its origin is {origin}.", "它的来源是 {origin}。"));
+        let stale = shown
+            .stale_since
+            .map(time)
+            .map(|at| phrase!(language, "That list is stale since {at}.", "该列表自 {at} 起已过时。"));
+        let reserve = shown.reserve.as_deref().map(|site| super::sentence::describe_failover(language, Some(site)));
+        language.join(
+            &[state(timeline, place, shown)].into_iter().chain(origin).chain(stale).chain(reserve).collect::<Vec<_>>(),
+        )
+    });
     let mut all: Vec<String> = gone.chain(here).collect();
     if all.len() > DESCRIBED {
         let more = all.len() - DESCRIBED;

@@ -198,6 +198,7 @@ fn identify(event: &Event) -> (Option<u64>, bool) {
         EventKind::Listed(listed) => (9, "", u64::from(*listed), false),
         EventKind::Configured(_) => (10, "", 0, false),
         EventKind::Member(address, change) => (11, address.as_str(), *change as u64, false),
+        EventKind::Failover(site) => (13, site.as_deref().unwrap_or_default(), 0, false),
         EventKind::Inherited(_)
         | EventKind::Pushed { .. }
         | EventKind::Acknowledged { .. }

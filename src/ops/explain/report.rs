@@ -10,7 +10,7 @@ use crate::{
         acl::OperationId,
         registry::{ServiceView, address},
     },
-    model::{Address, Language, Millis, NodeId, ServiceKey},
+    model::{Address, Language, Millis, NodeId, Origin, ServiceKey},
     ops::{
         Ops, OpsError,
         explain::{ExplainScope, InstanceKey, InstanceState, NodeEvents, Timeline, answer},
@@ -131,10 +131,13 @@ impl Ops {
                 self.with_index(principal, true, move |search, _| search.all(&start)).await?
             }
         };
-        let mut all = BTreeMap::new();
+        let (mut all, origins) = (BTreeMap::new(), self.bridges.origins());
         for key in services.iter().filter_map(|key| principal.filter(OperationId::Explain, &**key)) {
             if let Some((service, view)) = self.service(&key)? {
-                all.extend(shown(&view, filter, ahead).map(|(address, shown)| ((service.key.clone(), address), shown)));
+                all.extend(
+                    shown(&view, &origins, filter, ahead)
+                        .map(|(address, shown)| ((service.key.clone(), address), shown)),
+                );
             }
         }
         Ok(all)
@@ -143,6 +146,7 @@ impl Ops {
 
 fn shown<'a>(
     view: &'a ServiceView,
+    origins: &'a [Origin],
     filter: &EventFilter,
     ahead: Millis,
 ) -> impl Iterator<Item = (Address, InstanceState)> + 'a {
@@ -157,10 +161,20 @@ fn shown<'a>(
         }
     }
     since.into_iter().filter_map(move |(address, since)| {
-        let (_, instance) = view.instance(&address)?;
+        let (client, instance) = view.instance(&address)?;
         let since = (since.millis() > 0).then(|| since.millis().saturating_sub(ahead));
-        let shown =
-            InstanceState { since, healthy: instance.healthy, enabled: instance.enabled, weight: instance.weight };
+        let shown = InstanceState {
+            since,
+            healthy: instance.healthy,
+            enabled: instance.enabled,
+            weight: instance.weight,
+            origin: client.origin().map(Into::into),
+            stale_since: origins
+                .iter()
+                .find(|origin| client.origin() == Some(&origin.name))
+                .and_then(|origin| origin.stale_since),
+            reserve: view.reserve().filter(|_| instance.enabled && !view.serves(&instance)).map(Into::into),
+        };
         Some((address, shown))
     })
 }

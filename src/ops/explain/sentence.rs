@@ -32,6 +32,7 @@ pub(crate) fn span(language: Language, millis: Millis) -> String {
 fn client(language: Language, client: &ClientId) -> String {
     let (host, port) = client.host_port();
     match client.is_address() {
+        _ if let Some(origin) = client.origin() => phrase!(language, "the origin {origin}", "来源 {origin}"),
         true => phrase!(language, "a client over HTTP", "一个 HTTP 客户端"),
         false => phrase!(language, "the client {host}:{port}", "客户端 {host}:{port}"),
     }
@@ -93,6 +94,7 @@ impl Timeline {
                 _ => self.describe_end(cause),
             },
             EventKind::Ended { cause, .. } => self.describe_end(cause),
+            EventKind::Failover(site) => describe_failover(language, site.as_deref()),
             EventKind::Checked { healthy, reason, by, .. } => {
                 let by = self.name(*by);
                 match healthy {
@@ -182,6 +184,9 @@ impl Timeline {
                 "Its client registered something else in its place.",
                 "它的客户端注册了其他内容来代替它。"
             ),
+            Cause::Origin(origin) => {
+                phrase!(language, "It is no longer imported from {origin}.", "它不再从 {origin} 导入。")
+            }
             Cause::Heard | Cause::Loaded => phrase!(language, "It ended.", "它已结束。"),
         }
     }
@@ -224,7 +229,9 @@ fn describe_registered(language: Language, client: &ClientId, agent: &str, home:
     let (host, port) = client.host_port();
     let agent = if agent.is_empty() { String::new() } else { format!(" ({agent})") };
     let home = if home.is_empty() { String::new() } else { phrase!(language, " at {home}", "在 {home} 上") };
-    if client.is_persistent() {
+    if let Some(origin) = client.origin() {
+        phrase!(language, "It was imported from {origin}.", "它从 {origin} 导入。")
+    } else if client.is_persistent() {
         phrase!(language, "It was registered as a persistent instance.", "它被注册为持久实例。")
     } else if client.is_address() {
         phrase!(language, "It was registered over HTTP{home}.", "它通过 HTTP {home}注册。")
@@ -237,12 +244,27 @@ fn describe_registered(language: Language, client: &ClientId, agent: &str, home:
     }
 }
 
+pub(super) fn describe_failover(language: Language, site: Option<&str>) -> String {
+    match site {
+        Some(site) => phrase!(
+            language,
+            "Callers get the instances of the site {site} instead of the local ones.",
+            "调用方获得站点 {site} 的实例，而不是本地实例。"
+        ),
+        None => phrase!(language, "Callers get the local instances again.", "调用方重新获得本地实例。"),
+    }
+}
+
 fn describe_health(language: Language, healthy: bool, cause: &Cause) -> String {
     match cause.origin().0 {
         Cause::Committed(by) => match (person(language, by.as_deref()), healthy) {
             (who, true) => phrase!(language, "{who} set it as healthy.", "{who}将它设为健康。"),
             (who, false) => phrase!(language, "{who} set it as unhealthy.", "{who}将它设为不健康。"),
         },
+        Cause::Origin(origin) if healthy => {
+            phrase!(language, "{origin} lists it as healthy.", "{origin} 将它列为健康。")
+        }
+        Cause::Origin(origin) => phrase!(language, "{origin} lists it as unhealthy.", "{origin} 将它列为不健康。"),
         _ if healthy => phrase!(language, "It is healthy again: it sent a heartbeat.", "它恢复健康：收到了心跳。"),
         Cause::Silence(millis) => {
             let silence = span(language, *millis);

@@ -159,7 +159,8 @@ fn the_answer_begins_with_what_is_missing() {
     let missing = "10.0.0.5:8080 of orders is missing since 1970-01-01 00:01:00 UTC. Its client deregistered it.";
     assert_eq!(answer(&asked, &timeline, &BTreeMap::new()), [missing]);
     let other = Address { ip: "10.0.0.5".into(), port: 9090, cluster: "DEFAULT".into() };
-    let shown = InstanceState { since: Some(2_000), healthy: true, enabled: true, weight: 1.0 };
+    let shown =
+        InstanceState { since: Some(2_000), healthy: true, enabled: true, weight: 1.0, ..InstanceState::default() };
     let now = BTreeMap::from([((service(), other), shown)]);
     let here = "10.0.0.5:9090 of orders is registered and healthy. It was registered at 1970-01-01 00:00:02 UTC.";
     assert_eq!(answer(&asked, &timeline, &now), [missing, here]);

@@ -118,8 +118,15 @@ impl Departure {
         let is_orderly = kind.cause().is_some_and(|cause| {
             use CloseReason::{StreamEnded, TransportEnded};
             let cause = cause.origin().0;
-            matches!(cause, Cause::Client | Cause::Request(_) | Cause::Committed(_) | Cause::Instead | Cause::Replaced)
-                || matches!(cause, Cause::Closed(TransportEnded | StreamEnded))
+            matches!(
+                cause,
+                Cause::Client
+                    | Cause::Request(_)
+                    | Cause::Committed(_)
+                    | Cause::Instead
+                    | Cause::Replaced
+                    | Cause::Origin(_)
+            ) || matches!(cause, Cause::Closed(TransportEnded | StreamEnded))
         });
         Some(Self { address: address.clone()?, at: at.millis(), cause, zone, registered, is_orderly, was_healthy })
     }

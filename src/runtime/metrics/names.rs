@@ -29,6 +29,12 @@ pub(crate) const SUBSCRIBERS: &str = "roster_subscribers";
 pub(crate) const XDS_STREAMS: &str = "roster_xds_streams";
 /// Open watches over HTTP and gRPC, without xDS.
 pub(crate) const WATCHES: &str = "roster_watches";
+/// 1 while this node follows an `origin` and does not hear it.
+pub(crate) const ORIGIN_STALE: &str = "roster_origin_stale";
+/// Age of the data of an `origin` that this node follows.
+pub(crate) const ORIGIN_AGE: &str = "roster_origin_age_seconds";
+/// Changes that this node has imported from an `origin` or exported to it, by `direction`.
+pub(crate) const ORIGIN_WRITES: &str = "roster_origin_writes_total";
 /// Configs.
 pub(crate) const CONFIGS: &str = "roster_configs";
 /// Memory of all configs without their former versions, in bytes.
@@ -146,7 +152,7 @@ pub(crate) const PROPOSAL_DELAY: &str = "roster_proposal_seconds";
 pub(crate) const LOCK_HOLD: &str = "roster_lock_hold_seconds_max";
 
 /// All metrics with their types and descriptions.
-pub const ALL: [(&str, MetricKind, &str); 64] = [
+pub const ALL: [(&str, MetricKind, &str); 67] = [
     (LOCK_HOLD, MetricKind::Gauge, "Longest time that the node's lock was held since the start, in seconds"),
     (CONNECTIONS, MetricKind::Gauge, "Client connections that are set up"),
     (DISCONNECTIONS, MetricKind::Counter, "Closed client connections, by reason"),
@@ -157,6 +163,9 @@ pub const ALL: [(&str, MetricKind, &str); 64] = [
     (SUBSCRIBERS, MetricKind::Gauge, "Subscriptions (pairs of client and service)"),
     (XDS_STREAMS, MetricKind::Gauge, "Open xDS streams"),
     (WATCHES, MetricKind::Gauge, "Open watches over HTTP and gRPC, without xDS"),
+    (ORIGIN_STALE, MetricKind::Gauge, "1 while this node follows an origin and does not hear it"),
+    (ORIGIN_AGE, MetricKind::Gauge, "Age of the data of an origin that this node follows"),
+    (ORIGIN_WRITES, MetricKind::Counter, "Changes that this node has imported from an origin or exported to it"),
     (CONFIGS, MetricKind::Gauge, "Configs"),
     (CONFIG_BYTES, MetricKind::Gauge, "Memory of all configs without their former versions, in bytes"),
     (LISTENERS, MetricKind::Gauge, "Pairs of a client and a config that it listens to"),

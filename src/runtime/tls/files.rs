@@ -118,7 +118,8 @@ pub(crate) fn system_roots() -> Option<RootCertStore> {
     (added > 0).then_some(roots)
 }
 
-fn roots_in(path: &Path, pem: &[u8]) -> Result<RootCertStore, TlsError> {
+/// The CAs in a PEM text. Errors name `path`.
+pub(crate) fn roots_in(path: &Path, pem: &[u8]) -> Result<RootCertStore, TlsError> {
     let mut roots = RootCertStore::empty();
     for certificate in certificates(path, pem)? {
         roots.add(certificate).map_err(|cause| TlsError::Unusable { path: path.to_owned(), cause })?;

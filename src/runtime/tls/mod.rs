@@ -11,8 +11,8 @@ use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 
 pub(crate) use credentials::is_node;
 pub use credentials::{NODE_NAME, NodeCertificateError, TlsCredentials, client};
-pub(crate) use files::system_roots;
 pub use files::{Renewal, TlsError, TlsFiles, roots};
+pub(crate) use files::{roots_in, system_roots};
 pub use tokio_rustls::rustls::RootCertStore;
 
 /// The cryptography for all TLS connections. rustls also has a provider for the whole process, but two parts of a process could

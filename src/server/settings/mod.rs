@@ -27,6 +27,7 @@ pub use tls::TlsSettings;
 use crate::{
     api::{dns::DnsSettings, http},
     auth,
+    bridge::KubernetesScope,
     cluster::raft,
     engine::node,
     ops::recorder::RecorderSettings,
@@ -54,6 +55,8 @@ pub struct ServerSettings {
     pub node: node::NodeSettings,
     /// The addresses that health checks may connect to.
     pub probe_targets: ProbeTargets,
+    /// None without a bridge to Kubernetes.
+    pub kubernetes: Option<KubernetesScope>,
     /// Client connections.
     pub connection: connection::ConnectionSettings,
     /// The Raft group, which keeps persistent instances.

@@ -20,6 +20,7 @@ use crate::{
         http::{ContextPath, Origin},
     },
     auth::AuthMode,
+    bridge::KubernetesScope,
     cluster::raft,
     engine::{configs::ConfigLimits, membership::MemberSettings, node, push, registry},
     model::{ClusterVersion, DEFAULT_NAMESPACE, HostPort, Millis, limits},
@@ -175,6 +176,8 @@ settings! {
     /// Addresses for health checks: loopback, remote (all but loopback and link-local ones) or all [default: all if host is a
     /// loopback address, otherwise remote]
     probe_targets: OptionalSetting<ProbeTargets> = OptionalSetting(None);
+    /// Bridge the Services with the label roster/bridge=true in these Kubernetes namespaces; * for all [default: none]
+    kubernetes_namespaces: OptionalSetting<KubernetesScope> = OptionalSetting(None);
     /// Remove a service from lists after it had no instances for this long [default: 1m]
     empty_service_expiry: DurationSetting = DurationSetting(Duration::from_secs(60));
     /// After a push, wait this long and send all further changes of the service as one push; Nacos waits 500ms [default: 100ms]
@@ -436,6 +439,7 @@ impl CompleteSettings {
         ServerSettings {
             recorder,
             probe_targets: self.probe_targets.0.unwrap_or(ProbeTargets::default_for(self.host)),
+            kubernetes: self.kubernetes_namespaces.0.take(),
             cluster,
             auth: self.auth.0.unwrap_or(if self.host.is_loopback() { AuthMode::Off } else { AuthMode::On }),
             admin_password: self.admin_password.0.take(),

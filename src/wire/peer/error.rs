@@ -52,8 +52,9 @@ pub(crate) fn decode_client(id: &str) -> Result<ClientId, MessageError> {
     if id.is_empty() || id.len() > limits::MESSAGE_BYTES {
         return Err(MessageError::Length("a client's id", id.len()));
     }
-    if id.contains('#') && !id.ends_with("#true") {
+    let client = ClientId::from(id);
+    if client.is_address() && !id.ends_with("#true") && client.origin().is_none() {
         return Err(MessageError::Range("the kind of a client"));
     }
-    Ok(ClientId::from(id))
+    Ok(client)
 }

@@ -7,8 +7,8 @@ use std::sync::{
 
 use parking_lot::Mutex;
 use roster::{
-    chaos::envelope,
     proto::{Payload, bi_request_stream_client::BiRequestStreamClient, request_client::RequestClient},
+    wire::envelope,
 };
 use serde_json::{Value, json};
 use tokio::{sync::mpsc, task::JoinHandle};

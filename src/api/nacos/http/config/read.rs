@@ -127,7 +127,12 @@ pub(super) fn filter(call: &NacosCall<'_>) -> Result<ConfigFilter, NacosError> {
         tags: call.agreed(&["configTags", "config_tags"])?.into(),
         formats: call.agreed(&["type", "types"])?.into(),
         content: call.agreed(&["configDetail", "config_detail"])?.into(),
-        ..ConfigFilter::all_of(call.config_namespace()?)?
+        ..match call.config_namespace()? {
+            "*" if call.given(MODE.name) == Some("blur") => {
+                ConfigFilter { namespace: "*".into(), ..ConfigFilter::default() }
+            }
+            namespace => ConfigFilter::all_of(namespace)?,
+        }
     })
 }
 

@@ -4,9 +4,6 @@ use bytes::Bytes;
 
 use crate::proto::{Metadata, Payload, google::protobuf::Any};
 
-/// The largest message, in bytes, that the Java and Go clients accept.
-pub(crate) const MESSAGE_LIMIT: usize = 10 * 1024 * 1024;
-
 /// Wraps a JSON body of the type `kind`.
 pub fn payload(kind: &str, body: impl Into<Bytes>) -> Payload {
     Payload {

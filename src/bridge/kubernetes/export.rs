@@ -1,0 +1,209 @@
+//! Writes the EndpointSlices of Services without a selector. It changes and deletes only slices with the mark of this cluster.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    convert::Infallible,
+    net::IpAddr,
+};
+
+use futures_util::{StreamExt, stream};
+use k8s_openapi::{
+    api::discovery::v1::{Endpoint, EndpointConditions, EndpointPort, EndpointSlice},
+    apimachinery::pkg::apis::meta::v1::OwnerReference,
+};
+use kube::{
+    Api, ResourceExt,
+    api::{DeleteParams, ObjectMeta, Patch, PatchParams, Preconditions},
+};
+use tokio::time::{sleep, timeout};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::{
+    bridge::{
+        kubernetes::{
+            API_SERVER, KubernetesSession,
+            objects::{LABEL, MANAGED_BY, ObjectName, SERVICE_NAME, ServiceBinding},
+        },
+        remote::{BridgeError, TIMEOUT, reaching},
+        task::BEAT,
+    },
+    engine::{import::may_export, registry::address, task::DelayedTasks},
+    model::{Instance, Millis, Origin},
+    wire::peer::MemberState,
+};
+
+/// The most endpoints of a slice.
+const ENDPOINTS: usize = 1_000;
+/// Services whose slices are written at once.
+const PARALLEL: usize = 8;
+const RETRY_MILLIS: Millis = 3_000;
+
+/// The address of an instance as Kubernetes wants it. One that it refuses would block a whole slice.
+fn usable(instance: &Instance, cluster_ips: &BTreeSet<IpAddr>) -> Result<IpAddr, &'static str> {
+    let ip = instance.ip.parse::<IpAddr>().map_err(|_| "it is no IP address")?.to_canonical();
+    let is_link_local = match ip {
+        IpAddr::V4(ip) => ip.is_link_local(),
+        IpAddr::V6(ip) => ip.is_unicast_link_local(),
+    };
+    match ip {
+        _ if instance.port == 0 => Err("it has no port"),
+        ip if ip.is_loopback() || ip.is_unspecified() || ip.is_multicast() || is_link_local => {
+            Err("Kubernetes refuses such addresses")
+        }
+        ip if cluster_ips.contains(&ip) => Err("it is the address of a Service"),
+        ip => Ok(ip),
+    }
+}
+
+/// The slices for these instances, by name, and why some instances are left out.
+pub(super) fn slices<'a>(
+    (ObjectName(namespace, service), binding): (&ObjectName, &ServiceBinding),
+    mark: &str,
+    instances: impl Iterator<Item = &'a Instance>,
+    cluster_ips: &BTreeSet<IpAddr>,
+) -> (BTreeMap<String, EndpointSlice>, Vec<String>) {
+    let (mut groups, mut faults) = (BTreeMap::<_, BTreeSet<String>>::new(), Vec::new());
+    for instance in instances {
+        match usable(instance, cluster_ips) {
+            Ok(ip) => {
+                groups.entry((if ip.is_ipv4() { 4 } else { 6 }, instance.port)).or_default().extend([ip.to_string()]);
+            }
+            Err(why) => faults.push(format!("{} is left out: {why}", address(instance).host_port())),
+        }
+    }
+    let labels = [(LABEL, "true"), (SERVICE_NAME, service), (MANAGED_BY, mark)]
+        .map(|(key, value)| (key.to_owned(), value.to_owned()));
+    let (api_version, kind, name, uid) = ("v1".into(), "Service".into(), service.clone(), binding.uid.clone());
+    let owner = OwnerReference { api_version, kind, name, uid, ..OwnerReference::default() };
+    let mut all = BTreeMap::new();
+    for ((family, port), ips) in groups {
+        // By hash, so that a change moves no other address. With another number of parts all slices have other names.
+        let parts = ips.len().div_ceil(ENDPOINTS * 3 / 4).next_power_of_two() as u64;
+        for ip in ips {
+            let name = format!("{service}-{mark}-v{family}-{port}-{}of{parts}", xxh3_64(ip.as_bytes()) % parts + 1);
+            let slice = all.entry(name).or_insert_with_key(|name| EndpointSlice {
+                metadata: ObjectMeta {
+                    name: Some(name.clone()),
+                    namespace: Some(namespace.clone()),
+                    labels: Some(labels.clone().into()),
+                    owner_references: Some(vec![owner.clone()]),
+                    ..ObjectMeta::default()
+                },
+                address_type: format!("IPv{family}"),
+                // kube-proxy matches ports by their names.
+                ports: Some(vec![EndpointPort {
+                    name: Some(binding.port.name.clone().unwrap_or_default()),
+                    port: Some(port.into()),
+                    protocol: binding.port.protocol.clone(),
+                    app_protocol: binding.port.app_protocol.clone(),
+                }]),
+                endpoints: Vec::new(),
+            });
+            let conditions =
+                Some(EndpointConditions { ready: Some(true), serving: Some(true), terminating: Some(false) });
+            slice.endpoints.push(Endpoint { addresses: vec![ip], conditions, ..Endpoint::default() });
+        }
+    }
+    (all, faults)
+}
+
+fn is_same(known: &EndpointSlice, wanted: &EndpointSlice) -> bool {
+    (&known.endpoints, &known.ports) == (&wanted.endpoints, &wanted.ports)
+        && wanted.owner_references().iter().all(|owner| known.owner_references().contains(owner))
+}
+
+impl KubernetesSession<'_> {
+    pub(super) async fn export(&self) -> Result<Infallible, BridgeError> {
+        let task = self.task;
+        let (_announced, mut changes) =
+            (task.runtime().reader().watch_services(), task.connections.service_watches().begin());
+        changes.add_everything();
+        let (mut due, mut counts) = (DelayedTasks::default(), BTreeMap::new());
+        loop {
+            let (changed, now) = (timeout(BEAT / 5, changes.changed()).await.unwrap_or_default(), task.now());
+            {
+                let mut objects = self.objects.lock();
+                changed
+                    .iter()
+                    .filter_map(|key| objects.bound.get(key))
+                    .flatten()
+                    .for_each(|name| due.add(name.clone(), (), now));
+                std::mem::take(&mut objects.unchecked).into_iter().for_each(|name| due.add(name, (), now));
+            }
+            let may_write = self.may_write();
+            task.note(
+                "slices",
+                (!may_write)
+                    .then(|| "are not written while this node has no majority".to_owned())
+                    .into_iter()
+                    .collect(),
+            );
+            let names: Vec<_> =
+                std::iter::from_fn(|| if may_write { due.pop_due(now) } else { None }).map(|(name, ())| name).collect();
+            let write = |name: ObjectName| async move { (self.write_slices(&name).await, name) };
+            let mut results = stream::iter(names).map(write).buffer_unordered(PARALLEL);
+            while let Some(((count, faults, has_failed), name)) = results.next().await {
+                task.note(format_args!("slices of {name}"), faults);
+                if has_failed {
+                    due.add(name.clone(), (), now + RETRY_MILLIS);
+                }
+                if count == 0 {
+                    counts.remove(&name)
+                } else {
+                    counts.insert(name, count)
+                };
+            }
+            task.status.lock().exported = counts.values().sum();
+            // Changes of a rolling update are written together.
+            sleep(BEAT / 10).await;
+        }
+    }
+
+    /// Two parts of a split cluster would overwrite each other's slices.
+    fn may_write(&self) -> bool {
+        let peers = &self.task.runtime().cluster().peers;
+        2 * peers.iter().filter(|peer| peer.state == MemberState::Up).count() >= peers.len()
+            && self.task.runtime().reader().complete().is_ok()
+    }
+
+    /// Returns the number of endpoints, what is wrong, and whether to try again.
+    async fn write_slices(&self, name: &ObjectName) -> (usize, Vec<String>, bool) {
+        let mark = &self.task.origin.mark;
+        let (mut own, (wanted, mut faults)) = {
+            let objects = self.objects.lock();
+            let Some(service) = objects.services.get(name) else { return Default::default() };
+            let own =
+                service.slices.values().filter(|slice| slice.labels().get(MANAGED_BY).is_some_and(|by| by == mark));
+            let wanted = service.binding.as_ref().filter(|binding| !binding.has_selector).and_then(|binding| {
+                let view = self.task.views().find(&binding.key)?.view();
+                let callable = view.callable();
+                let instances = callable.iter().map(|one| &**one).filter(|one| may_export(one, Origin::KUBERNETES));
+                Some(slices((name, binding), mark, instances, &objects.cluster_ips))
+            });
+            (own.map(|slice| (slice.name_any(), slice.clone())).collect::<BTreeMap<_, _>>(), wanted.unwrap_or_default())
+        };
+        let (api, left_out) = (Api::<EndpointSlice>::namespaced(self.client.clone(), &name.0), faults.len());
+        for (name, slice) in &wanted {
+            if own.remove(name).is_none_or(|known| !is_same(&known, slice)) {
+                faults
+                    .extend(self.write(api.patch(name, &PatchParams::apply(mark).force(), &Patch::Apply(slice))).await);
+            }
+        }
+        // Old slices go only when their addresses are in new ones.
+        for (name, slice) in if faults.len() == left_out { own } else { BTreeMap::new() } {
+            let unchanged = Preconditions { uid: slice.uid(), resource_version: slice.resource_version() };
+            faults.extend(self.write(api.delete(&name, &DeleteParams::default().preconditions(unchanged))).await);
+        }
+        let has_failed = faults.len() > left_out;
+        (wanted.values().map(|slice| slice.endpoints.len()).sum(), faults, has_failed)
+    }
+
+    /// Returns the error, for people.
+    async fn write<T>(&self, request: impl Future<Output = kube::Result<T>>) -> Option<String> {
+        self.task.exports.increment(1);
+        match reaching(API_SERVER, TIMEOUT, async { Ok(request.await) }).await {
+            Ok(answer) => answer.err().map(|error| format!("Kubernetes refuses a change: {:.400}", error.to_string())),
+            Err(error) => Some(error.to_string()),
+        }
+    }
+}

@@ -1,0 +1,249 @@
+//! The labelled Services with their EndpointSlices, and the instances that they stand for.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    net::{IpAddr, SocketAddr},
+    sync::Arc,
+};
+
+use k8s_openapi::api::{
+    core::v1::{Service, ServicePort},
+    discovery::v1::{Endpoint, EndpointSlice},
+};
+use kube::ResourceExt;
+
+use crate::{
+    engine::import::ImportedService,
+    model::{Instance, Metadata, ServiceKey},
+};
+
+/// A Service is bridged if this label is `true`. Its slices get its labels.
+pub(super) const LABEL: &str = "roster/bridge";
+pub(super) const SERVICE_NAME: &str = "kubernetes.io/service-name";
+pub(super) const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
+
+/// An object, and whether it still exists.
+pub(super) enum ObjectChange {
+    Service(Box<Service>, bool),
+    Slice(Box<EndpointSlice>, bool),
+}
+
+/// Namespace and name of a Service.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct ObjectName(pub(super) String, pub(super) String);
+
+impl fmt::Display for ObjectName {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "Service {}/{}", self.0, self.1)
+    }
+}
+
+/// How a Service is bridged.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct ServiceBinding {
+    pub(super) key: Arc<ServiceKey>,
+    /// With a selector its pods are imported. Without one it gets the instances of the service.
+    pub(super) has_selector: bool,
+    pub(super) port: ServicePort,
+    pub(super) uid: String,
+    cluster_ips: Vec<IpAddr>,
+}
+
+impl ServiceBinding {
+    /// The error is for people.
+    fn of(service: &Service) -> Result<Self, String> {
+        let (spec, own) = (service.spec.clone().unwrap_or_default(), service.namespace().unwrap_or_default());
+        if spec.type_.as_deref() == Some("ExternalName") {
+            return Err("an ExternalName has no endpoints".into());
+        }
+        let given = |name: &str| {
+            service.annotations().get(&format!("roster/{name}")).map(|text| text.trim()).filter(|text| !text.is_empty())
+        };
+        let namespace = given("namespace").unwrap_or(if own == "default" { "" } else { &own });
+        let key = ServiceKey::new(
+            namespace,
+            given("group").unwrap_or_default(),
+            given("service").unwrap_or(&service.name_any()),
+        );
+        let is_it = |port: &ServicePort| {
+            given("port").is_none_or(|name| port.name.as_deref() == Some(name) || port.port.to_string() == name)
+        };
+        Ok(Self {
+            key: Arc::new(key.map_err(|error| format!("an annotation is wrong: {error}"))?),
+            has_selector: spec.selector.is_some_and(|selector| !selector.is_empty()),
+            port: spec
+                .ports
+                .into_iter()
+                .flatten()
+                .find(is_it)
+                .ok_or("it has no port, or not the one in its annotation roster/port")?,
+            uid: service.uid().unwrap_or_default(),
+            cluster_ips: spec.cluster_ips.iter().flatten().filter_map(|ip| ip.parse().ok()).collect(),
+        })
+    }
+}
+
+/// A Service and its slices. Either may come first.
+#[derive(Debug, Default)]
+pub(super) struct BridgedService {
+    pub(super) binding: Option<ServiceBinding>,
+    pub(super) slices: BTreeMap<String, EndpointSlice>,
+    /// The addresses of its terminating pods, with all ports.
+    terminating: BTreeSet<SocketAddr>,
+}
+
+/// One port of a pod.
+struct PodPort<'a> {
+    ip: &'a str,
+    port: u16,
+    /// Whether it is the port that is imported.
+    is_chosen: bool,
+    endpoint: &'a Endpoint,
+}
+
+impl PodPort<'_> {
+    fn address(&self) -> Option<SocketAddr> {
+        Some(SocketAddr::new(self.ip.parse().ok()?, self.port))
+    }
+
+    /// `ready` is always true with `publishNotReadyAddresses`.
+    fn is_serving(&self) -> bool {
+        self.endpoint.conditions.as_ref().and_then(|of| of.serving.or(of.ready)).unwrap_or(true)
+    }
+
+    fn is_terminating(&self) -> bool {
+        self.endpoint.conditions.as_ref().and_then(|of| of.terminating).unwrap_or_default()
+    }
+}
+
+impl BridgedService {
+    /// Empty without a selector, although the slices of the former pods stay.
+    fn pods(&self) -> Vec<PodPort<'_>> {
+        let (mut all, Some(binding)) = (Vec::new(), self.binding.as_ref().filter(|binding| binding.has_selector))
+        else {
+            return Vec::new();
+        };
+        let is_exported =
+            |slice: &EndpointSlice| slice.labels().get(MANAGED_BY).is_some_and(|by| by.starts_with("roster-"));
+        for slice in self.slices.values().filter(|slice| !is_exported(slice)) {
+            let ports = slice.ports.as_deref().unwrap_or_default();
+            let is_named = |name: &Option<String>| {
+                name.as_deref().unwrap_or_default() == binding.port.name.as_deref().unwrap_or_default()
+            };
+            for (port, is_chosen) in
+                ports.iter().filter_map(|one| Some((u16::try_from(one.port?).ok()?, is_named(&one.name))))
+            {
+                all.extend(slice.endpoints.iter().filter_map(|endpoint| {
+                    Some(PodPort { endpoint, ip: endpoint.addresses.first()?, port, is_chosen })
+                }));
+            }
+        }
+        all
+    }
+}
+
+/// All labelled objects.
+#[derive(Debug, Default)]
+pub(super) struct KubernetesObjects {
+    pub(super) services: BTreeMap<ObjectName, BridgedService>,
+    /// The Services of each service of Roster.
+    pub(super) bound: BTreeMap<Arc<ServiceKey>, BTreeSet<ObjectName>>,
+    pub(super) cluster_ips: BTreeSet<IpAddr>,
+    /// Services whose slices may have to be written.
+    pub(super) unchecked: BTreeSet<ObjectName>,
+    with_terminating: BTreeSet<ObjectName>,
+    changed: BTreeSet<Arc<ServiceKey>>,
+    faults: BTreeMap<ObjectName, Option<String>>,
+}
+
+impl KubernetesObjects {
+    pub(super) fn apply(&mut self, change: ObjectChange) {
+        let name = match change {
+            ObjectChange::Service(service, exists) => {
+                let name = ObjectName(service.namespace().unwrap_or_default(), service.name_any());
+                let binding = exists.then(|| ServiceBinding::of(&service)).transpose();
+                self.faults.insert(name.clone(), binding.clone().err());
+                self.bind(&name, binding.unwrap_or_default());
+                name
+            }
+            ObjectChange::Slice(mut slice, exists) => {
+                let name = ObjectName(
+                    slice.namespace().unwrap_or_default(),
+                    slice.labels().get(SERVICE_NAME).cloned().unwrap_or_default(),
+                );
+                let slices = &mut self.services.entry(name.clone()).or_default().slices;
+                slice.metadata.managed_fields = None;
+                if exists {
+                    slices.insert(slice.name_any(), *slice)
+                } else {
+                    slices.remove(&slice.name_any())
+                };
+                name
+            }
+        };
+        let service = self.services.entry(name.clone()).or_default();
+        self.changed.extend(service.binding.iter().map(|binding| binding.key.clone()));
+        let (ending, living): (Vec<_>, Vec<_>) = service.pods().into_iter().partition(PodPort::is_terminating);
+        let [ending, living]: [BTreeSet<_>; 2] =
+            [ending, living].map(|pods| pods.iter().filter_map(PodPort::address).collect());
+        service.terminating = &ending - &living;
+        if service.terminating.is_empty() {
+            self.with_terminating.remove(&name)
+        } else {
+            self.with_terminating.insert(name.clone())
+        };
+        if service.binding.is_none() && service.slices.is_empty() {
+            self.services.remove(&name);
+        }
+        self.unchecked.insert(name);
+    }
+
+    fn bind(&mut self, name: &ObjectName, binding: Option<ServiceBinding>) {
+        let service = self.services.entry(name.clone()).or_default();
+        if let Some(ServiceBinding { key, cluster_ips, .. }) = std::mem::replace(&mut service.binding, binding) {
+            for ip in cluster_ips {
+                self.cluster_ips.remove(&ip);
+            }
+            if self.bound.get_mut(&key).is_some_and(|all| all.remove(name) && all.is_empty()) {
+                self.bound.remove(&key);
+            }
+            self.changed.insert(key);
+        }
+        if let Some(binding) = &service.binding {
+            self.cluster_ips.extend(&binding.cluster_ips);
+            self.bound.entry(binding.key.clone()).or_default().insert(name.clone());
+        }
+    }
+
+    /// The services of Roster that may have changed since the last call, and what is wrong with the Services that have.
+    pub(super) fn take_changed(&mut self) -> (BTreeSet<Arc<ServiceKey>>, BTreeMap<ObjectName, Option<String>>) {
+        (std::mem::take(&mut self.changed), std::mem::take(&mut self.faults))
+    }
+
+    /// The pods of a service. A terminating one is disabled. If a new pod has its address, the importer prefers the callable one.
+    pub(super) fn imported(&self, key: Arc<ServiceKey>) -> ImportedService {
+        let pods = self.bound.get(&key).into_iter().flatten().flat_map(|name| self.services[name].pods());
+        let instances = pods.filter(|pod| pod.is_chosen).map(|pod| Instance {
+            ip: pod.ip.into(),
+            port: pod.port,
+            healthy: pod.is_serving(),
+            enabled: !pod.is_terminating(),
+            metadata: Metadata::from_pairs(pod.endpoint.zone.iter().map(|zone| ("zone", zone.as_str())).collect()),
+            ..Instance::default()
+        });
+        ImportedService { instances: instances.collect(), key, removed: None }
+    }
+
+    /// The addresses of terminating pods, unless a new pod of the same Service has them.
+    pub(super) fn terminating(&self) -> impl Iterator<Item = SocketAddr> {
+        self.with_terminating.iter().flat_map(|name| &self.services[name].terminating).copied()
+    }
+
+    /// Those of these addresses that a pod has which is not terminating, each with whether it serves. Reads all pods.
+    pub(super) fn living(&self, addresses: &BTreeSet<SocketAddr>) -> BTreeMap<SocketAddr, bool> {
+        let pods = self.services.values().take_while(|_| !addresses.is_empty()).flat_map(BridgedService::pods);
+        let found = pods.filter(|pod| !pod.is_terminating()).filter_map(|pod| Some((pod.address()?, pod.is_serving())));
+        found.filter(|(address, _)| addresses.contains(address)).collect()
+    }
+}

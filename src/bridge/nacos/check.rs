@@ -1,0 +1,140 @@
+//! Reads Nacos for the commands of the operator. Nothing here changes either side.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::{StreamExt, future::join_all, stream};
+use serde::Serialize;
+
+use crate::{
+    bridge::{
+        nacos::{
+            Dialect, NacosServer,
+            connection::NacosConnection,
+            queue::{ItemSummary, SourceItem},
+            session::{MigrationSession, PARALLEL},
+        },
+        remote::BridgeError,
+        task::{BridgeTask, NAMED},
+    },
+    cluster::raft::GroupError,
+    model::{CommittedKey, Migration},
+};
+
+/// What a Nacos has.
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct SourceInventory {
+    /// Product and version.
+    source: String,
+    is_writable: bool,
+    /// Also those that nobody created.
+    namespaces: usize,
+    services: usize,
+    ephemeral_instances: usize,
+    persistent_instances: usize,
+    configs: usize,
+    users: usize,
+    /// Pairs of a role and a user.
+    roles: usize,
+    permissions: usize,
+    /// The first things that cannot move, or are different in Roster.
+    differences: Vec<String>,
+    difference_count: usize,
+}
+
+async fn open<'a>(task: &'a BridgeTask, migration: &'a Migration) -> Result<MigrationSession<'a>, BridgeError> {
+    let nacos = NacosConnection::open(NacosServer::any(migration).await?, Box::new(|_| {})).await?;
+    Ok(MigrationSession::new(task, migration, nacos, true))
+}
+
+/// Fails unless a migration can connect, log in, and read all lists. Returns product and version.
+pub(crate) async fn verify(task: &BridgeTask, migration: &Migration) -> Result<String, BridgeError> {
+    let session = open(task, migration).await?;
+    if !migration.read_only {
+        session.nacos.server.require_writable()?;
+    }
+    session.list().await?;
+    if !migration.skip_users {
+        let failed = |error| {
+            BridgeError::Invalid(format!("cannot read the users: {error}. Or leave them out with --skip-users"))
+        };
+        session.nacos.server.accounts().await.map_err(failed)?;
+    }
+    Ok(session.nacos.server.version)
+}
+
+/// Reads everything that a migration would copy.
+pub(crate) async fn inventory(task: &BridgeTask, migration: &Migration) -> Result<SourceInventory, BridgeError> {
+    let session = &open(task, migration).await?;
+    let server = &session.nacos.server;
+    if server.dialect == Dialect::Nacos3 {
+        session.scan_clients(server.client_ids().await?.into_iter().collect()).await?;
+    }
+    let (listing, mut namespaces) = (session.list().await?, BTreeSet::new());
+    let mut all = SourceInventory {
+        source: server.version.clone(),
+        is_writable: server.is_writable,
+        ..SourceInventory::default()
+    };
+    for item in listing.keys() {
+        let (count, namespace) = match item {
+            SourceItem::Service(key) => (&mut all.services, &key.namespace),
+            SourceItem::Config(key) => (&mut all.configs, &key.namespace),
+            SourceItem::Namespaces | SourceItem::Accounts => continue,
+        };
+        *count += 1;
+        namespaces.insert(namespace.clone());
+    }
+    let compare = |(item, summary): (SourceItem, Option<ItemSummary>)| async move {
+        let read = session.synchronize(&item, summary.unwrap_or_default().counts, None).await;
+        task.note(item, read.unwrap_or_else(|error| vec![error.to_string()]));
+    };
+    stream::iter(listing).for_each_concurrent(PARALLEL, compare).await;
+    session.nacos.check().await?;
+    for key in session.seen.lock().iter() {
+        match key {
+            CommittedKey::Namespace(id) => namespaces.extend([id.clone()]),
+            CommittedKey::Instance(..) => all.persistent_instances += 1,
+            CommittedKey::User(_) => all.users += 1,
+            CommittedKey::RoleMember(_) => all.roles += 1,
+            CommittedKey::Permission(_) => all.permissions += 1,
+            _ => {}
+        }
+    }
+    (all.differences, all.difference_count) = task.differences(100 * NAMED);
+    Ok(SourceInventory {
+        namespaces: namespaces.len(),
+        ephemeral_instances: task.importer.lock().counts().instances,
+        ..all
+    })
+}
+
+/// The configs whose text is not the same on both sides now. Those that only Roster has count once they are copied to Nacos.
+pub(crate) async fn unequal_configs(task: &BridgeTask, migration: &Migration) -> Result<Vec<String>, BridgeError> {
+    let listing = open(task, migration).await?.list().await?;
+    let (own, state) = (task.runtime().reader().committed_configs().map_err(GroupError::from)?, task.group.state()?);
+    let differs = |(item, summary): &(&SourceItem, &Option<ItemSummary>)| matches!(item, SourceItem::Config(key) if own.get(key, "").map(|one| &one.md5) != summary.as_ref().map(|one| &one.md5));
+    let here = own.namespaces().flat_map(|id| own.of_namespace(id)).map(|config| config.key.clone());
+    let here = here.filter(|key| {
+        task.origin.configs_switched || state.copied(&CommittedKey::Config(key.clone(), "".into())).is_some()
+    });
+    let missing = here.map(SourceItem::Config).filter(|item| !listing.contains_key(item));
+    Ok(listing
+        .iter()
+        .filter(differs)
+        .map(|(item, _)| item.clone())
+        .chain(missing)
+        .map(|item| item.to_string())
+        .collect())
+}
+
+/// The clients of all servers, by id, each with its SDK and application if that is known. Fails if one server does not tell.
+pub(crate) async fn clients(migration: &Migration) -> Result<BTreeMap<String, String>, BridgeError> {
+    let mut all = BTreeMap::new();
+    let servers: Vec<_> =
+        migration.remote.urls.iter().map(|url| NacosServer::open(migration, url, migration.rate)).collect();
+    for server in join_all(servers).await {
+        server?.clients(&mut all).await?;
+    }
+    Ok(all.into_iter().filter_map(|(id, about)| Some((id, about?))).collect())
+}

@@ -1,0 +1,196 @@
+//! Registers Roster's instances in Nacos, as one batch for each service.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    convert::Infallible,
+    sync::Arc,
+};
+
+use futures_util::{FutureExt, future::join_all};
+use serde_json::{Value, json};
+use tokio::time::timeout;
+
+use crate::{
+    bridge::{
+        nacos::{NacosServer, connection::NacosConnection, queue::SourceItem, session::PARALLEL},
+        remote::BridgeError,
+        task::{BEAT, BridgeTask},
+    },
+    engine::{import::mirrored, registry::address, task::DelayedTasks},
+    model::{Address, Instance, Migration, Millis, ServiceKey},
+};
+
+/// Pause before what Nacos has refused is offered again.
+const REFUSED_MILLIS: Millis = 30_000;
+
+type ExportBatch = BTreeMap<Address, Instance>;
+
+/// What one connection has registered for a service.
+#[derive(Default)]
+struct ExportedService {
+    registered: ExportBatch,
+    /// Whether Nacos may have something else, because an answer is missing.
+    is_uncertain: bool,
+    /// With the reason.
+    refused: BTreeMap<Address, (Instance, String)>,
+}
+
+/// Keeps Roster's instances registered. Never completes.
+pub(in crate::bridge) async fn run(task: &BridgeTask) {
+    // The last connection stays until the next one has registered everything. Nacos may still have it.
+    let mut last = None;
+    // The two exporting nodes begin at different servers.
+    for attempt in task.runtime().cluster().rank_for(&task.origin.name).unwrap_or_default().. {
+        let Some(migration) = settings(task) else { return };
+        let Some(url) = migration.remote.urls.get(attempt % migration.remote.urls.len().max(1)) else { return };
+        let session = async {
+            let server = NacosServer::open(&migration, url, migration.rate / 10).await?;
+            server.require_writable()?;
+            let nacos = NacosConnection::open(server, Box::new(|_| {})).await?;
+            task.reset();
+            task.status.lock().connection.clone_from(&nacos.id);
+            let end = tokio::select! {
+                end = keep_alive(task, &migration, &nacos) => end,
+                never = export(task, &nacos, &mut last) => match never {},
+            };
+            last.get_or_insert(nacos);
+            end
+        };
+        if let Err(error) = session.await {
+            task.back_off(error).await;
+        }
+    }
+}
+
+fn settings(task: &BridgeTask) -> Option<Migration> {
+    task.latest(|origin| origin.migration().cloned())?
+}
+
+/// Returns when the settings change.
+async fn keep_alive(task: &BridgeTask, migration: &Migration, nacos: &NacosConnection) -> Result<(), BridgeError> {
+    while settings(task).as_ref() == Some(migration) {
+        task.hear();
+        nacos.beat().await?;
+    }
+    Ok(())
+}
+
+async fn export(task: &BridgeTask, nacos: &NacosConnection, last: &mut Option<NacosConnection>) -> Infallible {
+    let (_announced, mut changes) =
+        (task.runtime().reader().watch_services(), task.connections.service_watches().begin());
+    changes.add_everything();
+    let mut unsent: BTreeSet<Arc<ServiceKey>> =
+        task.views().services(None).map(|service| service.key.clone()).collect();
+    let (mut services, mut count) = (BTreeMap::<Arc<ServiceKey>, ExportedService>::new(), 0);
+    let (mut due, mut retries) = (DelayedTasks::default(), DelayedTasks::default());
+    loop {
+        let changed = match due.is_empty() && unsent.is_empty() {
+            true => timeout(BEAT / 5, changes.changed()).await.ok(),
+            false => changes.changed().now_or_never(),
+        };
+        let now = task.now();
+        changed.into_iter().flatten().for_each(|key| due.add(key, (), now));
+        while let Some((key, ())) = retries.pop_due(now) {
+            services.get_mut(&key).into_iter().for_each(|service| service.refused.clear());
+            due.add(key, (), now);
+        }
+        let urgent = std::iter::from_fn(|| due.pop_due(now)).map(|(key, ())| key).take(PARALLEL);
+        let keys: BTreeSet<_> = urgent.chain(std::iter::from_fn(|| unsent.pop_first()).take(PARALLEL)).collect();
+        let mut some: Vec<_> = keys.into_iter().map(|key| (services.remove(&key).unwrap_or_default(), key)).collect();
+        count -= some.iter().map(|(service, _)| service.registered.len()).sum::<usize>();
+        let results = join_all(
+            some.iter_mut().map(|(service, key)| service.update(task, nacos, key).boxed()).collect::<Vec<_>>(),
+        )
+        .await;
+        for ((service, key), result) in some.into_iter().zip(results) {
+            let refused = service
+                .refused
+                .iter()
+                .map(|(at, (_, why))| format!("Nacos refuses the instance {}: {why}", at.host_port()));
+            let failed = result.as_ref().err().map(|error| format!("its instances are not mirrored to Nacos: {error}"));
+            task.note(SourceItem::Service(key.clone()), refused.chain(failed).collect());
+            if result.is_err() || !service.refused.is_empty() {
+                retries.add(key.clone(), (), now + if service.is_uncertain { 1_000 } else { REFUSED_MILLIS });
+            }
+            count += service.registered.len();
+            if service.is_uncertain || !service.registered.is_empty() || !service.refused.is_empty() {
+                services.insert(key, service);
+            }
+        }
+        task.status.lock().exported = count;
+        if unsent.is_empty() {
+            *last = None;
+            task.status.lock().is_complete = true;
+        }
+        tokio::task::yield_now().await;
+    }
+}
+
+impl ExportedService {
+    /// Registers what Roster has now. One bad instance makes Nacos refuse a whole batch, so new instances are then added by halves.
+    /// Each attempt has all instances that stay, because a batch replaces the last one.
+    async fn update(
+        &mut self,
+        task: &BridgeTask,
+        nacos: &NacosConnection,
+        key: &ServiceKey,
+    ) -> Result<(), BridgeError> {
+        let wanted =
+            task.views().find(key).map(|service| mirrored(&service.view(), &task.origin.mark)).unwrap_or_default();
+        let mut wanted: ExportBatch = wanted.into_iter().map(|instance| (address(&instance), instance)).collect();
+        self.refused.retain(|address, (instance, _)| wanted.get(address) == Some(instance));
+        wanted.retain(|address, _| !self.refused.contains_key(address));
+        if wanted == self.registered && !self.is_uncertain {
+            return Ok(());
+        }
+        match self.send(task, nacos, key, wanted.clone()).await {
+            Err(_) if !self.is_uncertain => {}
+            sent => return sent,
+        }
+        let mut staying = self.registered.clone();
+        staying.retain(|address, _| wanted.contains_key(address));
+        // If even this is refused, the fault is with the service.
+        if staying != self.registered || (staying.is_empty() && wanted.len() > 1) {
+            self.send(task, nacos, key, staying).await?;
+        }
+        let new: Vec<_> = wanted.iter().filter(|(address, one)| self.registered.get(address) != Some(one)).collect();
+        let mut parts = vec![&new[..]];
+        while let Some(part) = parts.pop().filter(|part| !part.is_empty()) {
+            let batch =
+                self.registered.iter().chain(part.iter().copied()).map(|(at, one)| (at.clone(), one.clone())).collect();
+            match (self.send(task, nacos, key, batch).await, part) {
+                (Ok(()), _) => {}
+                (Err(error), _) if self.is_uncertain => return Err(error),
+                (Err(error), [(address, one)]) => {
+                    drop(self.refused.insert((*address).clone(), ((*one).clone(), error.to_string())));
+                }
+                (Err(_), _) => parts.extend(<[_; 2]>::from(part.split_at(part.len() / 2))),
+            }
+        }
+        wanted.retain(|address, _| !self.refused.contains_key(address));
+        if wanted == self.registered { Ok(()) } else { self.send(task, nacos, key, wanted).await }
+    }
+
+    async fn send(
+        &mut self,
+        task: &BridgeTask,
+        nacos: &NacosConnection,
+        key: &ServiceKey,
+        batch: ExportBatch,
+    ) -> Result<(), BridgeError> {
+        // Nacos refuses the `serviceName` that its own lists have.
+        let encode = |one: &Instance| {
+            json!({
+                "instanceId": one.display_id(key).to_string(), "ip": one.ip, "port": one.port, "clusterName": one.cluster,
+                "weight": one.weight, "healthy": one.healthy, "enabled": one.enabled, "ephemeral": true, "metadata": one.metadata,
+            })
+        };
+        let body = json!({"type": "batchRegisterInstance", "instances": batch.values().map(encode).collect::<Value>()});
+        let sent = nacos.call_for("BatchInstanceRequest", key, body).await;
+        self.is_uncertain = !matches!(sent, Ok(()) | Err(BridgeError::Refused { code: 400 | 500, .. }));
+        sent?;
+        self.registered = batch;
+        task.exports.increment(1);
+        Ok(())
+    }
+}

@@ -1,0 +1,303 @@
+//! Keeps Roster equal to Nacos. A push is only a signal to read an item. Lists find new items, and a slow round finds the changes
+//! that Nacos does not announce.
+
+use std::{
+    collections::BTreeSet,
+    convert::Infallible,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use compact_str::CompactString;
+use futures_util::{FutureExt, StreamExt, future::select_all, stream::FuturesUnordered};
+use parking_lot::Mutex;
+use serde::Deserialize;
+use serde_json::json;
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep},
+};
+
+use crate::{
+    bridge::{
+        nacos::{
+            Dialect, NacosServer,
+            connection::NacosConnection,
+            queue::{ItemState, ReadQueue, SourceItem},
+            session::{MigrationSession, PARALLEL},
+        },
+        remote::BridgeError,
+        task::{BEAT, BridgeTask},
+    },
+    model::{CommittedKey, ConfigKey, Migration, Tick},
+};
+
+/// Lists are read for this part of the time at most.
+const LISTING_SHARE: u32 = 20;
+/// The slow round reads one item for so many requests that the rate allows.
+const ROUND_SHARE: u32 = 100;
+
+/// The work of a connection ends only with an error.
+type SessionEnd = Result<Infallible, BridgeError>;
+
+/// The names in a push.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct PushedNames {
+    service_info: Option<Box<PushedNames>>,
+    name: Option<CompactString>,
+    group_name: Option<CompactString>,
+    tenant: Option<CompactString>,
+    group: Option<CompactString>,
+    data_id: Option<CompactString>,
+}
+
+#[derive(Default)]
+struct SharedQueue {
+    queue: Mutex<ReadQueue>,
+    wake: Notify,
+}
+
+impl SharedQueue {
+    fn add(&self, item: &SourceItem, changed: Option<Tick>) {
+        self.queue.lock().add(item, changed);
+        self.wake.notify_one();
+    }
+
+    fn receive(&self, now: Tick, body: &[u8]) -> Option<()> {
+        let push: PushedNames = serde_json::from_slice(body).ok()?;
+        if let Some(PushedNames { name, group_name, .. }) = push.service_info.map(|service| *service) {
+            self.queue.lock().pushed(&(group_name?, name?.rsplit("@@").next()?.into()), now);
+            self.wake.notify_one();
+            return Some(());
+        }
+        let item =
+            SourceItem::Config(ConfigKey::new(&push.tenant.unwrap_or_default(), &push.group?, &push.data_id?).ok()?);
+        let is_known = self.queue.lock().contains(&item);
+        is_known.then(|| self.add(&item, Some(now)))
+    }
+}
+
+struct NacosFollower<'a> {
+    session: MigrationSession<'a>,
+    shared: Arc<SharedQueue>,
+    /// Whether all namespaces are known.
+    is_scanned: AtomicBool,
+    /// Whether the queue has had the items of all namespaces.
+    is_listed: AtomicBool,
+    /// Whether the last attempt to read the lists has succeeded.
+    lists_work: AtomicBool,
+}
+
+/// Follows Nacos, at one server after the other. Never completes.
+pub(in crate::bridge) async fn run(task: &BridgeTask, migration: &Migration) {
+    for url in migration.remote.urls.iter().cycle() {
+        let Err(error) = follow(task, migration, url).await;
+        task.back_off(error).await;
+    }
+}
+
+async fn follow(task: &BridgeTask, migration: &Migration, url: &str) -> SessionEnd {
+    // Each of the two exports has a tenth.
+    let server = NacosServer::open(migration, url, migration.rate - migration.rate / 5).await?;
+    let (shared, runtime) = (Arc::new(SharedQueue::default()), task.connections.runtime().clone());
+    let (queue, is_scanned) = (shared.clone(), AtomicBool::new(server.dialect != Dialect::Nacos3));
+    let receive = move |body: &[u8]| queue.receive(runtime.clock().tick(), body).unwrap_or_default();
+    let nacos = NacosConnection::open(server, Box::new(receive)).await?;
+    task.reset();
+    task.status.lock().connection.clone_from(&nacos.id);
+    let (session, is_listed, lists_work) =
+        (MigrationSession::new(task, migration, nacos, false), false.into(), false.into());
+    let this = NacosFollower { session, shared, is_scanned, is_listed, lists_work };
+    let parts = [
+        this.beat().boxed(),
+        this.read().boxed(),
+        this.list().boxed(),
+        this.round().boxed(),
+        this.scan().boxed(),
+        this.watch().boxed(),
+    ];
+    select_all(parts).await.0
+}
+
+impl NacosFollower<'_> {
+    /// Checks the connection. Once everything was read, each answer confirms what is imported.
+    async fn beat(&self) -> SessionEnd {
+        let task = self.session.task;
+        loop {
+            self.session.nacos.beat().await?;
+            match (self.lists_work.load(Relaxed), self.note_progress()) {
+                (true, true) => task.confirm().await,
+                (true, false) => task.hear(),
+                (false, _) => {}
+            }
+        }
+    }
+
+    /// Returns whether everything was read once.
+    fn note_progress(&self) -> bool {
+        let (read, all) = self.shared.queue.lock().progress();
+        let mut status = self.session.task.status.lock();
+        status.progress = (read, all);
+        status.is_complete |= read == all && self.is_listed.load(Relaxed);
+        status.is_complete
+    }
+
+    /// Reads what is due. Announced changes have readers of their own, so they do not wait for the first copy.
+    async fn read(&self) -> SessionEnd {
+        let mut running = FuturesUnordered::new();
+        loop {
+            while running.len() < 2 * PARALLEL {
+                let Some((item, state)) = self.shared.queue.lock().begin(running.len() >= PARALLEL) else { break };
+                running.push(self.read_item(item, state));
+            }
+            self.note_progress();
+            tokio::select! {
+                Some(()) = running.next() => {}
+                () = self.shared.wake.notified() => {}
+            }
+        }
+    }
+
+    async fn read_item(&self, item: SourceItem, state: ItemState) {
+        let (MigrationSession { task, nacos, .. }, summary) = (&self.session, state.summary.unwrap_or_default());
+        let wanted = !state.is_obsolete;
+        // First, so that no change is missed.
+        let subscribed = match &item {
+            _ if state.is_subscribed == wanted => Ok(()),
+            SourceItem::Service(key) => {
+                nacos.call_for("SubscribeServiceRequest", key, json!({"subscribe": wanted, "clusters": ""})).await
+            }
+            SourceItem::Config(key) => nacos.listen(key, &summary.md5, wanted).await,
+            SourceItem::Namespaces | SourceItem::Accounts => Ok(()),
+        };
+        let read = self.session.synchronize(&item, summary.counts, state.changed).await;
+        if let (Err(_), SourceItem::Service(key)) = (&read, &item) {
+            task.importer.lock().keep(task.views(), key);
+        }
+        self.shared.queue.lock().end(&item, wanted && subscribed.is_ok(), read.is_err() || subscribed.is_err());
+        let mut differences = read.unwrap_or_else(|error| vec![error.to_string()]);
+        differences.extend(subscribed.err().map(|error| format!("its changes arrive late: {error}")));
+        task.note(item, if wanted { differences } else { Vec::new() });
+    }
+
+    /// Reads the lists again and again. If that fails for long, the next server is tried.
+    async fn list(&self) -> SessionEnd {
+        let mut failures = 0;
+        loop {
+            let (began, is_scanned) = (Instant::now(), self.is_scanned.load(Relaxed));
+            match self.session.list().await {
+                Ok(mut listing) => {
+                    for item in self.own_items() {
+                        listing.entry(item).or_default();
+                    }
+                    self.shared.queue.lock().listed(listing);
+                    self.shared.wake.notify_one();
+                    self.is_listed.fetch_or(is_scanned, Relaxed);
+                    failures = 0;
+                }
+                Err(error) if failures == 5 => return Err(error),
+                Err(error) => {
+                    self.session.task.fail(&error);
+                    failures += 1;
+                }
+            }
+            self.lists_work.store(failures == 0, Relaxed);
+            let is_routine = failures == 0 && self.note_progress();
+            sleep((began.elapsed() * if is_routine { LISTING_SHARE } else { 4 }).clamp(BEAT, 60 * BEAT)).await;
+        }
+    }
+
+    /// What Roster has or its clients ask for. Each is read singly, because the lists of Nacos may lack it.
+    fn own_items(&self) -> Vec<SourceItem> {
+        let task = self.session.task;
+        let services = task.views().services(None).filter(|service| !service.key.name.trim().is_empty());
+        let mut all: Vec<_> = services.map(|service| SourceItem::Service(service.key.clone())).collect();
+        if let Ok(configs) = task.runtime().reader().committed_configs() {
+            all.extend(
+                configs
+                    .namespaces()
+                    .flat_map(|id| configs.of_namespace(id))
+                    .map(|one| SourceItem::Config(one.key.clone())),
+            );
+        }
+        if let Ok(state) = task.group.state() {
+            let copied = state.copied_keys(Some(CommittedKey::Config(ConfigKey::default(), "".into())));
+            all.extend(copied.map_while(|key| {
+                if let CommittedKey::Config(key, _) = key { Some(SourceItem::Config(key.clone())) } else { None }
+            }));
+        }
+        all
+    }
+
+    fn round_pause(&self) -> Duration {
+        Duration::from_secs(1) * ROUND_SHARE / self.session.migration.rate.max(1)
+    }
+
+    /// Reads all items in turn: settings, attributes and accounts change without a push.
+    async fn round(&self) -> SessionEnd {
+        loop {
+            sleep(2 * BEAT).await;
+            let items = self.shared.queue.lock().items();
+            for item in items {
+                sleep(self.round_pause()).await;
+                while !self.shared.queue.lock().is_idle() {
+                    sleep(BEAT).await;
+                }
+                if self.shared.queue.lock().contains(&item) {
+                    self.shared.add(&item, None);
+                }
+            }
+        }
+    }
+
+    /// Finds the namespaces of Nacos 3 that nobody created. New clients are asked at once, and the others in turn.
+    async fn scan(&self) -> SessionEnd {
+        let (server, mut known, mut turn) = (&self.session.nacos.server, BTreeSet::new(), Vec::new());
+        if server.dialect != Dialect::Nacos3 {
+            return std::future::pending().await;
+        }
+        loop {
+            let began = Instant::now();
+            let (all, pause) = (server.client_ids().await, (began.elapsed() * LISTING_SHARE).clamp(BEAT, 60 * BEAT));
+            let scan = async {
+                let all = all?;
+                if turn.is_empty() {
+                    turn.extend(all.intersection(&known).cloned());
+                }
+                let again = turn.len().saturating_sub(1 + pause.div_duration_f32(self.round_pause()) as usize);
+                self.session.scan_clients(all.difference(&known).cloned().chain(turn.drain(again..)).collect()).await?;
+                known = all;
+                Ok::<_, BridgeError>(())
+            };
+            let fault = scan.await.err().map(|error| format!("namespaces that nobody created may be missing: {error}"));
+            self.session.task.note("clients", fault.into_iter().collect());
+            self.is_scanned.store(true, Relaxed);
+            sleep(pause).await;
+        }
+    }
+
+    /// Reads the configs that change in Roster, and all of them when their direction changes.
+    async fn watch(&self) -> SessionEnd {
+        let (task, mut was_switched) = (self.session.task, self.session.is_switched());
+        let mut configs = task.connections.config_watches().begin();
+        configs.add_everything();
+        loop {
+            let changed = tokio::time::timeout(BEAT / 5, configs.changed()).await.unwrap_or_default();
+            let is_switched = self.session.is_switched();
+            for key in changed.into_iter().filter(|_| is_switched) {
+                self.shared.add(&SourceItem::Config(ConfigKey::clone(&key)), Some(task.now()));
+            }
+            if std::mem::replace(&mut was_switched, is_switched) != is_switched {
+                let items = self.shared.queue.lock().items();
+                items
+                    .iter()
+                    .filter(|item| matches!(item, SourceItem::Config(_)))
+                    .for_each(|item| self.shared.add(item, None));
+            }
+        }
+    }
+}

@@ -1,0 +1,171 @@
+//! What a migration has to read next. Each item waits at most once, and is read by one reader at a time.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    fmt,
+    sync::Arc,
+};
+
+use compact_str::CompactString;
+
+use crate::{
+    bridge::nacos::catalog::InstanceCounts,
+    model::{ConfigKey, ServiceKey, Tick},
+};
+
+/// Failed reads after which an item no longer holds up the end of the first copy.
+const ATTEMPTS: u32 = 3;
+
+/// What is read and compared as a whole.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum SourceItem {
+    Namespaces,
+    Accounts,
+    Service(Arc<ServiceKey>),
+    Config(ConfigKey),
+}
+
+impl fmt::Display for SourceItem {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Namespaces => out.write_str("namespaces"),
+            Self::Accounts => out.write_str("accounts"),
+            Self::Service(key) => write!(out, "service {}:{}:{}", key.namespace, key.group, key.name),
+            Self::Config(key) => write!(out, "config {key}"),
+        }
+    }
+}
+
+/// What the lists of Nacos say about an item.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct ItemSummary {
+    pub(super) counts: InstanceCounts,
+    pub(super) md5: CompactString,
+}
+
+/// Items, each with its summary if the lists of Nacos have it.
+pub(super) type SourceListing = BTreeMap<SourceItem, Option<ItemSummary>>;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct ItemState {
+    pub(super) summary: Option<ItemSummary>,
+    /// Whether Nacos announces its changes.
+    pub(super) is_subscribed: bool,
+    /// Since when a change waits.
+    pub(super) changed: Option<Tick>,
+    /// Whether neither side names it any more. It is forgotten after the next read.
+    pub(super) is_obsolete: bool,
+    is_due: bool,
+    is_running: bool,
+    failures: u32,
+}
+
+#[derive(Default)]
+pub(super) struct ReadQueue {
+    items: BTreeMap<SourceItem, ItemState>,
+    /// The namespaces of the services with a group and a name, because a push does not name its namespace.
+    namesakes: BTreeMap<(CompactString, CompactString), BTreeSet<SourceItem>>,
+    /// Items with a change, in the order of their arrival.
+    urgent: VecDeque<SourceItem>,
+    /// All other due items. Services come before configs.
+    backlog: BTreeSet<SourceItem>,
+    unread: BTreeSet<SourceItem>,
+}
+
+impl ReadQueue {
+    /// How many items were read once, and how many there are.
+    pub(super) fn progress(&self) -> (usize, usize) {
+        (self.items.len() - self.unread.len(), self.items.len())
+    }
+
+    pub(super) fn items(&self) -> Vec<SourceItem> {
+        self.items.keys().cloned().collect()
+    }
+
+    pub(super) fn contains(&self, item: &SourceItem) -> bool {
+        self.items.contains_key(item)
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.backlog.is_empty()
+    }
+
+    /// Has an item read. With the time of a change, before the others.
+    pub(super) fn add(&mut self, item: &SourceItem, changed: Option<Tick>) -> &mut ItemState {
+        let state = self.items.entry(item.clone()).or_insert_with(|| {
+            if let SourceItem::Service(key) = item {
+                self.namesakes.entry((key.group.clone(), key.name.clone())).or_default().insert(item.clone());
+            }
+            self.unread.insert(item.clone());
+            ItemState::default()
+        });
+        if !state.is_running && state.changed.is_none() {
+            if changed.is_some() {
+                self.backlog.remove(item);
+                self.urgent.push_back(item.clone());
+            } else {
+                self.backlog.insert(item.clone());
+            }
+        }
+        (state.is_due, state.changed) = (true, state.changed.or(changed));
+        state
+    }
+
+    /// Nacos has pushed a service with this group and name.
+    pub(super) fn pushed(&mut self, names: &(CompactString, CompactString), now: Tick) {
+        for item in self.namesakes.get(names).cloned().unwrap_or_default() {
+            self.add(&item, Some(now));
+        }
+    }
+
+    /// Takes all items that either side names. Those that are new, different, gone or failed are read.
+    pub(super) fn listed(&mut self, listing: SourceListing) {
+        for item in self.items.keys().filter(|item| !listing.contains_key(item)).cloned().collect::<Vec<_>>() {
+            self.add(&item, None).is_obsolete = true;
+        }
+        for (item, summary) in listing {
+            if self
+                .items
+                .get(&item)
+                .is_none_or(|known| known.summary != summary || known.failures > 0 || known.is_obsolete)
+            {
+                let state = self.add(&item, None);
+                (state.summary, state.is_obsolete) = (summary, false);
+            }
+        }
+    }
+
+    /// The next item to read.
+    pub(super) fn begin(&mut self, urgent_only: bool) -> Option<(SourceItem, ItemState)> {
+        let item = self.urgent.pop_front().or_else(|| if urgent_only { None } else { self.backlog.pop_first() })?;
+        let state = self.items.get_mut(&item)?;
+        let before = state.clone();
+        (state.is_running, state.is_due, state.changed) = (true, false, None);
+        Some((item, before))
+    }
+
+    /// A read has ended.
+    pub(super) fn end(&mut self, item: &SourceItem, is_subscribed: bool, has_failed: bool) {
+        let Some(state) = self.items.get_mut(item) else { return };
+        (state.is_running, state.is_subscribed) = (false, is_subscribed);
+        state.failures = if has_failed { state.failures.saturating_add(1) } else { 0 };
+        if !(1..ATTEMPTS).contains(&state.failures) {
+            self.unread.remove(item);
+        }
+        if state.is_due {
+            let changed = state.changed.take();
+            self.add(item, changed);
+        } else if state.is_obsolete && !is_subscribed {
+            self.items.remove(item);
+            self.unread.remove(item);
+            if let SourceItem::Service(key) = item
+                && let std::collections::btree_map::Entry::Occupied(mut all) =
+                    self.namesakes.entry((key.group.clone(), key.name.clone()))
+                && all.get_mut().remove(item)
+                && all.get().is_empty()
+            {
+                all.remove();
+            }
+        }
+    }
+}

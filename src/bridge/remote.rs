@@ -1,0 +1,297 @@
+//! One server of an origin: HTTP, gRPC, TLS, the login, and the limit on requests.
+
+use std::{future::ready, io, path::Path, time::Duration};
+
+use bytes::Bytes;
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::{Method, Request, StatusCode, Uri, header};
+use hyper_rustls::HttpsConnector;
+use hyper_util::{
+    client::legacy::{Client, connect::HttpConnector},
+    rt::TokioExecutor,
+};
+use parking_lot::Mutex;
+use serde_json::Value;
+use thiserror::Error;
+use tokio::time::{Instant, sleep_until, timeout};
+use tokio_rustls::rustls::ClientConfig;
+use tonic::transport::{Channel, Endpoint};
+use tower::{ServiceExt, service_fn};
+
+use crate::{cluster::raft::GroupError, model::Remote, runtime::tls};
+
+/// Timeout for a response.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// The longest response.
+pub(super) const RESPONSE_BYTES: usize = 128 << 20;
+/// A token that is refused is replaced, unless it is newer than this.
+const NEW_TOKEN: Duration = Duration::from_secs(10);
+/// Begins the name under which bridges appear in other servers.
+pub(super) const AGENT: &str = "Roster-Bridge";
+
+/// Why a bridge cannot do something. No text has a password or a token.
+#[derive(Debug, Error)]
+pub(crate) enum BridgeError {
+    /// What the operator asked for cannot work.
+    #[error("{0}")]
+    Invalid(String),
+    #[error("{0}")]
+    Unreachable(String),
+    #[error("{0} refuses the login; check the user and the password in ROSTER_SOURCE_LOGIN")]
+    Login(String),
+    #[error("no permission for {0}; set ROSTER_SOURCE_LOGIN to `user:password` of a user that has it")]
+    Denied(String),
+    /// With the HTTP status, or the `errorCode` of gRPC.
+    #[error("{request} is refused with {code}: {message}")]
+    Refused { request: String, code: i64, message: String },
+    #[error("cannot understand the answer: {0}")]
+    Malformed(String),
+    #[error(transparent)]
+    Group(#[from] GroupError),
+}
+
+/// The error with all its causes. tonic itself says only "transport error".
+pub(crate) fn chain(error: impl Into<anyhow::Error>) -> String {
+    format!("{:#}", error.into())
+}
+
+/// Spaces out requests. Callers go in the order of their arrival.
+pub(super) struct RequestPacer {
+    interval: Duration,
+    next: Mutex<Instant>,
+}
+
+impl RequestPacer {
+    pub(super) fn new(per_second: u32) -> Self {
+        Self { interval: Duration::from_secs(1) / per_second.max(1), next: Mutex::new(Instant::now()) }
+    }
+
+    /// Waits for the turn of so many requests. Those of 50 ms may go at once.
+    pub(super) async fn wait(&self, count: u32) {
+        let (now, burst) = (Instant::now(), Duration::from_millis(50));
+        let turn = {
+            let mut next = self.next.lock();
+            let turn = now.max(*next);
+            *next = turn + self.interval * count;
+            turn
+        };
+        if turn > now + burst {
+            sleep_until(turn - burst).await;
+        }
+    }
+}
+
+/// The address of a server.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ServerUrl {
+    pub(super) is_tls: bool,
+    pub(crate) host: String,
+    pub(crate) port: u16,
+    /// The context path, without a slash at its end. None if the URL has no path.
+    pub(super) path: Option<String>,
+}
+
+impl ServerUrl {
+    /// Reads `[http[s]://]host[:port][/path]`. The error does not repeat the text, which may have a password.
+    pub(crate) fn parse(text: &str) -> Result<Self, BridgeError> {
+        let invalid = || {
+            BridgeError::Invalid(
+                "an address must be like http://HOST:8848; a login belongs in ROSTER_SOURCE_LOGIN".into(),
+            )
+        };
+        let (scheme, rest) = text.split_once("://").unwrap_or(("http", text));
+        let uri: Uri = format!("http://{rest}").parse().map_err(|_| invalid())?;
+        let host = uri.host().filter(|host| !host.is_empty() && !text.contains(['@', '?', '#']) && text.len() <= 512);
+        let host = host.filter(|_| ["http", "https"].contains(&scheme)).ok_or_else(invalid)?;
+        let port = uri.port_u16().or_else(|| (uri.authority()? == host).then_some(8848)).ok_or_else(invalid)?;
+        let path = rest.contains('/').then(|| uri.path().trim_end_matches('/').to_owned());
+        Ok(Self { is_tls: scheme == "https", host: host.to_owned(), port, path })
+    }
+
+    pub(super) fn root(&self) -> String {
+        format!("http{}://{}:{}", if self.is_tls { "s" } else { "" }, self.host, self.port)
+    }
+}
+
+/// The result of a login.
+#[derive(Clone)]
+struct RemoteToken {
+    text: String,
+    since: Instant,
+    renew_at: Instant,
+}
+
+/// A client for one server.
+pub(super) struct RemoteServer {
+    pub(super) url: ServerUrl,
+    pub(super) pacer: RequestPacer,
+    tls: ClientConfig,
+    http: Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
+    login: Option<(String, String)>,
+    login_path: &'static str,
+    token: Mutex<Option<RemoteToken>>,
+}
+
+fn connector(mut tls: ClientConfig, protocol: &str) -> HttpsConnector<HttpConnector> {
+    let mut tcp = HttpConnector::new();
+    tcp.enforce_http(false);
+    tcp.set_nodelay(true);
+    tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
+    tls.alpn_protocols = vec![protocol.into()];
+    (tcp, tls).into()
+}
+
+fn form(params: &[(&str, &str)]) -> String {
+    form_urlencoded::Serializer::new(String::new()).extend_pairs(params).finish()
+}
+
+impl RemoteServer {
+    /// Sends nothing yet.
+    pub(super) fn new(remote: &Remote, url: &str, login_path: &'static str, rate: u32) -> Result<Self, BridgeError> {
+        static SYSTEM: std::sync::OnceLock<tls::RootCertStore> = std::sync::OnceLock::new();
+        let invalid = |error: &dyn std::error::Error| BridgeError::Invalid(error.to_string());
+        let roots = match &remote.ca {
+            Some(pem) => tls::roots_in(Path::new("--source-ca"), pem.as_bytes()).map_err(|error| invalid(&error))?,
+            None => SYSTEM.get_or_init(|| tls::system_roots().unwrap_or_else(tls::RootCertStore::empty)).clone(),
+        };
+        let tls = tls::client(roots, None).map_err(|error| invalid(&error))?;
+        let http =
+            Client::builder(TokioExecutor::new()).pool_idle_timeout(TIMEOUT).build(connector(tls.clone(), "http/1.1"));
+        let (url, pacer, login) = (ServerUrl::parse(url)?, RequestPacer::new(rate), remote.login.clone());
+        Ok(Self { url, pacer, tls, http, login, login_path, token: Mutex::default() })
+    }
+
+    /// One HTTP/2 connection. It never reconnects, so an answer over it proves that the server has not restarted.
+    pub(super) async fn channel(&self, url: &ServerUrl) -> Result<Channel, BridgeError> {
+        let connect = async {
+            let uri: Uri = url.root().parse()?;
+            let mut stream =
+                Some(connector(self.tls.clone(), "h2").oneshot(uri.clone()).await.map_err(anyhow::Error::from_boxed)?);
+            let once =
+                service_fn(move |_| ready(stream.take().ok_or_else(|| io::Error::other("the connection has ended"))));
+            Ok(Endpoint::from_static("http://connected").origin(uri).connect_with_connector(once).await?)
+        };
+        reaching(&format!("gRPC at {}", url.root()), TIMEOUT, connect).await
+    }
+
+    /// Sends a request as it is. The parameters of a POST are in a form.
+    pub(super) async fn exchange(
+        &self,
+        method: Method,
+        path: &str,
+        params: &[(&str, &str)],
+        token: Option<&str>,
+    ) -> Result<(StatusCode, Bytes), BridgeError> {
+        let (root, context) = (self.url.root(), self.url.path.as_deref().unwrap_or_default());
+        let (query, body) =
+            if method == Method::POST { (String::new(), form(params)) } else { (form(params), String::new()) };
+        let mut request = Request::builder()
+            .method(method)
+            .uri(format!("{root}{context}{path}?{query}"))
+            .header(header::USER_AGENT, AGENT);
+        if !body.is_empty() {
+            request = request.header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
+        }
+        if let Some(token) = token {
+            request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
+        }
+        self.pacer.wait(1).await;
+        let exchange = async {
+            let (head, body) = self.http.request(request.body(Full::new(body.into()))?).await?.into_parts();
+            Ok((
+                head.status,
+                Limited::new(body, RESPONSE_BYTES).collect().await.map_err(anyhow::Error::from_boxed)?.to_bytes(),
+            ))
+        };
+        reaching(&root, TIMEOUT, exchange).await
+    }
+
+    /// A token, if there is a login. One caller renews it, while the others use the old one.
+    pub(super) async fn token(&self) -> Result<Option<String>, BridgeError> {
+        let (Some((user, password)), now) = (&self.login, Instant::now()) else { return Ok(None) };
+        if let Some(token) = &mut *self.token.lock() {
+            if now < token.renew_at {
+                return Ok(Some(token.text.clone()));
+            }
+            (token.since, token.renew_at) = (now, now + NEW_TOKEN);
+        }
+        let (status, body) =
+            self.exchange(Method::POST, self.login_path, &[("username", user), ("password", password)], None).await?;
+        if matches!(status.as_u16(), 429 | 502..) {
+            return Err(BridgeError::Unreachable(format!("{} answers the login with {status}", self.url.root())));
+        }
+        let answer: Value = serde_json::from_slice(&body).unwrap_or_default();
+        let text = answer["accessToken"].as_str().ok_or_else(|| BridgeError::Login(self.url.root()))?.to_owned();
+        let renew_at = now + Duration::from_secs(answer["tokenTtl"].as_u64().unwrap_or(600).clamp(2, 86_400)) / 2;
+        *self.token.lock() = Some(RemoteToken { text: text.clone(), since: now, renew_at });
+        Ok(Some(text))
+    }
+
+    /// The error for a refusal. After one for lack of permission, the next request logs in again.
+    pub(super) fn refusal(&self, request: &str, code: i64, message: &str) -> BridgeError {
+        let mut token = self.token.lock();
+        if matches!(code, 401 | 403) {
+            token.iter_mut().for_each(|token| token.renew_at = token.renew_at.min(token.since + NEW_TOKEN));
+            return BridgeError::Denied(format!("{request} at {}", self.url.root()));
+        }
+        // Proxies may repeat the headers of the request. Only the login has the password.
+        let message = token.iter().fold(message.to_owned(), |text, token| text.replace(&token.text, "…"));
+        BridgeError::Refused { request: request.to_owned(), code, message: message.trim().chars().take(300).collect() }
+    }
+
+    /// Sends a request with the login. Returns the JSON of the response without its envelope, or null for an empty one.
+    pub(super) async fn call(&self, method: Method, path: &str, params: &[(&str, &str)]) -> Result<Value, BridgeError> {
+        let (status, body) = self.exchange(method, path, params, self.token().await?.as_deref()).await?;
+        let refusal = || self.refusal(path, status.as_u16().into(), &String::from_utf8_lossy(&body));
+        let mut answer: Value = match &*body {
+            _ if !status.is_success() => return Err(refusal()),
+            b"" => Value::Null,
+            body => serde_json::from_slice(body).map_err(|error| BridgeError::Malformed(format!("{path}: {error}")))?,
+        };
+        match answer["code"].as_i64() {
+            None => Ok(answer),
+            Some(0 | 200) => Ok(answer["data"].take()),
+            Some(_) => Err(refusal()),
+        }
+    }
+
+    pub(super) async fn get(&self, path: &str, params: &[(&str, &str)]) -> Result<Value, BridgeError> {
+        self.call(Method::GET, path, params).await
+    }
+}
+
+/// Gives an exchange with a server its timeout, and its error the name of the server.
+pub(super) async fn reaching<T>(
+    server: &str,
+    within: Duration,
+    exchange: impl Future<Output = anyhow::Result<T>>,
+) -> Result<T, BridgeError> {
+    let answer = timeout(within, exchange).await;
+    let answer = answer.map_err(|_| BridgeError::Unreachable(format!("{server} does not answer within {within:?}")))?;
+    answer.map_err(|error| BridgeError::Unreachable(format!("cannot reach {server}: {error:#}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn urls_have_defaults_and_no_logins() {
+        let read = |text| ServerUrl::parse(text).map(|url| (url.root(), url.path)).map_err(|error| error.to_string());
+        assert_eq!(read("nacos"), Ok(("http://nacos:8848".into(), None)));
+        assert_eq!(read("https://[::1]:443/registry/"), Ok(("https://[::1]:443".into(), Some("/registry".into()))));
+        for text in ["", "ftp://a:1", "a:99999", "http://bob:secret@a:1", "a:1?password=secret"] {
+            assert!(read(text).is_err_and(|error| !error.contains("secret")), "{text}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pause_saves_up_no_requests() {
+        let pacer = RequestPacer::new(100);
+        tokio::time::advance(Duration::from_secs(60)).await;
+        let start = Instant::now();
+        futures_util::future::join_all((0..206).map(|_| pacer.wait(1))).await;
+        assert_eq!(start.elapsed().as_millis() / 10, 200);
+    }
+}

@@ -1,0 +1,176 @@
+//! Follows another Roster cluster through its watch (`proto/watch.proto`).
+
+use std::{convert::Infallible, sync::Arc, time::Duration};
+
+use prost::Message;
+use tonic::{Code, Request, Status, Streaming};
+
+use crate::{
+    bridge::{
+        remote::{BridgeError, RemoteServer, TIMEOUT, reaching},
+        task::{BridgeTask, STALE_MILLIS},
+    },
+    engine::{import::ImportedService, registry::WatchScope},
+    model::{Address, Instance, Millis, ParamName, ServiceKey, SiteLink, check_param, limits},
+    proto::watch::{self as proto, service_watch_client::ServiceWatchClient, watch_event::Event},
+};
+
+/// The most changes of instances per second that are taken from one site. The watch merges what has to wait.
+const CHANGES_PER_SECOND: u32 = 50_000;
+/// The shortest time between two full copies that fetch what the budget had no room for.
+const REFETCH_MILLIS: Millis = 60_000;
+
+/// Fails unless a node of the site accepts the watch.
+pub(crate) async fn verify(link: &SiteLink) -> Result<(), BridgeError> {
+    let mut result = Ok(());
+    for url in &link.remote.urls {
+        result = open(link, url, "now").await.map(drop);
+        if result.is_ok() {
+            break;
+        }
+    }
+    result
+}
+
+/// Follows a site, at one node after the other. Never completes.
+pub(super) async fn run(task: &BridgeTask, link: &SiteLink) {
+    let mut revision = String::new();
+    for url in link.remote.urls.iter().cycle() {
+        let Err(error) = follow(task, link, url, &mut revision).await;
+        task.back_off(error).await;
+    }
+}
+
+fn scope(link: &SiteLink) -> Result<WatchScope, BridgeError> {
+    let [namespace, group, service] = &link.services;
+    WatchScope::parse(namespace, group, service).map_err(|error| BridgeError::Invalid(error.to_string()))
+}
+
+async fn open(
+    link: &SiteLink,
+    url: &str,
+    revision: &str,
+) -> Result<(RemoteServer, Streaming<proto::WatchEvent>), BridgeError> {
+    scope(link)?;
+    let server = RemoteServer::new(&link.remote, url, "/v3/auth/user/login", CHANGES_PER_SECOND)?;
+    let [namespace, group, service] = link.services.clone();
+    let mut request = Request::new(proto::WatchRequest { namespace, group, service, revision: revision.to_owned() });
+    if let Some(token) = server.token().await? {
+        request.metadata_mut().insert("accesstoken", token.parse().map_err(|_| BridgeError::Login(server.url.root()))?);
+    }
+    let mut client =
+        ServiceWatchClient::new(server.channel(&server.url).await?).max_decoding_message_size(limits::MESSAGE_BYTES);
+    let response = reaching(url, TIMEOUT, async { Ok(client.watch(request).await) }).await?;
+    let events = response.map_err(|status| refusal(url, &status))?.into_inner();
+    Ok((server, events))
+}
+
+fn refusal(url: &str, status: &Status) -> BridgeError {
+    match status.code() {
+        Code::Unauthenticated | Code::PermissionDenied => BridgeError::Denied(format!("the watch at {url}")),
+        _ => BridgeError::Unreachable(format!("the watch at {url} fails: {}", status.message())),
+    }
+}
+
+/// `revision` is the state of the site that the importer has exactly. It is empty while there is none.
+async fn follow(
+    task: &BridgeTask,
+    link: &SiteLink,
+    url: &str,
+    revision: &mut String,
+) -> Result<Infallible, BridgeError> {
+    let ((server, mut events), scope, began) = (open(link, url, revision).await?, scope(link)?, task.now());
+    // A service comes in several events. It is imported as a whole, so that its list is never short. With its weight so far.
+    let mut partial: Option<(ImportedService, usize)> = None;
+    loop {
+        let message = reaching(url, Duration::from_millis(STALE_MILLIS), async { Ok(events.message().await) }).await?;
+        let ended = || BridgeError::Unreachable(format!("{url} has ended the watch"));
+        let message = message.map_err(|status| refusal(url, &status))?.ok_or_else(ended)?;
+        let (bytes, event) = (message.encoded_len(), message.event);
+        let update = event.as_ref().and_then(decode).filter(|update| scope.matches(&update.key));
+        let size = update.as_ref().map_or(0, |one| one.instances.len() + one.removed.as_ref().map_or(0, Vec::len));
+        let weight = 1 + size.max(bytes / 1024);
+        server.pacer.wait(weight as u32).await;
+        task.hear();
+        if event.is_some() {
+            revision.clear();
+        }
+        match (&mut partial, update) {
+            (Some((first, sum)), Some(ImportedService { key, instances, removed: Some(removed) }))
+                if first.key == key
+                    && first.removed.is_none()
+                    && removed.is_empty()
+                    && *sum / 2 <= link.budget
+                    && first.instances.last().map(Instance::address) < instances.first().map(Instance::address) =>
+            {
+                first.instances.extend(instances);
+                *sum += weight;
+            }
+            (_, update) => {
+                if let Some((whole, _)) = std::mem::replace(&mut partial, update.map(|update| (update, weight))) {
+                    task.import(whole).await;
+                }
+            }
+        }
+        if let Some((whole, _)) = partial.take_if(|(one, _)| size < limits::WATCHED_INSTANCES || one.removed.is_some())
+        {
+            task.import(whole).await;
+        }
+        match event {
+            Some(Event::Reset(_)) => task.reset(),
+            Some(Event::Revision(state)) => *revision = state,
+            _ => {}
+        }
+        if !revision.is_empty() {
+            task.confirm().await;
+            let counts = task.importer.lock().counts();
+            if counts.refused > 0
+                && counts.weight <= link.budget / 10 * 9
+                && task.now().since(began) > REFETCH_MILLIS + link.hold
+            {
+                revision.clear();
+                return Err(BridgeError::Invalid("the budget has room again, so the site is copied anew".into()));
+            }
+        }
+    }
+}
+
+/// What an event says about a service. Illegal names and addresses are left out.
+fn decode(event: &Event) -> Option<ImportedService> {
+    let key = |proto::ServiceName { namespace, group, name }: &proto::ServiceName| {
+        ServiceKey::new(namespace, group, name).ok().filter(|_| !name.trim().is_empty()).map(Arc::new)
+    };
+    match event {
+        Event::Gone(name) => Some(ImportedService { key: key(name)?, instances: Vec::new(), removed: None }),
+        Event::Service(update) => Some(ImportedService {
+            key: key(update.service.as_ref()?)?,
+            instances: update.instances.iter().filter_map(decode_instance).collect(),
+            removed: (!update.replace).then(|| update.removed.iter().filter_map(decode_address).collect()),
+        }),
+        Event::Reset(_) | Event::Revision(_) => None,
+    }
+}
+
+fn decode_address(proto::Address { ip, port, cluster }: &proto::Address) -> Option<Address> {
+    check_param(ParamName::Ip, ip)
+        .and(check_param(ParamName::Cluster, cluster))
+        .ok()
+        .filter(|()| !cluster.trim().is_empty())?;
+    Some(Address { ip: ip.into(), port: (*port).try_into().ok()?, cluster: cluster.into() })
+}
+
+fn decode_instance(instance: &proto::Instance) -> Option<Instance> {
+    let Address { ip, port, cluster } = decode_address(instance.address.as_ref()?)?;
+    let proto::Instance { weight, healthy, enabled, .. } = *instance;
+    let metadata = instance.metadata.iter().map(|(key, value)| (key.into(), value.into())).collect();
+    weight.is_finite().then(|| Instance {
+        ip,
+        port,
+        cluster,
+        weight,
+        healthy,
+        enabled,
+        metadata,
+        ..Instance::default()
+    })
+}

@@ -1,0 +1,83 @@
+//! What `roster migrate` and `roster site` share: the other servers, and the status of an origin.
+
+use std::{env, fs, path::PathBuf, process::ExitCode, time::Duration};
+
+use anyhow::Context;
+use clap::Args;
+use hyper::Method;
+use serde_json::{Value, json};
+
+use crate::{
+    cli::{ApiArgs, client::OPERATION, printable},
+    model::Origin,
+    ops::origins::{OriginState, OriginStatus},
+};
+
+/// The servers of another registry.
+#[derive(Args)]
+pub(super) struct RemoteArgs {
+    /// Main addresses of its servers, such as http://HOST:8848. The nodes connect to them.
+    #[arg(required = true, value_name = "URL")]
+    urls: Vec<String>,
+    /// PEM file with the CA of their certificates [default: the CAs that the nodes trust]
+    #[arg(long, value_name = "FILE")]
+    source_ca: Option<PathBuf>,
+}
+
+impl RemoteArgs {
+    /// Adds the servers to the body of a request. The login is from the environment: other users of the machine could see a flag.
+    pub(super) fn add_to(&self, mut body: Value) -> anyhow::Result<Value> {
+        let read = |file: &PathBuf| fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()));
+        body["ca"] = self.source_ca.as_ref().map(read).transpose()?.unwrap_or_default().into();
+        body["login"] = env::var("ROSTER_SOURCE_LOGIN").unwrap_or_default().into();
+        body["urls"] = self.urls.join(",").into();
+        Ok(body)
+    }
+}
+
+pub(super) fn millis(duration: Option<Duration>) -> Option<u64> {
+    duration.map(|duration| duration.as_millis().try_into().unwrap_or(u64::MAX))
+}
+
+impl ApiArgs {
+    pub(super) async fn origins(&self, clients: bool) -> anyhow::Result<Vec<OriginStatus>> {
+        let all = self.call(OPERATION, Method::GET, "/origins", &[("clients", &clients.to_string())], None).await?;
+        Ok(serde_json::from_value(all)?)
+    }
+
+    /// Sends a change for which the node asks other servers, and prints `done`.
+    pub(super) async fn change_origin(&self, path: &str, body: &Value, done: &str) -> anyhow::Result<ExitCode> {
+        self.report(&self.call(OPERATION, Method::POST, path, &[], Some(body)).await?, done)
+    }
+}
+
+/// A heading with a count, and the first entries below it.
+pub(super) fn listing(heading: &str, count: Option<usize>, first: &[String]) -> String {
+    let more = count.filter(|count| *count > first.len()).map(|count| format!("and {} more", count - first.len()));
+    let lines: String = first.iter().chain(&more).map(|line| format!("\n  {}", printable(line))).collect();
+    format!("{heading}: {}{lines}", count.map_or_else(|| "unknown".to_owned(), |count| count.to_string()))
+}
+
+pub(super) fn describe(status: &OriginStatus) -> String {
+    let OriginStatus { name, node, services, imported, held, exported, progress: (read, all), .. } = status;
+    let mut lines =
+        vec![format!("{name}: {} {}", json!(status.state).as_str().unwrap_or_default(), status.urls.join(", "))];
+    lines.extend(status.error.iter().map(|error| format!("error: {}", printable(error))));
+    lines.extend(status.age.map(|age| format!("age of the data: {:.1} s, read by {node}", age as f64 / 1_000.0)));
+    lines.extend(status.delay.map(|delay| format!("delay of the last change: {delay} ms")));
+    lines.extend((status.state == OriginState::Copying && *all > 0).then(|| format!("read: {read} of {all}")));
+    lines.push(format!("imported: {imported} instances of {services} services"));
+    lines.extend((*held > 0).then(|| format!("held: {held} instances that {name} does not list now")));
+    if name == Origin::NACOS {
+        lines.push(match status.read_only {
+            true => "exported: nothing (read-only)".to_owned(),
+            false => format!("exported: {exported} instances, by {} nodes", status.exporters.len()),
+        });
+        lines.push(format!("configs are changed in: {}", if status.configs_switched { "Roster" } else { "Nacos" }));
+        lines.push(listing("clients on Nacos", status.client_count, &status.clients));
+    } else if name == Origin::KUBERNETES {
+        lines.push(format!("exported: {exported} instances"));
+    }
+    lines.push(listing("differences", Some(status.difference_count), &status.differences));
+    lines.join("\n")
+}

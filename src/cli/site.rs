@@ -1,0 +1,91 @@
+//! The command `roster site`.
+
+use std::{process::ExitCode, time::Duration};
+
+use clap::Subcommand;
+use serde_json::json;
+
+use crate::{
+    cli::{
+        ApiArgs, ServiceGroup,
+        origins::{RemoteArgs, describe, millis},
+    },
+    model::Origin,
+};
+
+#[derive(Subcommand)]
+pub(super) enum SiteCommand {
+    /// Follow another cluster, and use its instances when this one has too few. Run it again to replace the settings.
+    Link {
+        /// A name for the other site. Its instances get it as the metadata roster.site.
+        site: String,
+        #[command(flatten)]
+        remote: RemoteArgs,
+        /// Each part may end with * [default: *:*:*]
+        #[arg(long, value_name = "NAMESPACE:GROUP:SERVICE")]
+        services: Option<String>,
+        /// Of several reserves, that with the lowest number is used first [default: 1]
+        #[arg(long)]
+        priority: Option<u32>,
+        /// How long callers stay at this site after a better one is back [default: 30s]
+        #[arg(long, value_parser = humantime::parse_duration)]
+        hold: Option<Duration>,
+        /// The most instances to take. One counts once for each KiB [default: 200000]
+        #[arg(long)]
+        budget: Option<usize>,
+        /// Link the site although it does not answer now.
+        #[arg(long)]
+        force: bool,
+        #[command(flatten)]
+        target: ApiArgs,
+    },
+    /// End a link, and remove the instances of the site.
+    Unlink {
+        /// Its name.
+        site: String,
+        #[command(flatten)]
+        target: ApiArgs,
+    },
+    /// Show the age of the data of each site, and of Kubernetes.
+    Status(ApiArgs),
+    /// Set which sites the callers of a service get.
+    Policy {
+        /// Name of the service.
+        service: String,
+        /// reserve: the first site with a healthy instance; reserve:N: with N of them; local: only this site; merge: all sites.
+        policy: String,
+        #[command(flatten)]
+        place: ServiceGroup,
+        #[command(flatten)]
+        target: ApiArgs,
+    },
+}
+
+pub(super) async fn run(command: SiteCommand) -> anyhow::Result<ExitCode> {
+    match command {
+        SiteCommand::Link { site, remote, services, priority, hold, budget, force, target } => {
+            let body = json!({"site": site, "services": services, "priority": priority, "holdMillis": millis(hold), "budget": budget, "force": force});
+            target
+                .change_origin(
+                    "/sites",
+                    &remote.add_to(body)?,
+                    &format!("linked the site {site}; see `roster site status`"),
+                )
+                .await
+        }
+        SiteCommand::Unlink { site, target } => {
+            target.report(&target.delete("/sites", &[("site", &site)]).await?, &format!("unlinked the site {site}"))
+        }
+        SiteCommand::Status(target) => {
+            let mut all = target.origins(false).await?;
+            all.retain(|status| status.name != Origin::NACOS);
+            let text = all.iter().map(describe).collect::<Vec<_>>().join("\n\n");
+            target.report(&json!(all), if all.is_empty() { "no site is linked" } else { &text })
+        }
+        SiteCommand::Policy { service, policy, place, target } => {
+            let body =
+                json!({"namespace": place.namespace, "group": place.group, "service": service, "policy": policy});
+            target.report(&target.post("/services/sites", &body).await?, &format!("{service} has the policy {policy}"))
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! Decides what a migration does with one persistent value, by a three-way comparison.
+//!
+//! The state machine has the digest that the value had when both sides were last equal. So any node can tell which side has changed
+//! it, and an interrupted copy goes on.
+
+use std::collections::BTreeSet;
+
+use compact_str::CompactString;
+use thiserror::Error;
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::{
+    engine::state_machine::State,
+    model::{
+        ADMIN_ROLE, AccessOperation, Audience, ChangedBy, ClusterMetadata, CommittedKey, CommittedValue,
+        ConfigOperation, MetadataOperation, NamespaceOperation, PersistentOperation, ProbePace, Proposal, RoleMember,
+        ServiceMetadata, ValueCopy,
+    },
+    wire::raft::encode,
+};
+
+/// Why a value is not copied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+pub(crate) enum CopyConflict {
+    #[error("is different in Roster; make both sides equal, or start with --overwrite")]
+    Different,
+    #[error("was removed in Roster; remove it in Nacos too, or start with --overwrite")]
+    Removed,
+    #[error("stays as it is, because a migration never changes an admin of Roster")]
+    Admin,
+}
+
+/// The hash of what both sides can store of a value. None for settings that are the defaults.
+pub(crate) fn digest(value: &CommittedValue) -> Option<u64> {
+    let text = |text: &Option<CompactString>| text.clone().unwrap_or_default();
+    let encoded = match value {
+        CommittedValue::Service { metadata, .. } => {
+            encode(Some(metadata).filter(|set| **set != ServiceMetadata::default())?)
+        }
+        CommittedValue::Cluster { metadata, .. } => {
+            let metadata = ClusterMetadata { pace: ProbePace::default(), ..metadata.clone() };
+            encode(&Some(metadata).filter(|set| *set != ClusterMetadata::default())?)
+        }
+        CommittedValue::Config(config) if config.audience == Audience::All => {
+            let (of, tags) = (&config.attributes, config.attributes.each_tag().collect::<BTreeSet<_>>());
+            encode(&(&config.md5, of.format, text(&of.description), text(&of.app), tags))
+        }
+        CommittedValue::Config(gray) => encode(&(&gray.md5, &gray.audience)),
+        CommittedValue::Namespace(namespace) => encode(&(&namespace.name, text(&namespace.description))),
+        CommittedValue::User(user) => encode(&user.password),
+        other => encode(other),
+    };
+    Some(xxh3_64(&encoded))
+}
+
+/// What to propose so that Roster has `theirs`. None if there is nothing to do. `by` is the author of a removal.
+pub(crate) fn plan_copy(
+    state: &State,
+    key: &CommittedKey,
+    theirs: Option<CommittedValue>,
+    overwrite: bool,
+    by: ChangedBy,
+) -> Result<Option<ValueCopy>, CopyConflict> {
+    let (ours, base) = (state.get(key), state.copied(key));
+    let [own, wanted] = [&ours, &theirs].map(|value| value.as_ref().and_then(digest));
+    let copy = |change| ValueCopy { key: key.clone(), expected: state.fingerprint(key), change, digest: wanted };
+    if own == wanted || (wanted, base) == (None, None) {
+        return Ok((base != wanted).then(|| copy(None)));
+    }
+    let admin =
+        |user: &CompactString| CommittedKey::RoleMember(RoleMember { role: ADMIN_ROLE.into(), user: user.clone() });
+    match key {
+        CommittedKey::User(user) if state.get(&admin(user)).is_some() => return Err(CopyConflict::Admin),
+        CommittedKey::RoleMember(member) if member.role == ADMIN_ROLE && wanted.is_none() => {
+            return Err(CopyConflict::Admin);
+        }
+        // Settings expire while their service is empty.
+        CommittedKey::Service(_) | CommittedKey::Cluster(..) if ours.is_none() => {}
+        _ if overwrite || own == base => {}
+        _ if own.is_none() => return Err(CopyConflict::Removed),
+        _ => return Err(CopyConflict::Different),
+    }
+    let change = match theirs {
+        Some(value) => writing(value, ours.is_some()),
+        None => removing(key.clone(), by),
+    };
+    Ok(change.map(|change| copy(Some(change))))
+}
+
+/// None for the kinds that are not copied.
+fn writing(value: CommittedValue, exists: bool) -> Option<Proposal> {
+    Some(match value {
+        CommittedValue::Service { service, metadata, .. } if exists => {
+            Proposal::Metadata(MetadataOperation::Update { service, metadata })
+        }
+        CommittedValue::Service { service, ephemeral, metadata } => {
+            Proposal::Metadata(MetadataOperation::Create { service, ephemeral, metadata })
+        }
+        CommittedValue::Cluster { service, cluster, metadata } => {
+            Proposal::Metadata(MetadataOperation::UpdateCluster { service, cluster, metadata })
+        }
+        CommittedValue::Instance { service, instance } => {
+            Proposal::Instance(PersistentOperation::Register { service, instance })
+        }
+        CommittedValue::Namespace(namespace) if exists => Proposal::Namespace(NamespaceOperation::Update(namespace)),
+        CommittedValue::Namespace(namespace) => Proposal::Namespace(NamespaceOperation::Create(namespace)),
+        CommittedValue::User(user) if exists => Proposal::Access(AccessOperation::SetPassword(user)),
+        CommittedValue::User(user) => Proposal::Access(AccessOperation::CreateUser(user)),
+        CommittedValue::RoleMember(member) => Proposal::Access(AccessOperation::AddRole(member)),
+        CommittedValue::Permission(permission) => Proposal::Access(AccessOperation::AddPermission(permission)),
+        CommittedValue::Config(mut config) => {
+            // Without a value, these two would stay as they were.
+            config.attributes.app.get_or_insert_default();
+            config.attributes.tags.get_or_insert_default();
+            Proposal::Config(ConfigOperation::publish(*config))
+        }
+        _ => return None,
+    })
+}
+
+/// None for settings, which expire by themselves.
+fn removing(key: CommittedKey, by: ChangedBy) -> Option<Proposal> {
+    Some(match key {
+        CommittedKey::Instance(service, ip, port) => {
+            Proposal::Instance(PersistentOperation::Deregister { service, ip, port })
+        }
+        CommittedKey::Namespace(id) => Proposal::Namespace(NamespaceOperation::Delete(id)),
+        CommittedKey::User(name) => Proposal::Access(AccessOperation::DeleteUser(name)),
+        CommittedKey::RoleMember(RoleMember { role, user }) => {
+            Proposal::Access(AccessOperation::RemoveRole(role, Some(user)))
+        }
+        CommittedKey::Permission(permission) => Proposal::Access(AccessOperation::RemovePermission(permission)),
+        CommittedKey::Config(key, gray) => Proposal::Config(ConfigOperation::remove(key, &gray, by)),
+        _ => return None,
+    })
+}

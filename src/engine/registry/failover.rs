@@ -1,0 +1,187 @@
+//! Decides which site the callers of a service get (decision 54).
+//!
+//! Each node has the instances of all linked sites, and hides those that are not in use. It decides in the same commit that
+//! changes the service. So no reader sees an empty list between two sites.
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use compact_str::CompactString;
+
+use crate::{
+    engine::{
+        registry::{Registry, ServiceNo, ServiceView, address, commit::ServiceCommit, history::ServiceDelta},
+        task::DelayedTasks,
+    },
+    model::{Address, Cause, ClientId, Fingerprint, Instance, Millis, Origin, ServiceKey, SitePolicy, Tick},
+};
+
+/// The name of the own site.
+const OWN: &str = "";
+
+/// The sites whose instances callers get.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum ServedSites {
+    Own,
+    Reserve(Arc<CompactString>),
+    All,
+}
+
+impl ServedSites {
+    /// Whether operators and watchers see what a client publishes. They always see the own site.
+    pub(super) fn shows(&self, client: &ClientId) -> bool {
+        client.site().is_none_or(|site| *self == Self::All || self.reserve() == Some(site))
+    }
+
+    fn reserve(&self) -> Option<&str> {
+        if let Self::Reserve(site) = self { Some(site) } else { None }
+    }
+
+    /// Its part of the state hash. The policy has its own.
+    fn hash(&self, service: &ServiceKey) -> u64 {
+        let Some(site) = self.reserve() else { return 0 };
+        let mut hash = Fingerprint::default();
+        hash.service(service);
+        hash.text(site);
+        hash.finish()
+    }
+}
+
+impl ServiceView {
+    /// The site that callers get instead of their own.
+    pub fn reserve(&self) -> Option<&str> {
+        self.sites.reserve()
+    }
+
+    /// Whether the lists of callers have a visible instance.
+    pub(crate) fn serves(&self, instance: &Instance) -> bool {
+        let has_it = |site| self.at(instance.address()).any(|(publisher, _)| publisher.client.id.site() == Some(site));
+        instance.enabled && self.reserve().is_none_or(has_it)
+    }
+}
+
+/// The linked sites, and the services that have instances of them.
+#[derive(Debug, Default)]
+pub(super) struct Failover {
+    /// In the order of preference, each with its hold time.
+    sites: Vec<(CompactString, Millis)>,
+    services: BTreeMap<ServiceNo, ServiceSites>,
+    /// Services whose site may change without a change of their own.
+    pub(super) due: DelayedTasks<ServiceNo, ()>,
+}
+
+#[derive(Debug, Default)]
+struct ServiceSites {
+    /// How many instances other sites have.
+    imports: usize,
+    /// The addresses that callers could call at each site. Has no sites until they are counted.
+    callable: BTreeMap<CompactString, BTreeSet<Address>>,
+    /// A better site than the reserve in use, and since when it is that.
+    better: Option<(CompactString, Tick)>,
+}
+
+impl ServiceSites {
+    fn count(&self, site: &str) -> usize {
+        self.callable.get(site).map_or(0, BTreeSet::len)
+    }
+
+    fn recount(&mut self, view: &ServiceView, address: &Address) {
+        for addresses in self.callable.values_mut() {
+            addresses.remove(address);
+        }
+        let own =
+            view.at(address.parts()).filter(|(by, _)| by.client.id.site().is_none()).max_by_key(|(by, _)| by.order());
+        for found in view.at(address.parts()) {
+            let (publisher, instance) = own.unwrap_or(found);
+            let addresses = self.callable.entry(found.0.client.id.site().unwrap_or(OWN).into()).or_default();
+            addresses.extend(view.shown(publisher, instance).is_callable().then(|| address.clone()));
+        }
+    }
+
+    /// The site to use now, and when to decide again. `current` is the reserve in use, if callers may stay there.
+    fn choose<'a>(
+        &mut self,
+        now: Tick,
+        sites: &'a [(CompactString, Millis)],
+        least: usize,
+        current: Option<&str>,
+    ) -> (&'a str, Option<Tick>) {
+        let (before, supply) = (self.better.take(), |site: &str| self.count(site).min(least));
+        let all = [OWN].into_iter().chain(sites.iter().map(|(site, _)| site.as_str()));
+        let best = all.min_by_key(|site| Reverse(supply(site))).unwrap_or(OWN);
+        let can_stay = |site: &str| Some(site) == current && site != best && supply(site) >= supply(best).max(1);
+        let Some((current, hold)) = sites.iter().find(|(site, _)| can_stay(site)) else { return (best, None) };
+        let since = before.filter(|(site, _)| site == best).map_or(now, |(_, since)| since);
+        if now >= since + *hold {
+            return (best, None);
+        }
+        self.better = Some((best.into(), since));
+        (current, Some(since + *hold))
+    }
+}
+
+impl Failover {
+    /// An instance of another site is about to be committed.
+    pub(super) fn count_import(&mut self, service: ServiceNo, existed: bool, exists: bool) {
+        let imports = &mut self.services.entry(service).or_default().imports;
+        *imports = *imports + usize::from(exists) - usize::from(existed);
+    }
+
+    /// Ends a commit with the choice of the site.
+    pub(super) fn follow(&mut self, now: Tick, number: ServiceNo, commit: ServiceCommit<'_>) {
+        let Some(service) = self.services.get_mut(&number) else { return };
+        let ServiceCommit { key, view, revision, history, trace, .. } = commit;
+        if service.callable.is_empty() || history.deltas().any(|delta| *delta == ServiceDelta::Everything) {
+            service.callable.clear();
+            let all = view.publications.values().flat_map(|publisher| publisher.instances());
+            all.for_each(|instance| service.recount(view, &address(instance)));
+        }
+        for delta in history.deltas() {
+            if let ServiceDelta::Instance(address) = delta {
+                service.recount(view, address);
+            }
+        }
+        self.due.remove(number);
+        let chosen = match SitePolicy::of(view.record.as_ref().map(|record| &record.metadata.metadata)) {
+            _ if service.imports == 0 => {
+                self.services.remove(&number);
+                ServedSites::Own
+            }
+            SitePolicy::Local => ServedSites::Own,
+            SitePolicy::Merge => ServedSites::All,
+            SitePolicy::Reserve(least) => {
+                // A starting node gets the sites in any order.
+                let current = view.reserve().filter(|_| trace.cause != Cause::Loaded);
+                let (site, again) = service.choose(now, &self.sites, least, current);
+                again.into_iter().for_each(|at| self.due.add(number, (), at));
+                if site == OWN { ServedSites::Own } else { ServedSites::Reserve(Arc::new(site.into())) }
+            }
+        };
+        if chosen != view.sites {
+            if chosen.reserve() != view.reserve() {
+                trace.failover(revision, key, chosen.reserve());
+            }
+            let hashes = (view.sites.hash(key), chosen.hash(key));
+            view.sites = chosen;
+            view.changed(revision);
+            history.note(key, view, hashes, vec![ServiceDelta::Everything]);
+        }
+    }
+}
+
+impl Registry {
+    /// The origins changed. A site whose data is stale is the last reserve.
+    pub(crate) fn set_origins<'a>(&mut self, now: Tick, origins: impl Iterator<Item = &'a Origin>) {
+        let mut linked: Vec<_> = origins.filter_map(|origin| Some((origin, origin.link()?))).collect();
+        linked.sort_by_key(|(origin, link)| (origin.stale_since.is_some(), link.priority));
+        let linked: Vec<_> = linked.into_iter().map(|(origin, link)| (origin.name.clone(), link.hold)).collect();
+        let Failover { sites, services, due } = &mut self.failover;
+        if *sites != linked {
+            *sites = linked;
+            services.keys().for_each(|number| due.add(*number, (), now));
+        }
+    }
+}

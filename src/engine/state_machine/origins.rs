@@ -1,0 +1,72 @@
+//! Applies changes of origins, and the copies of a migration.
+
+use super::{State, apply::Edit};
+use crate::model::{CommittedKey, CommittedValue, Origin, OriginOperation, Outcome, ServiceKey, ValueCopy};
+
+impl State {
+    /// An origin that has not ended.
+    fn origin(&self, name: &str) -> Option<Box<Origin>> {
+        match self.get(&CommittedKey::Origin(name.into()))? {
+            CommittedValue::Origin(origin) if origin.settings.is_some() => Some(origin),
+            _ => None,
+        }
+    }
+
+    /// The digest that a value had when it was last equal on both sides of a migration.
+    pub(crate) fn copied(&self, key: &CommittedKey) -> Option<u64> {
+        let found = self.get(&CommittedKey::Copied(Box::new(key.clone())))?;
+        if let CommittedValue::Copied(_, digest) = found { Some(digest) } else { None }
+    }
+
+    /// The keys of all values with such a digest, from `first` on.
+    pub(crate) fn copied_keys(&self, first: Option<CommittedKey>) -> impl Iterator<Item = &CommittedKey> {
+        let first = first.unwrap_or_else(|| CommittedKey::Service(ServiceKey::default()));
+        let all = self.keys_like(CommittedKey::Copied(Box::new(first)));
+        all.filter_map(|key| if let CommittedKey::Copied(key) = key { Some(&**key) } else { None })
+    }
+}
+
+impl Edit<'_> {
+    pub(super) fn origin(&mut self, operation: OriginOperation) -> Outcome {
+        match operation {
+            OriginOperation::Start(origin) if self.state.origin(&origin.name).is_some() => {
+                let Origin { name, settings, .. } = *origin;
+                self.change_origin(&name, |known| known.settings = settings);
+            }
+            OriginOperation::Start(origin) => self.put(CommittedValue::Origin(origin)),
+            OriginOperation::End(name) => self.change_origin(&name, |origin| origin.settings = None),
+            OriginOperation::Finish => {
+                self.change_origin(Origin::NACOS, |origin| origin.settings = None);
+                let all: Vec<_> = self.state.copied_keys(None).cloned().collect();
+                all.into_iter().for_each(|key| self.remove(CommittedKey::Copied(Box::new(key))));
+            }
+            OriginOperation::MarkStale(name, since) => self.change_origin(&name, |origin| origin.stale_since = since),
+            OriginOperation::SwitchConfigs(to) => {
+                self.change_origin(Origin::NACOS, |origin| origin.configs_switched = to);
+            }
+            OriginOperation::Copy(_) | OriginOperation::Archive(_) if self.state.origin(Origin::NACOS).is_none() => {}
+            OriginOperation::Copy(copy) => return self.copy(*copy),
+            OriginOperation::Archive(former) => self.archive(*former),
+        }
+        Outcome::Done
+    }
+
+    fn change_origin(&mut self, name: &str, change: impl FnOnce(&mut Origin)) {
+        if let Some(mut origin) = self.state.origin(name) {
+            change(&mut origin);
+            self.put(CommittedValue::Origin(origin));
+        }
+    }
+
+    fn copy(&mut self, ValueCopy { key, expected, change, digest }: ValueCopy) -> Outcome {
+        if change.is_some() && self.state.fingerprint(&key) != expected {
+            return Outcome::Done;
+        }
+        match (change.map(|change| self.decide(change)), digest) {
+            (Some(refused @ Outcome::Refused(_)), _) => return refused,
+            (_, Some(digest)) => self.put(CommittedValue::Copied(Box::new(key), digest)),
+            (_, None) => self.remove(CommittedKey::Copied(Box::new(key))),
+        }
+        Outcome::Done
+    }
+}

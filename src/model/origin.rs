@@ -1,0 +1,184 @@
+//! Origins: other registries whose instances this cluster imports (decision 53).
+
+use std::fmt;
+
+use compact_str::CompactString;
+use serde::{Deserialize, Serialize};
+
+use crate::model::{CommittedKey, FormerConfig, Metadata, Millis, Proposal};
+
+/// Another registry.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Origin {
+    /// [`Origin::NACOS`], [`Origin::KUBERNETES`], or the name of a site.
+    pub name: CompactString,
+    /// None once it has ended. Only this removes its instances: a node that does not know an origin may just be behind.
+    pub settings: Option<OriginSettings>,
+    /// Identifies this cluster in what it writes there.
+    pub mark: CompactString,
+    /// When it was heard last, in milliseconds since 1970, if that is long ago.
+    pub stale_since: Option<Millis>,
+    /// Only for Nacos: whether configs are changed in Roster now.
+    pub configs_switched: bool,
+}
+
+impl Origin {
+    /// The name of the source of a migration.
+    pub const NACOS: &str = "nacos";
+    /// The name of the Kubernetes cluster.
+    pub const KUBERNETES: &str = "kubernetes";
+    /// The label of an instance that names the registry where it registered.
+    pub const LABEL: &str = "roster.origin";
+    /// The label of an instance that names its site, if that is another one.
+    pub const SITE_LABEL: &str = "roster.site";
+
+    /// Whether an origin with this name is a linked site.
+    pub fn is_site(name: &str) -> bool {
+        name != Self::NACOS && name != Self::KUBERNETES
+    }
+
+    /// Its settings, if it is a running migration.
+    pub fn migration(&self) -> Option<&Migration> {
+        if let Some(OriginSettings::Nacos(migration)) = &self.settings { Some(migration) } else { None }
+    }
+
+    /// The addresses of its servers.
+    pub fn urls(&self) -> &[String] {
+        match &self.settings {
+            Some(OriginSettings::Nacos(Migration { remote, .. }) | OriginSettings::Site(SiteLink { remote, .. })) => {
+                &remote.urls
+            }
+            Some(OriginSettings::Kubernetes) | None => &[],
+        }
+    }
+
+    /// Its settings, if it is a linked site.
+    pub fn link(&self) -> Option<&SiteLink> {
+        if let Some(OriginSettings::Site(link)) = &self.settings { Some(link) } else { None }
+    }
+}
+
+/// The kind of an origin, and how it is followed.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum OriginSettings {
+    /// A Nacos from which applications move.
+    Nacos(Migration),
+    /// Another Roster cluster.
+    Site(SiteLink),
+    /// The Kubernetes cluster in the settings of the nodes.
+    Kubernetes,
+}
+
+/// How the servers of an origin are reached.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Remote {
+    /// Each is `http[s]://host:port`, perhaps with a context path.
+    pub urls: Vec<String>,
+    /// User and password.
+    pub login: Option<(String, String)>,
+    /// The CAs of their certificates, as PEM. None for those that the machine trusts.
+    pub ca: Option<String>,
+}
+
+impl fmt::Debug for Remote {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.urls.fmt(out)
+    }
+}
+
+/// The settings of a migration.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Migration {
+    /// The servers of Nacos.
+    pub remote: Remote,
+    /// Whether their gRPC ports use TLS. None: if their URLs do.
+    pub grpc_tls: Option<bool>,
+    /// The most requests per second from the whole cluster.
+    pub rate: u32,
+    /// How long instances stay that Nacos does not list after a new connection.
+    pub hold: Millis,
+    /// Whether nothing is written to Nacos.
+    pub read_only: bool,
+    /// Whether values of Nacos replace different ones in Roster.
+    pub overwrite: bool,
+    /// Whether users, roles and permissions are left out.
+    pub skip_users: bool,
+}
+
+/// The settings of a link to another site.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SiteLink {
+    /// The nodes of the site.
+    pub remote: Remote,
+    /// Namespace, group and name of the services. Each may end with `*`.
+    pub services: [String; 3],
+    /// Of several reserves, that with the lowest number is used first.
+    pub priority: u32,
+    /// How long callers stay at this site after a better one is back, and how long instances stay that a full copy lacks.
+    pub hold: Millis,
+    /// The most instances. One counts once for each KiB that it needs.
+    pub budget: usize,
+}
+
+/// A change of the origins, or a copy from one.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum OriginOperation {
+    /// Adds an origin, or replaces its settings.
+    Start(Box<Origin>),
+    /// Ends an origin.
+    End(CompactString),
+    /// Ends the migration, and forgets which values it has copied.
+    Finish,
+    /// Sets [`Origin::stale_since`].
+    MarkStale(CompactString, Option<Millis>),
+    /// Sets [`Origin::configs_switched`].
+    SwitchConfigs(bool),
+    /// Makes a value equal to that of Nacos. Does nothing unless a migration runs.
+    Copy(Box<ValueCopy>),
+    /// Adds a version from the history of Nacos, unless it is there. It gets new revisions, and no client sees it.
+    Archive(Box<FormerConfig>),
+}
+
+/// Makes a value equal on both sides of a migration, and notes that.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct ValueCopy {
+    /// The key of the value.
+    pub key: CommittedKey,
+    /// Its fingerprint in Roster. If it has another one by now, a change is not made.
+    pub expected: Option<u64>,
+    /// None if Roster needs no change.
+    pub change: Option<Proposal>,
+    /// The digest of what both sides have then. None if they have nothing.
+    pub digest: Option<u64>,
+}
+
+/// Which sites the callers of a service get. It is the label `roster.sites` of the service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SitePolicy {
+    /// `reserve` or `reserve:N`: the first site with so many callable instances, the own one first.
+    Reserve(usize),
+    /// `local`: only the own site.
+    Local,
+    /// `merge`: all sites.
+    Merge,
+}
+
+impl SitePolicy {
+    /// The key of the label.
+    pub const LABEL: &str = "roster.sites";
+
+    /// Reads the value of the label.
+    pub fn parse(text: &str) -> Option<Self> {
+        match text {
+            "local" => Some(Self::Local),
+            "merge" => Some(Self::Merge),
+            "reserve" => Some(Self::Reserve(1)),
+            _ => text.strip_prefix("reserve:")?.parse().ok().filter(|least| *least > 0).map(Self::Reserve),
+        }
+    }
+
+    /// The policy of a service with these labels.
+    pub(crate) fn of(labels: Option<&Metadata>) -> Self {
+        labels.and_then(|labels| Self::parse(labels.get(Self::LABEL)?)).unwrap_or(Self::Reserve(1))
+    }
+}
