@@ -8,9 +8,10 @@ use roster::{
         AccessOperation, Action, Address, Amended, AmendedMetadata, Amendment, Audience, Cause, ChangedBy,
         ClusterMetadata, ClusterVersion, CommittedKey, CommittedValue, Config, ConfigAttributes, ConfigFormat,
         ConfigKey, ConfigOperation, Event, EventKind, ExpiredValue, FormerConfig, HealthChecker, HybridTime, Instance,
-        InstanceDiff, InstanceId, Metadata, MetadataOperation, Namespace, NamespaceOperation, Outcome, Override,
-        Permission, PersistentOperation, Precondition, ProbePace, Proposal, ProposalId, RegistryError, Requester,
-        RoleMember, Selector, ServiceKey, ServiceMetadata, Switch, TokenKeys, User, VersionEnd,
+        InstanceDiff, InstanceId, Metadata, MetadataOperation, Migration, Namespace, NamespaceOperation, Origin,
+        OriginOperation, OriginSettings, Outcome, Override, Permission, PersistentOperation, Precondition, ProbePace,
+        Proposal, ProposalId, RegistryError, Remote, Requester, RoleMember, Selector, ServiceKey, ServiceMetadata,
+        SiteLink, Switch, TokenKeys, User, ValueCopy, VersionEnd,
     },
     wire::raft::{decode, decode_command, encode, encode_command},
 };
@@ -174,7 +175,45 @@ fn proposals() -> Vec<Proposal> {
     proposals.extend(switches().into_iter().map(Proposal::Switch));
     proposals.extend(access_operations().map(Proposal::Access));
     proposals.extend(config_operations().map(Proposal::Config));
+    proposals.extend(origin_operations().map(Proposal::Origin));
     proposals
+}
+
+fn former() -> Box<FormerConfig> {
+    Box::new(FormerConfig {
+        config: config(),
+        end: VersionEnd { revision: 10, by: config().changed, is_removal: true },
+    })
+}
+
+fn origins() -> [Box<Origin>; 4] {
+    let remote =
+        Remote { urls: vec!["https://a:1".into()], login: Some(("u".into(), "p".into())), ca: Some("pem".into()) };
+    let migration =
+        Migration { remote: remote.clone(), grpc_tls: Some(false), rate: 50, hold: 9, ..Migration::default() };
+    let link = SiteLink { remote, services: ["a", "b", "*"].map(Into::into), priority: 2, hold: 9, budget: 7 };
+    [Some(OriginSettings::Nacos(migration)), Some(OriginSettings::Site(link)), Some(OriginSettings::Kubernetes), None]
+        .map(|settings| {
+            Box::new(Origin {
+                name: "west".into(),
+                settings,
+                mark: "m".into(),
+                stale_since: Some(5),
+                configs_switched: true,
+            })
+        })
+}
+
+fn origin_operations() -> impl Iterator<Item = OriginOperation> {
+    let (key, change) = (CommittedKey::User("ann".into()), Some(Proposal::Access(AccessOperation::CreateUser(user()))));
+    origins().map(OriginOperation::Start).into_iter().chain([
+        OriginOperation::End("west".into()),
+        OriginOperation::Finish,
+        OriginOperation::MarkStale("west".into(), Some(5)),
+        OriginOperation::SwitchConfigs(true),
+        OriginOperation::Copy(Box::new(ValueCopy { key, expected: Some(1), change, digest: Some(2) })),
+        OriginOperation::Archive(former()),
+    ])
 }
 
 fn things() -> Vec<CommittedValue> {
@@ -196,13 +235,13 @@ fn things() -> Vec<CommittedValue> {
             ..TokenKeys::default()
         }),
     ];
-    let former =
-        FormerConfig { config: config(), end: VersionEnd { revision: 10, by: config().changed, is_removal: true } };
-    things.push(CommittedValue::FormerConfig(Box::new(former)));
+    things.push(CommittedValue::FormerConfig(former()));
     things.push(CommittedValue::Config(Box::new(config())));
     let of = |checker| CommittedValue::Cluster { service: service(), cluster: "c".into(), metadata: cluster(checker) };
     things.extend(checkers().map(of));
     things.extend(switches().into_iter().map(CommittedValue::Switch));
+    things.extend(origins().map(CommittedValue::Origin));
+    things.push(CommittedValue::Copied(Box::new(CommittedKey::User("ann".into())), 7));
     things
 }
 
@@ -216,6 +255,8 @@ fn events() -> Vec<Event> {
         EventKind::Ended { client: client(), published, cause: cause(), zone: "z".into(), healthy: true },
         EventKind::Set { value: None, changes: changes(), by: Some(requester()) },
         EventKind::Acknowledged { revision: published, subscribers: 3, missed: 1 },
+        EventKind::Failover(Some("west".into())),
+        EventKind::Health { client: client(), healthy: true, cause: Cause::Origin(Box::new("nacos".into())) },
     ];
     let (service, address) = (Some(Arc::new(service())), Some(address()));
     kinds

@@ -8,7 +8,7 @@ use toml::{Table, Value};
 
 const ENVIRONMENT: &str = "ROSTER_";
 /// Flags of other commands, which can be variables too (`src/cli/node_address.rs`). A container has them beside its settings.
-const OF_COMMANDS: [&str; 5] = ["login", "server", "ca", "client_certificate", "client_key"];
+const OF_COMMANDS: [&str; 6] = ["source_login", "login", "server", "ca", "client_certificate", "client_key"];
 
 /// A setting that is unknown, unreadable or not allowed.
 #[derive(Debug, Error)]
