@@ -1,6 +1,6 @@
 //! Follows another Roster cluster through its watch (`proto/watch.proto`).
 
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
 
 use prost::Message;
 use tonic::{Code, Request, Status, Streaming};
@@ -10,7 +10,10 @@ use crate::{
         remote::{BridgeError, RemoteServer, TIMEOUT, reaching},
         task::{BridgeTask, STALE_MILLIS},
     },
-    engine::{import::ImportedService, registry::WatchScope},
+    engine::{
+        import::ImportedService,
+        registry::{WatchScope, address},
+    },
     model::{Address, Instance, Millis, ParamName, ServiceKey, SiteLink, check_param, limits},
     proto::watch::{self as proto, service_watch_client::ServiceWatchClient, watch_event::Event},
 };
@@ -72,6 +75,34 @@ fn refusal(url: &str, status: &Status) -> BridgeError {
     }
 }
 
+/// A large change of a service comes in several events. It is imported as a whole, so that the list is never short.
+#[derive(Default)]
+struct ServiceParts {
+    key: Arc<ServiceKey>,
+    replaces: bool,
+    /// None for one that is gone.
+    instances: BTreeMap<Address, Option<Instance>>,
+    /// Of all events so far.
+    weight: usize,
+}
+
+impl ServiceParts {
+    fn add(&mut self, part: ImportedService, weight: usize) {
+        match part.removed {
+            None => (self.replaces, self.instances) = (true, BTreeMap::new()),
+            Some(removed) => self.instances.extend(removed.into_iter().map(|address| (address, None))),
+        }
+        self.instances.extend(part.instances.into_iter().map(|one| (address(&one), Some(one))));
+        self.weight += weight;
+    }
+
+    fn join(self) -> ImportedService {
+        let gone = self.instances.iter().filter(|(_, one)| one.is_none()).map(|(address, _)| address.clone());
+        let removed = (!self.replaces).then(|| gone.collect());
+        ImportedService { key: self.key, instances: self.instances.into_values().flatten().collect(), removed }
+    }
+}
+
 /// `revision` is the state of the site that the importer has exactly. It is empty while there is none.
 async fn follow(
     task: &BridgeTask,
@@ -79,42 +110,37 @@ async fn follow(
     url: &str,
     revision: &mut String,
 ) -> Result<Infallible, BridgeError> {
-    let ((server, mut events), scope, began) = (open(link, url, revision).await?, scope(link)?, task.now());
-    // A service comes in several events. It is imported as a whole, so that its list is never short. With its weight so far.
-    let mut partial: Option<(ImportedService, usize)> = None;
+    let scope = scope(link)?;
+    if scope.one().is_some() {
+        // Such a watch would also resume at a site that has restarted empty, and say that the service is gone.
+        revision.clear();
+    }
+    let ((server, mut events), began) = (open(link, url, revision).await?, task.now());
+    let mut partial: Option<ServiceParts> = None;
     loop {
         let message = reaching(url, Duration::from_millis(STALE_MILLIS), async { Ok(events.message().await) }).await?;
         let ended = || BridgeError::Unreachable(format!("{url} has ended the watch"));
         let message = message.map_err(|status| refusal(url, &status))?.ok_or_else(ended)?;
         let (bytes, event) = (message.encoded_len(), message.event);
         let update = event.as_ref().and_then(decode).filter(|update| scope.matches(&update.key));
-        let size = update.as_ref().map_or(0, |one| one.instances.len() + one.removed.as_ref().map_or(0, Vec::len));
+        let size = if let Some(Event::Service(one)) = &event { one.instances.len() + one.removed.len() } else { 0 };
         let weight = 1 + size.max(bytes / 1024);
         server.pacer.wait(weight as u32).await;
         task.hear();
         if event.is_some() {
             revision.clear();
         }
-        match (&mut partial, update) {
-            (Some((first, sum)), Some(ImportedService { key, instances, removed: Some(removed) }))
-                if first.key == key
-                    && first.removed.is_none()
-                    && removed.is_empty()
-                    && *sum / 2 <= link.budget
-                    && first.instances.last().map(Instance::address) < instances.first().map(Instance::address) =>
-            {
-                first.instances.extend(instances);
-                *sum += weight;
-            }
-            (_, update) => {
-                if let Some((whole, _)) = std::mem::replace(&mut partial, update.map(|update| (update, weight))) {
-                    task.import(whole).await;
-                }
-            }
+        if let Some(whole) = partial.take_if(|parts| update.as_ref().is_none_or(|next| next.key != parts.key)) {
+            task.import(whole.join()).await;
         }
-        if let Some((whole, _)) = partial.take_if(|(one, _)| size < limits::WATCHED_INSTANCES || one.removed.is_some())
+        if let Some(update) = update {
+            partial
+                .get_or_insert_with(|| ServiceParts { key: update.key.clone(), ..ServiceParts::default() })
+                .add(update, weight);
+        }
+        if let Some(whole) = partial.take_if(|parts| size < limits::WATCHED_INSTANCES || parts.weight / 4 > link.budget)
         {
-            task.import(whole).await;
+            task.import(whole.join()).await;
         }
         match event {
             Some(Event::Reset(_)) => task.reset(),
@@ -125,7 +151,7 @@ async fn follow(
             task.confirm().await;
             let counts = task.importer.lock().counts();
             if counts.refused > 0
-                && counts.weight <= link.budget / 10 * 9
+                && counts.weight <= link.budget - link.budget.div_ceil(10)
                 && task.now().since(began) > REFETCH_MILLIS + link.hold
             {
                 revision.clear();

@@ -266,7 +266,10 @@ impl Watch {
 
     /// Waits until something changes that may be of interest. Returns false if nothing does.
     async fn wait(&self, until: Instant) -> bool {
-        while let Ok(changed) = timeout_at(until, self.changes.changed()).await {
+        // A timeout alone never ends while services keep changing, even if the client is told of none.
+        while Instant::now() < until
+            && let Ok(changed) = timeout_at(until, self.changes.changed()).await
+        {
             if changed.iter().any(|service| self.watcher.scope().matches(service)) {
                 return true;
             }

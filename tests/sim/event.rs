@@ -22,6 +22,8 @@ pub enum Event {
     Heal,
     /// The properties are checked.
     Check,
+    /// Origins change, and are followed.
+    Origins,
     /// An event at a host. It waits while the host is paused.
     Host {
         host: usize,

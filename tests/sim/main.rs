@@ -17,6 +17,7 @@ mod membership;
 mod names;
 mod network;
 mod oracle;
+mod origins;
 mod plan;
 mod properties;
 mod run;
@@ -67,13 +68,13 @@ fn number(name: &str, otherwise: u64) -> u64 {
     text.map_or(otherwise, |text| text.parse().expect("a number"))
 }
 
-fn sweep(from: u64, count: u64) {
-    let summary = run::run_many(from, count);
+fn sweep(plan: fn(u64) -> Plan, from: u64, count: u64) {
+    let summary = run::run_many(plan, from, count);
     for (seed, failure) in &summary.failures {
         println!("seed {seed}: {}", failure.chars().take(300).collect::<String>());
     }
     for (seed, _) in summary.failures.iter().take(EXPLAINED) {
-        println!("\n{}", run::explain(*seed));
+        println!("\n{}", run::explain(&plan(*seed)));
     }
     println!("{}", summary.text);
     let Moves { all, anew } = summary.moves;
@@ -84,7 +85,7 @@ fn sweep(from: u64, count: u64) {
 
 #[test]
 fn seeds() {
-    sweep(1, FEW_SEEDS);
+    sweep(Plan::new, 1, FEW_SEEDS);
 }
 
 /// Seeds that once broke a promise. `docs/correctness.md` has the bugs.
@@ -105,7 +106,7 @@ fn regressions() {
 #[test]
 #[ignore = "run by .ci/run, and by make sim SEEDS=1000 FROM=1"]
 fn many() {
-    sweep(number("FROM", 1), number("SEEDS", SEEDS));
+    sweep(Plan::new, number("FROM", 1), number("SEEDS", SEEDS));
 }
 
 #[test]
@@ -144,7 +145,8 @@ fn all_bugs_are_found() {
 #[test]
 fn replay() {
     let Ok(seed) = env::var("SIM_SEED") else { return };
-    let mut plan = Plan::new(seed.parse().expect("a number"));
+    let seed = seed.parse().expect("a number");
+    let mut plan = if env::var("SIM_ORIGINS").is_ok() { origins::plan(seed) } else { Plan::new(seed) };
     if env::var("SIM_SHORT").is_ok()
         && let Some(failure) = run::run(&plan).failure
     {

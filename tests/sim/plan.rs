@@ -6,7 +6,9 @@ use crate::{
     chance::Chance,
     client::Kind,
     event::{Micros, SECOND},
-    number, script,
+    number,
+    origins::Following,
+    script,
 };
 
 /// The largest difference of a clock, in milliseconds.
@@ -22,6 +24,8 @@ pub struct Plan {
     pub services: u8,
     /// Whether the network also loses, repeats and reorders single messages.
     pub wild: bool,
+    /// None if the run has no origins.
+    pub origins: Option<Following>,
     pub actions: Vec<Action>,
     pub heal_at: Micros,
     pub ends_at: Micros,
@@ -191,6 +195,7 @@ impl Plan {
             clients,
             services: chance.within(1, 4) as u8,
             wild: matches!(theme, Theme::Storm | Theme::Cuts) && chance.percent(30),
+            origins: None,
             actions: Vec::new(),
             heal_at: script::FAULTS_FROM + fault_time,
             ends_at: 0,

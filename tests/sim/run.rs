@@ -66,7 +66,7 @@ pub struct Summary {
 }
 
 /// Runs `count` seeds, starting with `from`. Failures are printed while there are few.
-pub fn run_many(from: u64, count: u64) -> Summary {
+pub fn run_many(plan: fn(u64) -> Plan, from: u64, count: u64) -> Summary {
     let bar = ProgressBar::new(count);
     bar.set_style(ProgressStyle::with_template("{wide_bar} {pos}/{len} {msg}").expect("a template"));
     let (next, seconds, failures) = (AtomicU64::new(from), AtomicU64::new(0), Mutex::new(Vec::new()));
@@ -81,7 +81,7 @@ pub fn run_many(from: u64, count: u64) -> Summary {
                         if seed >= from + count {
                             return;
                         }
-                        let outcome = run(&Plan::new(seed));
+                        let outcome = run(&plan(seed));
                         seconds.fetch_add(outcome.cluster_seconds, Ordering::Relaxed);
                         moves.lock().expect("nobody panics here").add(outcome.moves);
                         if let Some(failure) = outcome.failure {
@@ -104,11 +104,11 @@ pub fn run_many(from: u64, count: u64) -> Summary {
 }
 
 /// Shortens the plan of a failing seed, and says how to run it again.
-pub fn explain(seed: u64) -> String {
-    let plan = Plan::new(seed);
-    let Some(failure) = quietly(|| run(&plan).failure) else { return format!("seed {seed} does not fail") };
-    let (plan, failure) = quietly(|| shrink(&plan, &failure));
-    format!("{plan}\n{failure}\nagain: SIM_SEED={seed} cargo test --test sim replay -- --nocapture\n")
+pub fn explain(plan: &Plan) -> String {
+    let (seed, origins) = (plan.seed, if plan.origins.is_some() { " SIM_ORIGINS=1" } else { "" });
+    let Some(failure) = quietly(|| run(plan).failure) else { return format!("seed {seed} does not fail") };
+    let (plan, failure) = quietly(|| shrink(plan, &failure));
+    format!("{plan}\n{failure}\nagain: SIM_SEED={seed}{origins} cargo test --test sim replay -- --nocapture\n")
 }
 
 /// Hides the messages of panics, because they are reported as failures.

@@ -25,6 +25,7 @@ fn check(hosts: usize, clients: &[Kind], write: impl Fn(&mut Plan)) {
             clients: clients.to_vec(),
             services: 1,
             wild: false,
+            origins: None,
             actions: Vec::new(),
             heal_at: at(12_000),
             ends_at: at(12_000) + SETTLES,

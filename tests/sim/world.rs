@@ -13,6 +13,7 @@ use crate::{
     host::{DUTY_PERIOD, Host},
     network::Network,
     oracle::Oracle,
+    origins::Origins,
     plan::{Deed, Plan},
     properties::{self, Properties},
     service_number,
@@ -33,6 +34,7 @@ pub struct World {
     pub oracle: Oracle,
     pub properties: Properties,
     pub databases: Databases,
+    pub origins: Option<Origins>,
     /// The events as text, if somebody wants to read them.
     pub trace: Option<Vec<String>>,
     pub failure: Option<String>,
@@ -84,6 +86,7 @@ impl World {
             oracle: Oracle::new(hosts),
             properties: Properties::default(),
             databases: Databases::new(plan),
+            origins: plan.origins.map(|how| Origins::new(plan, how)),
             trace: traced.then(Vec::new),
             failure: None,
             bug,
@@ -103,6 +106,7 @@ impl World {
         }
         world.at(plan.heal_at + 1, Event::Heal);
         world.at(CHECK_PERIOD, Event::Check);
+        world.follow_origins();
         world
     }
 
@@ -132,6 +136,7 @@ impl World {
             Event::Host { host, what } => self.at_host(host, what),
             Event::Client { client, what } => self.at_client(client, what),
             Event::Detect { from, to, stream } => self.detect(from, to, stream),
+            Event::Origins => self.follow_origins(),
             Event::Start(host) => self.start(host),
         }
     }
@@ -219,6 +224,7 @@ impl World {
         if self.hosts[host].changes != before {
             properties::changed(self, host);
         }
+        self.check_imports(host);
         result
     }
 

@@ -32,7 +32,7 @@ pub(crate) async fn services(context: &Context) -> ApiResult {
     let namespace = context.authorize(AllServices(Some(namespace.namespace)))?;
     let shown = api.services(&namespace)?.filter_map(|service| {
         let (view, ServiceKey { namespace, group, name }) = (service.view(), &*service.key);
-        let (instances, subscribers) = (view.instances, view.subscribers.len());
+        let (instances, subscribers) = (view.local_instances(), view.subscribers.len());
         view.listed.then(|| json!({"namespace": namespace, "group": group, "name": name, "instances": instances, "subscribers": subscribers}))
     });
     Ok(json_response(&shown.collect()))

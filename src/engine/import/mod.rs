@@ -20,7 +20,7 @@ use compact_str::CompactString;
 use crate::{
     engine::{
         node::{Input, WriteOperation},
-        registry::{ServiceView, Views, WatchEvent, WatchScope, Watcher, address},
+        registry::{ServiceView, Views, WatchEvent, Watcher, address},
         task::DelayedTasks,
     },
     model::{Address, ClientId, Instance, Metadata, Millis, Origin, Published, ServiceKey, Tick},
@@ -119,7 +119,7 @@ impl Importer {
             rules,
             listed: BTreeMap::new(),
             hold_until: now + rules.hold,
-            watcher: Watcher::new(WatchScope::everything()),
+            watcher: Watcher::with_reserves(),
             delayed: DelayedTasks::default(),
             ready: VecDeque::new(),
             counts: ImportCounts::default(),
@@ -157,7 +157,7 @@ impl Importer {
         }
     }
 
-    /// Takes what the origin says. New instances are written before old ones are removed.
+    /// Takes what the origin says. Callable instances are written first and removals last, so callers always have one.
     pub fn update(&mut self, now: Tick, update: ImportedService) {
         let (dropped, ImportedService { key, mut instances, .. }) = (self.dropped_by(&update), update);
         dropped.iter().for_each(|address| self.set(&key, address, None));
@@ -166,6 +166,7 @@ impl Importer {
         let rank = |instance: &Instance| (!instance.is_callable(), encode(instance));
         instances.sort_by(|a, b| a.address().cmp(&b.address()).then_with(|| rank(a).cmp(&rank(b))));
         instances.dedup_by(|a, b| a.address() == b.address());
+        instances.sort_by_key(|instance| !instance.is_callable());
         for instance in instances {
             self.add(&key, self.labelled(instance));
         }
@@ -233,7 +234,8 @@ impl Importer {
         let news = self.watcher.next(views);
         for place in news.events.into_iter().flat_map(|event| self.touched_by(event, views)).collect::<Vec<_>>() {
             if self.differs(views, &place) {
-                let earliest = if self.get(&place).is_some() { now } else { self.hold_until };
+                let earliest =
+                    if self.get(&place).is_some() { now } else { self.hold_until.max(now + self.rules.linger) };
                 self.delayed.add(place, (), earliest.max(now + CORRECTION_MILLIS));
             } else {
                 self.delayed.remove(place);

@@ -106,7 +106,7 @@ impl Node {
     /// Marks silent instances as unhealthy, and removes those that are silent for longer.
     pub(super) fn expire_silent(&mut self, now: Now) {
         let (preservation, registry) = (&mut self.preservation, &self.registry);
-        let may_go = |service| preservation.allows(now.tick, service, registry.instances(service), 1);
+        let may_go = |service| preservation.allows(now.tick, service, registry.direct_instances(service), 1);
         for (service, client, silence, outcome) in self.beats.poll(now.tick, registry, may_go) {
             self.change(now, Cause::Silence(silence), |registry| match outcome {
                 Silence::Unhealthy => registry.set_healthy(service, client, false),

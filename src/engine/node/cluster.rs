@@ -238,7 +238,7 @@ impl Node {
         let (clock, preservation, registry) = (&mut self.clock, &mut self.preservation, &self.registry);
         let may_go = |(service, client)| {
             let count = registry.publisher(service, client).map_or(0, |publisher| publisher.instances().len());
-            preservation.allows(now.tick, service, registry.instances(service), count)
+            preservation.allows(now.tick, service, registry.direct_instances(service), count)
         };
         let this = self.members.cluster().this.node;
         // This node may not have heard the client that it takes over. If the client is silent, that shows soon.

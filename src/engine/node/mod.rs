@@ -449,9 +449,9 @@ impl Node {
                 _ => {}
             }
         }
-        let unlisted = self.registry.take_unlisted();
+        let unpushed = self.registry.take_unpushed();
         if self.reader.is_watched() {
-            self.outputs.extend(unlisted.into_iter().map(Output::ServiceChanged));
+            self.outputs.extend(unpushed.into_iter().map(Output::ServiceChanged));
         }
         self.detach_orphaned();
         self.follow_ended(now, !is_replicated && cause != Cause::Heard);

@@ -48,18 +48,27 @@ impl Registry {
         publisher: Option<&SharedPublisher>,
     ) -> Option<SharedPublisher> {
         let now = self.now;
-        if self.client(client).id.site().is_some() {
-            self.failover.count_import(number, self.publisher(number, client).is_some(), publisher.is_some());
-        }
+        let mut unpushed = None;
         let before = self.commit(number, |ServiceCommit { key, view, revision, history, trace, statuses }| {
             let before = view.replace(client, publisher);
             view.follow_presence(now, before.iter().chain(publisher).flat_map(|publisher| publisher.instances()));
             let forgotten = statuses.follow(view, (number, client));
-            view.changed(revision);
+            // Callers hear nothing of a reserve that is not in use.
+            match before.as_ref().or(publisher).is_none_or(|one| view.sites.shows(&one.client.id)) {
+                true => view.changed(revision),
+                false => unpushed = Some(key.clone()),
+            }
             history.published(key, view, (before.as_deref(), forgotten), publisher.map(SharedPublisher::as_ref));
             trace.published(revision, key, before.as_ref(), publisher);
+            let ephemeral = view.follow_kind(publisher.filter(|_| before.is_none()).map(|added| &added.client.id));
+            if view.listed && ephemeral != view.ephemeral {
+                history.list(key, view, false);
+                view.ephemeral = ephemeral;
+                history.list(key, view, true);
+            }
             before
         });
+        self.unpushed.extend(unpushed);
         let size = |publisher: Option<&SharedPublisher>| {
             publisher.map_or((0, 0), |publisher| (publisher.instances().len(), publisher.publication.content.bytes()))
         };

@@ -228,7 +228,7 @@ fn changed_between(views: &Views, first: u64, last: u64) -> Option<Vec<Address>>
     for change in changes {
         match change {
             ServiceDelta::Instance(address) => addresses.push(*address),
-            ServiceDelta::Hidden => {}
+            ServiceDelta::Hidden | ServiceDelta::Reserve(_) => {}
             ServiceDelta::Everything | ServiceDelta::Gone | ServiceDelta::Settings => return None,
         }
     }

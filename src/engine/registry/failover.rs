@@ -66,17 +66,23 @@ impl ServiceView {
 /// The linked sites, and the services that have instances of them.
 #[derive(Debug, Default)]
 pub(super) struct Failover {
-    /// In the order of preference, each with its hold time.
-    sites: Vec<(CompactString, Millis)>,
+    /// In the order of preference.
+    sites: Vec<LinkedSite>,
     services: BTreeMap<ServiceNo, ServiceSites>,
     /// Services whose site may change without a change of their own.
     pub(super) due: DelayedTasks<ServiceNo, ()>,
 }
 
+#[derive(Debug, PartialEq, Eq)]
+struct LinkedSite {
+    name: CompactString,
+    hold: Millis,
+    /// It may be dead. So any other site with an instance is better, and callers leave it without a hold time.
+    is_stale: bool,
+}
+
 #[derive(Debug, Default)]
 struct ServiceSites {
-    /// How many instances other sites have.
-    imports: usize,
     /// The addresses that callers could call at each site. Has no sites until they are counted.
     callable: BTreeMap<CompactString, BTreeSet<Address>>,
     /// A better site than the reserve in use, and since when it is that.
@@ -105,15 +111,18 @@ impl ServiceSites {
     fn choose<'a>(
         &mut self,
         now: Tick,
-        sites: &'a [(CompactString, Millis)],
+        sites: &'a [LinkedSite],
         least: usize,
         current: Option<&str>,
     ) -> (&'a str, Option<Tick>) {
-        let (before, supply) = (self.better.take(), |site: &str| self.count(site).min(least));
-        let all = [OWN].into_iter().chain(sites.iter().map(|(site, _)| site.as_str()));
-        let best = all.min_by_key(|site| Reverse(supply(site))).unwrap_or(OWN);
-        let can_stay = |site: &str| Some(site) == current && site != best && supply(site) >= supply(best).max(1);
-        let Some((current, hold)) = sites.iter().find(|(site, _)| can_stay(site)) else { return (best, None) };
+        let before = self.better.take();
+        let supply = |site: &LinkedSite| self.count(&site.name).min(if site.is_stale { 1 } else { least });
+        let own = (OWN, self.count(OWN).min(least));
+        let all = [own].into_iter().chain(sites.iter().map(|site| (site.name.as_str(), supply(site))));
+        let (best, most) = all.min_by_key(|(_, supply)| Reverse(*supply)).unwrap_or(own);
+        let can_stay = |site: &&LinkedSite| !site.is_stale && site.name != best && supply(site) >= most.max(1);
+        let current = sites.iter().find(|site| current == Some(&site.name)).filter(can_stay);
+        let Some(LinkedSite { name: current, hold, .. }) = current else { return (best, None) };
         let since = before.filter(|(site, _)| site == best).map_or(now, |(_, since)| since);
         if now >= since + *hold {
             return (best, None);
@@ -124,15 +133,12 @@ impl ServiceSites {
 }
 
 impl Failover {
-    /// An instance of another site is about to be committed.
-    pub(super) fn count_import(&mut self, service: ServiceNo, existed: bool, exists: bool) {
-        let imports = &mut self.services.entry(service).or_default().imports;
-        *imports = *imports + usize::from(exists) - usize::from(existed);
-    }
-
     /// Ends a commit with the choice of the site.
     pub(super) fn follow(&mut self, now: Tick, number: ServiceNo, commit: ServiceCommit<'_>) {
-        let Some(service) = self.services.get_mut(&number) else { return };
+        if commit.view.site_imports == 0 && !self.services.contains_key(&number) {
+            return;
+        }
+        let service = self.services.entry(number).or_default();
         let ServiceCommit { key, view, revision, history, trace, .. } = commit;
         if service.callable.is_empty() || history.deltas().any(|delta| *delta == ServiceDelta::Everything) {
             service.callable.clear();
@@ -140,13 +146,13 @@ impl Failover {
             all.for_each(|instance| service.recount(view, &address(instance)));
         }
         for delta in history.deltas() {
-            if let ServiceDelta::Instance(address) = delta {
+            if let ServiceDelta::Instance(address) | ServiceDelta::Reserve(address) = delta {
                 service.recount(view, address);
             }
         }
         self.due.remove(number);
         let chosen = match SitePolicy::of(view.record.as_ref().map(|record| &record.metadata.metadata)) {
-            _ if service.imports == 0 => {
+            _ if view.site_imports == 0 => {
                 self.services.remove(&number);
                 ServedSites::Own
             }
@@ -177,7 +183,14 @@ impl Registry {
     pub(crate) fn set_origins<'a>(&mut self, now: Tick, origins: impl Iterator<Item = &'a Origin>) {
         let mut linked: Vec<_> = origins.filter_map(|origin| Some((origin, origin.link()?))).collect();
         linked.sort_by_key(|(origin, link)| (origin.stale_since.is_some(), link.priority));
-        let linked: Vec<_> = linked.into_iter().map(|(origin, link)| (origin.name.clone(), link.hold)).collect();
+        let linked: Vec<_> = linked
+            .into_iter()
+            .map(|(origin, link)| LinkedSite {
+                name: origin.name.clone(),
+                hold: link.hold,
+                is_stale: origin.stale_since.is_some(),
+            })
+            .collect();
         let Failover { sites, services, due } = &mut self.failover;
         if *sites != linked {
             *sites = linked;

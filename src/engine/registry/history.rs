@@ -63,6 +63,8 @@ pub(super) enum ServiceDelta {
     Settings,
     /// The instance with this address.
     Instance(Box<Address>),
+    /// The instance with this address at a site that is not in use.
+    Reserve(Box<Address>),
     /// Nothing that watchers see now. But it decides what they see later.
     Hidden,
 }
@@ -191,7 +193,13 @@ impl HistoryWriter {
         now: Option<&Publisher>,
     ) {
         let instances = [before, now].map(|publisher| publisher.map_or(&[][..], Publisher::instances));
-        let changes = if view.listed { view.compare(instances[0], instances[1]) } else { Vec::new() };
+        let changes = match before.or(now).filter(|one| !view.sites.shows(&one.client.id)) {
+            _ if !view.listed => Vec::new(),
+            Some(hidden) => {
+                hidden.instances().iter().map(|one| ServiceDelta::Reserve(Box::new(address(one)))).collect()
+            }
+            None => view.compare(instances[0], instances[1]),
+        };
         let hashes = (hash_publisher(service, before).wrapping_add(forgotten), hash_publisher(service, now));
         self.note(service, view, hashes, changes);
     }

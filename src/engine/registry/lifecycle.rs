@@ -27,12 +27,13 @@ impl Registry {
     /// Sets whether lists show a service.
     pub(super) fn set_listed(&mut self, number: ServiceNo, listed: bool) {
         self.commit(number, |ServiceCommit { key, view, revision, history, trace, .. }| {
+            view.takes_any_kind &= listed;
             history.list(key, view, listed);
             trace.listed(revision, key, listed);
         });
         let service = &self.services[number.slot()];
         if !listed {
-            self.unlisted.push(service.key.clone());
+            self.unpushed.push(service.key.clone());
         }
         self.views.change().set_listed(service, listed);
         self.size.services = if listed { self.size.services + 1 } else { self.size.services - 1 };

@@ -166,8 +166,8 @@ pub struct Registry {
     ended: Vec<(ServiceNo, SharedPublisher)>,
     /// Clients for which [`Registry::orphan`] is done.
     orphaned: Vec<ClientNo>,
-    /// Services that lists showed until then, and do not show any more.
-    unlisted: Vec<Arc<ServiceKey>>,
+    /// Services that changed for watchers, but not for subscribers.
+    unpushed: Vec<Arc<ServiceKey>>,
 }
 
 impl Registry {
@@ -195,7 +195,7 @@ impl Registry {
             changes: Vec::new(),
             ended: Vec::new(),
             orphaned: Vec::new(),
-            unlisted: Vec::new(),
+            unpushed: Vec::new(),
         }
     }
 
@@ -230,9 +230,9 @@ impl Registry {
         std::mem::take(&mut self.orphaned)
     }
 
-    /// The services that lists showed until the last changes, and do not show any more.
-    pub(crate) fn take_unlisted(&mut self) -> Vec<Arc<ServiceKey>> {
-        std::mem::take(&mut self.unlisted)
+    /// The services that changed for watchers only: lists do not show them any more, or an unused reserve changed.
+    pub(crate) fn take_unpushed(&mut self) -> Vec<Arc<ServiceKey>> {
+        std::mem::take(&mut self.unpushed)
     }
 
     fn next_revision(&mut self) -> HybridTime {
@@ -300,6 +300,12 @@ impl Registry {
     /// How many instances a service has. Lists may not show all of them.
     pub fn instances(&self, service: ServiceNo) -> usize {
         self.service(service).lock().instances
+    }
+
+    /// How many of them are not imported. Only these can expire.
+    pub(crate) fn direct_instances(&self, service: ServiceNo) -> usize {
+        let view = self.service(service).lock();
+        view.instances - view.imports as usize
     }
 
     /// Whether what a client publishes for a service expires without heartbeats.

@@ -26,7 +26,7 @@ impl Registry {
                 let listed = self.listed(service);
                 let is_ephemeral = listed
                     .map(|number| self.service(number).lock())
-                    .is_some_and(|view| view.ephemeral && !view.has_only_imports());
+                    .is_some_and(|view| view.ephemeral && !view.takes_any_kind);
                 if is_ephemeral { Err(RegistryError::IsEphemeral(service.clone())) } else { Ok(true) }
             }
             _ => Ok(true),

@@ -84,16 +84,11 @@ impl Registry {
             }
             return;
         }
-        let is_persistent = now.client.id.is_persistent();
-        let changes_kind = is_persistent && service.ephemeral && service.has_only_imports();
-        let (is_first, is_new) = (service.publications.is_empty(), !service.listed || changes_kind);
-        drop(service);
-        if changes_kind {
-            self.set_listed(number, false);
-        }
+        let (is_first, is_new) = (service.publications.is_empty(), !service.listed);
         if is_new {
-            self.service(number).lock().ephemeral = !is_persistent;
+            service.ephemeral = !now.client.id.is_persistent();
         }
+        drop(service);
         self.changes.extend([Change::ClientRegistered, changed]);
         match self.commit_publisher((number, client), Some(&now)) {
             Some(replaced) => self.ended.push((number, replaced)),

@@ -160,10 +160,15 @@ pub struct ServiceView {
     pub subscribers: OrdMap<ClientNo, Arc<Subscription>>,
     /// How many instances are published. Lists may not show all of them.
     pub instances: usize,
+    /// How many publications are imported, and how many of those from other sites. Each has one instance.
+    pub(super) imports: u32,
+    pub(super) site_imports: u32,
     /// Whether lists of services show it: from its first instance until it had none for a while.
     pub listed: bool,
     /// Whether its instances are ephemeral.
     pub ephemeral: bool,
+    /// Whether the next direct registration decides that, because the last instances were all imported.
+    pub(super) takes_any_kind: bool,
     /// The greatest stamp of its lists so far.
     stamp: Millis,
     /// Whether a list of this revision has that stamp. If not, the next list gets a greater one.
@@ -188,6 +193,9 @@ impl ServiceView {
             publications: OrdMap::new(),
             subscribers: OrdMap::new(),
             instances: 0,
+            imports: 0,
+            site_imports: 0,
+            takes_any_kind: false,
             listed: false,
             ephemeral: true,
             stamp: 0,
@@ -231,12 +239,35 @@ impl ServiceView {
         let [before, now] = [replaced.as_ref(), publisher].map(|one| one.map_or(&[][..], |one| one.instances()));
         self.instances = self.instances + now.len() - before.len();
         self.index(client, before, now);
+        if let Some(id) = publisher.or(replaced.as_ref()).map(|one| &one.client.id).filter(|id| id.origin().is_some()) {
+            let counted = |count| count + u32::from(publisher.is_some()) - u32::from(replaced.is_some());
+            self.imports = counted(self.imports);
+            if id.site().is_some() {
+                self.site_imports = counted(self.site_imports);
+            }
+        }
         replaced
     }
 
-    /// Whether it has instances, and all are imported. These do not decide whether it is ephemeral.
-    pub(crate) fn has_only_imports(&self) -> bool {
-        self.instances > 0 && self.publications.values().all(|publisher| publisher.client.id.origin().is_some())
+    /// How many instances are published at this site.
+    pub(crate) fn local_instances(&self) -> usize {
+        self.instances - self.site_imports as usize
+    }
+
+    /// Whether it is ephemeral after `added` has begun to publish, or after another change of its publications. Imports do not
+    /// decide that, and all nodes must agree in whatever order they got settings, imports and direct registrations.
+    pub(super) fn follow_kind(&mut self, added: Option<&ClientId>) -> bool {
+        let direct = self.publications.len() - self.imports as usize;
+        match added.filter(|client| direct == 1 && client.origin().is_none()) {
+            Some(first) if self.takes_any_kind || self.record.is_some() => {
+                self.takes_any_kind = false;
+                !first.is_persistent()
+            }
+            _ => {
+                self.takes_any_kind |= direct == 0 && self.imports > 0;
+                self.ephemeral || self.takes_any_kind
+            }
+        }
     }
 
     /// Whether the service can be removed.

@@ -88,6 +88,8 @@ pub struct Watcher {
     place: WatchCursor,
     /// The last change that is part of what the watcher was told.
     ahead: u64,
+    /// Whether it is also told where sites changed that are not in use.
+    sees_reserves: bool,
 }
 
 impl NamePart {
@@ -173,7 +175,12 @@ impl WatchScope {
 impl Watcher {
     /// A watcher that knows nothing.
     pub fn new(scope: WatchScope) -> Self {
-        Self { scope, place: WatchCursor::Start, ahead: 0 }
+        Self { scope, place: WatchCursor::Start, ahead: 0, sees_reserves: false }
+    }
+
+    /// A watcher of all services and all sites, that knows nothing.
+    pub(crate) fn with_reserves() -> Self {
+        Self { sees_reserves: true, ..Self::new(WatchScope::everything()) }
     }
 
     /// A watcher that has a state from any node. It begins anew if this node does not remember the state.
@@ -182,7 +189,7 @@ impl Watcher {
             Some(key) => views.place_of(&key, state),
             None => views.history.lock().find(state).map(WatchCursor::Following),
         };
-        Self { scope, place: place.unwrap_or(WatchCursor::Start), ahead: 0 }
+        Self { scope, place: place.unwrap_or(WatchCursor::Start), ahead: 0, sees_reserves: false }
     }
 
     /// A watcher that hears only of what changes from now on.
@@ -194,7 +201,7 @@ impl Watcher {
             }
             None => WatchCursor::Following(views.history.lock().now().0),
         };
-        Self { scope, place, ahead: 0 }
+        Self { scope, place, ahead: 0, sees_reserves: false }
     }
 
     /// The services that it watches.
@@ -260,7 +267,10 @@ impl Watcher {
         };
         let mut by_service: BTreeMap<Arc<ServiceKey>, Vec<ServiceDelta>> = BTreeMap::new();
         for (service, changed) in changed {
-            by_service.entry(service).or_default().push(changed);
+            by_service.entry(service).or_default().push(match changed {
+                ServiceDelta::Reserve(address) if self.sees_reserves => ServiceDelta::Instance(address),
+                changed => changed,
+            });
         }
         let events = by_service.into_iter().filter_map(|(key, changed)| {
             let Some(service) = views.find(&key) else { return Some(WatchEvent::Gone(key)) };

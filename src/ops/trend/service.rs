@@ -63,7 +63,8 @@ impl AddressState {
 
 fn states(view: Option<&ServiceView>) -> BTreeMap<Address, AddressState> {
     let mut all = BTreeMap::<Address, AddressState>::new();
-    for publisher in view.iter().flat_map(|view| view.publications.values()) {
+    let publishers = view.iter().flat_map(|view| view.publications.values());
+    for publisher in publishers.filter(|publisher| publisher.client.id.site().is_none()) {
         for instance in publisher.instances() {
             let state = all.entry(address(instance)).or_default();
             state.clients.insert(publisher.client.id.clone());

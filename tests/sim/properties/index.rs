@@ -1,9 +1,12 @@
 //! Properties 1 and 9: the state of each node is consistent, and everything stays within its limits.
 
-use crate::{databases::DATABASES, world::World};
+use crate::{databases::DATABASES, origins::Origins, world::World};
 
 pub fn look(world: &mut World) {
-    let clients = world.oracle.connections.len() + world.clients.len() + usize::from(DATABASES);
+    let clients = world.oracle.connections.len()
+        + world.clients.len()
+        + usize::from(DATABASES)
+        + world.origins.as_ref().map_or(0, Origins::clients);
     for host in 0..world.hosts.len() {
         let Some(process) = &world.hosts[host].process else { continue };
         // A panic ends the run as a failure.

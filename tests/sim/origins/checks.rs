@@ -1,0 +1,176 @@
+//! The properties of imports and links. Most are checked after each step of a node.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use roster::{
+    engine::{
+        node::Reader,
+        registry::{Selection, ServiceView, WatchScope, Watcher},
+    },
+    model::{Now, ServiceKey},
+};
+use serde::Deserialize;
+
+use super::{
+    HOLD, Origins, SERVICES, key,
+    source::{DIRECT, LASTING, NAMES, site},
+};
+use crate::{
+    event::{MILLI, Micros},
+    plan::{Deed, Fault, Theme},
+    properties::settles,
+    script::FAULTS_FROM,
+    world::World,
+};
+
+/// Whether instances are healthy, by source and port.
+type Instances = BTreeMap<(usize, u16), bool>;
+
+/// A service at a host.
+#[derive(Default)]
+pub struct Seen {
+    life: u32,
+    view: Option<ServiceView>,
+    pub published: Instances,
+    /// What callers get.
+    listed: Instances,
+    /// The sites that have an instance to call, and since when.
+    callable: BTreeMap<usize, Micros>,
+}
+
+#[derive(Deserialize)]
+pub struct ListedHost {
+    pub port: u16,
+    pub weight: f64,
+    healthy: bool,
+}
+
+/// The list that callers get.
+pub fn query(reader: &Reader, now: Now, service: &ServiceKey) -> Vec<ListedHost> {
+    let list = reader.query(now, service, Selection::default(), usize::MAX).expect("short");
+    serde_json::from_slice(&list.hosts).expect("JSON")
+}
+
+/// Without the imports whose address is also registered directly.
+fn winners(all: &Instances) -> Instances {
+    let mut left = all.clone();
+    left.retain(|(source, port), _| *source == DIRECT || !all.contains_key(&(DIRECT, *port)));
+    left
+}
+
+fn healthy(all: &Instances) -> impl Iterator<Item = (usize, u16)> {
+    all.iter().filter(|(_, healthy)| **healthy).map(|(one, _)| *one)
+}
+
+/// What callers get of a site.
+fn list_of(all: &Instances, at: usize) -> Instances {
+    winners(all).into_iter().filter(|((source, _), _)| site(*source) == at).collect()
+}
+
+impl Seen {
+    fn site(&self) -> usize {
+        self.listed.keys().next().map_or(0, |(source, _)| site(*source))
+    }
+}
+
+impl Origins {
+    pub(super) fn look(&mut self, world: &mut World, host: usize) {
+        for (service, name) in SERVICES.iter().enumerate() {
+            let (at, key) = (&world.hosts[host], key(name));
+            let Some(reader) = at.reader().filter(|reader| !reader.origins().is_empty()) else { return };
+            let view = reader.service(&key).expect("recovered").map(|(_, view)| view);
+            let before = self.seen.remove(&(host, service)).filter(|seen| seen.life == at.life).unwrap_or_default();
+            let both = view.as_ref().zip(before.view.as_ref());
+            if both.is_some_and(|(a, b)| a.revision == b.revision && a.publications.ptr_eq(&b.publications)) {
+                self.seen.insert((host, service), before);
+                continue;
+            }
+            let all = view.iter().flat_map(|view| view.publications.values()).flat_map(|one| one.instances());
+            let published: Instances = all.map(|one| ((one.weight as usize - 1, one.port), one.healthy)).collect();
+            let hosts = query(reader, at.now(world.now), &key);
+            let listed = hosts.iter().map(|one| ((one.weight as usize - 1, one.port), one.healthy)).collect();
+            let since = |at| (at, before.callable.get(&at).copied().unwrap_or(world.now));
+            let callable = healthy(&winners(&published)).map(|(source, _)| since(site(source))).collect();
+            let seen = Seen { life: at.life, view, published, listed, callable };
+            let is_repeated = hosts.iter().map(|one| one.port).collect::<BTreeSet<_>>().len() < hosts.len();
+            let violated = is_repeated
+                .then_some("no address twice")
+                .or_else(|| self.violated(world, (host, service), &before, &seen));
+            if let Some(property) = violated.filter(|_| at.serves()) {
+                let [before, now] = [&before, &seen].map(|one| format!("{:?} of {:?}", one.listed, one.published));
+                world.fail(property, format!("host {host}, {name}: {before}, then {now}"));
+            }
+            self.seen.insert((host, service), seen);
+        }
+    }
+
+    fn violated(
+        &self,
+        world: &World,
+        (host, service): (usize, usize),
+        before: &Seen,
+        seen: &Seen,
+    ) -> Option<&'static str> {
+        let lives = |(source, port): &(usize, u16)| {
+            let mut all = self.sources[*source].providers.iter().filter(|_| *source != DIRECT);
+            all.any(|one| (one.service, one.instance.port) == (service, *port) && one.runs && one.unsettled.is_none())
+        };
+        let origins = world.hosts[host].reader()?.origins();
+        let could_stay = origins.get(NAMES[before.site()]).is_some_and(|origin| origin.stale_since.is_none())
+            && healthy(&before.listed).any(|one| seen.published.get(&one) == Some(&true));
+        let is_early = seen.callable.get(&seen.site()).is_none_or(|since| world.now / MILLI < since / MILLI + HOLD);
+        let properties = [
+            ("kept", before.published.keys().all(|one| seen.published.contains_key(one) || !lives(one))),
+            ("direct wins", seen.listed.keys().all(|one| winners(&seen.published).contains_key(one))),
+            ("one site", seen.listed == list_of(&seen.published, seen.site())),
+            ("never empty", seen.callable.is_empty() || seen.callable.contains_key(&seen.site())),
+            ("hold", seen.site() == before.site() || !could_stay || !is_early),
+        ];
+        properties.into_iter().find(|(_, holds)| !holds).map(|(property, _)| property)
+    }
+
+    /// Imports outlive a rolling restart and a restart of all nodes, also if their origin is silent.
+    pub(super) fn check_restored(&self, world: &mut World, host: usize) {
+        let is_due = match world.plan.theme {
+            Theme::Calm | Theme::Rolling => true,
+            Theme::Blackout => world.oracle.is_whole() && world.now > world.oracle.disturbed_at + settles(world),
+            _ => false,
+        };
+        let changes_members =
+            world.plan.actions.iter().any(|one| matches!(one.deed, Deed::Fault { fault: Fault::Away { .. }, .. }));
+        if !is_due || changes_members || world.now < FAULTS_FROM || !world.hosts[host].serves() {
+            return;
+        }
+        for source in &self.sources {
+            for one in source.providers.iter().filter(|one| one.instance.port >= LASTING) {
+                if !self.seen[&(host, one.service)].published.contains_key(&(source.number, one.instance.port)) {
+                    world.fail("imports restored", format!("host {host} lacks {one:?}"));
+                }
+            }
+        }
+    }
+
+    /// In the end all members have exactly the living instances, list the best site, and have the same state for watchers.
+    pub(super) fn check_converged(&self, world: &mut World) {
+        let members: Vec<_> =
+            (0..world.hosts.len()).filter(|host| world.hosts[*host].serves() && world.oracle.members[*host]).collect();
+        for (service, name) in SERVICES.iter().enumerate() {
+            let all = self.sources.iter().flat_map(|source| source.list(service, world.now));
+            let living: Instances = all.map(|one| ((one.weight as usize - 1, one.port), one.healthy)).collect();
+            let best = healthy(&winners(&living)).next().map_or(0, |(source, _)| site(source));
+            let mut states = BTreeSet::new();
+            for host in &members {
+                let (Seen { published, listed, .. }, scope) =
+                    (&self.seen[&(*host, service)], WatchScope::parse("", "", name));
+                let views = world.hosts[*host].reader().expect("it serves").views();
+                states.insert(Watcher::new(scope.expect("legal")).next(views).state);
+                if *published != living || *listed != list_of(&living, best) || states.len() > 1 {
+                    world.fail(
+                        "imports converged",
+                        format!("host {host}: {listed:?} of {published:?}, not of {living:?}; {states:?}"),
+                    );
+                }
+            }
+        }
+    }
+}
