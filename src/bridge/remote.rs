@@ -237,7 +237,7 @@ impl RemoteServer {
         }
         // Proxies may repeat the headers of the request. Only the login has the password.
         let message = token.iter().fold(message.to_owned(), |text, token| text.replace(&token.text, "…"));
-        BridgeError::Refused { request: request.to_owned(), code, message: message.trim().chars().take(300).collect() }
+        BridgeError::Refused { request: request.to_owned(), code, message: message.trim().chars().take(900).collect() }
     }
 
     /// Sends a request with the login. Returns the JSON of the response without its envelope, or null for an empty one.

@@ -55,6 +55,8 @@ pub(crate) struct BridgeReport {
     pub(crate) error: Option<String>,
     /// Services and configs that are read, and all that are known.
     pub(crate) progress: (usize, usize),
+    /// Those of them whose copy fails again and again.
+    pub(crate) failing: usize,
     pub(crate) services: usize,
     pub(crate) imported: usize,
     pub(crate) held: usize,

@@ -161,9 +161,12 @@ async fn wait(target: &ApiArgs) -> anyhow::Result<()> {
     let (mut worked, mut printed) = (Instant::now(), Instant::now());
     loop {
         sleep(Duration::from_millis(100)).await;
-        let OriginStatus { state, error, imported, progress: (read, all), .. } =
+        let OriginStatus { state, error, imported, failing, differences, progress: (read, all), .. } =
             status(target, false).await?.context("somebody has ended it")?;
         match error {
+            _ if state == OriginState::Following && failing > 0 => {
+                bail!("{}", listing("copies that fail", Some(failing), &differences));
+            }
             _ if state == OriginState::Following => return Ok(()),
             Some(error) if worked.elapsed() > FAILING => bail!("{}", printable(&error)),
             Some(_) => {}

@@ -36,6 +36,8 @@ pub(crate) struct OriginStatus {
     pub(crate) error: Option<String>,
     /// Only for Nacos: services and configs that are read, and all.
     pub(crate) progress: (usize, usize),
+    /// Those of them whose copy fails again and again.
+    pub(crate) failing: usize,
     pub(crate) services: usize,
     pub(crate) imported: usize,
     /// Instances that stay for a while, although the origin does not list them.
@@ -97,8 +99,8 @@ impl OriginStatus {
             false if report.is_complete && !lacks_export => OriginState::Following,
             false => OriginState::Copying,
         };
-        let BridgeReport { age, delay, progress, services, imported, held, .. } = *report;
-        Self { node: node.clone(), state, age: Some(age), delay, progress, services, imported, held, ..this }
+        let BridgeReport { age, delay, progress, failing, services, imported, held, .. } = *report;
+        Self { node: node.clone(), state, age: Some(age), delay, progress, failing, services, imported, held, ..this }
     }
 
     async fn find_clients(&mut self, migration: &Migration) {
@@ -240,7 +242,10 @@ impl Ops {
                 )));
             };
             require_none(clients, "clients remain on Nacos", &status.clients)?;
-            require_none(status.imported + status.held, "instances of Nacos are still listed", &[])?;
+            require_none(status.failing, "things cannot be copied", &status.differences)?;
+            // A new connection counts the held instances only with its next beat.
+            let listed = (status.imported + status.held).max(self.bridges.has_imports(Origin::NACOS).into());
+            require_none(listed, "instances of Nacos are still listed", &[])?;
             if !origin.configs_switched {
                 self.require_equal_configs(origin, &migration).await?;
             }

@@ -1,5 +1,7 @@
 //! Reads users, roles and permissions.
 
+use std::collections::BTreeSet;
+
 use serde_json::Value;
 
 use crate::{
@@ -46,7 +48,12 @@ impl NacosServer {
             (self.pick("/v1/auth/roles", "/v3/auth/role/list"), role),
             (self.pick("/v1/auth/permissions", "/v3/auth/permission/list"), permission),
         ] {
-            self.pages(path, &[("search", "accurate")], 1_000, &mut |one| all.push(read(one))).await?;
+            let mut distinct = BTreeSet::new();
+            let mut take = |one: &Value| all.extend(distinct.insert(one.to_string()).then(|| read(one)));
+            // What the pages have skipped would count as deleted.
+            if self.pages(path, &[("search", "accurate")], 1_000, &mut take).await? > distinct.len() as u64 {
+                return Err(BridgeError::Malformed(format!("{path} is shorter than its count")));
+            }
         }
         Ok(all)
     }

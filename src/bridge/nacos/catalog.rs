@@ -1,6 +1,9 @@
 //! Reads namespaces, services, instances and clients. Pushes would not do: they lack disabled instances, and may hide bad health.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
+};
 
 use compact_str::CompactString;
 use serde_json::Value;
@@ -17,6 +20,18 @@ use crate::{
 /// The numbers of all and of healthy instances.
 pub(super) type InstanceCounts = (u64, u64);
 
+/// What a push shows of some instances, in any order.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct PushDigest(u64);
+
+impl PushDigest {
+    pub(super) fn with(self, instances: &[Value]) -> Self {
+        let members = ["ip", "port", "clusterName", "weight", "healthy", "ephemeral", "metadata"];
+        let hash = |one: &Value| BuildHasherDefault::<DefaultHasher>::new().hash_one(members.map(|name| &one[name]));
+        Self(instances.iter().filter(|one| one["enabled"] != false).map(hash).fold(self.0, u64::wrapping_add))
+    }
+}
+
 /// A service as Nacos has it.
 #[derive(Debug, Default)]
 pub(super) struct SourceService {
@@ -25,6 +40,7 @@ pub(super) struct SourceService {
     pub(super) clusters: Vec<(CompactString, ClusterMetadata)>,
     pub(super) ephemeral: Vec<Instance>,
     pub(super) persistent: Vec<Instance>,
+    pub(super) digest: PushDigest,
     /// What Roster cannot take.
     pub(super) faults: Vec<String>,
 }
@@ -160,6 +176,7 @@ impl NacosServer {
         if answer["count"].as_u64().is_some_and(|count| count > all.len() as u64) {
             return Err(BridgeError::Malformed("the list of instances is shorter than its count".into()));
         }
+        service.digest = service.digest.with(all);
         all.iter().for_each(|instance| service.read_instance(key, instance));
         Ok(())
     }

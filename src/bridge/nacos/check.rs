@@ -86,7 +86,7 @@ pub(crate) async fn inventory(task: &BridgeTask, migration: &Migration) -> Resul
         namespaces.insert(namespace.clone());
     }
     let compare = |(item, summary): (SourceItem, Option<ItemSummary>)| async move {
-        let read = session.synchronize(&item, summary.unwrap_or_default().counts, None).await;
+        let read = session.synchronize(&item, summary.unwrap_or_default().counts, None, &mut None).await;
         task.note(item, read.unwrap_or_else(|error| vec![error.to_string()]));
     };
     stream::iter(listing).for_each_concurrent(PARALLEL, compare).await;

@@ -76,8 +76,9 @@ fn config(key: &ConfigKey, json: &Value, changed: ChangedBy) -> Result<Config, B
 
 impl NacosServer {
     fn config_names<'a>(&self, key: &'a ConfigKey, more: &[(&'a str, &'a str)]) -> Vec<(&'a str, &'a str)> {
-        let (group, namespace) = self.pick(("group", "tenant"), ("groupName", "namespaceId"));
-        [&[("dataId", &*key.id), (group, &key.group), (namespace, tenant(&key.namespace))], more].concat()
+        let (group, namespace) =
+            self.pick(("group", ("tenant", tenant(&key.namespace))), ("groupName", ("namespaceId", &key.namespace)));
+        [&[("dataId", &*key.id), (group, &key.group), namespace], more].concat()
     }
 
     /// The MD5 of each config of a namespace, or of `*`. Pages may skip some, so this does not prove that one is gone.
@@ -102,7 +103,7 @@ impl NacosServer {
             // A Roster limits the bytes of a page.
             Err(BridgeError::Refused { code: 400, .. }) => self.pages(path, &params, 10, &mut take).await?,
             read => read?,
-        }
+        };
         Ok(all)
     }
 

@@ -20,7 +20,7 @@ use crate::{
     model::{Address, Instance, Migration, Millis, ServiceKey},
 };
 
-/// Pause before what Nacos has refused is offered again.
+/// The longest pause before what Nacos has refused is offered again. The first ones are short, because it also fails by chance.
 const REFUSED_MILLIS: Millis = 30_000;
 
 type ExportBatch = BTreeMap<Address, Instance>;
@@ -33,6 +33,8 @@ struct ExportedService {
     is_uncertain: bool,
     /// With the reason.
     refused: BTreeMap<Address, (Instance, String)>,
+    /// The last such pause.
+    pause: Millis,
 }
 
 /// Keeps Roster's instances registered. Never completes.
@@ -102,7 +104,7 @@ async fn export(task: &BridgeTask, nacos: &NacosConnection, last: &mut Option<Na
             some.iter_mut().map(|(service, key)| service.update(task, nacos, key).boxed()).collect::<Vec<_>>(),
         )
         .await;
-        for ((service, key), result) in some.into_iter().zip(results) {
+        for ((mut service, key), result) in some.into_iter().zip(results) {
             let refused = service
                 .refused
                 .iter()
@@ -110,10 +112,14 @@ async fn export(task: &BridgeTask, nacos: &NacosConnection, last: &mut Option<Na
             let failed = result.as_ref().err().map(|error| format!("its instances are not mirrored to Nacos: {error}"));
             task.note(SourceItem::Service(key.clone()), refused.chain(failed).collect());
             if result.is_err() || !service.refused.is_empty() {
-                retries.add(key.clone(), (), now + if service.is_uncertain { 1_000 } else { REFUSED_MILLIS });
+                service.pause =
+                    if service.is_uncertain { 1_000 } else { (service.pause * 2).clamp(250, REFUSED_MILLIS) };
+                retries.add(key.clone(), (), now + service.pause);
+            } else {
+                service.pause = 0;
             }
             count += service.registered.len();
-            if service.is_uncertain || !service.registered.is_empty() || !service.refused.is_empty() {
+            if service.pause > 0 || !service.registered.is_empty() {
                 services.insert(key, service);
             }
         }

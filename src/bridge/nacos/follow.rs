@@ -15,7 +15,7 @@ use compact_str::CompactString;
 use futures_util::{FutureExt, StreamExt, future::select_all, stream::FuturesUnordered};
 use parking_lot::Mutex;
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::{
     sync::Notify,
     time::{Instant, sleep},
@@ -25,6 +25,7 @@ use crate::{
     bridge::{
         nacos::{
             Dialect, NacosServer,
+            catalog::PushDigest,
             connection::NacosConnection,
             queue::{ItemState, ReadQueue, SourceItem},
             session::{MigrationSession, PARALLEL},
@@ -43,13 +44,15 @@ const ROUND_SHARE: u32 = 100;
 /// The work of a connection ends only with an error.
 type SessionEnd = Result<Infallible, BridgeError>;
 
-/// The names in a push.
+/// What a push says about a service or a config.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-struct PushedNames {
-    service_info: Option<Box<PushedNames>>,
+struct PushedItem {
+    service_info: Option<Box<PushedItem>>,
     name: Option<CompactString>,
     group_name: Option<CompactString>,
+    hosts: Option<Vec<Value>>,
+    reach_protection_threshold: Option<bool>,
     tenant: Option<CompactString>,
     group: Option<CompactString>,
     data_id: Option<CompactString>,
@@ -68,9 +71,11 @@ impl SharedQueue {
     }
 
     fn receive(&self, now: Tick, body: &[u8]) -> Option<()> {
-        let push: PushedNames = serde_json::from_slice(body).ok()?;
-        if let Some(PushedNames { name, group_name, .. }) = push.service_info.map(|service| *service) {
-            self.queue.lock().pushed(&(group_name?, name?.rsplit("@@").next()?.into()), now);
+        let push: PushedItem = serde_json::from_slice(body).ok()?;
+        if let Some(service) = push.service_info {
+            let hosts = service.hosts.filter(|_| service.reach_protection_threshold != Some(true));
+            let digest = hosts.map(|hosts| PushDigest::default().with(&hosts));
+            self.queue.lock().pushed(&(service.group_name?, service.name?.rsplit("@@").next()?.into()), digest, now);
             self.wake.notify_one();
             return Some(());
         }
@@ -90,6 +95,11 @@ struct NacosFollower<'a> {
     is_listed: AtomicBool,
     /// Whether the last attempt to read the lists has succeeded.
     lists_work: AtomicBool,
+}
+
+/// The pause after reading lists. The faster of the last two reads counts, so one hiccup does not hide new services for a minute.
+fn list_pause(took: Duration, before: &mut Duration, share: u32) -> Duration {
+    (took.min(std::mem::replace(before, took)) * share).clamp(BEAT, 60 * BEAT)
 }
 
 /// Follows Nacos, at one server after the other. Never completes.
@@ -139,9 +149,10 @@ impl NacosFollower<'_> {
 
     /// Returns whether everything was read once.
     fn note_progress(&self) -> bool {
-        let (read, all) = self.shared.queue.lock().progress();
+        let queue = self.shared.queue.lock();
+        let (read, all) = queue.progress();
         let mut status = self.session.task.status.lock();
-        status.progress = (read, all);
+        (status.progress, status.failing) = ((read, all), queue.failing.len());
         status.is_complete |= read == all && self.is_listed.load(Relaxed);
         status.is_complete
     }
@@ -174,11 +185,12 @@ impl NacosFollower<'_> {
             SourceItem::Config(key) => nacos.listen(key, &summary.md5, wanted).await,
             SourceItem::Namespaces | SourceItem::Accounts => Ok(()),
         };
-        let read = self.session.synchronize(&item, summary.counts, state.changed).await;
+        let mut digest = None;
+        let read = self.session.synchronize(&item, summary.counts, state.changed, &mut digest).await;
         if let (Err(_), SourceItem::Service(key)) = (&read, &item) {
             task.importer.lock().keep(task.views(), key);
         }
-        self.shared.queue.lock().end(&item, wanted && subscribed.is_ok(), read.is_err() || subscribed.is_err());
+        self.shared.queue.lock().end(&item, digest, wanted && subscribed.is_ok(), read.is_err() || subscribed.is_err());
         let mut differences = read.unwrap_or_else(|error| vec![error.to_string()]);
         differences.extend(subscribed.err().map(|error| format!("its changes arrive late: {error}")));
         task.note(item, if wanted { differences } else { Vec::new() });
@@ -186,7 +198,7 @@ impl NacosFollower<'_> {
 
     /// Reads the lists again and again. If that fails for long, the next server is tried.
     async fn list(&self) -> SessionEnd {
-        let mut failures = 0;
+        let (mut failures, mut took) = (0, Duration::ZERO);
         loop {
             let (began, is_scanned) = (Instant::now(), self.is_scanned.load(Relaxed));
             match self.session.list().await {
@@ -207,7 +219,7 @@ impl NacosFollower<'_> {
             }
             self.lists_work.store(failures == 0, Relaxed);
             let is_routine = failures == 0 && self.note_progress();
-            sleep((began.elapsed() * if is_routine { LISTING_SHARE } else { 4 }).clamp(BEAT, 60 * BEAT)).await;
+            sleep(list_pause(began.elapsed(), &mut took, if is_routine { LISTING_SHARE } else { 4 })).await;
         }
     }
 
@@ -260,9 +272,10 @@ impl NacosFollower<'_> {
         if server.dialect != Dialect::Nacos3 {
             return std::future::pending().await;
         }
+        let mut took = Duration::ZERO;
         loop {
             let began = Instant::now();
-            let (all, pause) = (server.client_ids().await, (began.elapsed() * LISTING_SHARE).clamp(BEAT, 60 * BEAT));
+            let (all, pause) = (server.client_ids().await, list_pause(began.elapsed(), &mut took, LISTING_SHARE));
             let scan = async {
                 let all = all?;
                 if turn.is_empty() {
@@ -299,5 +312,17 @@ impl NacosFollower<'_> {
                     .for_each(|item| self.shared.add(item, None));
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_slow_list_does_not_delay_the_next() {
+        let mut before = Duration::ZERO;
+        let pauses = [5, 2_000, 5, 2_000, 2_000].map(|took| list_pause(Duration::from_millis(took), &mut before, 20));
+        assert_eq!(pauses.map(|pause| pause.as_secs()), [1, 1, 1, 1, 40]);
     }
 }

@@ -25,6 +25,9 @@ use crate::{
 
 /// The most entries of one list.
 const LISTED: usize = 1_000_000;
+/// The codes with which Nacos 3 says that something does not exist.
+const RESOURCE_NOT_FOUND: u64 = 20_004;
+const SERVICE_NOT_FOUND: u64 = 21_008;
 
 /// The HTTP API that a server has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -105,27 +108,31 @@ impl NacosServer {
         if self.dialect == Dialect::Nacos3 { since_3 } else { before_3 }
     }
 
-    /// Reads something that may not exist. A status alone does not prove that, because proxies answer 404, too.
+    /// Reads something that may not exist. Only the exact words of Nacos prove that: proxies answer 404, too, and a broken database
+    /// says that a table "does not exist".
     async fn find(&self, path: &str, params: &[(&str, &str)]) -> Result<Option<Value>, BridgeError> {
         let says_absent = |text: &str| {
-            ["is not found", "not exist", "resource not found", "not found!"].iter().any(|words| text.contains(words))
+            let code = serde_json::from_str::<Value>(text).unwrap_or_default()["code"].as_u64();
+            matches!(code, Some(RESOURCE_NOT_FOUND | SERVICE_NOT_FOUND))
+                || (path.contains("/ns/") && text.contains(" is not found!"))
         };
         match self.remote.get(path, params).await {
-            Ok(value) => Ok(Some(value).filter(|value| !value.is_null())),
-            Err(BridgeError::Refused { code: 200 | 400 | 404 | 500, message, .. }) if says_absent(&message) => Ok(None),
+            Ok(Value::Null) if path.starts_with("/v1/cs/") => Ok(None),
+            Ok(value) => Ok(Some(value)),
+            Err(BridgeError::Refused { code: 400 | 404 | 500, message, .. }) if says_absent(&message) => Ok(None),
             Err(error) => Err(error),
         }
     }
 
-    /// Reads all pages of a list. It stops by the count, because 2.5.1 repeats the last page.
+    /// Reads all pages of a list. It stops by the count, because 2.5.1 repeats the last page. Returns the highest count.
     async fn pages(
         &self,
         path: &str,
         params: &[(&str, &str)],
         size: usize,
         take: &mut (dyn FnMut(&Value) + Send),
-    ) -> Result<(), BridgeError> {
-        let (mut read, size) = (0, size.to_string());
+    ) -> Result<u64, BridgeError> {
+        let (mut read, mut most, size) = (0, 0, size.to_string());
         for page in (1..).map(|page: usize| page.to_string()) {
             let answer = self.remote.get(path, &[params, &[("pageNo", &page), ("pageSize", &size)]].concat()).await?;
             let count =
@@ -133,12 +140,12 @@ impl NacosServer {
             let count = count.ok_or_else(|| BridgeError::Malformed(format!("{path} has no count up to {LISTED}")))?;
             let entries = items(answer.get("pageItems").unwrap_or(&answer["serviceList"]));
             entries.iter().for_each(&mut *take);
-            read += entries.len() as u64;
+            (read, most) = (read + entries.len() as u64, count.max(most));
             if read >= count || entries.is_empty() {
                 break;
             }
         }
-        Ok(())
+        Ok(most)
     }
 }
 

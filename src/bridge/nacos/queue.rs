@@ -9,12 +9,12 @@ use std::{
 use compact_str::CompactString;
 
 use crate::{
-    bridge::nacos::catalog::InstanceCounts,
+    bridge::nacos::catalog::{InstanceCounts, PushDigest},
     model::{ConfigKey, ServiceKey, Tick},
 };
 
 /// Failed reads after which an item no longer holds up the end of the first copy.
-const ATTEMPTS: u32 = 3;
+const ATTEMPTS: u32 = 4;
 
 /// What is read and compared as a whole.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -55,6 +55,11 @@ pub(super) struct ItemState {
     pub(super) changed: Option<Tick>,
     /// Whether neither side names it any more. It is forgotten after the next read.
     pub(super) is_obsolete: bool,
+    /// What the last read has found.
+    digest: Option<PushDigest>,
+    was_pushed: bool,
+    /// The first push, if it came during a read.
+    early_push: Option<(PushDigest, Tick)>,
     is_due: bool,
     is_running: bool,
     failures: u32,
@@ -70,6 +75,8 @@ pub(super) struct ReadQueue {
     /// All other due items. Services come before configs.
     backlog: BTreeSet<SourceItem>,
     unread: BTreeSet<SourceItem>,
+    /// Items that have failed [`ATTEMPTS`] times in a row.
+    pub(super) failing: BTreeSet<SourceItem>,
 }
 
 impl ReadQueue {
@@ -111,10 +118,17 @@ impl ReadQueue {
         state
     }
 
-    /// Nacos has pushed a service with this group and name.
-    pub(super) fn pushed(&mut self, names: &(CompactString, CompactString), now: Tick) {
+    /// Nacos has pushed a service with this group and name. The first push only answers the subscription, unless it differs from what
+    /// was read. Without this, a copy would read each service twice.
+    pub(super) fn pushed(&mut self, names: &(CompactString, CompactString), digest: Option<PushDigest>, now: Tick) {
         for item in self.namesakes.get(names).cloned().unwrap_or_default() {
-            self.add(&item, Some(now));
+            let Some(state) = self.items.get_mut(&item) else { continue };
+            let is_first = !std::mem::replace(&mut state.was_pushed, true);
+            match digest.filter(|_| is_first) {
+                Some(digest) if state.is_running => state.early_push = Some((digest, now)),
+                Some(digest) if state.digest == Some(digest) => {}
+                _ => _ = self.add(&item, Some(now)),
+            }
         }
     }
 
@@ -145,14 +159,22 @@ impl ReadQueue {
     }
 
     /// A read has ended.
-    pub(super) fn end(&mut self, item: &SourceItem, is_subscribed: bool, has_failed: bool) {
+    pub(super) fn end(&mut self, item: &SourceItem, digest: Option<PushDigest>, is_subscribed: bool, has_failed: bool) {
         let Some(state) = self.items.get_mut(item) else { return };
-        (state.is_running, state.is_subscribed) = (false, is_subscribed);
+        (state.is_running, state.is_subscribed, state.digest) = (false, is_subscribed, digest);
+        if let Some((_, at)) = state.early_push.take().filter(|(pushed, _)| Some(*pushed) != digest) {
+            (state.is_due, state.changed) = (true, Some(at));
+        }
         state.failures = if has_failed { state.failures.saturating_add(1) } else { 0 };
         if !(1..ATTEMPTS).contains(&state.failures) {
             self.unread.remove(item);
         }
-        if state.is_due {
+        match state.failures >= ATTEMPTS && !state.is_obsolete {
+            true => self.failing.insert(item.clone()),
+            false => self.failing.remove(item),
+        };
+        // The first retry does not wait for the next list, which may be a minute away.
+        if state.is_due || state.failures == 1 {
             let changed = state.changed.take();
             self.add(item, changed);
         } else if state.is_obsolete && !is_subscribed {
@@ -165,6 +187,30 @@ impl ReadQueue {
                 && all.get().is_empty()
             {
                 all.remove();
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_a_first_push_of_what_was_read_causes_no_read() {
+        let item = SourceItem::Service(Arc::new(ServiceKey::new("public", "shop", "orders").expect("a legal name")));
+        let [same, other] = [1, 2].map(|weight| Some(PushDigest::default().with(&[json!({"weight": weight})])));
+        for pushes in [vec![same], vec![other], vec![None], vec![same, same]] {
+            for early in 0..=pushes.len() {
+                let (mut queue, names) = (ReadQueue::default(), ("shop".into(), "orders".into()));
+                queue.add(&item, None);
+                assert!(queue.begin(false).is_some());
+                pushes[..early].iter().for_each(|digest| queue.pushed(&names, *digest, Tick::default()));
+                queue.end(&item, same, true, false);
+                pushes[early..].iter().for_each(|digest| queue.pushed(&names, *digest, Tick::default()));
+                assert_eq!(queue.begin(true).is_none(), pushes == [same], "{pushes:?}, {early} during the read");
             }
         }
     }

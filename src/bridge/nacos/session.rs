@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use crate::{
     bridge::{
         nacos::{
-            catalog::{InstanceCounts, SourceService},
+            catalog::{InstanceCounts, PushDigest, SourceService},
             configs::copied_at,
             connection::NacosConnection,
             queue::{ItemSummary, SourceItem, SourceListing},
@@ -28,11 +28,12 @@ use crate::{
             copy::{digest, plan_copy},
         },
         node::{Input, NodeError},
+        registry::address,
         state_machine::State,
     },
     model::{
-        Audience, CommittedKey, CommittedValue, Config, ConfigKey, DEFAULT_NAMESPACE, Migration, Millis,
-        OriginOperation, ParamName, Proposal, ServiceKey, Tick, ValueCopy, check_param,
+        Audience, CommittedKey, CommittedValue, Config, ConfigKey, DEFAULT_NAMESPACE, Instance, Migration, Millis,
+        Origin, OriginOperation, ParamName, Proposal, ServiceKey, Tick, ValueCopy, check_param,
     },
 };
 
@@ -135,12 +136,13 @@ impl<'a> MigrationSession<'a> {
         Ok(listing)
     }
 
-    /// Reads an item, and makes both sides equal. `changed`: when Nacos announced a change of it.
+    /// Reads an item, and makes both sides equal. `changed`: when Nacos announced a change of it. A service sets `digest`.
     pub(super) async fn synchronize(
         &self,
         item: &SourceItem,
         counts: InstanceCounts,
         changed: Option<Tick>,
+        digest: &mut Option<PushDigest>,
     ) -> Differences {
         match item {
             SourceItem::Namespaces => {
@@ -156,6 +158,8 @@ impl<'a> MigrationSession<'a> {
             SourceItem::Config(key) => self.config(key).await,
             SourceItem::Service(key) => {
                 let mut service = self.nacos.server.service(key, counts).await?;
+                *digest = Some(service.digest);
+                service.faults.extend(self.stray_marks(key, &service.ephemeral));
                 let update = ImportedService {
                     key: key.clone(),
                     instances: std::mem::take(&mut service.ephemeral),
@@ -175,6 +179,21 @@ impl<'a> MigrationSession<'a> {
                 self.persistent_part(key, service).await
             }
         }
+    }
+
+    /// Names the instances that have the mark of this cluster, but are not from here. The console of Nacos stores all metadata of an
+    /// instance that somebody edits, and the next owner of its address inherits them.
+    fn stray_marks(&self, key: &ServiceKey, listed: &[Instance]) -> Vec<String> {
+        let mark = &*self.task.origin.mark;
+        let marked = listed.iter().filter(|one| one.metadata.get(Origin::LABEL) == Some(mark));
+        let mut marked: BTreeSet<_> = marked.map(address).collect();
+        if let Some(service) = self.task.views().find(key).filter(|_| !marked.is_empty()) {
+            for (_, one) in service.view().visible() {
+                marked.remove(&address(&one));
+            }
+        }
+        let advice = "has Roster's mark, so it is not imported; if this stays, remove its roster.origin in Nacos";
+        marked.iter().map(|at| format!("the instance {} {advice}", at.host_port())).collect()
     }
 
     async fn persistent_part(&self, key: &ServiceKey, theirs: SourceService) -> Differences {
@@ -243,12 +262,17 @@ impl<'a> MigrationSession<'a> {
         if self.is_switched() && (self.is_dry || self.migration.read_only) {
             return Ok(Vec::new());
         }
-        let normal = self.nacos.config(key, self.wall()).await?;
-        // Nacos keeps the beta of a deleted config, but serves it to nobody.
-        let beta = if normal.is_some() { self.nacos.beta(key, self.wall()).await? } else { None };
-        let mut differences = Vec::new();
-        for (gray, theirs) in [("", normal), (Audience::BETA, beta)] {
+        let mut normal = self.nacos.config(key, self.wall()).await?;
+        let (exists, mut differences) = (normal.is_some(), Vec::new());
+        for gray in ["", Audience::BETA] {
             let (name, state) = (CommittedKey::Config(key.clone(), gray.into()), self.task.group.state()?);
+            let is_exported = self.is_switched() && (state.copied(&name).is_some() || state.get(&name).is_some());
+            let theirs = match gray {
+                "" => normal.take(),
+                _ if exists || is_exported => self.nacos.beta(key, self.wall()).await?,
+                // Nacos keeps the beta of a deleted config, but serves it to nobody.
+                _ => None,
+            };
             if self.is_switched() {
                 differences.extend(self.export_config(key, gray, theirs).await?);
             } else if theirs.is_none() && state.copied(&name).is_none() && state.get(&name).is_some() {
@@ -372,8 +396,8 @@ impl<'a> MigrationSession<'a> {
         Ok(None)
     }
 
-    /// Whether somebody has deleted a value that Nacos lacks. If that was not seen, Nacos must still have half of the copied values
-    /// of this kind. Otherwise it has lost its database, or is another Nacos.
+    /// Whether somebody has deleted a value that Nacos lacks. If that was not seen, Nacos must still have 90% of the copied values
+    /// of this kind. Otherwise it may have lost its database. A new one is not empty: it has an admin, and clients publish again.
     fn is_deleted(&self, state: &State, key: &CommittedKey) -> bool {
         let (now, seen, mut intact) = (self.task.now(), self.seen.lock(), self.intact.lock());
         if seen.contains(key) || now < self.began + self.migration.hold {
@@ -387,7 +411,7 @@ impl<'a> MigrationSession<'a> {
         let votes = state
             .copied_keys(None)
             .filter(|other| is_alike(other))
-            .map(|other| if seen.contains(other) { 1 } else { -1 });
+            .map(|other| if seen.contains(other) { 1 } else { -9 });
         let answer = votes.sum::<i64>() >= 0;
         intact.push((key.clone(), now, answer));
         answer
