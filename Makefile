@@ -1,6 +1,6 @@
 # Common commands. Every change must pass `make verify`.
 
-.PHONY: run verify test fix clients frameworks bench fuzz sim chaos upgrade-test deploy release audit
+.PHONY: run verify test fix clients frameworks origins origins-measure bench fuzz sim chaos upgrade-test kubernetes-test deploy release audit
 
 run: ## start a node on this machine
 	cargo run --release -- server
@@ -23,6 +23,14 @@ frameworks: ## test applications with Dubbo, Spring Cloud Alibaba, Seata and SOF
 	cargo build --release
 	tests/frameworks/run
 
+origins: ## test migrations and linked sites with r-nacos and real clients
+	cargo build --release
+	tests/origins/run
+
+origins-measure: ## measure a migration and a link; BASELINE names the binary of an older release
+	cargo build --release --features load
+	tests/origins/measure $(if $(BASELINE),--baseline $(BASELINE))
+
 bench: ## compare this server with minimal servers
 	cargo bench --features load --bench floor
 
@@ -43,6 +51,11 @@ chaos: ## test a real cluster with all faults
 
 upgrade-test: ## upgrade a cluster from the last release and roll it back, under load
 	tests/releases/upgrade-test
+
+kubernetes-test: ## test the bridge and the chart at a real control plane of Kubernetes
+	cargo build --release --features kubernetes
+	tests/kubernetes/run
+	tests/kubernetes/control_plane.py deploy/chart-test
 
 deploy: ## check the files in deploy/, and run docs/deploying.md; needs root
 	cargo build --release --features load

@@ -40,6 +40,14 @@ spec:
       app.kubernetes.io/instance: roster
 ---
 apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: roster
+  labels:
+    app.kubernetes.io/name: roster
+    app.kubernetes.io/instance: roster
+---
+apiVersion: v1
 kind: ConfigMap
 metadata:
   name: roster
@@ -49,6 +57,36 @@ metadata:
 data:
   roster.toml: |
     log_format = "json"
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: roster
+  labels:
+    app.kubernetes.io/name: roster
+    app.kubernetes.io/instance: roster
+rules:
+- apiGroups: [""]
+  resources: [services]
+  verbs: [list, watch]
+- apiGroups: [discovery.k8s.io]
+  resources: [endpointslices]
+  verbs: [list, watch]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: roster
+  labels:
+    app.kubernetes.io/name: roster
+    app.kubernetes.io/instance: roster
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: roster
+subjects:
+- kind: ServiceAccount
+  name: roster
 ---
 apiVersion: v1
 kind: Service
@@ -114,7 +152,8 @@ spec:
         prometheus.io/scrape: "true"
     spec:
       enableServiceLinks: false
-      automountServiceAccountToken: false
+      serviceAccountName: roster
+      automountServiceAccountToken: true
       terminationGracePeriodSeconds: 30
       securityContext:
         runAsNonRoot: true
@@ -169,6 +208,10 @@ spec:
             secretKeyRef:
               name: roster
               key: admin-password
+        - name: ROSTER_KUBERNETES_NAMESPACES
+          valueFrom:
+            fieldRef:
+              fieldPath: metadata.namespace
         command: [/bin/sh, -ec]
         args:
         - |

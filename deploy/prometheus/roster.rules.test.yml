@@ -111,3 +111,20 @@ tests:
       exp_annotations:
         summary: 10 services have lost instances that nothing replaced for 10 min
         description: roster service losses and the first page of the console name them, and a common cause.
+
+# A short break is no alert. A long one is, also if another node takes the origin over meanwhile.
+- interval: 1m
+  input_series:
+  - {series: 'roster_origin_stale{job="roster",instance="a",origin="kubernetes"}', values: '0 1 0 0 1 1 0 0 0'}
+  - {series: 'roster_origin_stale{job="roster",instance="b",origin="kubernetes"}', values: '_ _ _ _ _ _ 1 1 0'}
+  - {series: 'roster_origin_stale{job="roster",instance="b",origin="west"}', values: '0x8'}
+  alert_rule_test:
+  - {eval_time: 1m, alertname: RosterOriginStale, exp_alerts: []}
+  - eval_time: 6m
+    alertname: RosterOriginStale
+    exp_alerts:
+    - exp_labels: {severity: warning, job: roster, origin: kubernetes}
+      exp_annotations:
+        summary: kubernetes has not been heard for 2 min
+        description: Its last list stays, also with instances that have ended. roster doctor shows the reason.
+  - {eval_time: 8m, alertname: RosterOriginStale, exp_alerts: []}

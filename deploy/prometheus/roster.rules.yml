@@ -197,6 +197,13 @@ groups:
     annotations:
       summary: "{{ $labels.instance }} has had unsent changes for other nodes for 10 min"
       description: A node that is not down is too slow, or does not acknowledge messages.
+  - alert: RosterOriginStale
+    expr: max by (job, origin) (roster_origin_stale) > 0
+    for: 2m
+    labels: {severity: warning}
+    annotations:
+      summary: "{{ $labels.origin }} has not been heard for 2 min"
+      description: Its last list stays, also with instances that have ended. roster doctor shows the reason.
   - alert: RosterServerErrors
     expr: >-
       sum by (job, instance) (rate(roster_http_requests_total{status="5xx",operation!="isReady"}[5m]))

@@ -56,6 +56,9 @@ class Pod:
     def environment(self):
         env = {"PATH": PATH}
         for variable in self.cluster.container["env"]:
+            # There is no API server here, and the binary need not have the bridge. tests/kubernetes tests it.
+            if variable["name"] == "ROSTER_KUBERNETES_NAMESPACES":
+                continue
             source = variable.get("valueFrom", {})
             if "fieldRef" in source:
                 assert source["fieldRef"]["fieldPath"] == "metadata.name", source

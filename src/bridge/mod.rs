@@ -32,7 +32,7 @@ const EXPORTERS: usize = 2;
 /// The instances from Kubernetes stay so long after its setting was removed. Other nodes may still have it in a rolling update.
 const UNSET_GRACE: Duration = Duration::from_secs(300);
 
-/// The Kubernetes namespaces whose Services are bridged: `*`, or names with commas between them.
+/// The Kubernetes namespaces whose Services are bridged: `*`, or names with commas between them. Empty means no bridge.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KubernetesScope(pub Vec<String>);
 
@@ -53,6 +53,9 @@ impl FromStr for KubernetesScope {
     type Err = KubernetesScopeError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
+        if text.is_empty() {
+            return Ok(Self(Vec::new()));
+        }
         let mut names: Vec<String> = text.split(',').map(|name| name.trim().to_owned()).collect();
         names.sort();
         names.dedup();
@@ -97,6 +100,11 @@ impl Bridges {
         Ok(Origin { name: name.into(), settings: Some(settings), mark, stale_since: None, configs_switched: false })
     }
 
+    /// Whether this node has instances of an origin.
+    pub(crate) fn has_imports(&self, name: &str) -> bool {
+        self.connections.runtime().reader().complete().is_ok_and(|views| views.has_imports(name))
+    }
+
     /// The state of each bridge of this node.
     pub(crate) fn reports(&self) -> Vec<BridgeReport> {
         let running = self.running.lock().clone();
@@ -135,8 +143,7 @@ impl Bridges {
         let (runtime, mut wanted) = (self.connections.runtime(), BTreeMap::new());
         for (name, origin) in runtime.reader().origins().iter() {
             let Some(rank) = runtime.cluster().rank_for(name) else { break };
-            let has_leftovers = || runtime.reader().complete().is_ok_and(|views| views.has_imports(name));
-            if rank == 0 && (origin.settings.is_some() || has_leftovers()) {
+            if rank == 0 && (origin.settings.is_some() || self.has_imports(name)) {
                 wanted.insert((name.clone(), Direction::Import), origin.clone());
             }
             if rank < EXPORTERS && origin.migration().is_some_and(|migration| !migration.read_only) {

@@ -26,7 +26,7 @@ const LOGGERS: [(&str, &str); 10] = [
 ];
 
 /// Crates that log many details that are only useful for their authors.
-const CHATTERERS: [&str; 2] = ["openraft", "sled"];
+const CHATTERERS: [&str; 3] = ["kube", "openraft", "sled"];
 
 /// Why the log cannot be started.
 #[derive(Debug, thiserror::Error)]
@@ -102,8 +102,8 @@ mod tests {
             directives.sort();
             directives
         };
-        assert_eq!(shown("info", &[]), ["info", "openraft=off", "sled=off"]);
-        assert_eq!(shown("info,openraft=debug,sled=info", &[]), ["info", "openraft=debug", "sled=info"]);
+        assert_eq!(shown("info", &[]), ["info", "kube=off", "openraft=off", "sled=off"]);
+        assert_eq!(shown("info,openraft=debug,sled=info", &[]), ["info", "kube=off", "openraft=debug", "sled=info"]);
         assert!(shown("info", &[("roster", LevelFilter::DEBUG)]).contains(&"roster=debug".to_owned()));
         assert!(shown("warn,roster=info", &[("roster", LevelFilter::OFF)]).contains(&"roster=off".to_owned()));
     }

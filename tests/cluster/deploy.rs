@@ -110,6 +110,7 @@ fn labels() -> BTreeMap<String, BTreeSet<String>> {
     let documented: BTreeMap<&str, &[&str]> = BTreeMap::from([
         (names::DISCONNECTIONS, &["reason"][..]),
         (names::LOSSES, &["lost", "subscribed"]),
+        (names::ORIGIN_STALE, &["origin"]),
         (names::PUSHES, &["result"]),
         (names::UDP_PUSHES, &["result"]),
         (names::DNS_QUERIES, &["result"]),

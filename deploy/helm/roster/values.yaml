@@ -25,6 +25,14 @@ secret: ""
 # Name of a secret with the certificates. If empty, the name of the release and -certificates. The secret need not exist.
 certificates: ""
 
+# The bridge to Services with the label roster/bridge=true (docs/kubernetes.md).
+bridge:
+  enabled: true
+  # If empty, the namespace of the release. ["*"] for all. Whoever may edit Services there can add instances to any service of Roster.
+  namespaces: []
+  # Lets Roster write the EndpointSlices of Services without a selector. The admin of a namespace cannot grant this.
+  writeSlices: false
+
 service:
   type: ClusterIP
   annotations: {}

@@ -11,9 +11,13 @@ use futures_util::{StreamExt, stream};
 use tokio::{task::yield_now, time::timeout};
 
 use crate::{
-    bridge::{kubernetes::KubernetesSession, remote::BridgeError, task::BEAT},
+    bridge::{
+        kubernetes::{KubernetesSession, objects::parse_ip},
+        remote::BridgeError,
+        task::BEAT,
+    },
     engine::registry::{ServiceView, Views, WatchEvent, WatchScope, Watcher, address},
-    model::{Address, HybridTime, MetadataOperation, Proposal, ServiceKey},
+    model::{Address, HybridTime, MetadataOperation, Origin, Proposal, ServiceKey},
 };
 
 /// Drains that are proposed at once.
@@ -42,12 +46,7 @@ impl Default for PodDrains {
 /// When the visible instance at an address was registered, if an SDK or a person did that.
 fn registered(view: &ServiceView, address: &Address) -> Option<HybridTime> {
     let publisher = view.publisher_at(address)?;
-    publisher
-        .client
-        .id
-        .origin()
-        .is_none_or(|origin| origin == crate::model::Origin::NACOS)
-        .then_some(publisher.publication.published)
+    publisher.client.id.origin().is_none_or(|origin| origin == Origin::NACOS).then_some(publisher.publication.published)
 }
 
 impl PodDrains {
@@ -58,7 +57,7 @@ impl PodDrains {
             let known = |key| self.by_service.get(key).cloned().unwrap_or_default();
             let (touched, key, view) = match event {
                 WatchEvent::Reset => {
-                    (self.instances, self.by_service, self.drained) = Default::default();
+                    (self.instances, self.by_service) = Default::default();
                     continue;
                 }
                 WatchEvent::Gone(ref key) => (known(key), key.clone(), ServiceView::empty()),
@@ -71,7 +70,7 @@ impl PodDrains {
             };
             let mut all = self.by_service.remove(&key).unwrap_or_default();
             for address in touched {
-                let Ok(ip) = address.ip.parse() else { continue };
+                let Some(ip) = parse_ip(&address.ip) else { continue };
                 let entry = (SocketAddr::new(ip, address.port), key.clone(), address.clone());
                 if registered(&view, &address).is_some() {
                     all.insert(address);
@@ -79,10 +78,12 @@ impl PodDrains {
                 } else {
                     all.remove(&address);
                     self.instances.remove(&entry);
-                    self.drained.remove(&entry);
                 }
             }
             self.by_service.extend((!all.is_empty()).then_some((key, all)));
+        }
+        if news.state.is_some() {
+            self.drained.retain(|one| self.instances.contains(one));
         }
         news.state.is_none()
     }

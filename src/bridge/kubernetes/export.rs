@@ -21,8 +21,8 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::{
     bridge::{
         kubernetes::{
-            API_SERVER, KubernetesSession,
-            objects::{LABEL, MANAGED_BY, ObjectName, SERVICE_NAME, ServiceBinding},
+            API_SERVER, KubernetesSession, brief,
+            objects::{LABEL, MANAGED_BY, ObjectName, SERVICE_NAME, ServiceBinding, parse_ip},
         },
         remote::{BridgeError, TIMEOUT, reaching},
         task::BEAT,
@@ -40,7 +40,7 @@ const RETRY_MILLIS: Millis = 3_000;
 
 /// The address of an instance as Kubernetes wants it. One that it refuses would block a whole slice.
 fn usable(instance: &Instance, cluster_ips: &BTreeSet<IpAddr>) -> Result<IpAddr, &'static str> {
-    let ip = instance.ip.parse::<IpAddr>().map_err(|_| "it is no IP address")?.to_canonical();
+    let ip = parse_ip(&instance.ip).ok_or("it is no IP address")?;
     let is_link_local = match ip {
         IpAddr::V4(ip) => ip.is_link_local(),
         IpAddr::V6(ip) => ip.is_unicast_link_local(),
@@ -169,18 +169,25 @@ impl KubernetesSession<'_> {
     /// Returns the number of endpoints, what is wrong, and whether to try again.
     async fn write_slices(&self, name: &ObjectName) -> (usize, Vec<String>, bool) {
         let mark = &self.task.origin.mark;
-        let (mut own, (wanted, mut faults)) = {
+        let (mut own, wanted, mut faults) = {
             let objects = self.objects.lock();
             let Some(service) = objects.services.get(name) else { return Default::default() };
-            let own =
-                service.slices.values().filter(|slice| slice.labels().get(MANAGED_BY).is_some_and(|by| by == mark));
-            let wanted = service.binding.as_ref().filter(|binding| !binding.has_selector).and_then(|binding| {
+            let (own, foreign): (Vec<_>, Vec<_>) =
+                service.slices.values().partition(|slice| slice.labels().get(MANAGED_BY).is_some_and(|by| by == mark));
+            let binding = service.binding.as_ref().filter(|binding| !binding.has_selector);
+            let wanted = binding.and_then(|binding| {
                 let view = self.task.views().find(&binding.key)?.view();
                 let callable = view.callable();
                 let instances = callable.iter().map(|one| &**one).filter(|one| may_export(one, Origin::KUBERNETES));
                 Some(slices((name, binding), mark, instances, &objects.cluster_ips))
             });
-            (own.map(|slice| (slice.name_any(), slice.clone())).collect::<BTreeMap<_, _>>(), wanted.unwrap_or_default())
+            let (wanted, mut faults) = wanted.unwrap_or_default();
+            // Such as those from the time when the Service had a selector. They stay ready for ever.
+            let foreign = foreign.into_iter().filter(|slice| binding.is_some() && !slice.endpoints.is_empty());
+            faults.extend(
+                foreign.map(|slice| format!("{} is not from this cluster, and gets calls too", slice.name_any())),
+            );
+            (own.into_iter().map(|slice| (slice.name_any(), slice.clone())).collect::<BTreeMap<_, _>>(), wanted, faults)
         };
         let (api, left_out) = (Api::<EndpointSlice>::namespaced(self.client.clone(), &name.0), faults.len());
         for (name, slice) in &wanted {
@@ -202,7 +209,7 @@ impl KubernetesSession<'_> {
     async fn write<T>(&self, request: impl Future<Output = kube::Result<T>>) -> Option<String> {
         self.task.exports.increment(1);
         match reaching(API_SERVER, TIMEOUT, async { Ok(request.await) }).await {
-            Ok(answer) => answer.err().map(|error| format!("Kubernetes refuses a change: {:.400}", error.to_string())),
+            Ok(answer) => answer.err().map(|error| format!("Kubernetes refuses a change: {}", brief(&error))),
             Err(error) => Some(error.to_string()),
         }
     }

@@ -77,6 +77,11 @@ async fn connect() -> anyhow::Result<Client> {
     Ok(Client::try_from(config)?)
 }
 
+/// An error without the dump of the response, which kube adds to its message.
+fn brief(error: &impl ToString) -> String {
+    format!("{:.400}", error.to_string().split(" (Status {").next().unwrap_or_default())
+}
+
 fn api<K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>>(client: &Client, namespace: &str) -> Api<K> {
     if namespace == "*" { Api::all(client.clone()) } else { Api::namespaced(client.clone(), namespace) }
 }
@@ -88,7 +93,7 @@ where
 {
     let events =
         watcher::watcher(api, watcher::Config::default().labels(&format!("{LABEL}=true")).timeout(WATCH_SECONDS));
-    let events = events.map_err(|error| BridgeError::Unreachable(format!("{API_SERVER}: {:.400}", error.to_string())));
+    let events = events.map_err(|error| BridgeError::Unreachable(format!("{API_SERVER}: {}", brief(&error))));
     let read = move |event| match event {
         Event::Init => None,
         Event::InitDone => Some(None),

@@ -7,9 +7,12 @@ use std::{
     sync::Arc,
 };
 
-use k8s_openapi::api::{
-    core::v1::{Service, ServicePort},
-    discovery::v1::{Endpoint, EndpointSlice},
+use k8s_openapi::{
+    api::{
+        core::v1::{Service, ServicePort},
+        discovery::v1::{Endpoint, EndpointPort, EndpointSlice},
+    },
+    apimachinery::pkg::util::intstr::IntOrString,
 };
 use kube::ResourceExt;
 
@@ -22,6 +25,11 @@ use crate::{
 pub(super) const LABEL: &str = "roster/bridge";
 pub(super) const SERVICE_NAME: &str = "kubernetes.io/service-name";
 pub(super) const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
+
+/// The IP of an instance. Clients write IPv6 also with brackets, or with the name of a device.
+pub(super) fn parse_ip(text: &str) -> Option<IpAddr> {
+    Some(text.trim_matches(['[', ']']).split('%').next()?.parse::<IpAddr>().ok()?.to_canonical())
+}
 
 /// An object, and whether it still exists.
 pub(super) enum ObjectChange {
@@ -48,6 +56,9 @@ pub(super) struct ServiceBinding {
     pub(super) port: ServicePort,
     pub(super) uid: String,
     cluster_ips: Vec<IpAddr>,
+    port_names: Vec<String>,
+    /// Its first IP family. A pod with two addresses is one instance.
+    family: Option<String>,
 }
 
 impl ServiceBinding {
@@ -72,6 +83,8 @@ impl ServiceBinding {
         Ok(Self {
             key: Arc::new(key.map_err(|error| format!("an annotation is wrong: {error}"))?),
             has_selector: spec.selector.is_some_and(|selector| !selector.is_empty()),
+            family: spec.ip_families.into_iter().flatten().next(),
+            port_names: spec.ports.iter().flatten().map(|port| port.name.clone().unwrap_or_default()).collect(),
             port: spec
                 .ports
                 .into_iter()
@@ -81,6 +94,17 @@ impl ServiceBinding {
             uid: service.uid().unwrap_or_default(),
             cluster_ips: spec.cluster_ips.iter().flatten().filter_map(|ip| ip.parse().ok()).collect(),
         })
+    }
+
+    /// The port of a slice that is imported. After a port was renamed, slices have its old name until their controller gets to them.
+    fn choose<'a>(&self, ports: &'a [EndpointPort]) -> Option<&'a EndpointPort> {
+        let name = |port: &EndpointPort| port.name.clone().unwrap_or_default();
+        let is_renamed = |port: &&EndpointPort| {
+            !self.port_names.contains(&name(port))
+                && (ports.len() == 1 || port.port.map(IntOrString::Int) == self.port.target_port)
+        };
+        let named = ports.iter().find(|port| name(port) == self.port.name.as_deref().unwrap_or_default());
+        named.or_else(|| ports.iter().find(is_renamed))
     }
 }
 
@@ -104,7 +128,7 @@ struct PodPort<'a> {
 
 impl PodPort<'_> {
     fn address(&self) -> Option<SocketAddr> {
-        Some(SocketAddr::new(self.ip.parse().ok()?, self.port))
+        Some(SocketAddr::new(parse_ip(self.ip)?, self.port))
     }
 
     /// `ready` is always true with `publishNotReadyAddresses`.
@@ -128,11 +152,11 @@ impl BridgedService {
             |slice: &EndpointSlice| slice.labels().get(MANAGED_BY).is_some_and(|by| by.starts_with("roster-"));
         for slice in self.slices.values().filter(|slice| !is_exported(slice)) {
             let ports = slice.ports.as_deref().unwrap_or_default();
-            let is_named = |name: &Option<String>| {
-                name.as_deref().unwrap_or_default() == binding.port.name.as_deref().unwrap_or_default()
-            };
+            let chosen = binding
+                .choose(ports)
+                .filter(|_| binding.family.as_ref().is_none_or(|first| *first == slice.address_type));
             for (port, is_chosen) in
-                ports.iter().filter_map(|one| Some((u16::try_from(one.port?).ok()?, is_named(&one.name))))
+                ports.iter().filter_map(|one| Some((u16::try_from(one.port?).ok()?, Some(one) == chosen)))
             {
                 all.extend(slice.endpoints.iter().filter_map(|endpoint| {
                     Some(PodPort { endpoint, ip: endpoint.addresses.first()?, port, is_chosen })
@@ -152,6 +176,8 @@ pub(super) struct KubernetesObjects {
     pub(super) cluster_ips: BTreeSet<IpAddr>,
     /// Services whose slices may have to be written.
     pub(super) unchecked: BTreeSet<ObjectName>,
+    /// The Service of each slice, by its namespace and name. It is in a label, which people can change.
+    slice_owners: BTreeMap<(String, String), ObjectName>,
     with_terminating: BTreeSet<ObjectName>,
     changed: BTreeSet<Arc<ServiceKey>>,
     faults: BTreeMap<ObjectName, Option<String>>,
@@ -172,16 +198,26 @@ impl KubernetesObjects {
                     slice.namespace().unwrap_or_default(),
                     slice.labels().get(SERVICE_NAME).cloned().unwrap_or_default(),
                 );
-                let slices = &mut self.services.entry(name.clone()).or_default().slices;
-                slice.metadata.managed_fields = None;
+                let id = (name.0.clone(), slice.name_any());
+                if let Some(before) = self.slice_owners.remove(&id) {
+                    self.services.entry(before.clone()).or_default().slices.remove(&id.1);
+                    if before != name {
+                        self.refresh(before);
+                    }
+                }
                 if exists {
-                    slices.insert(slice.name_any(), *slice)
-                } else {
-                    slices.remove(&slice.name_any())
-                };
+                    slice.metadata.managed_fields = None;
+                    self.services.entry(name.clone()).or_default().slices.insert(id.1.clone(), *slice);
+                    self.slice_owners.insert(id, name.clone());
+                }
                 name
             }
         };
+        self.refresh(name);
+    }
+
+    /// Follows a change of a Service or of its slices.
+    fn refresh(&mut self, name: ObjectName) {
         let service = self.services.entry(name.clone()).or_default();
         self.changed.extend(service.binding.iter().map(|binding| binding.key.clone()));
         let (ending, living): (Vec<_>, Vec<_>) = service.pods().into_iter().partition(PodPort::is_terminating);

@@ -30,7 +30,7 @@ pub(crate) const XDS_STREAMS: &str = "roster_xds_streams";
 /// Open watches over HTTP and gRPC, without xDS.
 pub(crate) const WATCHES: &str = "roster_watches";
 /// 1 while this node follows an `origin` and does not hear it.
-pub(crate) const ORIGIN_STALE: &str = "roster_origin_stale";
+pub const ORIGIN_STALE: &str = "roster_origin_stale";
 /// Age of the data of an `origin` that this node follows.
 pub(crate) const ORIGIN_AGE: &str = "roster_origin_age_seconds";
 /// Changes that this node has imported from an `origin` or exported to it, by `direction`.

@@ -17,7 +17,7 @@ use crate::{
     api::{
         dns::{DnsSettings, ZoneName},
         http,
-        http::{ContextPath, Origin},
+        http::{ContextPath, WebOrigin},
     },
     auth::AuthMode,
     bridge::KubernetesScope,
@@ -240,7 +240,7 @@ settings! {
     context_path: ContextPath = ContextPath::default();
     /// Web origins that may call this node (CORS), such as https://ops.example.com, separated by commas; * for all [default:
     /// none]
-    cors_origins: ListSetting<Origin> = ListSetting::default();
+    cors_origins: ListSetting<WebOrigin> = ListSetting::default();
     /// Networks of proxies whose X-Forwarded-For names the client, such as 192.0.2.5/32, separated by commas [default: none]
     trusted_proxies: ListSetting<ipnet::IpNet> = ListSetting::default();
 
@@ -311,7 +311,7 @@ impl CompleteSettings {
         )?;
         let origins = &self.cors_origins.0;
         refuse(
-            origins.len() > 1 && origins.iter().any(Origin::is_any),
+            origins.len() > 1 && origins.iter().any(WebOrigin::is_any),
             "cors_origins",
             "contains * and other origins; * alone allows all",
         )?;
@@ -439,7 +439,7 @@ impl CompleteSettings {
         ServerSettings {
             recorder,
             probe_targets: self.probe_targets.0.unwrap_or(ProbeTargets::default_for(self.host)),
-            kubernetes: self.kubernetes_namespaces.0.take(),
+            kubernetes: self.kubernetes_namespaces.0.take().filter(|scope| !scope.0.is_empty()),
             cluster,
             auth: self.auth.0.unwrap_or(if self.host.is_loopback() { AuthMode::Off } else { AuthMode::On }),
             admin_password: self.admin_password.0.take(),

@@ -1,5 +1,6 @@
 {{- if .Values.networkPolicy.enabled }}
 # Only nodes can reach the cluster port, if the network of the Kubernetes cluster supports policies.
+# Egress is not limited: nodes connect to the API server, to linked sites, and to the instances that they probe.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

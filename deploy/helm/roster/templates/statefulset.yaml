@@ -1,4 +1,7 @@
 {{- include "roster.requireAllAvailable" . }}
+{{- if regexMatch `(?m)^\s*kubernetes_namespaces\s*=` .Values.settings }}
+{{- fail "set the value bridge.namespaces instead of kubernetes_namespaces, so that the nodes get the roles" }}
+{{- end }}
 {{- $onlyTls := include "roster.onlyTls" . }}
 apiVersion: apps/v1
 kind: StatefulSet
@@ -39,7 +42,10 @@ spec:
     spec:
       # Otherwise Kubernetes sets ROSTER_PORT and others for a service called roster, and nodes refuse unknown settings.
       enableServiceLinks: false
-      automountServiceAccountToken: false
+      {{- if (.Values.bridge).enabled }}
+      serviceAccountName: {{ include "roster.name" . }}
+      {{- end }}
+      automountServiceAccountToken: {{ (.Values.bridge).enabled | default false }}
       # 5 s before the signal, and up to 10 s after it.
       terminationGracePeriodSeconds: 30
       securityContext:
@@ -120,6 +126,16 @@ spec:
             secretKeyRef:
               name: {{ .Values.secret | default (include "roster.name" .) }}
               key: admin-password
+        {{- if (.Values.bridge).enabled }}
+        - name: ROSTER_KUBERNETES_NAMESPACES
+          {{- if .Values.bridge.namespaces }}
+          value: {{ join "," .Values.bridge.namespaces | quote }}
+          {{- else }}
+          valueFrom:
+            fieldRef:
+              fieldPath: metadata.namespace
+          {{- end }}
+        {{- end }}
         {{- if $onlyTls }}
         # For commands in this container.
         - name: ROSTER_SERVER
