@@ -18,6 +18,39 @@ class Failure(Exception):
     """A scenario failed. The text is the reason."""
 
 
+def must_be(what, seen, wanted):
+    if seen != wanted:
+        raise Failure(f"{what}: saw `{seen}`, wanted `{wanted}`")
+
+
+class Report:
+    """Prints one line for each scenario, and the totals at the end."""
+
+    def __init__(self):
+        self.counts = {"passed": 0, "failed": 0, "skipped": 0}
+        self.lock = threading.Lock()
+
+    def line(self, name, result, seconds, reason=""):
+        with self.lock:
+            self.counts[result] += 1
+            print(f"{result:<8}{seconds:5.1f} s  {name}{': ' + reason if reason else ''}", flush=True)
+
+    def scenario(self, name, act, *arguments):
+        start = time.monotonic()
+        try:
+            act(*arguments)
+        except Failure as failure:
+            self.line(name, "failed", time.monotonic() - start, str(failure))
+            return False
+        self.line(name, "passed", time.monotonic() - start)
+        return True
+
+    def close(self):
+        skipped = f", {self.counts['skipped']} skipped" if self.counts["skipped"] else ""
+        print(f"{self.counts['passed']} passed, {self.counts['failed']} failed{skipped}")
+        return 1 if self.counts["failed"] else 0
+
+
 class Clock:
     """The remaining time for the whole run."""
 
@@ -186,9 +219,9 @@ class Node:
     def address(self):
         return f"{HOST}:{self.port}"
 
-    def start(self):
+    def start(self, seconds=15):
         self.launch()
-        self.wait_until_ready()
+        self.wait_until_ready(seconds)
 
     def launch(self, *more):
         argv = [self.binary, "server", "--port", str(self.port), "--data", self.directory / "data", *self.settings]

@@ -23,8 +23,8 @@ PAUSE = 0.1  # seconds between two looks
 class GuardedNode(Node):
     """A node that needs permissions and accepts only TLS."""
 
-    def __init__(self, binary, directory, clock):
-        self.files = directory / "tls"
+    def __init__(self, binary, directory, clock, files=None):
+        self.files = files or directory / "tls"
         certificate, key = self.files / f"{HOST}.pem", self.files / f"{HOST}.key"
         settings = ["--auth", "on", "--tls", "only", "--tls-certificate", certificate, "--tls-key", key]
         super().__init__(binary, directory, clock, *settings)
@@ -50,7 +50,7 @@ class GuardedNode(Node):
             (self.files / f"{HOST}.{kind}").unlink(missing_ok=True)
         self.command("cert", "--dir", self.files, HOST)
 
-    def set_up(self):
+    def make_files(self):
         self.certify()
         self.command("cert", "--dir", self.files, "client")
         subprocess.run(
@@ -61,6 +61,9 @@ class GuardedNode(Node):
             check=True,
         )
         self.trust = ssl.create_default_context(cafile=self.files / "ca.pem")
+
+    def set_up(self):
+        self.make_files()
         self.start()
         self.command("user", "add", USER, "--stdin", text=PASSWORD)
         self.command("role", "add", USER, USER)

@@ -5,7 +5,8 @@ import { join } from "node:path";
 import { chromium } from "playwright-core";
 import { compareOverviews, rehearse } from "./incidents.js";
 import { PASSWORD, RosterNode } from "./node.js";
-import { barriers, DESKTOP, finish, must, step } from "./steps.js";
+import { migrate } from "./origins.js";
+import { barriers, DESKTOP, finish, inspect, must, PHONE, step } from "./steps.js";
 
 const [program, executablePath, pictures] = process.argv.slice(2);
 const PAGES = {
@@ -23,13 +24,13 @@ const PAGES = {
   configs: "/console/configs",
   config: "/console/config?dataId=orders.yaml",
   cluster: "/console/cluster",
+  origins: "/console/origins",
   problems: "/console/problems",
   namespaces: "/console/namespaces",
   users: "/console/users",
   account: "/console/account",
   audit: "/console/audit",
 };
-const PHONE = { width: 390, height: 780 };
 
 async function logIn(page, node) {
   await page.goto(`${node.url}/console/service?service=orders`);
@@ -176,11 +177,7 @@ async function look(browser, state, node, colorScheme, [size, viewport]) {
     await step(`${name}, ${colorScheme}, ${size}: no barriers`, async () => {
       const response = await page.goto(node.url + path);
       must(response.ok(), `status ${response.status()}`);
-      await page.screenshot({ path: join(pictures, `${name}-${colorScheme}-${size}.png`) });
-      const found = await barriers(page);
-      must(found.length === 0, found.join("\n"));
-      const overflow = await page.evaluate(() => document.documentElement.scrollWidth - innerWidth);
-      must(overflow <= 0, `the page is ${overflow} pixels too wide`);
+      await inspect(page, join(pictures, `${name}-${colorScheme}-${size}.png`));
     });
   }
   const widths = { desktop: 480, phone: 200 };
@@ -206,6 +203,7 @@ async function main() {
   const browser = await chromium.launch({ executablePath, args });
   try {
     await rehearse(browser, small, pictures);
+    await migrate(browser, program, pictures);
     await Promise.all(browser.contexts().map((context) => context.close()));
     await step("registers 100,000 services", () => node.fill());
     await step("compares the cost of the overview", () => compareOverviews(program, node));

@@ -7,7 +7,7 @@ use crate::{
     support::{HttpAnswer, HttpRequest, Node, Session, encoded, eventually},
 };
 
-const PAGES: [&str; 16] = [
+const PAGES: [&str; 17] = [
     "/console/",
     "/console/services",
     "/console/service?service=orders",
@@ -23,6 +23,7 @@ const PAGES: [&str; 16] = [
     "/console/namespaces",
     "/console/users",
     "/console/account",
+    "/console/origins",
     "/console/audit",
 ];
 
@@ -237,6 +238,7 @@ async fn pages_need_the_permissions_of_the_api() {
         ("/console/config?namespace=public&dataId=a", 403),
         ("/console/cluster", 200),
         ("/console/users", 403),
+        ("/console/origins", 403),
         ("/console/audit", 403),
     ] {
         assert_eq!(page(&node, target, &[("Cookie", &ann)]).await.0, of_ann, "{target}");

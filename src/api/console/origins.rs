@@ -4,7 +4,7 @@ use askama::Template;
 
 use crate::{
     api::console::{
-        frame::{Frame, Section, duration},
+        frame::{Frame, Section, duration, grouped},
         visit::{PageResult, Visit},
     },
     model::{Millis, Origin},

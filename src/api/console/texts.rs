@@ -312,7 +312,9 @@ texts! {
     differences: "Differences", "差异";
     on_nacos: "Clients on Nacos", "仍在 Nacos 上的客户端";
     changed_in: "Configurations are changed in", "配置的修改位置：";
-    switch_configs: "Change them in Roster", "改为在 Roster 中修改";
+    switch_configs: "Change configurations in Roster", "改为在 Roster 中修改配置";
+    switch_back: "Change configurations in Nacos again", "改回在 Nacos 中修改配置";
+    last_step: "When all applications are on one side", "当所有应用都在同一侧时";
     finish: "Finish the migration", "完成迁移";
     abort: "Go back to Nacos", "回退到 Nacos";
     unseen: "Roster cannot see the subscribers of", "Roster 无法看到以下来源的订阅者：";

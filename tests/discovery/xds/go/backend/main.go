@@ -1,4 +1,5 @@
-// Runs instances of the service `orders`, and registers them at Roster. The arguments are the addresses of the nodes.
+// Runs instances of the service `orders`, and registers them at Roster. The arguments are the addresses of the nodes. Without any,
+// somebody else registers them.
 //
 // Each line on stdin is the wanted number of instances. New ones start, and the oldest ones leave. Then the program prints `RUNNING` and
 // the ports of all instances.
@@ -96,6 +97,9 @@ func (one instance) leave() {
 // tell changes the registration. It tries the nodes in turn, because some may be down.
 func (one instance) tell(method string) {
 	nodes := os.Args[1:]
+	if len(nodes) == 0 {
+		return
+	}
 	err := errors.New("no node")
 	for attempt, end := 0, time.Now().Add(limit); time.Now().Before(end); attempt++ {
 		if err = one.ask(method, nodes[attempt%len(nodes)]); err == nil {
