@@ -7,9 +7,8 @@ use bytes::Bytes;
 use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 
-use crate::model::Origin;
 use crate::model::{
-    Address, ClusterMetadata, ClusterVersion, Config, ConfigKey, FormerConfig, HybridTime, Instance, Namespace,
+    Address, ClusterMetadata, ClusterVersion, Config, ConfigKey, FormerConfig, HybridTime, Instance, Namespace, Origin,
     Override, Permission, Requester, RoleMember, ServiceKey, ServiceMetadata, Switch, TokenKeys, User,
 };
 

@@ -6,10 +6,9 @@
 use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 
-use crate::model::OriginOperation;
 use crate::model::{
     AccessOperation, Address, Amendment, ClusterMetadata, ClusterVersion, CommittedKey, ConfigOperation, HybridTime,
-    Instance, NamespaceOperation, RegistryError, Requester, ServiceKey, ServiceMetadata, Switch,
+    Instance, NamespaceOperation, OriginOperation, RegistryError, Requester, ServiceKey, ServiceMetadata, Switch,
 };
 
 /// A change that is proposed to the Raft log.

@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use axum::http::{HeaderMap, HeaderName, Uri, header, uri::Authority};
 use thiserror::Error;
 
-use crate::{api::http::Origin, engine::acl::Need};
+use crate::{api::http::WebOrigin, engine::acl::Need};
 
 /// Says whether a page of the same site sent the request. Not all browsers send it.
 const SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
@@ -36,7 +36,7 @@ pub(crate) enum CrossSiteError {
 #[derive(Clone, Debug)]
 pub struct BrowserRules {
     /// Sites whose pages may do everything.
-    pub origins: Vec<Origin>,
+    pub origins: Vec<WebOrigin>,
     /// Whether the node accepts connections from this machine only.
     pub is_loopback: bool,
 }
@@ -44,7 +44,7 @@ pub struct BrowserRules {
 impl BrowserRules {
     /// Checks a request for an operation with this need. Programs that are no browsers send no `Origin`, so they pass.
     pub(crate) fn check(&self, need: Need, uri: &Uri, headers: &HeaderMap) -> Result<(), CrossSiteError> {
-        if need == Need::Nothing || self.origins.iter().any(Origin::is_any) {
+        if need == Need::Nothing || self.origins.iter().any(WebOrigin::is_any) {
             return Ok(());
         }
         let text = |name| headers.get(name).and_then(|value| value.to_str().ok());

@@ -11,16 +11,16 @@ const KEPT: Duration = Duration::from_secs(600);
 
 /// A web origin in the form that browsers send, or `*` for all origins.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Origin(String);
+pub struct WebOrigin(String);
 
 /// The text is not a valid origin.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error(
     "`{0}` is not an origin: write it like https://ops.example.com or http://localhost:3000, without a path, or * for all"
 )]
-pub struct OriginError(String);
+pub struct WebOriginError(String);
 
-impl Origin {
+impl WebOrigin {
     /// Whether this is `*`.
     pub fn is_any(&self) -> bool {
         self.0 == "*"
@@ -37,8 +37,8 @@ impl Origin {
     }
 }
 
-impl FromStr for Origin {
-    type Err = OriginError;
+impl FromStr for WebOrigin {
+    type Err = WebOriginError;
 
     /// Converts the text to the form that browsers send: lower case, and without the default port of the scheme.
     fn from_str(text: &str) -> Result<Self, Self::Err> {
@@ -63,18 +63,18 @@ impl FromStr for Origin {
             let written = [format!("{scheme}://{host}{port}"), format!("{scheme}://{host}:{usual}")];
             (!host.contains('*') && written.iter().any(|written| written == whole)).then(|| written[0].clone())
         };
-        origin().map(Self).ok_or_else(|| OriginError(text.to_owned()))
+        origin().map(Self).ok_or_else(|| WebOriginError(text.to_owned()))
     }
 }
 
-impl fmt::Display for Origin {
+impl fmt::Display for WebOrigin {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str(&self.0)
     }
 }
 
 /// Allows pages of these origins to call the node. `None` if there are no origins.
-pub(crate) fn cors(origins: &[Origin]) -> Option<CorsLayer> {
+pub(crate) fn cors(origins: &[WebOrigin]) -> Option<CorsLayer> {
     if origins.is_empty() {
         return None;
     }
@@ -82,7 +82,7 @@ pub(crate) fn cors(origins: &[Origin]) -> Option<CorsLayer> {
         .allow_methods([Method::GET, Method::POST, Method::PUT, Method::PATCH, Method::DELETE])
         .allow_headers(AllowHeaders::mirror_request())
         .max_age(KEPT);
-    if origins.iter().any(Origin::is_any) {
+    if origins.iter().any(WebOrigin::is_any) {
         return Some(allowed.allow_origin(AllowOrigin::any()));
     }
     let listed = origins.iter().map(|origin| HeaderValue::from_str(&origin.0).expect("an origin is plain ASCII"));
@@ -105,7 +105,7 @@ mod tests {
             ("http://[::1]:3000", "http://[::1]:3000"),
             ("HTTP://10.0.0.1:443", "http://10.0.0.1:443"),
         ] {
-            assert_eq!(text.parse::<Origin>().map(|origin| origin.0).as_deref(), Ok(origin), "{text}");
+            assert_eq!(text.parse::<WebOrigin>().map(|origin| origin.0).as_deref(), Ok(origin), "{text}");
         }
     }
 
@@ -126,7 +126,7 @@ mod tests {
             "file:///tmp/page.html",
             "https://例子.cn",
         ] {
-            let fault = text.parse::<Origin>().expect_err(text).to_string();
+            let fault = text.parse::<WebOrigin>().expect_err(text).to_string();
             assert!(fault.contains(text) && fault.contains("https://ops.example.com"), "{fault}");
         }
     }

@@ -35,7 +35,7 @@ pub(crate) use browser::is_from_own_page;
 pub(crate) use caller::{ClientAddress, SESSION_COOKIE, agent, session_token};
 pub use context_path::{ContextPath, ContextPathError};
 pub(crate) use cors::cors;
-pub use cors::{Origin, OriginError};
+pub use cors::{WebOrigin, WebOriginError};
 pub use process::Process;
 pub(crate) use router::BoxHandler;
 pub use router::router;

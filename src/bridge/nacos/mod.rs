@@ -79,7 +79,7 @@ impl NacosServer {
         };
         remote.token().await?;
         let grpc_tls = migration.grpc_tls.unwrap_or(remote.url.is_tls);
-        Ok(Self { remote, dialect, version, grpc_tls, is_writable: numbers[..] >= [2, 1, 1][..] })
+        Ok(Self { remote, dialect, version, grpc_tls, is_writable: numbers[..] >= [2, 2][..] })
     }
 
     /// The first server that answers.
@@ -98,7 +98,7 @@ impl NacosServer {
         let why = match self.dialect {
             _ if self.is_writable => return Ok(()),
             Dialect::RNacos => "a write can remove living instances there",
-            Dialect::Nacos2 | Dialect::Nacos3 => "it takes no batches of instances before 2.1.1",
+            Dialect::Nacos2 | Dialect::Nacos3 => "it takes no batches of instances before 2.2",
         };
         Err(BridgeError::Invalid(format!("{} can only be read, because {why}; use --read-only", self.version)))
     }

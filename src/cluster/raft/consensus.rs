@@ -2,10 +2,9 @@
 
 use std::fs::File;
 
-use crate::engine::state_machine::State;
 use crate::{
     cluster::raft::{GroupError, Status},
-    engine::node::Reply,
+    engine::{node::Reply, state_machine::State},
     model::Proposal,
 };
 

@@ -16,7 +16,6 @@ use openraft::{
 };
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::engine::state_machine::State;
 use crate::{
     cluster::raft::{
         Consensus, GroupError, MemberChange, Status,
@@ -26,7 +25,10 @@ use crate::{
         metrics,
         types::RaftMember,
     },
-    engine::node::{Input, Reply},
+    engine::{
+        node::{Input, Reply},
+        state_machine::State,
+    },
     model::{CommittedKey, ExpiredValue, MetadataOperation, Outcome, Proposal},
     proto::{
         raft as proto,

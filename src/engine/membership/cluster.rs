@@ -2,11 +2,9 @@
 
 use compact_str::CompactString;
 
-use crate::engine::membership::responsible_node::weight;
-use crate::model::Address;
 use crate::{
-    engine::membership::responsible_node::responsible,
-    model::{ClientId, Incarnation, NodeId},
+    engine::membership::responsible_node::{responsible, weight},
+    model::{Address, ClientId, Incarnation, NodeId},
     wire::peer::{MemberState, Phase},
 };
 

@@ -12,7 +12,6 @@ use std::{
 use compact_str::CompactString;
 use parking_lot::RwLock;
 
-use crate::model::Origin;
 use crate::{
     engine::{
         acl::AccessRules,
@@ -21,7 +20,7 @@ use crate::{
         push::EncodeTask,
         registry::{CaseInsensitiveMatch, ClientDetail, EncodedHosts, Selection, Service, ServiceView, Views},
     },
-    model::{ClientId, CommittedChange, Millis, Namespace, Now, ServiceKey, SharedClock, Switches, Tick},
+    model::{ClientId, CommittedChange, Millis, Namespace, Now, Origin, ServiceKey, SharedClock, Switches, Tick},
     wire::EncodedList,
 };
 

@@ -15,11 +15,10 @@ use compact_str::CompactString;
 use imbl::OrdMap;
 use parking_lot::{Mutex, MutexGuard};
 
-use crate::engine::registry::failover::ServedSites;
 use crate::{
     engine::registry::{
-        Client, ClientNo, StateHash, addresses::Addresses, encodings::CacheEntry, health_status::HashedStatus,
-        record::ServiceRecord,
+        Client, ClientNo, StateHash, addresses::Addresses, encodings::CacheEntry, failover::ServedSites,
+        health_status::HashedStatus, record::ServiceRecord,
     },
     model::{
         Address, Attributes, ClientId, ClusterFilter, HybridTime, Instance, Millis, Publication, ServiceKey,

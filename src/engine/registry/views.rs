@@ -13,13 +13,12 @@ use std::{
 use compact_str::CompactString;
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 
-use crate::model::{Address, Instance};
 use crate::{
     engine::registry::{
         Client, ClientNo, Service, ServiceNo, ServiceView, StateHash, directory::Directory, encodings::Encodings,
         history::ChangeHistory,
     },
-    model::{Attributes, ClientId, Millis, NamePattern, Published, ServiceKey, Tick, WatchedName},
+    model::{Address, Attributes, ClientId, Instance, Millis, NamePattern, Published, ServiceKey, Tick, WatchedName},
 };
 
 /// The most services or clients that are searched while the index is locked once.

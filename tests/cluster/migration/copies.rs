@@ -93,7 +93,7 @@ async fn a_second_roster_is_a_source() {
     let data = tempfile::tempdir().expect("a directory");
     let [source, node] = ["source", "node"].map(|name| Node::start_in(data.path().join(name), None));
     tokio::join!(source.wait_until_ready(), node.wait_until_ready());
-    let cli = Operator { source_login: String::new(), ..Operator::new(&node, source.launch.port).await };
+    let cli = Operator { source_login: String::new(), ..Operator::new(&node, source.launch.port) };
     let theirs = Operator { server: source.address.clone(), ..cli.clone() };
     let instance = "/nacos/v1/ns/instance?serviceName=db&ip=127.0.0.1&port=1&ephemeral=false";
     source.ok("POST", instance, "").await;

@@ -27,9 +27,7 @@ struct Operator {
 }
 
 impl Operator {
-    /// Waits until a new cluster can have origins.
-    async fn new(node: &Node, source: u16) -> Self {
-        eventually("the cluster version is raised", async || node.launch.data.join("raft/version").exists()).await;
+    fn new(node: &Node, source: u16) -> Self {
         Self {
             server: node.address.clone(),
             source: format!("http://127.0.0.1:{source}"),
@@ -117,7 +115,7 @@ async fn with_both_versions(more: &[&str], test: impl AsyncFn(&mut Sides)) {
             ..Launch::default()
         });
         node.wait_until_ready().await;
-        let mut sides = Sides { cli: Operator::new(&node, nacos.port).await, node, nacos, _data: data };
+        let mut sides = Sides { cli: Operator::new(&node, nacos.port), node, nacos, _data: data };
         test(&mut sides).await;
         has_no_secret(&sides.node.log());
     };

@@ -193,7 +193,7 @@ async fn lists_all(registry: &str, apps: &Applications) {
 async fn rehearse(mut source: Source) {
     let (mut cluster, port) = (Cluster::start_with(PATIENT).await, free_ports(1).expect("a free port")[0]);
     let (mut line, old) = (link(port, source.port()).await, format!("127.0.0.1:{}", source.port()));
-    let (mut cli, mut apps) = (Operator::new(&cluster.nodes[0], port).await, Applications::default());
+    let (mut cli, mut apps) = (Operator::new(&cluster.nodes[0], port), Applications::default());
     if matches!(source, Source::Roster(..)) {
         cli.source_login.clear();
     }

@@ -127,7 +127,7 @@ impl State {
             }
             "InstanceRequest" | "BatchInstanceRequest" => self.write_instances(id, &service.join("/"), body)?,
             "ConfigPublishRequest" => {
-                self.publish(&config(body).join("/"), text(&body["content"]), &body["additionMap"])
+                self.publish(&config(body).join("/"), text(&body["content"]), &body["additionMap"]);
             }
             "ConfigRemoveRequest" => self.remove(&config(body).join("/")),
             _ => {
