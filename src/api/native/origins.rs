@@ -161,6 +161,8 @@ async fn propose(context: &Context, operation: OriginOperation) -> ApiResult {
 }
 
 pub(super) async fn list(context: &Context) -> ApiResult {
+    // A node that is catching up may not know all origins.
+    context.reader()?.complete()?;
     Ok(json_response(&json!(context.api.origin_statuses(context.params.flag(CLIENTS.name, false)?).await)))
 }
 
