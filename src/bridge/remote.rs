@@ -51,11 +51,6 @@ pub(crate) enum BridgeError {
     Group(#[from] GroupError),
 }
 
-/// The error with all its causes. tonic itself says only "transport error".
-pub(crate) fn chain(error: impl Into<anyhow::Error>) -> String {
-    format!("{:#}", error.into())
-}
-
 /// Spaces out requests. Callers go in the order of their arrival.
 pub(super) struct RequestPacer {
     interval: Duration,
@@ -115,7 +110,6 @@ impl ServerUrl {
 }
 
 /// The result of a login.
-#[derive(Clone)]
 struct RemoteToken {
     text: String,
     since: Instant,
@@ -142,7 +136,8 @@ fn connector(mut tls: ClientConfig, protocol: &str) -> HttpsConnector<HttpConnec
     (tcp, tls).into()
 }
 
-fn form(params: &[(&str, &str)]) -> String {
+/// Encodes parameters for a query or a form.
+pub(crate) fn form(params: &[(&str, &str)]) -> String {
     form_urlencoded::Serializer::new(String::new()).extend_pairs(params).finish()
 }
 

@@ -228,6 +228,10 @@ impl BridgeTask {
         age + self.now().since(at)
     }
 
+    fn is_stale(&self, age: Millis) -> bool {
+        self.status.lock().error.is_some() || age > STALE_MILLIS
+    }
+
     /// The first differences, and the number of all.
     pub(super) fn differences(&self, most: usize) -> (Vec<String>, usize) {
         let all = self.differences.lock();
@@ -242,7 +246,7 @@ impl BridgeTask {
         self.note("budget", over.into_iter().collect());
         let ((differences, difference_count), status) = (self.differences(NAMED), self.status.lock().clone());
         let (services, imported, held) = (counts.services, counts.instances, counts.held);
-        let is_stale = status.error.is_some() || age > STALE_MILLIS;
+        let is_stale = self.is_stale(age);
         BridgeReport { age, is_stale, services, imported, held, differences, difference_count, ..status }
     }
 
@@ -252,11 +256,10 @@ impl BridgeTask {
         let [stale, age] =
             [names::ORIGIN_STALE, names::ORIGIN_AGE].map(|of| OriginGauge(gauge!(of, "origin" => name.to_string())));
         loop {
-            let report = self.report();
-            stale.0.set(f64::from(report.is_stale));
-            age.0.set(report.age as f64 / 1_000.0);
-            let since =
-                (report.age > STALE_MILLIS).then(|| self.runtime().clock().now().wall.saturating_sub(report.age));
+            let millis = self.age();
+            stale.0.set(f64::from(self.is_stale(millis)));
+            age.0.set(millis as f64 / 1_000.0);
+            let since = (millis > STALE_MILLIS).then(|| self.runtime().clock().now().wall.saturating_sub(millis));
             if self.latest(|origin| origin.stale_since.is_some()) == Some(since.is_none())
                 && let Err(error) = self.propose(OriginOperation::MarkStale(name.clone(), since)).await
             {

@@ -15,6 +15,7 @@ use serde_json::Value;
 use crate::{
     api::http,
     auth::COMMAND_LINE_AGENT,
+    bridge::remote::form,
     cli::{
         ApiArgs,
         new_file::{FileAccess, NewFile},
@@ -57,7 +58,7 @@ impl ApiArgs {
         query: &[(&str, &str)],
         body: Option<&Value>,
     ) -> anyhow::Result<Value> {
-        let (server, query) = (&self.server, self::query(query));
+        let (server, query) = (&self.server, form(query));
         let uri = server.url(&format!("/roster/v1{path}?{query}"));
         let body = Full::new(Bytes::from(body.map(Value::to_string).unwrap_or_default()));
         let request =
@@ -90,7 +91,7 @@ pub(super) async fn call_nacos(
     let uri = server.url(path);
     // The form and not the path, because paths are often logged.
     let request = Request::builder().method(method).uri(uri).header(CONTENT_TYPE, "application/x-www-form-urlencoded");
-    nacos_data(exchange(CHANGING, server, request.body(Full::new(query(params).into()))?).await?)
+    nacos_data(exchange(CHANGING, server, request.body(Full::new(form(params).into()))?).await?)
 }
 
 /// Sends a file to `path` of the v3 API of Nacos. Returns its data.
@@ -101,11 +102,6 @@ pub(super) async fn upload(server: &NodeAddress, path: &str, file: &[u8]) -> any
     let request =
         Request::post(server.url(path)).header(CONTENT_TYPE, format!("multipart/form-data; boundary={boundary}"));
     nacos_data(exchange(http::BATCH_TIMEOUT, server, request.body(Full::new(body.into()))?).await?)
-}
-
-/// Encodes parameters for a query or a form.
-pub(super) fn query(params: &[(&str, &str)]) -> String {
-    form_urlencoded::Serializer::new(String::new()).extend_pairs(params).finish()
 }
 
 /// The data in a response of the v3 API of Nacos. Some of its errors have the status 200.

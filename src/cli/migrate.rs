@@ -61,7 +61,7 @@ pub(super) struct MigrationArgs {
     /// The most requests per second to Nacos [default: 5000]
     #[arg(long)]
     rate: Option<u32>,
-    /// After a new connection, keep instances that Nacos lacks for this long: their clients may come back [default: 45s]
+    /// Nacos lists no instances after a restart. Keep the missing ones for this long after each reconnect [default: 45s]
     #[arg(long, value_parser = humantime::parse_duration)]
     hold: Option<Duration>,
     /// Whether the gRPC ports of Nacos use TLS [default: if the URL begins with https]

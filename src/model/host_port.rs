@@ -20,6 +20,8 @@ pub struct HostPort {
 #[error("`{0}` is no host:port such as 10.0.0.1:8848, node-1:8848 or [::1]:8848")]
 pub struct HostPortError(String);
 
+/// Nacos clients add this to the main port to get the gRPC port.
+pub const GRPC_OFFSET: u16 = 1_000;
 /// The longest name in DNS.
 const HOST_BYTES: usize = 253;
 

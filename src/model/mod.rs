@@ -64,7 +64,7 @@ pub use error::RegistryError;
 pub use event::{Event, EventKind, InstanceDiff, MemberEvent};
 pub(crate) use fingerprint::Fingerprint;
 pub(crate) use host_port::numeric_order;
-pub use host_port::{HostPort, HostPortError};
+pub use host_port::{GRPC_OFFSET, HostPort, HostPortError};
 pub(crate) use instance::{HeartBeat, IdGeneratorError, InstanceError};
 pub use instance::{Instance, InstanceId, Published};
 pub use language::Language;

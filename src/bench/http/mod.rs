@@ -22,8 +22,7 @@ use tokio::{net::TcpStream, task::JoinSet, time};
 use super::{closed_loop::RunLength, session::BenchSession};
 use crate::{
     api::http::ContextPath,
-    bridge::remote::chain,
-    chaos::client::{CallCounters, CallError},
+    chaos::client::{CallCounters, CallError, chain},
 };
 use message::{HttpInstance, HttpRequest};
 

@@ -56,7 +56,7 @@ fn usable(instance: &Instance, cluster_ips: &BTreeSet<IpAddr>) -> Result<IpAddr,
 }
 
 /// The slices for these instances, by name, and why some instances are left out.
-pub(super) fn slices<'a>(
+fn slices<'a>(
     (ObjectName(namespace, service), binding): (&ObjectName, &ServiceBinding),
     mark: &str,
     instances: impl Iterator<Item = &'a Instance>,

@@ -113,19 +113,22 @@ pub(crate) async fn inventory(task: &BridgeTask, migration: &Migration) -> Resul
 pub(crate) async fn unequal_configs(task: &BridgeTask, migration: &Migration) -> Result<Vec<String>, BridgeError> {
     let listing = open(task, migration).await?.list().await?;
     let (own, state) = (task.runtime().reader().committed_configs().map_err(GroupError::from)?, task.group.state()?);
-    let differs = |(item, summary): &(&SourceItem, &Option<ItemSummary>)| matches!(item, SourceItem::Config(key) if own.get(key, "").map(|one| &one.md5) != summary.as_ref().map(|one| &one.md5));
-    let here = own.namespaces().flat_map(|id| own.of_namespace(id)).map(|config| config.key.clone());
-    let here = here.filter(|key| {
-        task.origin.configs_switched || state.copied(&CommittedKey::Config(key.clone(), "".into())).is_some()
-    });
-    let missing = here.map(SourceItem::Config).filter(|item| !listing.contains_key(item));
-    Ok(listing
-        .iter()
-        .filter(differs)
-        .map(|(item, _)| item.clone())
-        .chain(missing)
-        .map(|item| item.to_string())
-        .collect())
+    let mut unequal = Vec::new();
+    for (item, summary) in &listing {
+        if let SourceItem::Config(key) = item
+            && own.get(key, "").map(|one| &one.md5) != summary.as_ref().map(|one| &one.md5)
+        {
+            unequal.push(item.to_string());
+        }
+    }
+    for key in own.keys() {
+        let item = SourceItem::Config(key.clone());
+        let is_copied = state.copied(&CommittedKey::Config(key.clone(), "".into())).is_some();
+        if (task.origin.configs_switched || is_copied) && !listing.contains_key(&item) {
+            unequal.push(item.to_string());
+        }
+    }
+    Ok(unequal)
 }
 
 /// The clients of all servers, by id, each with its SDK and application if that is known. Fails if one server does not tell.

@@ -20,15 +20,17 @@ use crate::{
         remote::{AGENT, BridgeError, RESPONSE_BYTES, ServerUrl, TIMEOUT, reaching},
         task::BEAT,
     },
-    model::ServiceKey,
+    model::{GRPC_OFFSET, ServiceKey},
     proto::{bi_request_stream_client::BiRequestStreamClient, request_client::RequestClient},
     wire::envelope::{open, payload},
 };
 
-/// The gRPC port of Nacos is so far above its main port.
-const GRPC_OFFSET: u16 = 1_000;
 /// How many acknowledgements may wait to be sent. They wait only if the server stops reading.
 const ACKS_WAITING: usize = 64;
+const ACK_DEADLINE: Duration = Duration::from_secs(5);
+/// The requests of the server that need an acknowledgement.
+const ACKNOWLEDGED: [&str; 4] =
+    ["NotifySubscriberRequest", "ConfigChangeNotifyRequest", "ClientDetectionRequest", "ConnectResetRequest"];
 
 /// The members of a message that a bridge reads. Instances are not among them.
 #[derive(Debug, Default, Deserialize)]
@@ -46,18 +48,18 @@ fn read_head(kind: &str, body: &[u8]) -> Result<MessageHead, BridgeError> {
     serde_json::from_slice(body).map_err(|error| BridgeError::Malformed(format!("{kind}: {error}")))
 }
 
-/// Sets up a connection, and acknowledges the requests of the server until the stream ends. `receive` then gets the type and the
-/// body of each, and the length of the whole message.
+/// Sets up a connection, and acknowledges the requests of the server until the stream ends. `receive` gets each request with its
+/// time of arrival, type, body and length in bytes.
 pub(crate) async fn receive_pushes(
     channel: Channel,
     agent: &str,
     most_bytes: usize,
-    receive: &(dyn Fn(&str, Bytes, usize) + Sync),
+    receive: &(dyn Fn(Instant, &str, Bytes, usize) + Sync),
 ) -> Result<Infallible, BridgeError> {
     let (acks, outgoing) = mpsc::channel(ACKS_WAITING);
     let send = |kind: String, body: Value| {
         let sent = acks.send(payload(&kind, body.to_string()));
-        reaching("the stream", TIMEOUT, async { Ok(sent.await?) })
+        reaching("the stream", ACK_DEADLINE, async { Ok(sent.await?) })
     };
     let broken = |status: Status| {
         BridgeError::Unreachable(format!("the stream broke: {:?}: {}", status.code(), status.message()))
@@ -74,12 +76,15 @@ pub(crate) async fn receive_pushes(
     // Nacos sends the response headers only with its first push, so this may wait for ever. Health checks notice if it is gone.
     let mut incoming = grpc.request_bi_stream(ReceiverStream::new(outgoing)).await.map_err(broken)?.into_inner();
     while let Some(message) = incoming.message().await.map_err(broken)? {
-        let (size, (kind, body)) = (message.encoded_len(), open(message));
-        if let Some(id) = read_head(&kind, &body)?.request_id {
-            let ack = json!({"resultCode": 200, "errorCode": 0, "success": true, "requestId": id});
-            send(kind.replace("Request", "Response"), ack).await?;
+        let (arrived, size, (kind, body)) = (Instant::now(), message.encoded_len(), open(message));
+        if !ACKNOWLEDGED.contains(&kind.as_str()) {
+            continue;
         }
-        receive(&kind, body, size);
+        let id = read_head(&kind, &body)?.request_id;
+        let id = id.ok_or_else(|| BridgeError::Malformed(format!("{kind} without requestId")))?;
+        let ack = json!({"resultCode": 200, "errorCode": 0, "success": true, "requestId": id});
+        send(kind.replace("Request", "Response"), ack).await?;
+        receive(arrived, &kind, body, size);
     }
     Err(BridgeError::Unreachable("the server ended the stream".into()))
 }
@@ -107,7 +112,7 @@ impl NacosConnection {
         let mut this = Self { server, id: None, calls, end, stream: JoinSet::new() };
         this.id = this.call("ServerCheckRequest", json!({"module": "internal"})).await?.connection_id;
         this.stream.spawn(async move {
-            let Err(error) = receive_pushes(channel, AGENT, RESPONSE_BYTES, &|_, body, _| receive(&body)).await;
+            let Err(error) = receive_pushes(channel, AGENT, RESPONSE_BYTES, &|_, _, body, _| receive(&body)).await;
             ended.send_replace(error.to_string());
         });
         // Until the server has read the set-up, it refuses calls with 301.

@@ -20,7 +20,7 @@ use crate::{
     model::{Address, Instance, Migration, Millis, ServiceKey},
 };
 
-/// The longest pause before what Nacos has refused is offered again. The first ones are short, because it also fails by chance.
+/// The longest backoff after Nacos has refused a batch. The first retries come soon, because some errors are transient.
 const REFUSED_MILLIS: Millis = 30_000;
 
 type ExportBatch = BTreeMap<Address, Instance>;
@@ -33,7 +33,7 @@ struct ExportedService {
     is_uncertain: bool,
     /// With the reason.
     refused: BTreeMap<Address, (Instance, String)>,
-    /// The last such pause.
+    /// The current backoff.
     pause: Millis,
 }
 

@@ -1,4 +1,4 @@
-//! Keeps Roster equal to Nacos. A push is only a signal to read an item. Lists find new items, and a slow round finds the changes
+//! Keeps Roster equal to Nacos. A push is only a signal to read an item. Lists find new items, and a periodic resync finds the changes
 //! that Nacos does not announce.
 
 use std::{
@@ -36,10 +36,10 @@ use crate::{
     model::{CommittedKey, ConfigKey, Migration, Tick},
 };
 
-/// Lists are read for this part of the time at most.
+/// The pause after reading the lists is so many times as long as the read.
 const LISTING_SHARE: u32 = 20;
-/// The slow round reads one item for so many requests that the rate allows.
-const ROUND_SHARE: u32 = 100;
+/// The resync reads `rate / RESYNC_SHARE` items per second.
+const RESYNC_SHARE: u32 = 100;
 
 /// The work of a connection ends only with an error.
 type SessionEnd = Result<Infallible, BridgeError>;
@@ -86,7 +86,7 @@ impl SharedQueue {
     }
 }
 
-struct NacosFollower<'a> {
+struct NacosMirror<'a> {
     session: MigrationSession<'a>,
     shared: Arc<SharedQueue>,
     /// Whether all namespaces are known.
@@ -97,7 +97,7 @@ struct NacosFollower<'a> {
     lists_work: AtomicBool,
 }
 
-/// The pause after reading lists. The faster of the last two reads counts, so one hiccup does not hide new services for a minute.
+/// The pause after reading lists. The faster of the last two reads counts, so one slow read does not hide new services for a minute.
 fn list_pause(took: Duration, before: &mut Duration, share: u32) -> Duration {
     (took.min(std::mem::replace(before, took)) * share).clamp(BEAT, 60 * BEAT)
 }
@@ -121,19 +121,19 @@ async fn follow(task: &BridgeTask, migration: &Migration, url: &str) -> SessionE
     task.status.lock().connection.clone_from(&nacos.id);
     let (session, is_listed, lists_work) =
         (MigrationSession::new(task, migration, nacos, false), false.into(), false.into());
-    let this = NacosFollower { session, shared, is_scanned, is_listed, lists_work };
+    let this = NacosMirror { session, shared, is_scanned, is_listed, lists_work };
     let parts = [
         this.beat().boxed(),
         this.read().boxed(),
         this.list().boxed(),
-        this.round().boxed(),
+        this.resync().boxed(),
         this.scan().boxed(),
         this.watch().boxed(),
     ];
     select_all(parts).await.0
 }
 
-impl NacosFollower<'_> {
+impl NacosMirror<'_> {
     /// Checks the connection. Once everything was read, each answer confirms what is imported.
     async fn beat(&self) -> SessionEnd {
         let task = self.session.task;
@@ -229,12 +229,7 @@ impl NacosFollower<'_> {
         let services = task.views().services(None).filter(|service| !service.key.name.trim().is_empty());
         let mut all: Vec<_> = services.map(|service| SourceItem::Service(service.key.clone())).collect();
         if let Ok(configs) = task.runtime().reader().committed_configs() {
-            all.extend(
-                configs
-                    .namespaces()
-                    .flat_map(|id| configs.of_namespace(id))
-                    .map(|one| SourceItem::Config(one.key.clone())),
-            );
+            all.extend(configs.keys().cloned().map(SourceItem::Config));
         }
         if let Ok(state) = task.group.state() {
             let copied = state.copied_keys(Some(CommittedKey::Config(ConfigKey::default(), "".into())));
@@ -245,17 +240,17 @@ impl NacosFollower<'_> {
         all
     }
 
-    fn round_pause(&self) -> Duration {
-        Duration::from_secs(1) * ROUND_SHARE / self.session.migration.rate.max(1)
+    fn resync_pause(&self) -> Duration {
+        Duration::from_secs(1) * RESYNC_SHARE / self.session.migration.rate.max(1)
     }
 
     /// Reads all items in turn: settings, attributes and accounts change without a push.
-    async fn round(&self) -> SessionEnd {
+    async fn resync(&self) -> SessionEnd {
         loop {
             sleep(2 * BEAT).await;
             let items = self.shared.queue.lock().items();
             for item in items {
-                sleep(self.round_pause()).await;
+                sleep(self.resync_pause()).await;
                 while !self.shared.queue.lock().is_idle() {
                     sleep(BEAT).await;
                 }
@@ -281,7 +276,7 @@ impl NacosFollower<'_> {
                 if turn.is_empty() {
                     turn.extend(all.intersection(&known).cloned());
                 }
-                let again = turn.len().saturating_sub(1 + pause.div_duration_f32(self.round_pause()) as usize);
+                let again = turn.len().saturating_sub(1 + pause.div_duration_f32(self.resync_pause()) as usize);
                 self.session.scan_clients(all.difference(&known).cloned().chain(turn.drain(again..)).collect()).await?;
                 known = all;
                 Ok::<_, BridgeError>(())

@@ -97,7 +97,7 @@ impl ReadQueue {
         self.backlog.is_empty()
     }
 
-    /// Has an item read. With the time of a change, before the others.
+    /// Queues an item. If it has `changed`, it goes before the backlog.
     pub(super) fn add(&mut self, item: &SourceItem, changed: Option<Tick>) -> &mut ItemState {
         let state = self.items.entry(item.clone()).or_insert_with(|| {
             if let SourceItem::Service(key) = item {

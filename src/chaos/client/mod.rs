@@ -28,7 +28,6 @@ pub(crate) use self::{
     tally::{CallCounters, CallError},
 };
 use crate::{
-    bridge::remote::chain,
     model::limits,
     proto::request_client::RequestClient,
     wire::envelope::{open, payload},
@@ -247,6 +246,11 @@ fn view(reply: ServerResponse, service: &str) -> Result<ListedService, CallError
 
 fn elapsed_ms(since: Instant) -> u64 {
     u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX)
+}
+
+/// The error with all its causes. tonic itself says only "transport error".
+pub(crate) fn chain(error: impl Into<anyhow::Error>) -> String {
+    format!("{:#}", error.into())
 }
 
 #[cfg(test)]

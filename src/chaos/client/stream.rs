@@ -42,10 +42,10 @@ pub(crate) fn ignore_pushes() -> PushCallback {
 
 /// Reads the stream until it ends or the client aborts this task.
 pub(crate) async fn listen(channel: Channel, tally: Arc<CallCounters>, on_push: PushCallback) {
-    let receive = |kind: &str, body, size| {
+    let receive = |arrived: tokio::time::Instant, kind: &str, body, size| {
         if let Some(kind) = PUSHES.into_iter().find(|push| *push == kind) {
             tally.push(size);
-            on_push(ReceivedPush { arrived: Instant::now(), kind, body });
+            on_push(ReceivedPush { arrived: arrived.into_std(), kind, body });
         }
     };
     let Err(error) = receive_pushes(channel, "Roster-Bench", limits::LARGE_CLIENT_MESSAGE_BYTES, &receive).await;

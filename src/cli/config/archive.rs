@@ -8,9 +8,10 @@ use serde_json::json;
 
 use crate::{
     api::http::CONFIG_BODY_BYTES,
+    bridge::remote::form,
     cli::{
         ApiArgs,
-        client::{download, query, upload},
+        client::{download, upload},
         items, text,
     },
     model::DEFAULT_NAMESPACE,
@@ -55,7 +56,7 @@ impl ExportArgs {
         let group = self.group.as_deref().unwrap_or_default();
         let all = self.target.get("/configs", &[("namespace", &self.namespace), ("group", group)]).await?;
         ensure!(!items(&all).is_empty(), "there are no configs to export; check the namespace and the group");
-        let query = query(&[("namespaceId", &self.namespace), ("groupName", group)]);
+        let query = form(&[("namespaceId", &self.namespace), ("groupName", group)]);
         let bytes =
             download(&self.target.server, &format!("/v3/console/cs/config/export2?{query}"), &self.file).await?;
         self.target.report(
@@ -74,7 +75,7 @@ impl ImportArgs {
             "the zip has more than {mib} MiB; export and import one group at a time"
         );
         let policy = if matches!(self.existing, ExistingConfigs::Skip) { "SKIP" } else { "OVERWRITE" };
-        let query = query(&[("namespaceId", &self.namespace), ("policy", policy)]);
+        let query = form(&[("namespaceId", &self.namespace), ("policy", policy)]);
         let report = upload(&self.target.server, &format!("/v3/console/cs/config/import?{query}"), &zip).await?;
         let mut lines = vec![format!("imported {} configs", report["succCount"])];
         let skipped = |one| format!("skipped {}/{}: it exists", text(one, "group"), text(one, "dataId"));

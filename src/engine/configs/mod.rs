@@ -160,6 +160,11 @@ impl Configs {
         Some(config)
     }
 
+    /// All configs, in the order of their names.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &ConfigKey> {
+        self.current.keys()
+    }
+
     /// The configs of a namespace, in the order of their names.
     pub(crate) fn of_namespace<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = &'a Config> {
         let all = self.current.range(ConfigKey::first(namespace)..).map(|(_, config)| &**config);

@@ -63,8 +63,8 @@ impl Cluster {
         responsible(client, others.chain(this)).unwrap_or(self.this.node)
     }
 
-    /// How many of the nodes that this one hears come before it for an origin. The first one follows the origin, so each part of
-    /// a split cluster does. None unless this node serves.
+    /// The rank of this node for an origin, among the nodes that it hears. Rank 0 follows the origin. In a partition, each side has
+    /// such a node. None unless this node serves.
     pub fn rank_for(&self, origin: &str) -> Option<usize> {
         let client = ClientId::imported(origin, &Address::default());
         let heard = self.peers.iter().filter(|peer| peer.state == MemberState::Up && peer.takes_clients());

@@ -24,6 +24,7 @@ pub(crate) use sources::SettingsError;
 pub(crate) use tls::TlsMode;
 pub use tls::TlsSettings;
 
+pub use crate::model::GRPC_OFFSET;
 use crate::{
     api::{dns::DnsSettings, http},
     auth,
@@ -79,7 +80,5 @@ pub struct ServerSettings {
     pub shutdown_grace: Duration,
 }
 
-/// Nacos clients add this to the main port to get the gRPC port.
-pub const GRPC_OFFSET: u16 = 1_000;
 /// Other nodes add this to the main port to get the cluster port.
 pub const PEER_OFFSET: u16 = 1_001;

@@ -141,7 +141,7 @@ impl Sides {
         .await;
     }
 
-    /// Nothing may be written in either direction during a whole slow round. Each round reads the permissions once.
+    /// Nothing may be written in either direction during a whole resync. Each round reads the permissions once.
     async fn rests(&self) {
         let writes = async || {
             let own = metric(&self.node.metrics().await, "roster_origin_writes_total", "");
