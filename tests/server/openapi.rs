@@ -59,8 +59,7 @@ async fn the_responses_to_all_examples_are_as_described() {
 
     let mut answers = BTreeMap::new();
     for (_, described) in by_tag(&description).into_iter().filter(|(tag, _)| tag != "roster") {
-        // A raise of the version would take one of the numbers that configs get.
-        let node = Node::start_with(|raw| raw.max_cluster_version = Some(1)).await;
+        let node = Node::start().await;
         prepare(&node).await;
         for one in described {
             let answer = ask(&node, &one).await;

@@ -5,24 +5,17 @@ use std::time::Duration;
 use axum::http::StatusCode;
 use serde::Deserialize;
 use serde_json::json;
-use tokio::time::{Instant, sleep};
 
 use crate::{
     api::http::{ApiError, ApiResult, bad_request, context::Context, json_response, route::Param},
-    auth::AuthError,
     bridge::remote::BridgeError,
-    cluster::raft::GroupError,
-    engine::node::NodeError,
     model::{
-        MetadataOperation, Migration, Millis, Origin, OriginOperation, Proposal, RegistryError, Remote, SiteLink,
-        SitePolicy, limits,
+        MetadataOperation, Migration, Millis, Origin, OriginOperation, Proposal, Remote, SiteLink, SitePolicy, limits,
     },
 };
 
 /// A check reads all of Nacos.
 pub(super) const CHECK_TIMEOUT: Duration = Duration::from_secs(3_600);
-/// A new cluster is ready a moment before its leader has raised the cluster version.
-const RAISE: Duration = Duration::from_secs(10);
 
 const URLS: Param =
     Param::text("urls", "http://127.0.0.1:1", "Main addresses of the servers, separated by commas.").required();
@@ -147,17 +140,8 @@ impl OriginBody {
 }
 
 async fn propose(context: &Context, operation: OriginOperation) -> ApiResult {
-    let began = Instant::now();
-    loop {
-        match context.propose(context.authorize(Proposal::Origin(operation.clone()))?).await {
-            Err(AuthError::Group(GroupError::Rejected(NodeError::Registry(RegistryError::NeedsUpgrade(..)))))
-                if began.elapsed() < RAISE =>
-            {
-                sleep(RAISE / 100).await;
-            }
-            proposed => return Ok(proposed.map(|_| json_response(&json!({"changed": true})))?),
-        }
-    }
+    context.propose(context.authorize(Proposal::Origin(operation))?).await?;
+    Ok(json_response(&json!({"changed": true})))
 }
 
 pub(super) async fn list(context: &Context) -> ApiResult {

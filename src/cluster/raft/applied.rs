@@ -85,7 +85,7 @@ impl AppliedState {
         effects.answers.push(answer);
     }
 
-    fn index(&self) -> u64 {
+    pub(super) fn index(&self) -> u64 {
         self.meta.last_log_id.map_or(0, |last| last.index)
     }
 }

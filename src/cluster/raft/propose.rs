@@ -9,7 +9,6 @@
 
 use std::{fmt, fs::File, sync::Arc, time::Duration};
 
-use bytes::Bytes;
 use openraft::{
     ReadPolicy,
     errors::{LinearizableReadError, RaftError},
@@ -168,9 +167,7 @@ impl Group {
         };
         let _permit = self.proposals.try_acquire().map_err(|_| GroupError::Busy)?;
         self.forget_old_service(&proposal, deadline).await?;
-        let pending = self.ids.next();
-        let outcome = self.commit(encode_command(&pending.id, &proposal), deadline).await?;
-        Ok(Reply::of(outcome)?)
+        Ok(Reply::of(self.commit(&proposal, deadline).await?)?)
     }
 
     /// Before a service is created: removes the settings of an earlier service of the same name. The leader would remove them
@@ -181,12 +178,13 @@ impl Group {
         let key = CommittedKey::Service(service.clone());
         let Some(was) = running.shared.current().state.fingerprint(&key) else { return Ok(()) };
         let forget = Proposal::Forget(vec![ExpiredValue { key, was }]);
-        let pending = self.ids.next();
-        self.commit(encode_command(&pending.id, &forget), deadline).await.map(drop)
+        self.commit(&forget, deadline).await.map(drop)
     }
 
-    /// Repeats a command until it is committed, then waits until this node has applied it.
-    async fn commit(&self, command: Bytes, deadline: Instant) -> Result<Outcome, GroupError> {
+    /// Repeats a proposal until it is committed, then waits until this node has applied it.
+    pub(super) async fn commit(&self, proposal: &Proposal, deadline: Instant) -> Result<Outcome, GroupError> {
+        let pending = self.ids.next();
+        let command = encode_command(&pending.id, proposal);
         let (mut pause, mut maybe_proposed) = (FIRST_PAUSE, None);
         loop {
             let last = match self.attempt(&command, deadline.min(Instant::now() + ATTEMPT_TIMEOUT)).await {

@@ -73,6 +73,7 @@ impl Group {
                 }
             };
             if timeout(PAUSE, caught_up).await.is_ok() {
+                self.first_version().await;
                 self.set_recovering(false);
                 return std::future::pending().await;
             }

@@ -14,11 +14,10 @@ use std::{
 use compact_str::CompactString;
 use openraft::ServerState;
 use thiserror::Error;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
     cluster::raft::{
-        Consensus,
         blocking::off_thread,
         group::{Group, RunningRaft},
     },
@@ -107,7 +106,8 @@ impl Group {
             if let Ok(_lock) = self.changing_members.try_lock() {
                 match self.version_allowed_by_all(running).await {
                     Ok(allowed) => {
-                        if let Err(error) = self.propose(Proposal::RaiseVersion(allowed)).await {
+                        let deadline = Instant::now() + self.settings.write_deadline;
+                        if let Err(error) = self.commit(&Proposal::RaiseVersion(allowed), deadline).await {
                             tracing::debug!(%error, "the cluster version is not raised yet; trying again");
                         }
                     }
@@ -124,6 +124,21 @@ impl Group {
             sleep(PAUSE).await;
         }
         std::future::pending::<()>().await;
+    }
+
+    /// In a group without data, waits for the version that all members allow. A new cluster must not look like an unfinished upgrade.
+    pub(super) async fn first_version(&self) {
+        let Ok(running) = self.running() else { return };
+        let is_new = running.shared.current().state.is_empty();
+        if is_new
+            && self.settings.allowed_version() > ClusterVersion::FIRST
+            && self.version_allowed_by_all(&running).await.is_ok()
+        {
+            // A member may fail before the leader asks it.
+            let _ = timeout(self.settings.recovery, running.shared.version_after(ClusterVersion::FIRST)).await;
+        }
+        let applied = running.shared.current().index();
+        running.shared.wait_applied(applied).await;
     }
 
     /// A newer version, or the members that prevent it. One that does not answer may come back with an old binary.

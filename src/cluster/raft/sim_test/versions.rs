@@ -44,6 +44,17 @@ fn assert_stays(cluster: &mut Cluster, why: &str) {
 }
 
 #[test]
+fn a_new_cluster_has_its_version_before_a_node_is_ready() {
+    for (seed, size) in [(1, 1), (2, 3), (3, 5)] {
+        Cluster::new(seed, size).until("all are ready", BOUND, |cluster| {
+            let groups = cluster.machines.iter().filter_map(|machine| machine.lock().group.upgrade());
+            let ready = groups.filter(|group| group.recovery.is_finished()).filter_map(|group| group.running().ok());
+            ready.inspect(|running| assert_eq!(running.shared.version(), OLD)).count() == size
+        });
+    }
+}
+
+#[test]
 fn the_version_is_raised_only_when_all_members_understand_and_allow_it() {
     let mut cluster = started();
     restart(&mut cluster, 0, NEW, None);
