@@ -3,7 +3,6 @@
 use std::{
     fmt,
     net::{IpAddr, SocketAddr},
-    sync::Arc,
 };
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -14,7 +13,7 @@ use crate::model::{Address, Origin};
 /// `<ip>:<port>#false` for the publisher of a persistent instance. Consoles parse these forms. An imported instance has the publisher
 /// `import/<origin>/<cluster>#<ip>:<port>`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct ClientId(Arc<str>);
+pub struct ClientId(arcstr::ArcStr);
 
 impl ClientId {
     /// The client of a connection that was accepted at `accepted`, in milliseconds since 1970.

@@ -92,7 +92,7 @@ impl Ops {
             let (views, rules) = (ops.unfiltered()?, ops.authorizer.rules());
             let found = views.subscribers().filter_map(|client| {
                 // Some clients name their application only when they subscribe.
-                let may_match = client.attributes.app.is_empty() || query.matches(&client, &client.attributes);
+                let may_match = client.attributes().app.is_empty() || query.matches(&client, client.attributes());
                 if !may_match {
                     return None;
                 }

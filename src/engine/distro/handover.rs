@@ -81,7 +81,7 @@ impl Distro {
         let Some(number) = self.record_of(service, ended, registry) else { return };
         let Some(Tombstone { successor: successor @ None, .. }) = self.tombstones.get_mut(number) else { return };
         let others = registry.overlapping(service, &ended.client.id, ended.instances());
-        let same = others.iter().filter(|other| other.client.attributes == ended.client.attributes);
+        let same = others.iter().filter(|other| other.client.attributes() == ended.client.attributes());
         let shown = same.max_by_key(|other| other.order()).filter(|other| other.order() > ended.order());
         *successor = shown.map(|other| other.client.id.clone());
         if self.successor(number).is_some_and(|successor| self.records.get(successor).owner() == self.this) {
@@ -147,7 +147,7 @@ impl Distro {
             let is_covered = other.instances().iter().all(|instance| addresses.contains(&instance.address()));
             let served = owner.paused_at().or_else(|| self.served.get(&owner).copied());
             let were_both_connected = served.is_some_and(|served| served > connected);
-            let is_same_client = other.client.attributes == own.client.attributes && !were_both_connected;
+            let is_same_client = other.client.attributes() == own.client.attributes() && !were_both_connected;
             if is_lost && is_covered && is_same_client && other.order() < own.order() {
                 by_owner.entry(owner).and_modify(|one| *one = None).or_insert(Some(number));
             }

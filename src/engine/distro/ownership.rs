@@ -98,7 +98,7 @@ impl Distro {
         for number in some {
             self.settle(now, number, cluster, |distro, record| {
                 let (_, client) = record.location.filter(|_| distro.orphans.get(number).is_none())?;
-                let lease = lease(&registry.client(client).attributes);
+                let lease = lease(registry.client(client).attributes());
                 #[cfg(feature = "failpoints")]
                 let lease = if crate::engine::failpoints::Bug::ForgetLease.is_planted() { 0 } else { lease };
                 let ended = distro.ended.get(&record.owner()).copied().unwrap_or(now);
@@ -209,7 +209,7 @@ impl Distro {
             let owner = record.owner();
             // Its owner may be back, and not settled yet.
             let Some(location) = record.location.filter(|_| !members.cluster().is_alive(owner)) else { continue };
-            let lease = lease(&registry.client(location.1).attributes);
+            let lease = lease(registry.client(location.1).attributes());
             if extended < lease && members.may_have_successor(now, owner, lease) {
                 let extended = extended + limits::REPAIR_MILLIS;
                 self.orphans.add(number, Lease { extended }, now + limits::REPAIR_MILLIS);

@@ -152,7 +152,7 @@ impl Distro {
             lease: self.orphans.due(number).map(|due| due.since(now)),
             attributes: record
                 .location
-                .map(|(_, client)| registry.client(client).attributes.clone())
+                .map(|(_, client)| registry.client(client).attributes().clone())
                 .unwrap_or_default(),
             publication: record
                 .location

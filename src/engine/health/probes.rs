@@ -8,8 +8,6 @@
 //! make the probe, or did not run meanwhile. A node that does not hear most of the others does not probe at all: its own network
 //! may be broken, and the others probe in its place.
 
-use std::collections::BTreeMap;
-
 use compact_str::{CompactString, format_compact};
 use xxhash_rust::xxh3::Xxh3;
 
@@ -128,8 +126,6 @@ impl ProbedInstance {
 pub(crate) struct ProbeScheduler {
     /// Due when the next moment of an instance is to be looked at.
     instances: DelayedTasks<ProbeKey, ProbedInstance>,
-    /// Publications with instances that are probed, and how many instances they have.
-    publications: BTreeMap<(ServiceNo, ClientNo), u32>,
     is_enabled: bool,
     /// How many equal results in a row change the health, if nothing else is set.
     times: u32,
@@ -152,7 +148,6 @@ impl Default for ProbeScheduler {
         let switches = Switches::default();
         Self {
             instances: DelayedTasks::default(),
-            publications: BTreeMap::new(),
             is_enabled: switches.checks(),
             times: switches.check_times(),
             unsettled: Tick::default(),
@@ -187,15 +182,13 @@ impl ProbeScheduler {
         let Some(publisher) = registry.publisher(location.0, location.1) else { return };
         let is_persistent = publisher.client.id.is_persistent();
         let can_be_probed = |instance: &Instance| instance.can_be_probed(is_persistent);
-        let before = self.publications.get(&location).copied().unwrap_or_default();
-        if before == 0 && !publisher.instances().iter().any(can_be_probed) {
-            return;
+        if !publisher.instances().iter().any(can_be_probed) {
+            return self.forget(location);
         }
         let key = |index: u32| (location.0, location.1, index);
-        let (service, mut any) = (&registry.service(location.0).key, false);
+        let service = &registry.service(location.0).key;
         for (index, instance) in (0..).zip(publisher.instances()) {
             let hash = can_be_probed(instance).then(|| hash(service, instance));
-            any |= hash.is_some();
             if self.instances.get(key(index)).map(|known| known.hash) == hash {
                 continue;
             }
@@ -206,22 +199,18 @@ impl ProbeScheduler {
                 self.instances.add(key(index), new, due);
             }
         }
-        let count = publisher.instances().len() as u32;
-        for index in count..before {
-            self.instances.remove(key(index));
-        }
-        if any {
-            self.publications.insert(location, count);
-        } else {
-            self.publications.remove(&location);
-        }
+        self.truncate(location, publisher.instances().len() as u32);
     }
 
     /// A client publishes nothing for a service any more.
     pub(crate) fn forget(&mut self, location: (ServiceNo, ClientNo)) {
-        let count = self.publications.remove(&location).unwrap_or_default();
-        for index in 0..count {
-            self.instances.remove((location.0, location.1, index));
+        self.truncate(location, 0);
+    }
+
+    /// Forgets all but the first instances of a publication.
+    fn truncate(&mut self, (service, client): (ServiceNo, ClientNo), count: u32) {
+        while let Some(key) = self.instances.first_in((service, client, count)..=(service, client, u32::MAX)) {
+            self.instances.remove(key);
         }
     }
 
@@ -362,9 +351,10 @@ impl ProbeScheduler {
     /// Panics when an instance is not probed although it should be, or the other way round.
     pub(crate) fn assert_invariants(&self, registry: &Registry) {
         let mut count = 0;
-        for ((service, client), instances) in &self.publications {
+        let mut publications = Vec::from_iter(self.instances.all().map(|((service, client, _), _)| (service, client)));
+        publications.dedup();
+        for (service, client) in &publications {
             let publisher = registry.publisher(*service, *client).expect("what is checked is published");
-            assert_eq!(publisher.instances().len(), *instances as usize, "the instances are counted");
             for (index, instance) in (0..).zip(publisher.instances()) {
                 let known = self.instances.get((*service, *client, index)).map(|probed| probed.hash);
                 let can_be_probed = instance.can_be_probed(publisher.client.id.is_persistent());

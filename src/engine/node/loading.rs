@@ -105,7 +105,7 @@ impl Node {
             return false;
         };
         let others = self.registry.overlapping(service, &state.id.client, old.content.instances());
-        others.iter().any(|other| other.client.attributes == state.attributes && other.publication.rank > old.rank)
+        others.iter().any(|other| other.client.attributes() == &state.attributes && other.publication.rank > old.rank)
     }
 
     /// Whether the whole journal was replayed.

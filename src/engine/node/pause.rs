@@ -58,7 +58,7 @@ impl Node {
     /// Until when the publications of a client stay that left during the last pause. Leases run from when the first
     /// clients may have left.
     pub(super) fn lease_end(&self, client: ClientNo) -> Tick {
-        self.pause.began + limits::ABANDONED_MILLIS + lease(&self.registry.client(client).attributes)
+        self.pause.began + limits::ABANDONED_MILLIS + lease(self.registry.client(client).attributes())
     }
 
     /// Begins the leases of what [`Node::disconnect`] kept. If this node leaves, the others have begun them.

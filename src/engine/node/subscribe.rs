@@ -20,7 +20,7 @@ impl Node {
         clusters: CompactString,
         app: &str,
     ) -> Result<Reply, NodeError> {
-        let known = self.registry.client_no(client).map(|number| &self.registry.client(number).attributes);
+        let known = self.registry.client_no(client).map(|number| self.registry.client(number).attributes());
         let attributes = known.filter(|known| !app.is_empty() && known.app != app);
         let attributes = attributes.map(|known| Box::new(Attributes::new(&known.agent, app)));
         let filter = ClusterFilter::parse(&clusters);

@@ -185,7 +185,7 @@ impl PushEngine {
         // Over UDP nobody is sent long lists anyway.
         if !subscription.client.id.is_address() {
             *warning = self.large.warning(now, (service, subscription), bytes, registry).or(warning.take());
-            let (key, limit) = (&registry.service(service).key, subscription.client.attributes.message_limit());
+            let (key, limit) = (&registry.service(service).key, subscription.client.attributes().message_limit());
             let room = || room_for_hosts(key, &subscription.subscriber.clusters, limit);
             readable = readable.filter(|_| bytes <= limit / 2 || bytes <= room());
             if readable.is_none() {

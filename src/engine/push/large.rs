@@ -41,8 +41,8 @@ impl LargeList {
         for subscription in self.view.subscribers.values().filter(|one| one.subscriber.filter == self.filter) {
             subscribers += 1;
             // A client that polls reads lists of any length.
-            let Attributes { agent, .. } = &subscription.client.attributes;
-            let limit = subscription.client.attributes.message_limit();
+            let Attributes { agent, .. } = subscription.client.attributes();
+            let limit = subscription.client.attributes().message_limit();
             if self.bytes > limit / 2 && !subscription.client.id.is_address() {
                 outgrown.entry(agent.clone()).or_insert(AffectedSubscribers { clients: 0, limit }).clients += 1;
             }
@@ -91,7 +91,7 @@ impl LargeLists {
         bytes: usize,
         registry: &Registry,
     ) -> Option<LargeList> {
-        let limit = subscription.client.attributes.message_limit();
+        let limit = subscription.client.attributes().message_limit();
         (bytes > limit / 2 && self.is_news(now, service, bytes, limit)).then(|| {
             let (service, view) = registry.shared(service);
             LargeList { service: service.key.clone(), bytes, filter: subscription.subscriber.filter.clone(), view }

@@ -1,12 +1,11 @@
 //! Clients, and their connect and disconnect (Nacos `AbstractClient`).
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
-use imbl::OrdSet;
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::{
-    engine::registry::{Change, ConfigNo, Registry, ServiceNo},
+    engine::registry::{Change, ConfigNo, Registry, ServiceNo, number_set::NumberSet},
     model::{Attributes, ClientId, RegistryError, Tick, limits},
 };
 
@@ -26,13 +25,16 @@ impl ClientNo {
 pub struct Client {
     /// Its id.
     pub id: ClientId,
-    /// How it describes itself.
-    pub attributes: Attributes,
+    /// None if they are empty, as for each persistent or imported instance.
+    attributes: Option<Box<Attributes>>,
     /// When this node added it.
     pub since: Tick,
     pub(super) number: ClientNo,
     activity: Mutex<Activity>,
 }
+
+// With the counts of its `Arc` it fills a size class of the allocator.
+const _: () = assert!(2 * size_of::<usize>() + size_of::<Client>() <= 128);
 
 #[derive(Clone, Debug)]
 pub(super) struct Activity {
@@ -42,17 +44,24 @@ pub(super) struct Activity {
     is_orphan: bool,
     /// About the memory that it takes.
     pub(super) kept: usize,
-    pub(super) publishes: OrdSet<ServiceNo>,
-    pub(super) subscribes: OrdSet<ServiceNo>,
+    pub(super) publishes: NumberSet<ServiceNo>,
+    pub(super) subscribes: NumberSet<ServiceNo>,
     /// The configs that it listens to.
-    pub(super) listens: OrdSet<ConfigNo>,
+    pub(super) listens: NumberSet<ConfigNo>,
 }
 
 impl Client {
     pub(super) fn new(now: Tick, number: ClientNo, id: ClientId, attributes: Attributes) -> Self {
-        let (publishes, subscribes, listens) = (OrdSet::new(), OrdSet::new(), OrdSet::new());
+        let (publishes, subscribes, listens) = (NumberSet::new(), NumberSet::new(), NumberSet::new());
         let activity = Activity { updated: now, is_orphan: false, kept: 0, publishes, subscribes, listens };
+        let attributes = (attributes != Attributes::default()).then(|| Box::new(attributes));
         Self { id, attributes, since: now, number, activity: Mutex::new(activity) }
+    }
+
+    /// How it describes itself.
+    pub fn attributes(&self) -> &Attributes {
+        static EMPTY: LazyLock<Attributes> = LazyLock::new(Attributes::default);
+        self.attributes.as_deref().unwrap_or(&EMPTY)
     }
 
     /// Whether it subscribes to services.

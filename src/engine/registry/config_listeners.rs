@@ -50,7 +50,7 @@ impl Registry {
     pub fn listen(&mut self, client: &ClientId, configs: &[(ConfigKey, CompactString)]) -> Result<(), RegistryError> {
         let client = self.connected(client)?;
         let listens = self.client(client).lock().listens.clone();
-        let is_new = |key| self.listened_to.get(key).is_none_or(|config| !listens.contains(config));
+        let is_new = |key| self.listened_to.get(key).is_none_or(|config| !listens.contains(*config));
         let count = configs.iter().filter(|(key, _)| is_new(key)).count();
         self.check_room(client, count * LISTENER_BYTES, 0)?;
         for (key, namespace) in configs {
@@ -81,8 +81,8 @@ impl Registry {
     /// A client does not listen to a config any more.
     pub(crate) fn unlisten(&mut self, client: &ClientId, key: &ConfigKey) {
         let Some((client, config)) = self.client_no(client).zip(self.listened_to.get(key).copied()) else { return };
-        let listened = self.client(client).lock().listens.remove(&config);
-        if listened.is_some() {
+        let listened = self.client(client).lock().listens.remove(config);
+        if listened {
             self.forget_listener(config, client);
         }
     }
@@ -134,7 +134,7 @@ impl Registry {
             assert_eq!(self.listened_to.get(&listened.key), Some(&ConfigNo::of(slot)), "found by name");
             listened.listeners.keys().map(move |client| (ConfigNo::of(slot), *client))
         });
-        let count = pairs.inspect(|(config, client)| assert!(self.client(*client).lock().listens.contains(config)));
+        let count = pairs.inspect(|(config, client)| assert!(self.client(*client).lock().listens.contains(*config)));
         let listened: usize = self.clients.iter().map(|(_, client)| client.lock().listens.len()).sum();
         assert_eq!((count.count(), listened), (self.size.listeners, self.size.listeners), "counts match");
     }

@@ -41,12 +41,12 @@ impl Registry {
         for (_, client) in self.clients.iter() {
             let activity = client.lock().clone();
             let published = activity.publishes.iter().map(|service| {
-                let found = self.publisher(*service, client.number);
+                let found = self.publisher(service, client.number);
                 let found = found.unwrap_or_else(|| panic!("{} publishes for a service that has nothing", client.id));
                 found.publication.content.bytes()
             });
             let subscribed = activity.subscribes.iter().map(|service| {
-                let found = self.subscriber(*service, client.number);
+                let found = self.subscriber(service, client.number);
                 found.unwrap_or_else(|| panic!("{} has a subscription", client.id)).subscriber.bytes()
             });
             let kept = published.chain(subscribed).sum::<usize>() + activity.listens.len() * LISTENER_BYTES;
@@ -61,11 +61,11 @@ impl Registry {
             assert_eq!(self.find(&service.key), Some(number), "{} is found by name", service.key);
             for (client, publisher) in &view.publications {
                 assert_eq!(publisher.client.number, *client);
-                assert!(publisher.client.lock().publishes.contains(&number), "{} knows its publisher", service.key);
+                assert!(publisher.client.lock().publishes.contains(number), "{} knows its publisher", service.key);
             }
             for (client, subscription) in &view.subscribers {
                 assert_eq!(subscription.client.number, *client);
-                let subscribes = subscription.client.lock().subscribes.contains(&number);
+                let subscribes = subscription.client.lock().subscribes.contains(number);
                 assert!(subscribes, "{} knows its subscriber", service.key);
             }
             let empty = view.publications.is_empty();

@@ -36,6 +36,7 @@ mod health_status_test;
 mod history;
 mod invariants;
 mod lifecycle;
+mod number_set;
 mod overrides;
 mod proposals;
 mod publish;
@@ -321,8 +322,7 @@ impl Registry {
 
     /// The next service after `after` that a client publishes for.
     pub(crate) fn next_published(&self, client: ClientNo, after: Option<ServiceNo>) -> Option<ServiceNo> {
-        let start = after.map_or(Bound::Unbounded, Bound::Excluded);
-        self.client(client).lock().publishes.range((start, Bound::Unbounded)).next().copied()
+        self.client(client).lock().publishes.after(after).next()
     }
 
     /// The next subscribers of a topic after `after`, `most` of them.

@@ -92,7 +92,7 @@ impl Registry {
         self.changes.extend([Change::ClientRegistered, changed]);
         match self.commit_publisher((number, client), Some(&now)) {
             Some(replaced) => self.ended.push((number, replaced)),
-            None => drop(now.client.lock().publishes.insert(number)),
+            None => now.client.lock().publishes.insert(number),
         }
         if is_new {
             self.set_listed(number, true);
@@ -105,7 +105,7 @@ impl Registry {
 
     /// Removes what a client publishes for a service. Returns whether it published anything.
     pub fn deregister(&mut self, service: ServiceNo, client: ClientNo) -> bool {
-        let is_published = self.client(client).lock().publishes.remove(&service).is_some();
+        let is_published = self.client(client).lock().publishes.remove(service);
         if is_published {
             self.forget_publisher(service, client);
         }

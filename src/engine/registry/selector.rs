@@ -65,7 +65,7 @@ impl Views {
         let neighbours = neighbours.filter(|(id, _)| id.host_port().0 == ip).map(|(_, client)| client);
         let clients = index.clients.get(consumer).into_iter().chain(neighbours).take(SEARCHED);
         let published = clients.flat_map(|client| {
-            let services: Vec<ServiceNo> = client.lock().publishes.iter().take(SEARCHED).copied().collect();
+            let services: Vec<ServiceNo> = client.lock().publishes.iter().take(SEARCHED).collect();
             let services = services.into_iter().filter_map(|service| index.service(service));
             services.filter_map(|service| service.lock().publications.get(&client.number).cloned())
         });
@@ -97,6 +97,6 @@ impl Registry {
             return Vec::new();
         };
         let subscribes = client.lock().subscribes.clone();
-        self.selecting.iter().copied().filter(|service| subscribes.contains(service)).collect()
+        self.selecting.iter().copied().filter(|service| subscribes.contains(*service)).collect()
     }
 }

@@ -75,7 +75,7 @@ pub struct Subscription {
 impl Subscription {
     /// How the client describes itself for this service.
     pub fn attributes(&self) -> &Attributes {
-        self.subscriber.attributes.as_deref().unwrap_or(&self.client.attributes)
+        self.subscriber.attributes.as_deref().unwrap_or(self.client.attributes())
     }
 }
 

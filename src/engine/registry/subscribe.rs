@@ -40,8 +40,8 @@ impl Registry {
 
     /// Ends the subscription of a client to a service, if there is one.
     pub fn unsubscribe(&mut self, service: ServiceNo, client: ClientNo) {
-        let subscribed = self.client(client).lock().subscribes.remove(&service);
-        if subscribed.is_some() {
+        let subscribed = self.client(client).lock().subscribes.remove(service);
+        if subscribed {
             self.forget_subscriber(service, client);
         }
     }

@@ -237,7 +237,7 @@ fn compare(
         for (place, instance) in new.iter().enumerate() {
             let (client_id, cause) = (client.id.clone(), cause.clone());
             let Some(known) = counterparts.find(old, place, instance).filter(|_| !is_restart) else {
-                let agent = client.attributes.agent.clone();
+                let agent = client.attributes().agent.clone();
                 add(instance, EventKind::Registered { client: client_id, agent, published, cause });
                 continue;
             };

@@ -271,27 +271,27 @@ impl Views {
         let activity = client.lock().clone();
         let find = |numbers: Vec<ServiceNo>| self.numbered(&numbers);
         // What the client took back meanwhile is left out.
-        let publishes = find(activity.publishes.into_iter().collect()).into_iter().filter_map(|service| {
+        let publishes = find(activity.publishes.iter().collect()).into_iter().filter_map(|service| {
             let content = service.lock().publications.get(&client.number)?.publication.content.clone();
             Some((service.key.clone(), content))
         });
-        let subscribes = find(activity.subscribes.into_iter().collect()).into_iter().filter_map(|service| {
+        let subscribes = find(activity.subscribes.iter().collect()).into_iter().filter_map(|service| {
             let attributes = service.lock().subscribers.get(&client.number)?.attributes().clone();
             Some((service.key.clone(), attributes))
         });
         let (publishes, subscribes) = (publishes.collect(), subscribes.collect());
-        Some(ClientDetail { attributes: client.attributes.clone(), updated: activity.updated, publishes, subscribes })
+        Some(ClientDetail { attributes: client.attributes().clone(), updated: activity.updated, publishes, subscribes })
     }
 
     /// The services that a client publishes, in order.
     pub(crate) fn published_by(&self, client: &Client) -> Vec<Arc<Service>> {
-        let numbers: Vec<ServiceNo> = client.lock().publishes.iter().copied().collect();
+        let numbers: Vec<ServiceNo> = client.lock().publishes.iter().collect();
         self.numbered(&numbers)
     }
 
     /// The services that a client subscribes to, in order.
     pub(crate) fn subscribed_by(&self, client: &Client) -> Vec<Arc<Service>> {
-        let numbers: Vec<ServiceNo> = client.lock().subscribes.iter().copied().collect();
+        let numbers: Vec<ServiceNo> = client.lock().subscribes.iter().collect();
         self.numbered(&numbers)
     }
 

@@ -6,7 +6,10 @@
 mod slots;
 pub(crate) mod steps;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::RangeInclusive,
+};
 
 pub(crate) use slots::Slots;
 
@@ -96,6 +99,11 @@ impl<K: Ord + Clone, T: Task> DelayedTasks<K, T> {
     /// All keys, each with the time when its task is due.
     pub(crate) fn all(&self) -> impl Iterator<Item = (K, Tick)> + '_ {
         self.tasks.iter().inspect(|_| steps::count(1)).map(|(key, (at, _))| (key.clone(), *at + self.postponed))
+    }
+
+    /// The first key in a range that has a task.
+    pub(crate) fn first_in(&self, range: RangeInclusive<K>) -> Option<K> {
+        self.tasks.range(range).next().map(|(key, _)| key.clone())
     }
 
     /// When the task of `key` is due.

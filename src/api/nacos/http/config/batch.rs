@@ -22,7 +22,7 @@ const POLICY: Param = Param::text("policy", "SKIP", "If a config exists: `ABORT`
 const TARGET: Param = Param { name: "targetNamespaceId", about: "Namespace of the copies.", ..NAMESPACE };
 const SOURCES: Param = Param::json(
     "configs",
-    r#"[{"configId":"2","targetDataId":"copy.yaml","targetGroupName":"DEFAULT_GROUP"}]"#,
+    r#"[{"configId":"3","targetDataId":"copy.yaml","targetGroupName":"DEFAULT_GROUP"}]"#,
     "The configs to copy, or the same as the body. The members may also be `cfgId`, `dataId` and `group`.",
 )
 .required();

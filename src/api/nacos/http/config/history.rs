@@ -13,8 +13,8 @@ use crate::{
     ops::configs::{ChangeKind, ConfigHistoryEntry},
 };
 
-const NUMBER: Param = Param::integer("nid", "2", "Id of an entry of the history.").required();
-const SERIAL: Param = Param::integer("id", "2", "Id of the config.").required().reshaping();
+const NUMBER: Param = Param::integer("nid", "3", "Id of an entry of the history.").required();
+const SERIAL: Param = Param::integer("id", "3", "Id of the config.").required().reshaping();
 
 pub(super) const LIST: Operation =
     Operation::new(OperationId::ListConfigVersions, list).params(with_key![param::PAGE, param::PAGE_SIZE]);
