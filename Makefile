@@ -42,7 +42,7 @@ fuzz: ## fuzz each target for FUZZ_SECONDS; needs cargo-fuzz
 SEEDS ?= 1000
 FROM ?= 1
 sim: ## simulate a cluster with faults: SEEDS runs, starting with seed FROM
-	SEEDS=$(SEEDS) FROM=$(FROM) cargo test --release --test sim many -- --ignored --nocapture
+	SEEDS=$(SEEDS) FROM=$(FROM) cargo test --release --test sim many -- --exact --ignored --nocapture
 
 DURATION ?= 1h
 SEED ?= 1
