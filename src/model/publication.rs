@@ -89,7 +89,7 @@ pub struct Publication {
     /// When it was published.
     pub published: HybridTime,
     /// If two clients publish the same address, lists show the higher rank. It is the time at which the client connected, or
-    /// just above the publications that it had to outrank.
+    /// just above the publications that it had to outrank. Only [`Publication::rerank`] changes it.
     pub rank: SteadyTime,
     /// Whether it expires without heartbeats.
     pub beating: bool,
@@ -97,9 +97,15 @@ pub struct Publication {
     pub content: Published,
 }
 
-#[cfg(test)]
 impl Publication {
+    /// Changes the rank. That makes it a later publication: replicas and the revisions of watches tell publications with the same
+    /// content apart by their time alone.
+    pub fn rerank(&mut self, rank: SteadyTime) {
+        (self.rank, self.published) = (rank, self.published.next());
+    }
+
     /// Content that does not live by heartbeats, published later than all that this returned before.
+    #[cfg(test)]
     pub(crate) fn newest(content: Published) -> Self {
         use std::sync::atomic::{AtomicU64, Ordering};
         static LAST: AtomicU64 = AtomicU64::new(0);

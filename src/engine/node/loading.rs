@@ -155,7 +155,7 @@ impl Node {
         for publication in
             some.iter_mut().filter_map(|state| state.publication.as_mut()).filter(|one| one.rank > steady)
         {
-            publication.rank = SteadyTime::default();
+            publication.rerank(SteadyTime::default());
         }
         some.into_iter().for_each(|state| self.revive(now, state, away));
         if left == 0 {

@@ -5,7 +5,7 @@ use crate::{
         node::Node,
         registry::{ClientNo, ServiceNo},
     },
-    model::{Cause, ClientId, Now, Publication, PublicationId, PublicationState, ServiceKey, Tick, Version, limits},
+    model::{Cause, ClientId, Now, PublicationId, PublicationState, ServiceKey, Tick, Version, limits},
 };
 
 impl Node {
@@ -57,8 +57,8 @@ impl Node {
             let is_misranked = own.publication.rank <= theirs.rank && theirs.rank + limits::STEADY_SKEW_MILLIS < rank;
             let is_connected = |client| !own.client.id.is_address() && self.distro.owns((service, client));
             if is_misranked && self.registry.client_no(&own.client.id).is_some_and(is_connected) {
-                let published = own.publication.published.next();
-                let publication = Publication { rank, published, ..own.publication.clone() };
+                let mut publication = own.publication.clone();
+                publication.rerank(rank);
                 self.change(now, Cause::Heard, |registry| registry.replicate(&own.client.id, key, publication));
             }
         }
