@@ -351,19 +351,15 @@ impl ProbeScheduler {
     /// Panics when an instance is not probed although it should be, or the other way round.
     pub(crate) fn assert_invariants(&self, registry: &Registry) {
         let mut count = 0;
-        let mut publications = Vec::from_iter(self.instances.all().map(|((service, client, _), _)| (service, client)));
-        publications.dedup();
-        for (service, client) in &publications {
-            let publisher = registry.publisher(*service, *client).expect("what is checked is published");
-            for (index, instance) in (0..).zip(publisher.instances()) {
-                let known = self.instances.get((*service, *client, index)).map(|probed| probed.hash);
-                let can_be_probed = instance.can_be_probed(publisher.client.id.is_persistent());
-                assert_eq!(
-                    known,
-                    can_be_probed.then(|| hash(&registry.service(*service).key, instance)),
-                    "{instance:?}"
-                );
-                count += usize::from(can_be_probed);
+        for service in registry.views().services(None) {
+            let number = registry.number_of(&service).expect("it was just found");
+            for (client, publisher) in &service.view().publications {
+                for (index, instance) in (0..).zip(publisher.instances()) {
+                    let known = self.instances.get((number, *client, index)).map(|probed| probed.hash);
+                    let can_be_probed = instance.can_be_probed(publisher.client.id.is_persistent());
+                    assert_eq!(known, can_be_probed.then(|| hash(&service.key, instance)), "{instance:?}");
+                    count += usize::from(can_be_probed);
+                }
             }
         }
         assert_eq!(count, self.instances.len(), "nothing else is checked");

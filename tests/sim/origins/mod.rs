@@ -254,7 +254,7 @@ fn seeds() {
 }
 
 #[test]
-#[ignore = "run by .ci/run, and by make sim SEEDS=1000 FROM=1"]
+#[ignore = "run by .ci/run"]
 fn many() {
     crate::sweep(plan, number("FROM", 1), number("SEEDS", 24));
 }
