@@ -56,12 +56,38 @@ pub struct ListTooLongError {
 #[derive(Debug, PartialEq)]
 struct EncodedHost {
     address: Address,
-    /// The length of its JSON.
-    bytes: usize,
     hash: u64,
     healthy: bool,
     /// Its values of the labels that the selector of the service compares.
     labels: RequiredLabels,
+}
+
+/// The length of the JSON of a host, and the host. It is small, because each change moves all entries.
+type HostEntry = (usize, Box<EncodedHost>);
+
+/// Sums over all hosts of a service.
+#[derive(Debug, Default, PartialEq)]
+struct HostTotals {
+    hash: u64,
+    unhealthy: usize,
+    /// The memory that their entries take.
+    bytes: usize,
+}
+
+impl HostTotals {
+    const ENTRY_BYTES: usize = size_of::<HostEntry>() + size_of::<EncodedHost>();
+
+    fn add(&mut self, (_, host): &HostEntry) {
+        self.hash = self.hash.wrapping_add(host.hash);
+        self.unhealthy += usize::from(!host.healthy);
+        self.bytes += Self::ENTRY_BYTES + host.labels.bytes();
+    }
+
+    fn subtract(&mut self, (_, host): &HostEntry) {
+        self.hash = self.hash.wrapping_sub(host.hash);
+        self.unhealthy -= usize::from(!host.healthy);
+        self.bytes -= Self::ENTRY_BYTES + host.labels.bytes();
+    }
 }
 
 /// Writes a JSON array of hosts.
@@ -84,13 +110,13 @@ impl ListWriter {
         (key, view): (&ServiceKey, &ServiceView),
         client: &ClientId,
         instance: &Instance,
-    ) -> Option<EncodedHost> {
+    ) -> Option<HostEntry> {
         let json = view.serves(instance).then(|| self.next())?;
         let start = json.len();
         encode_host(json, key, instance, instance.healthy, !client.is_persistent());
         let labels = RequiredLabels::new(view.common_labels(), |label| instance.metadata.get(label));
         let (bytes, hash) = (json.len() - start, FixedState::default().hash_one(&json[start..]));
-        Some(EncodedHost { address: address(instance), bytes, hash, healthy: instance.healthy, labels })
+        Some((bytes, Box::new(EncodedHost { address: address(instance), hash, healthy: instance.healthy, labels })))
     }
 
     fn finish(mut self) -> Bytes {
@@ -110,17 +136,16 @@ pub(super) struct EncodedService {
     cursor: Option<u64>,
     threshold: Option<f64>,
     /// In the order of lists.
-    hosts: Vec<EncodedHost>,
+    hosts: Vec<HostEntry>,
     /// The list of all of them. Each follows a bracket or a comma.
     json: Bytes,
-    /// The memory that the labels of the hosts take.
-    label_bytes: usize,
+    totals: HostTotals,
 }
 
 impl EncodedService {
     /// About the memory that it takes.
     pub(super) fn bytes(&self) -> usize {
-        self.json.len() + size_of_val(&*self.hosts) + self.label_bytes
+        self.json.len() + self.totals.bytes
     }
 
     /// Whether a list needs no memory of its own.
@@ -134,16 +159,15 @@ impl EncodedService {
         let changed = self.cursor.zip(cursor).and_then(|(from, to)| changed_between(views, from.min(to), from.max(to)));
         (self.cursor, self.threshold) = (cursor, view.threshold());
         match changed {
-            Some(changed) if changed.is_empty() => return,
+            Some(changed) if changed.is_empty() => {}
             Some(changed) => self.replace(of, &changed),
             None => {
                 let mut list = ListWriter::with_capacity(self.json.len());
                 self.hosts = view.visible().filter_map(|(client, shown)| list.encode(of, client, &shown)).collect();
-                self.json = list.finish();
+                (self.json, self.totals) = (list.finish(), HostTotals::default());
+                self.hosts.iter().for_each(|entry| self.totals.add(entry));
             }
         }
-        let labelled = self.hosts.iter().take_while(|_| !view.common_labels().is_empty());
-        self.label_bytes = labelled.map(|host| host.labels.bytes()).sum();
     }
 
     /// Encodes the instances at some addresses again. These are in order.
@@ -155,33 +179,41 @@ impl EncodedService {
         // Where the rest of the old hosts begins.
         let (mut old, mut start) = (old.into_iter(), 0);
         for address in changed.iter().map(Some).chain([None]) {
-            let same = old.as_slice().partition_point(|host| address.is_none_or(|address| host.address < *address));
+            let same =
+                old.as_slice().partition_point(|(_, host)| address.is_none_or(|address| host.address < *address));
             let mut end = start;
-            self.hosts.extend(old.by_ref().take(same).inspect(|host| end += 1 + host.bytes));
+            self.hosts.extend(old.by_ref().take(same).inspect(|(bytes, _)| end += 1 + bytes));
             if same > 0 {
                 list.next().extend_from_slice(&json[start + 1..end]);
             }
             let Some(address) = address else { break };
-            let is_replaced = old.as_slice().first().is_some_and(|host| host.address == *address);
-            start = end + old.by_ref().take(is_replaced.into()).map(|host| 1 + host.bytes).sum::<usize>();
-            self.hosts.extend(of.1.instance(address).and_then(|(client, shown)| list.encode(of, &client, &shown)));
+            let is_replaced = old.as_slice().first().is_some_and(|(_, host)| host.address == *address);
+            let replaced = old.by_ref().take(is_replaced.into()).inspect(|entry| self.totals.subtract(entry));
+            start = end + replaced.map(|(bytes, _)| 1 + bytes).sum::<usize>();
+            let new = of.1.instance(address).and_then(|(client, shown)| list.encode(of, &client, &shown));
+            self.hosts.extend(new.inspect(|entry| self.totals.add(entry)));
         }
         self.json = list.finish();
     }
 
     /// Selects instances, first by cluster and health, and then by label. Then comes the protection, as in Nacos.
     pub(super) fn select(&self, selection: &Selection) -> SelectedHosts<'_> {
+        let (json, count) = (&self.json, self.hosts.len());
+        if *selection == Selection::default() && !is_protected(self.threshold, count - self.totals.unhealthy, count) {
+            let (bytes, fingerprint) = (json.len(), self.totals.hash);
+            return SelectedHosts { json, runs: vec![], healed: vec![], count, protected: false, bytes, fingerprint };
+        }
         let is_asked = |host: &EncodedHost| {
             selection.filter.matches(&host.address.cluster) && (host.healthy || !selection.healthy_only)
         };
         let has_labels = |host: &EncodedHost| host.labels == selection.labels;
         // If none with the labels is healthy, all stay.
         let by_labels = !selection.labels.is_empty()
-            && self.hosts.iter().any(|host| host.healthy && has_labels(host) && is_asked(host));
+            && self.hosts.iter().any(|(_, host)| host.healthy && has_labels(host) && is_asked(host));
         let (mut runs, mut unhealthy) = (Vec::<Range<usize>>::new(), Vec::new());
         let (mut count, mut end, mut hash) = (0, 0, 0_u64);
-        for host in &self.hosts {
-            let at = end + 1..end + 1 + host.bytes;
+        for (bytes, host) in &self.hosts {
+            let at = end + 1..end + 1 + bytes;
             end = at.end;
             if !is_asked(host) || (by_labels && !has_labels(host)) {
                 continue;
@@ -197,15 +229,7 @@ impl EncodedService {
         let healed = if protected { unhealthy } else { Vec::new() };
         let bytes = runs.iter().map(|run| 1 + run.len()).sum::<usize>().max(1) + 1;
         let bytes = bytes - healed.len() * ("false".len() - "true".len());
-        SelectedHosts {
-            json: &self.json,
-            runs,
-            healed,
-            count,
-            protected,
-            bytes,
-            fingerprint: hash ^ u64::from(protected),
-        }
+        SelectedHosts { json, runs, healed, count, protected, bytes, fingerprint: hash ^ u64::from(protected) }
     }
 
     /// Panics unless following the history gave the same as encoding everything.
@@ -217,7 +241,7 @@ impl EncodedService {
             "the history has all changes of {}",
             service.key
         );
-        assert_eq!(self.bytes(), whole.bytes(), "bytes are counted");
+        assert_eq!(self.totals, whole.totals, "the totals follow the changes");
     }
 }
 
@@ -241,7 +265,7 @@ fn changed_between(views: &Views, first: u64, last: u64) -> Option<Vec<Address>>
 pub(super) struct SelectedHosts<'a> {
     /// The list of all hosts.
     json: &'a Bytes,
-    /// Where the selected ones are in it. Neighbours are joined.
+    /// Where the selected ones are in it, unless they are all. Neighbours are joined.
     runs: Vec<Range<usize>>,
     /// Those of them that the protection shows as healthy.
     healed: Vec<Range<usize>>,
