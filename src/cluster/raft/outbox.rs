@@ -1,6 +1,7 @@
 //! Sends the proposals of this node to the leader, in batches.
 //!
-//! A proposal that arrives while a request is under way waits for the next one (group commit). Promises:
+//! A proposal that arrives while a request is under way waits for the next one (group commit). Under load the outbox then
+//! lingers, so that the callers that were just answered can join. Promises:
 //!
 //! - A proposal that is withdrawn before it is sent is never applied.
 //! - A proposal waits no longer than its deadline.
@@ -13,7 +14,7 @@ use openraft::errors::ClientWriteError;
 use parking_lot::Mutex;
 use tokio::{
     sync::oneshot,
-    time::{Instant, timeout, timeout_at},
+    time::{Instant, sleep_until, timeout, timeout_at},
 };
 use tokio_stream::StreamExt;
 use tonic::{Code, Request};
@@ -35,6 +36,10 @@ use crate::{
 const REQUESTS: usize = 4;
 /// While a request is under way, another one needs so many proposals. Each costs all members a sync, whatever its size.
 const GROUP: usize = 64;
+/// With fewer concurrent proposals the outbox never lingers.
+const LINGER_FROM: usize = 8;
+/// It lingers no longer than this, and no longer than the last request took.
+const LONGEST_LINGER: Duration = Duration::from_millis(5);
 /// The most proposals of one request.
 const BATCH: usize = 256;
 /// A request gets no further proposal once it has this many bytes.
@@ -51,6 +56,13 @@ struct OutboxState {
     waiting: VecDeque<QueuedProposal>,
     last_number: u64,
     under_way: usize,
+    linger: Option<Linger>,
+}
+
+/// The next request waits for a number of proposals, until a deadline.
+struct Linger {
+    proposals: usize,
+    until: Instant,
 }
 
 struct QueuedProposal {
@@ -62,10 +74,18 @@ struct QueuedProposal {
 }
 
 impl OutboxState {
-    /// The proposals of the next request. None if nothing waits or enough requests are under way.
-    fn take_batch(&mut self) -> Option<Vec<QueuedProposal>> {
+    /// A request with `count` proposals has its answer. Returns the deadline if the outbox lingers now.
+    fn start_linger(&mut self, now: Instant, count: usize, took: Duration) -> Option<Instant> {
+        let (proposals, until) = (GROUP.min(count + self.waiting.len()), now + took.min(LONGEST_LINGER));
+        (proposals >= LINGER_FROM).then(|| self.linger.insert(Linger { proposals, until }).until)
+    }
+
+    /// The proposals of the next request. None if nothing waits, the outbox lingers, or enough requests are under way.
+    fn take_batch(&mut self, now: Instant) -> Option<Vec<QueuedProposal>> {
+        self.linger.take_if(|linger| now >= linger.until || self.waiting.len() >= linger.proposals);
+        let is_idle = self.under_way == 0 && self.linger.is_none();
         let (mut batch, mut bytes) = (Vec::new(), 0);
-        let may_send = self.under_way == 0 || self.under_way < REQUESTS && self.waiting.len() >= GROUP;
+        let may_send = is_idle || self.under_way < REQUESTS && self.waiting.len() >= GROUP;
         while may_send && batch.len() < BATCH && bytes < BATCH_BYTES {
             let Some(proposal) = self.waiting.pop_front() else { break };
             // Skip it if its caller is gone.
@@ -122,7 +142,7 @@ impl Group {
 
     /// Starts the next request if proposals wait and another request is allowed.
     fn send_batch(&self) {
-        let batch = self.outbox.0.lock().take_batch();
+        let batch = self.outbox.0.lock().take_batch(Instant::now());
         if let Some(batch) = batch {
             let under_way = InFlightGuard(self.arc());
             tokio::spawn(self.arc().send(batch, under_way));
@@ -132,7 +152,16 @@ impl Group {
     async fn send(self: Arc<Self>, batch: Vec<QueuedProposal>, under_way: InFlightGuard) {
         let deadline = batch.iter().map(|proposal| proposal.deadline).max().expect("a batch is not empty");
         let commands = batch.iter().map(|proposal| proposal.command.clone()).collect();
+        let sent = Instant::now();
         let result = self.propose_to_leader(commands, deadline).await;
+        let linger = self.outbox.0.lock().start_linger(Instant::now(), batch.len(), sent.elapsed());
+        if let Some(until) = linger {
+            let group = self.clone();
+            tokio::spawn(async move {
+                sleep_until(until).await;
+                group.send_batch();
+            });
+        }
         drop(under_way);
         self.send_batch();
         let attempts = match result {
@@ -339,11 +368,31 @@ mod tests {
         // The caller of this one is gone.
         drop(callers.remove(3));
         let first_and_count = |batch: Option<Vec<QueuedProposal>>| batch.map(|batch| (batch[0].number, batch.len()));
-        let taken: Vec<_> = (0..REQUESTS + 1).map(|_| first_and_count(inner.take_batch())).collect();
+        let taken: Vec<_> = (0..REQUESTS + 1).map(|_| first_and_count(inner.take_batch(Instant::now()))).collect();
         assert_eq!(taken, [Some((600, 1)), Some((0, BATCH)), Some((257, BATCH)), Some((513, 87)), None]);
         assert_eq!(inner.under_way, REQUESTS);
         inner.waiting.push_back(proposal(601, 1).0);
-        assert!(inner.take_batch().is_none(), "enough requests are under way");
+        assert!(inner.take_batch(Instant::now()).is_none(), "enough requests are under way");
+    }
+
+    #[test]
+    fn only_a_busy_outbox_lingers_and_not_for_long() {
+        let (start, millis) = (Instant::now(), Duration::from_millis);
+        for (answered, took, arrived, waited, is_sent) in [
+            (7, 9, 1, 0, true),
+            (8, 9, 7, 4, false),
+            (8, 9, 8, 0, true),
+            (8, 9, 1, 5, true),
+            (8, 2, 1, 2, true),
+            (BATCH, 9, GROUP as u64, 0, true),
+        ] {
+            let mut outbox = OutboxState::default();
+            outbox.start_linger(start, answered, millis(took));
+            let (proposals, _callers): (Vec<_>, Vec<_>) = (0..arrived).map(|number| proposal(number, 1)).unzip();
+            outbox.waiting.extend(proposals);
+            let batch = outbox.take_batch(start + millis(waited));
+            assert_eq!(batch.is_some(), is_sent, "{arrived} of {answered} after {waited} ms");
+        }
     }
 
     #[test]
