@@ -146,9 +146,7 @@ impl Ops {
             // It is hidden already. Another time would begin the wait for readers again.
             return Ok(ActiveDrain { service: service.clone(), address, at: known.at });
         }
-        // The instance may come from a node whose clock is ahead.
-        let now = HybridTime::at(self.connections.runtime().time() + 1);
-        let at = now.max(published);
+        let at = drain_time(self.connections.runtime().time(), published);
         propose(proposal(service, &address, Some(at))).await?;
         Ok(ActiveDrain { service: service.clone(), address, at })
     }
@@ -263,5 +261,23 @@ impl Ops {
             }
         })?;
         Ok(progress)
+    }
+}
+
+/// A drain hides what was published until this time. The instance may come from a node whose clock is ahead.
+fn drain_time(now: Millis, published: HybridTime) -> HybridTime {
+    HybridTime::at(now.max(published.millis()) + 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_rank_does_not_end_a_drain() {
+        let published = HybridTime::at(1_000).next();
+        for now in [0, 999, 1_000, 1_001] {
+            assert!((published.next()..=HybridTime::at(1_002)).contains(&drain_time(now, published)), "at {now}");
+        }
     }
 }
