@@ -60,10 +60,14 @@ fn replaced(world: &World, host: usize, service: u8, entry: &Entry, connection: 
         && oracle.has_majority(owner, lost)
         && !world.network.is_cut(owner, connection.host);
     let bound = if host == owner { 0 } else { settles(world) };
-    // A node that is lost with two connections of a program cannot say whether there were two programs.
+    // A node that is lost with two connections of a program cannot say whether there were two programs. For the others
+    // it also had two if one of them ended when it could tell nobody any more.
+    let others = (0..world.hosts.len()).filter(|other| *other != connection.host);
+    let alone = others.map(|other| oracle.trouble_from(other, connection.host)).max().unwrap_or(lost)..lost;
     let is_twin = |other: &&Connection| {
         (other.client, other.host) == (connection.client, connection.host)
-            && other.orphaned.is_some_and(|at| at.abs_diff(lost) <= SECOND)
+            && (other.orphaned.is_some_and(|at| at.abs_diff(lost) <= SECOND)
+                || other.ended.is_some_and(|at| alone.contains(&at)))
     };
     let is_single = oracle.connections.values().filter(is_twin).count() == 1;
     // If the client comes after its lease, its node knows no predecessor. A host that was away meanwhile lets its own lease run out.
