@@ -98,8 +98,7 @@ pub struct Publication {
 }
 
 impl Publication {
-    /// Changes the rank. That makes it a later publication: replicas and the revisions of watches tell publications with the same
-    /// content apart by their time alone.
+    /// Changes the rank. Also advances `published`, because digests and the revisions of watches do not include the rank.
     pub fn rerank(&mut self, rank: SteadyTime) {
         (self.rank, self.published) = (rank, self.published.next());
     }

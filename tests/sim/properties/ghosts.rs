@@ -60,8 +60,8 @@ fn replaced(world: &World, host: usize, service: u8, entry: &Entry, connection: 
         && oracle.has_majority(owner, lost)
         && !world.network.is_cut(owner, connection.host);
     let bound = if host == owner { 0 } else { settles(world) };
-    // A node that is lost with two connections of a program cannot say whether there were two programs. For the others
-    // it also had two if one of them ended when it could tell nobody any more.
+    // A node that is lost with two connections of a program cannot say whether there were two programs.
+    // A connection that ended while the node was cut off counts too: no other node knows of its end.
     let others = (0..world.hosts.len()).filter(|other| *other != connection.host);
     let alone = others.map(|other| oracle.trouble_from(other, connection.host)).max().unwrap_or(lost)..lost;
     let is_twin = |other: &&Connection| {
