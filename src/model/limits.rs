@@ -119,7 +119,7 @@ pub(crate) const PATTERNS_PER_CLIENT: usize = 100;
 pub(crate) const PATTERNS: usize = 10_000;
 /// Longest pattern, in bytes: the longest names with separators.
 pub const PATTERN: usize = 1_024;
-/// Changes of names that are kept for all watchers together. A client that is further behind has to ask again.
+/// Changed names that are kept for all watchers together. A client that is further behind has to ask again.
 pub(crate) const NAME_CHANGES: usize = 16_384;
 /// Services that a client hears of for one pattern. Nacos allows 500.
 pub(crate) const MATCHES: usize = 10_000;

@@ -10,10 +10,7 @@ use tonic::service::Routes;
 use crate::{
     api::nacos::udp::UdpPusher,
     cluster::{peer, peer::Peers, raft::Bootstrap},
-    engine::{
-        node::{Input, Output},
-        push::StreamPush,
-    },
+    engine::node::{Input, Output},
     model::{Address, HostPort, InstanceHealth, limits},
     runtime::{
         DataDir, Runtime,
@@ -134,9 +131,7 @@ impl OutputDelivery {
         match output {
             Output::Encode(_) => unreachable!("the runtime encodes"),
             Output::Push(push) if push.client.is_address() => self.udp.deliver(push),
-            Output::Push(push) => self.connections.deliver(StreamPush::List(push)),
-            Output::ConfigPush(push) => self.connections.deliver(StreamPush::Config(push)),
-            Output::FuzzyPush(push) => self.connections.deliver(StreamPush::Names(push)),
+            Output::Push(push) => self.connections.deliver(push),
             Output::ServiceChanged(key) => self.connections.service_watches().changed(&key),
             Output::ConfigChanged(key) => self.connections.config_watches().changed(&key),
             Output::LargeList(list) => {

@@ -6,7 +6,7 @@ use roster::{
     engine::{
         acl::Visibility,
         node::Input,
-        push::{FuzzyPush, FuzzyUpdate},
+        push::{FuzzyUpdate, PushNo},
     },
     model::{ClientId, NamePattern, ResourceKind, WatchedName},
 };
@@ -38,22 +38,22 @@ impl World {
     }
 
     /// The client learns from a message, and answers it.
-    pub fn tell_names(&mut self, host: usize, push: &FuzzyPush) {
+    pub fn tell_names(&mut self, host: usize, client: &ClientId, push: PushNo, news: &FuzzyUpdate) {
         let Some(process) = &mut self.hosts[host].process else { return };
-        let Some((connection, session)) = process.sessions.iter_mut().find(|(_, one)| one.id == push.client) else {
+        let Some((connection, session)) = process.sessions.iter_mut().find(|(_, one)| one.id == *client) else {
             return;
         };
         let client = &mut self.clients[session.client];
         if client.answering_since().is_none() {
             return;
         }
-        match &push.news {
+        match news {
             FuzzyUpdate::Exist { names, .. } => session.names.extend(names.iter().cloned()),
             FuzzyUpdate::Changed { name, exists: true } => drop(session.names.insert(name.clone())),
             FuzzyUpdate::Changed { name, exists: false } => drop(session.names.remove(name)),
             FuzzyUpdate::Complete(_) => {}
         }
         let (after, connection) = (client.delay(), *connection);
-        self.later_at_host(after, host, AtHost::Ack { connection, push: push.number, success: true });
+        self.later_at_host(after, host, AtHost::Ack { connection, push, success: true });
     }
 }

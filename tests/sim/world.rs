@@ -3,7 +3,10 @@
 
 use std::{cmp::Reverse, collections::BinaryHeap, fmt::Display};
 
-use roster::engine::node::{Input, NodeError, Output, Reply};
+use roster::engine::{
+    node::{Input, NodeError, Output, Reply},
+    push::{Push, PushContent},
+};
 
 use crate::{
     client::Client,
@@ -274,17 +277,19 @@ impl World {
                     self.feed(host, input);
                 }
             }
-            Output::Push(push) => {
-                let list =
-                    List { service: service_number(&push.service), stamp: push.list.stamp, hosts: push.list.hosts };
-                self.push(host, &push.client, push.number, list);
-            }
+            Output::Push(Push { client, number, content, .. }) => match content {
+                PushContent::List { service, list, .. } => {
+                    let list = List { service: service_number(&service), stamp: list.stamp, hosts: list.hosts };
+                    self.push(host, &client, number, list);
+                }
+                PushContent::Names(news) => self.tell_names(host, &client, number, &news),
+                PushContent::Config { .. } => self.fail("outputs", "nobody listens"),
+            },
             Output::Peer { to, message } => self.send(host, to, message),
             Output::Ceiling(asked) => {
                 let life = self.hosts[host].life;
                 self.later_at_host(DISK_SYNC, host, AtHost::CeilingStored { life, asked });
             }
-            Output::FuzzyPush(push) => self.tell_names(host, &push),
             Output::Resumed(_) => self.detect_all(host),
             Output::Loaded => {
                 self.hosts[host].keep_entries(self.now);
@@ -295,7 +300,7 @@ impl World {
                 self.later_at_host(0, host, AtHost::Drain { life, slice: 0 });
             }
             Output::Probe(_) | Output::HealthChanged(_) => self.carry_out_probe(host, &output),
-            Output::ServiceChanged(_) | Output::ConfigPush(_) | Output::ConfigChanged(_) => {
+            Output::ServiceChanged(_) | Output::ConfigChanged(_) => {
                 self.fail("outputs", "nobody watches or listens");
             }
             Output::LargeList(list) => self.fail("limits", format!("{list:?}")),

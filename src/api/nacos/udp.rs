@@ -51,7 +51,7 @@ pub(crate) struct UdpPusher {
     socket: UdpSocket,
     /// Whether the socket uses IPv6 and needs IPv4 addresses in IPv6 form.
     mapped: bool,
-    waiting: Mutex<Backlog<Push>>,
+    waiting: Mutex<Backlog>,
     /// Notified when a push was queued.
     added: Notify,
 }
@@ -100,18 +100,18 @@ impl UdpPusher {
     }
 
     /// Sends one push. Returns the result as metrics name it.
-    async fn send_one(&self, push: &Push, told: &mut BTreeSet<Arc<ServiceKey>>) -> &'static str {
-        let Some(address) = push.client.udp_address() else {
+    async fn send_one(&self, push: &Push, told: &mut BTreeSet<ServiceKey>) -> &'static str {
+        let Some((address, info)) = push.client.udp_address().zip(push.info()) else {
             return "failed";
         };
-        let datagram = match wire::udp_push(push.number.0, &push.info()) {
+        let datagram = match wire::udp_push(push.number.0, &info) {
             Ok(datagram) => datagram,
             Err(too_large) => {
                 if told.len() >= TOLD {
                     told.clear();
                 }
-                if told.insert(push.service.clone()) {
-                    tracing::warn!(service = %push.service, %too_large, "not pushed over UDP; subscribers poll");
+                if told.insert(info.service.clone()) {
+                    tracing::warn!(service = %info.service, %too_large, "not pushed over UDP; subscribers poll");
                 }
                 return "too_large";
             }

@@ -36,11 +36,7 @@ pub(crate) use ownership::LONGEST_LEASE_MILLIS;
 pub(crate) use ownership::{LeaseAction, lease};
 
 use crate::{
-    engine::{
-        membership::Members,
-        registry::Registry,
-        task::{DelayedTasks, Task},
-    },
+    engine::{membership::Members, registry::Registry, task::DelayedTasks},
     model::{Cause, ClientId, Incarnation, PublicationId, PublicationState, SteadyTime, Tick, Version, limits},
 };
 use handover::DetachingClient;
@@ -105,8 +101,6 @@ impl From<Cause> for Tombstone {
         Self { cause: Some(cause), successor: None }
     }
 }
-
-impl Task for Tombstone {}
 
 /// The versions and owners of all publications.
 #[derive(Debug)]

@@ -10,7 +10,6 @@ use crate::{
         },
         membership::{Cluster, Members, Transition},
         registry::Registry,
-        task::Task,
     },
     model::{Attributes, Cause, Millis, PublicationId, PublicationState, Tick, Version, limits},
     wire::peer::Phase,
@@ -51,8 +50,6 @@ pub(super) struct Lease {
     /// By how much it was extended, because the client may be at a member that this node does not hear.
     extended: Millis,
 }
-
-impl Task for Lease {}
 
 /// What the caller of [`Distro::expire`] must do.
 #[derive(Clone, Debug, PartialEq, Eq)]

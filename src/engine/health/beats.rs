@@ -11,7 +11,7 @@ mod beats_test;
 use crate::{
     engine::{
         registry::{ClientNo, Registry, ServiceNo, SharedPublisher},
-        task::{DelayedTasks, Task},
+        task::DelayedTasks,
     },
     model::{HeartBeat, Instance, Millis, Tick, limits},
 };
@@ -47,8 +47,6 @@ struct BeatState {
     /// The epoch in which it was last registered here. None if it came from another node.
     registered: Option<u32>,
 }
-
-impl Task for BeatState {}
 
 /// The heartbeats of a node.
 #[derive(Debug, Default)]

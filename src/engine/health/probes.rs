@@ -15,7 +15,7 @@ use crate::{
     engine::{
         membership::{Cluster, Peer},
         registry::{ClientNo, Registry, ServiceNo},
-        task::{DelayedTasks, Task},
+        task::DelayedTasks,
     },
     model::{ClientId, Instance, Millis, Probe, ProbePace, ProbeResult, ServiceKey, Switches, Tick, limits},
     wire::peer::{MemberState, Phase},
@@ -106,8 +106,6 @@ struct OwnProbes {
     /// The probe that has no result yet, and when its result is lost.
     running: Option<(u64, Tick)>,
 }
-
-impl Task for ProbedInstance {}
 
 impl ProbedInstance {
     /// When to look at the instance again: when it is to be probed, or earlier because its interval may change.

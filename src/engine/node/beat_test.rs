@@ -96,7 +96,7 @@ impl Scene {
         while let Some(due) = self.node.next_deadline().filter(|due| *due <= Tick(at)) {
             self.jump(due.0.max(self.now.tick.0));
             for push in self.poll() {
-                let hosts = String::from_utf8(push.list.hosts.to_vec()).expect("JSON is UTF-8");
+                let hosts = String::from_utf8(push.listed().list.hosts.to_vec()).expect("JSON is UTF-8");
                 let count = |healthy: &str| hosts.matches(healthy).count();
                 pushed.push((self.now.tick.0, count(r#""healthy":true"#), count(r#""healthy":false"#)));
             }

@@ -6,7 +6,10 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::{
-    engine::{push::ConfigPush, state_machine::StandaloneMachine},
+    engine::{
+        push::{Push, PushContent},
+        state_machine::StandaloneMachine,
+    },
     model::{Attributes, ChangedBy, Config, ConfigKey, ConfigOperation, Proposal},
 };
 
@@ -19,6 +22,12 @@ fn key(config: usize) -> ConfigKey {
 
 fn client(number: usize) -> ClientId {
     format!("c{number}").as_str().into()
+}
+
+/// The config and the namespace in a push.
+fn told(push: &Push) -> (&ConfigKey, &str) {
+    let PushContent::Config { key, namespace } = &push.content else { panic!("{push:?}") };
+    (key, namespace)
 }
 
 struct Scene {
@@ -64,17 +73,17 @@ impl Scene {
     }
 
     /// Lets time pass until the next deadline, and returns the pushes.
-    fn poll(&mut self) -> Option<Vec<ConfigPush>> {
+    fn poll(&mut self) -> Option<Vec<Push>> {
         let due = self.node.next_deadline()?;
         self.now.tick = self.now.tick.max(due);
         let mut outputs = Vec::new();
         self.node.poll(self.now, &mut outputs);
         self.node.assert_invariants();
-        let push = |output| if let Output::ConfigPush(push) = output { Some(push) } else { None };
+        let push = |output| if let Output::Push(push) = output { Some(push) } else { None };
         Some(outputs.into_iter().filter_map(push).collect())
     }
 
-    fn ack(&mut self, push: &ConfigPush, success: bool) {
+    fn ack(&mut self, push: &Push, success: bool) {
         self.handle(Input::Acked { client: push.client.clone(), push: Some(push.number), success });
     }
 }
@@ -90,7 +99,7 @@ fn a_change_is_pushed_at_once_with_the_namespace_as_the_client_wrote_it() {
     for (config, namespace) in [(0, ""), (1, "public")] {
         scene.change(config, false);
         let pushes = scene.poll().expect("due");
-        assert_eq!((pushes.len(), &*pushes[0].key, pushes[0].namespace.as_str()), (1, &key(config), namespace));
+        assert_eq!(pushes.iter().map(told).collect::<Vec<_>>(), [(&key(config), namespace)]);
         scene.ack(&pushes[0], true);
     }
     scene.change(2, false);
@@ -113,6 +122,20 @@ fn a_client_that_never_acks_is_not_told_for_ever() {
         assert!(pushes < 20, "it ends");
     }
     assert!((3..10).contains(&pushes), "{pushes} pushes");
+}
+
+#[test]
+fn a_change_during_a_push_is_told_however_often_the_client_has_refused() {
+    let mut scene = Scene::new();
+    scene.listen(0, 0);
+    scene.change(0, false);
+    for _ in 0..10 {
+        let push = std::iter::from_fn(|| scene.poll()).flatten().next().expect("the last change is pushed");
+        scene.now.tick = scene.now.tick + 1_000;
+        scene.change(0, false);
+        assert!(scene.poll().expect("due").is_empty(), "it waits for the ack");
+        scene.ack(&push, false);
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -145,9 +168,9 @@ proptest! {
         let mut seen: BTreeMap<(usize, usize), Option<String>> = BTreeMap::new();
         // After six refusals in a row the node gives up.
         let mut refusals = 0;
-        let read = |scene: &mut Scene, seen: &mut BTreeMap<_, _>, push: &ConfigPush| {
+        let read = |scene: &mut Scene, seen: &mut BTreeMap<_, _>, push: &Push| {
             let number: usize = push.client.as_str()[1..].parse().expect("a number");
-            let config: usize = push.key.id[1..].parse().expect("a number");
+            let config: usize = told(push).0.id[1..].parse().expect("a number");
             if let Some(text) = seen.get_mut(&(number, config)) {
                 *text = scene.text(config);
             }

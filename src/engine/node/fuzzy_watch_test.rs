@@ -11,7 +11,7 @@ use super::*;
 use crate::{
     engine::{
         acl::Visibility,
-        push::{FuzzyPush, FuzzyUpdate},
+        push::{FuzzyUpdate, Push, PushContent},
     },
     model::{
         Attributes, CommittedChange, CommittedValue, Instance, NamePattern, Permission, Published, RegistryError,
@@ -42,6 +42,11 @@ struct Scene {
     node: Node,
     now: Now,
     seen: BTreeMap<ClientId, Seen>,
+}
+
+fn news(push: &Push) -> &FuzzyUpdate {
+    let PushContent::Names(news) = &push.content else { panic!("{push:?}") };
+    news
 }
 
 impl Scene {
@@ -87,20 +92,20 @@ impl Scene {
     }
 
     /// Lets time pass until the next deadline, and returns what clients are told.
-    fn poll(&mut self) -> Option<Vec<FuzzyPush>> {
+    fn poll(&mut self) -> Option<Vec<Push>> {
         let due = self.node.next_deadline()?;
         self.now.tick = self.now.tick.max(due);
         let mut outputs = Vec::new();
         self.node.poll_and_encode(self.now, &mut outputs);
         self.node.assert_invariants();
-        let push = |output| if let Output::FuzzyPush(push) = output { Some(push) } else { None };
+        let push = |output| if let Output::Push(push) = output { Some(push) } else { None };
         Some(outputs.into_iter().filter_map(push).collect())
     }
 
     /// The client learns from a push, and answers it.
-    fn take(&mut self, push: &FuzzyPush) {
+    fn take(&mut self, push: &Push) {
         if let Some(seen) = self.seen.get_mut(&push.client) {
-            match &push.news {
+            match news(push) {
                 FuzzyUpdate::Exist { pattern, names: services, .. } => {
                     assert!(services.len() <= 10, "as many as in Nacos");
                     if let Some(seen) = seen.get_mut(pattern) {
@@ -122,12 +127,12 @@ impl Scene {
         self.ack(push, true);
     }
 
-    fn ack(&mut self, push: &FuzzyPush, success: bool) {
+    fn ack(&mut self, push: &Push, success: bool) {
         self.handle(Input::Acked { client: push.client.clone(), push: Some(push.number), success });
     }
 
     /// Until nothing is due. Returns all that clients were told.
-    fn settle(&mut self) -> Vec<FuzzyPush> {
+    fn settle(&mut self) -> Vec<Push> {
         let mut all = Vec::new();
         while let Some(pushes) = self.poll() {
             pushes.iter().for_each(|push| self.take(push));
@@ -148,7 +153,7 @@ fn the_end_comes_after_all_services_are_acknowledged() {
     }
     let batches: Vec<_> = pushes
         .iter()
-        .map(|push| match &push.news {
+        .map(|push| match news(push) {
             FuzzyUpdate::Exist { names: services, initial: true, batch, .. } => (services.len(), *batch),
             other => panic!("{other:?}"),
         })
@@ -157,7 +162,7 @@ fn the_end_comes_after_all_services_are_acknowledged() {
     pushes[1..].iter().for_each(|push| scene.take(push));
     scene.ack(&pushes[0], false);
     let rest = scene.settle();
-    let kinds = rest.iter().map(|push| match &push.news {
+    let kinds = rest.iter().map(|push| match news(push) {
         FuzzyUpdate::Exist { names: services, .. } => services.len(),
         FuzzyUpdate::Complete(_) => 0,
         FuzzyUpdate::Changed { .. } => panic!("nothing changed"),

@@ -255,8 +255,8 @@ impl World {
 
     fn pushed(&mut self, push: Push) {
         let client = (0..CLIENTS).find(|client| id(*client) == push.client).expect("one of ours");
-        let service = (0..SERVICES).find(|service| key(*service) == *push.service).expect("one of ours");
-        let filter = FILTERS.iter().position(|filter| *filter == push.clusters).expect("one of ours");
+        let service = (0..SERVICES).find(|service| key(*service) == *push.listed().service).expect("one of ours");
+        let filter = FILTERS.iter().position(|filter| *filter == push.listed().clusters).expect("one of ours");
         self.show(service, filter, false, &seen(&push));
         if let Some(before) = push.supersedes {
             assert_eq!(self.pushes.get(&before), Some(&(client, service)), "of the same subscription");
@@ -268,7 +268,7 @@ impl World {
             Some(filter),
             "nobody is pushed what it does not want"
         );
-        subscriber.sent(service, filter, push.list.stamp);
+        subscriber.sent(service, filter, push.listed().list.stamp);
         // A slow connection: what is superseded never leaves.
         if client.is_multiple_of(2) {
             subscriber.holds.retain(|(held, ..)| Some(held.number) != push.supersedes);
@@ -466,7 +466,7 @@ fn text(hosts: &[u8]) -> String {
 }
 
 fn seen(push: &Push) -> ReadList {
-    (push.list.stamp, text(&push.list.hosts), push.list.protected)
+    (push.listed().list.stamp, text(&push.listed().list.hosts), push.listed().list.protected)
 }
 
 fn run(steps: &[Step]) -> String {

@@ -157,7 +157,7 @@ fn text(list: &EncodedList) -> (Millis, String) {
 }
 
 fn seen(push: &Push) -> (Millis, String) {
-    text(&push.list)
+    text(push.listed().list)
 }
 
 #[test]
@@ -167,9 +167,9 @@ fn stamps_of_a_subscription_grow_over_answers_and_pushes() {
     for port in 1..20 {
         stamps.push(scene.subscribe("b", "s").0);
         scene.register("a", "s", &[port]);
-        stamps.extend(scene.poll().iter().map(|push| push.list.stamp));
+        stamps.extend(scene.poll().iter().map(|push| push.listed().list.stamp));
         if port % 5 == 0 {
-            stamps.extend(scene.pass(200).iter().map(|push| push.list.stamp));
+            stamps.extend(scene.pass(200).iter().map(|push| push.listed().list.stamp));
         }
     }
     assert!(stamps.len() > 25 && stamps.is_sorted_by(|a, b| a < b), "{stamps:?}");
@@ -237,7 +237,7 @@ fn a_restart_repeats_no_stamp_even_when_the_clock_was_set_back() {
     again.register("a", "s", &[1]);
     let first = again.subscribe("b", "s").0;
     assert!(first > last);
-    assert!(again.pass(100).iter().all(|push| push.list.stamp > first));
+    assert!(again.pass(100).iter().all(|push| push.listed().list.stamp > first));
 }
 
 #[test]
@@ -389,7 +389,7 @@ fn storm(settings: NodeSettings, spread: Millis, subscribers: u64) -> Cost {
                 cost.first = scene.tick.since(start);
             }
             cost.last = scene.tick.since(start).saturating_sub(spread);
-            cost.bytes += push.list.hosts.len();
+            cost.bytes += push.listed().list.hosts.len();
             cost.pushes += 1;
             acks.push_back((scene.tick + 2, push.client, push.number));
         }
@@ -431,7 +431,7 @@ fn pushes_wait_while_they_are_switched_off_and_lists_do_not() {
     scene.propose(Proposal::Switch(switch("pushEnabled", true)));
     let pushes = scene.pass(0);
     assert_eq!(pushes.len(), 1, "only the newest");
-    assert_eq!(pushes[0].list.hosts, shown.as_bytes());
+    assert_eq!(pushes[0].listed().list.hosts, shown.as_bytes());
 }
 
 #[test]
@@ -442,7 +442,7 @@ fn lists_say_how_long_they_may_be_used() {
     scene.propose(Proposal::Switch(switch("defaultPushCacheMillis", 20_000)));
     scene.register("p", "a", &[1]);
     let view = scene.node.seen(scene.now(), &key("a"));
-    assert_eq!((view.cache, scene.pass(1_000)[0].list.cache), (20_000, 20_000));
+    assert_eq!((view.cache, scene.pass(1_000)[0].listed().list.cache), (20_000, 20_000));
 }
 
 #[test]

@@ -8,7 +8,7 @@ use crate::{
         health::ScheduledProbe,
         membership::Peer,
         node::ListSnapshot,
-        push::{ConfigPush, EncodeTask, FuzzyPush, LargeList, Push},
+        push::{EncodeTask, LargeList, Push},
         registry::{ClientNo, ServiceNo, Subscription},
     },
     model::{CommittedKey, ConfigKey, InstanceHealth, Millis, NodeId, Proposal, PublicationState, ServiceKey, Tick},
@@ -73,21 +73,20 @@ pub enum Beat {
 }
 
 /// What the runtime must do for a node. If it fails, the node hears of it by an input or not at all.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, derive_more::From)]
 pub enum Output {
     /// Pass this to [`Reader::encode`](crate::engine::node::Reader::encode) without the lock, and its result to the node.
+    #[from]
     Encode(EncodeTask),
-    /// Send this list to a subscriber.
+    /// Send this to a client.
+    #[from]
     Push(Push),
-    /// Tell a listener that a config changed.
-    ConfigPush(ConfigPush),
-    /// Send a fuzzy watch notification.
-    FuzzyPush(FuzzyPush),
     /// Readers may see a service differently. Only while somebody watches services.
     ServiceChanged(Arc<ServiceKey>),
     /// A config was changed or removed. Requests over HTTP may wait for that.
     ConfigChanged(ConfigKey),
     /// Tell the operator that this list is too long for some subscribers, or soon will be.
+    #[from]
     LargeList(LargeList),
     /// Probe an instance, and report the result with [`Input::Probed`](crate::engine::node::Input::Probed).
     Probe(Box<ScheduledProbe>),
@@ -105,34 +104,4 @@ pub enum Output {
     Loaded,
     /// All members that can be reached know that this node leaves.
     Left,
-}
-
-impl From<EncodeTask> for Output {
-    fn from(task: EncodeTask) -> Self {
-        Self::Encode(task)
-    }
-}
-
-impl From<Push> for Output {
-    fn from(push: Push) -> Self {
-        Self::Push(push)
-    }
-}
-
-impl From<ConfigPush> for Output {
-    fn from(push: ConfigPush) -> Self {
-        Self::ConfigPush(push)
-    }
-}
-
-impl From<FuzzyPush> for Output {
-    fn from(push: FuzzyPush) -> Self {
-        Self::FuzzyPush(push)
-    }
-}
-
-impl From<LargeList> for Output {
-    fn from(list: LargeList) -> Self {
-        Self::LargeList(list)
-    }
 }

@@ -115,7 +115,7 @@ fn the_first_poll_is_answered_and_pushed_once_and_later_ones_are_answered() {
     assert_eq!(view.count, 1);
     let left = scene.until(5_000);
     assert_eq!(times(&left), [WINDOW]);
-    assert!(left[0].1.list.stamp > view.stamp && left[0].1.list.hosts == view.hosts);
+    assert!(left[0].1.listed().list.stamp > view.stamp && left[0].1.listed().list.hosts == view.hosts);
     for at in 1..5 {
         assert_eq!(scene.polls(A, "s", "").hosts, view.hosts);
         assert_eq!(times(&scene.until(5_000 + at * 10_000)), [0; 0]);
@@ -127,7 +127,7 @@ fn a_service_that_nobody_publishes_is_pushed_empty() {
     let mut scene = Scene::new();
     assert_eq!(scene.polls(A, "s", "").hosts, "[]");
     let left = scene.until(5_000);
-    assert_eq!((left.len(), &left[0].1.list.hosts[..]), (1, &b"[]"[..]));
+    assert_eq!((left.len(), &left[0].1.listed().list.hosts[..]), (1, &b"[]"[..]));
     scene.register("s", instance(1, "c1"));
     assert_eq!(times(&scene.until(6_000)), [5_000], "at once");
 }
@@ -178,7 +178,7 @@ fn another_filter_takes_the_place_of_the_old_one_without_a_push() {
     assert_eq!(times(&scene.until(5_000)), [0; 0]);
     scene.register("s", instance(3, "c2"));
     let left = scene.until(10_000);
-    assert_eq!((left.len(), left[0].1.clusters.as_str()), (1, "c1,c2"));
+    assert_eq!((left.len(), left[0].1.listed().clusters), (1, "c1,c2"));
     assert_eq!(scene.size(), (4, 1));
 }
 
@@ -191,7 +191,7 @@ fn healthy_ones_only_is_for_the_answer() {
     let view = scene.node.listed(scene.now, reply);
     assert_eq!(view.count, 0);
     let left = scene.until(1_000);
-    assert!(left[0].1.list.stamp > view.stamp && left[0].1.list.hosts != "[]");
+    assert!(left[0].1.listed().list.stamp > view.stamp && left[0].1.listed().list.hosts != "[]");
 }
 
 #[test]
@@ -275,8 +275,8 @@ proptest! {
                 Step::Pass(millis) => {
                     let left = scene.until(scene.now.tick.0 + millis);
                     for (at, push) in left {
-                        let (last, clusters) = model[&(push.client, ServiceKey::clone(&push.service))];
-                        prop_assert!(at < last + limits::POLLED_MILLIS && push.clusters == clusters);
+                        let (last, clusters) = model[&(push.client.clone(), ServiceKey::clone(push.listed().service))];
+                        prop_assert!(at < last + limits::POLLED_MILLIS && push.listed().clusters == clusters);
                     }
                 }
             }

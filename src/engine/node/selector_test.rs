@@ -71,7 +71,7 @@ impl Scene {
             for output in outputs {
                 let Output::Push(push) = output else { continue };
                 if push.client.as_str() == client {
-                    last = Some(ports(&push.list.hosts));
+                    last = Some(ports(&push.listed().list.hosts));
                 }
                 self.handle(Input::Acked { client: push.client, push: Some(push.number), success: true });
             }

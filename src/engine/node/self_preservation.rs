@@ -4,10 +4,7 @@
 //! connections. What it holds back may go after `limits::SELF_PRESERVATION_MILLIS`.
 
 use crate::{
-    engine::{
-        registry::ServiceNo,
-        task::{DelayedTasks, Task},
-    },
+    engine::{registry::ServiceNo, task::DelayedTasks},
     model::{Tick, limits},
 };
 
@@ -33,8 +30,6 @@ struct Window {
     /// When self-preservation held something back for the first time and for the last time.
     held: Option<(Tick, Tick)>,
 }
-
-impl Task for Window {}
 
 impl Window {
     /// A window in which something is held back goes on until nobody has asked for as long as a window lasts.

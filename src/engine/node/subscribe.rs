@@ -7,7 +7,7 @@ use crate::{
         node::{ListSnapshot, Node, NodeError, Reply},
         registry::{ClientNo, Selection, ServiceNo, Subscriber},
     },
-    model::{Attributes, Cause, ClientId, ClusterFilter, HybridTime, Now, ServiceKey, limits},
+    model::{Attributes, Cause, ClientId, ClusterFilter, HybridTime, Now, ServiceKey},
 };
 
 impl Node {
@@ -57,7 +57,7 @@ impl Node {
     /// Some of the subscribers that have not acknowledged a change yet.
     pub(super) fn unacked(&self, service: &ServiceKey, before: HybridTime, after: Option<ClientNo>) -> Reply {
         let Some(service) = self.registry.find(service) else { return Reply::Unacked(Vec::new(), None) };
-        let (late, next) = self.push.unacked(service, before, after, limits::PUSHES_PER_POLL);
+        let (late, next) = self.push.unacked(service, before, after);
         let subscription = |(client, since)| Some((self.registry.subscriber(service, client)?, since));
         Reply::Unacked(late.into_iter().filter_map(subscription).collect(), next)
     }

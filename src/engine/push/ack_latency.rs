@@ -39,7 +39,8 @@ struct UnackedService {
 #[derive(Debug, Default)]
 pub(super) struct UnackedServices {
     all: BTreeMap<ServiceNo, UnackedService>,
-    events: Vec<(ServiceNo, EventKind)>,
+    /// For the flight recorder.
+    pub(super) events: Vec<(ServiceNo, EventKind)>,
 }
 
 impl UnackedServices {
@@ -99,11 +100,6 @@ impl UnackedServices {
     pub(super) fn forget(&mut self, service: ServiceNo) {
         self.all.remove(&service);
         self.events.retain(|(of, _)| *of != service);
-    }
-
-    /// The events since the last call.
-    pub(super) fn take(&mut self) -> Vec<(ServiceNo, EventKind)> {
-        std::mem::take(&mut self.events)
     }
 
     /// Panics unless all who are awaited subscribe, and are counted.

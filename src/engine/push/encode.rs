@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use crate::{
     engine::{
-        push::{LargeList, Push, PushEngine, PushNo, PushTask, ack_latency::Receipt, pace::Burst},
+        push::{LargeList, Push, PushContent, PushEngine, PushNo, PushTask, ack_latency::Receipt, pace::Burst},
         registry::{
             ClientNo, EncodedHosts, ListTooLongError, Registry, Selection, Service, ServiceNo, ServiceView,
             Subscription, Topic, Views,
@@ -132,7 +132,7 @@ impl PushEngine {
             }
             let is_same = registry.subscriber(service, client).is_some_and(|now| Arc::ptr_eq(&now, subscription));
             let Some(list) = pushes.lists.get(place).filter(|_| is_same && self.enabled) else {
-                self.marks.add(PushTask::Subscriber(topic, client), pushes.burst, now.tick);
+                self.mark(PushTask::Subscriber(topic, client), pushes.burst, now.tick);
                 if !registry.client(client).id.is_address() {
                     self.late.note(service, client, Receipt::Awaited);
                 }
@@ -156,7 +156,9 @@ impl PushEngine {
             let list =
                 crate::wire::EncodedList { hosts: crate::engine::failpoints::hosts(&service, list.hosts), ..list };
             let (client, clusters) = (subscription.client.id.clone(), subscription.subscriber.clusters.clone());
-            out.push(Push { client, number, supersedes, service, clusters, list }.into());
+            out.push(
+                Push { client, number, supersedes, content: PushContent::List { service, clusters, list } }.into(),
+            );
         }
         // One warning names all subscribers.
         let fan_out = self.fan_outs.get_mut(&topic);
@@ -180,7 +182,7 @@ impl PushEngine {
         let bytes = list.as_ref().map_or_else(|long| long.bytes, |list| list.hosts.len());
         let mut readable = list.as_ref().ok();
         if let Some((pace, _)) = self.paces.get_mut(&Topic::Service(service)).zip(readable) {
-            pace.made(bytes);
+            pace.longest = pace.longest.max(bytes);
         }
         // Over UDP nobody is sent long lists anyway.
         if !subscription.client.id.is_address() {
@@ -209,9 +211,9 @@ impl PushEngine {
             return None;
         }
         // The ack of a UDP push may never come: news overtake it, and nobody knows whether it arrived.
-        if let Some(overtaken) = delivery.in_flight.take() {
-            self.flights.end_in_flight(topic, client, overtaken.number);
+        if delivery.in_flight.is_some() {
             delivery.forget_content();
+            self.end_in_flight(topic, client);
         }
         let numbers = self.send(now, (topic, client), (list.fingerprint, pushes.source.view.revision), pushes.burst)?;
         self.counts.empty += u64::from(list.count == 0);

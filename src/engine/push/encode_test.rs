@@ -25,7 +25,7 @@ fn a_service_that_changes_during_each_encoding_is_pushed() {
         assert!(scene.tasks().is_empty(), "one push to all at a time");
         let push = only(scene.answer(task));
         assert_eq!(ports(&push), [u64::from(port)]);
-        assert!(std::mem::replace(&mut stamp, push.list.stamp) < push.list.stamp);
+        assert!(std::mem::replace(&mut stamp, push.listed().list.stamp) < push.listed().list.stamp);
         scene.ack("b", Some(push.number), true);
     }
     assert_eq!(ports(&only(scene.acknowledge_all(1_000))), [5]);
@@ -63,7 +63,7 @@ fn lists_of_a_removed_service_do_not_reach_the_one_with_its_number() {
     scene.unsubscribe("b", "s");
     scene.subscribe("b", "t", "");
     assert!(scene.answer(task).is_empty());
-    assert_eq!(only(scene.acknowledge_all(1_000)).service.name, "t");
+    assert_eq!(only(scene.acknowledge_all(1_000)).listed().service.name, "t");
 }
 
 #[test]
@@ -94,7 +94,7 @@ fn a_long_list_goes_to_a_few_subscribers_at_a_time_and_other_services_do_not_wai
     let mut services = Vec::new();
     while services.len() < 31 - first {
         scene.now = scene.now + 1;
-        services.extend(scene.poll().into_iter().map(|push| push.service.name.clone()));
+        services.extend(scene.poll().into_iter().map(|push| push.listed().service.name.clone()));
     }
     assert!(services.iter().position(|name| name == "small").is_some_and(|place| place < 10), "{services:?}");
 }
@@ -112,10 +112,10 @@ fn the_subscribers_of_a_fan_out_share_one_list_while_the_service_changes() {
         assert!(scene.tasks().is_empty(), "one task at a time");
         pushes.extend(scene.answer(task));
     }
-    assert!(pushes.iter().all(|push| push.list.hosts.as_ptr() == pushes[0].list.hosts.as_ptr()));
+    assert!(pushes.iter().all(|push| push.listed().list.hosts.as_ptr() == pushes[0].listed().list.hosts.as_ptr()));
     for push in pushes {
         scene.ack(push.client.as_str(), Some(push.number), true);
     }
     let later = scene.acknowledge_all(10_000);
-    assert!(later.len() == 20 && later.iter().all(|push| push.list.count == 2_001));
+    assert!(later.len() == 20 && later.iter().all(|push| push.listed().list.count == 2_001));
 }

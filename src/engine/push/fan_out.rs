@@ -58,18 +58,19 @@ impl PushEngine {
         let pace = self.paces.get(&topic);
         let bytes = match topic {
             Topic::Service(service) => {
-                (registry.instances(service) * HOST_BYTES).max(pace.map_or(0, PushPace::longest))
+                (registry.instances(service) * HOST_BYTES).max(pace.map_or(0, |pace| pace.longest))
             }
             Topic::Config(_) => CONFIG_PUSH_BYTES,
         };
         let cost = (bytes * registry.count_subscribers(topic)) as u64;
         if let Some(later) = pace.and_then(|pace| pace.postpone(now, burst, cost, &self.settings)) {
-            self.marks.add(PushTask::All(topic), burst, later);
+            self.mark(PushTask::All(topic), burst, later);
             return None;
         }
         self.paces.insert(topic, PushPace::after(now, cost, &self.settings));
         if let Topic::Service(service) = topic {
-            self.large.begin(service);
+            // The new list may be shorter.
+            self.large.services.remove(&service);
             self.late.begin(service, registry.revision_of(service));
         }
         let fan_out = FanOut { weight: 1 + bytes / PUSH_BYTES, ..FanOut::default() };
@@ -80,13 +81,13 @@ impl PushEngine {
     pub(super) fn end_turn(&mut self, now: Tick, topic: Topic, burst: Burst, recipients: Recipients) {
         match recipients {
             Recipients::One => {}
-            Recipients::Next => self.marks.add(PushTask::All(topic), burst, now),
+            Recipients::Next => self.mark(PushTask::All(topic), burst, now),
             Recipients::Last => {
                 if let Topic::Service(service) = topic {
                     self.late.end(service);
                 }
                 if let Some(later) = self.fan_outs.remove(&topic).and_then(|fan_out| fan_out.later) {
-                    self.marks.add(PushTask::All(topic), later, self.due(now, topic));
+                    self.mark(PushTask::All(topic), later, self.due(now, topic));
                 }
             }
         }

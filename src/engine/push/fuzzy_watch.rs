@@ -14,7 +14,7 @@ use crate::{
         acl::{AccessRules, Visibility},
         configs::Configs,
         push::{
-            FuzzyPush, PushNo, PushSettings,
+            Push, PushContent, PushNo, PushSettings,
             fuzzy_watcher::{ClientKnowledge, FuzzyWatcher},
             name_log::NameLog,
         },
@@ -25,11 +25,11 @@ use crate::{
 };
 
 /// All fuzzy watchers, and their pending notifications.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct FuzzyWatches {
     settings: PushSettings,
     /// Who watches each pattern.
-    patterns: BTreeMap<Arc<NamePattern>, BTreeSet<ClientNo>>,
+    watches: BTreeSet<(Arc<NamePattern>, ClientNo)>,
     /// Who watched each pattern first, and how many patterns each of them has added in this way.
     owners: BTreeMap<Arc<NamePattern>, Visibility>,
     owned: BTreeMap<Visibility, usize>,
@@ -38,17 +38,10 @@ pub(crate) struct FuzzyWatches {
     log: NameLog,
     /// The last change in the log for which all clients were woken.
     woken: u64,
-    waking: Option<WakeRound>,
+    /// A pass over the watches in progress: the last change when it began, and the last watch that it has passed.
+    waking: Option<(u64, (Arc<NamePattern>, ClientNo))>,
     /// Clients that have something to hear, or to answer.
     due: DelayedTasks<ClientNo, ()>,
-}
-
-/// Clients are being woken because of the changes until this one.
-#[derive(Debug)]
-struct WakeRound {
-    until: u64,
-    /// The pattern to go on with, and its last client that was woken.
-    at: Option<(Arc<NamePattern>, Option<ClientNo>)>,
 }
 
 /// Names that are compared with a pattern in the time of one push.
@@ -79,22 +72,7 @@ impl WatchedSource<'_> {
 impl FuzzyWatches {
     /// Without watchers.
     pub(crate) fn new(settings: PushSettings) -> Self {
-        Self {
-            owners: BTreeMap::new(),
-            owned: BTreeMap::new(),
-            settings,
-            patterns: BTreeMap::new(),
-            watchers: BTreeMap::new(),
-            log: NameLog::default(),
-            woken: 0,
-            waking: None,
-            due: DelayedTasks::default(),
-        }
-    }
-
-    /// How many pairs of a client and a pattern there are.
-    pub(crate) fn count(&self) -> usize {
-        self.watchers.values().map(|watcher| watcher.patterns.len()).sum()
+        Self { settings, ..Self::default() }
     }
 
     /// A client watches a pattern from now on. It then hears of the names that [`FuzzyWatches::differ`] names. An `initial`
@@ -110,9 +88,9 @@ impl FuzzyWatches {
         let is_new = own.is_none_or(|own| !own.contains_key(pattern));
         // A user gets three quarters of what the others leave.
         let has_share =
-            self.owned.get(&visibility).copied().unwrap_or_default() >= 3 * (limits::PATTERNS - self.patterns.len());
+            self.owned.get(&visibility).copied().unwrap_or_default() >= 3 * (limits::PATTERNS - self.owners.len());
         let is_full = own.is_some_and(|own| own.len() >= limits::PATTERNS_PER_CLIENT)
-            || (has_share && !self.patterns.contains_key(pattern));
+            || (has_share && !self.owners.contains_key(pattern));
         if is_new && is_full {
             return Err(RegistryError::TooManyPatterns);
         }
@@ -120,7 +98,7 @@ impl FuzzyWatches {
             *self.owned.entry(visibility.clone()).or_default() += 1;
             visibility.clone()
         });
-        self.patterns.entry(pattern.clone()).or_default().insert(client);
+        self.watches.insert((pattern.clone(), client));
         let watcher = self.watchers.entry(client).or_insert_with(|| FuzzyWatcher::new(self.log.last()));
         watcher.visibility = visibility;
         watcher.ask(pattern, initial, &self.log);
@@ -144,7 +122,7 @@ impl FuzzyWatches {
     }
 
     /// Cancels a fuzzy watch.
-    pub(crate) fn cancel(&mut self, client: ClientNo, pattern: &NamePattern) {
+    pub(crate) fn cancel(&mut self, client: ClientNo, pattern: &Arc<NamePattern>) {
         let Some(watcher) = self.watchers.get_mut(&client) else { return };
         if watcher.patterns.remove(pattern).is_none() {
             return;
@@ -153,36 +131,29 @@ impl FuzzyWatches {
             self.watchers.remove(&client);
             self.due.remove(client);
         }
-        self.forget_pattern(client, pattern);
-    }
-
-    /// A client is gone.
-    pub(crate) fn forget(&mut self, client: ClientNo) {
-        let Some(watcher) = self.watchers.remove(&client) else { return };
-        self.due.remove(client);
-        watcher.patterns.keys().for_each(|pattern| self.forget_pattern(client, pattern));
-    }
-
-    fn forget_pattern(&mut self, client: ClientNo, pattern: &NamePattern) {
-        let clients = self.patterns.get_mut(pattern).expect("a watched pattern is known");
-        clients.remove(&client);
-        if clients.is_empty() {
-            self.patterns.remove(pattern);
+        self.watches.remove(&(pattern.clone(), client));
+        if self.watches.range((pattern.clone(), ClientNo::FIRST)..).next().is_none_or(|(next, _)| next != pattern) {
             let owner = self.owners.remove(pattern).expect("a pattern has an owner");
             if let Some(owned @ 2..) = self.owned.remove(&owner) {
                 self.owned.insert(owner, owned - 1);
             }
         }
-        if self.patterns.is_empty() {
-            self.log.clear();
-            (self.woken, self.waking) = (self.log.last(), None);
+        if self.watches.is_empty() {
+            *self = Self::new(self.settings);
+        }
+    }
+
+    /// A client is gone.
+    pub(crate) fn forget(&mut self, client: ClientNo) {
+        while let Some(pattern) = self.watchers.get(&client).and_then(|one| one.patterns.keys().next().cloned()) {
+            self.cancel(client, &pattern);
         }
     }
 
     /// A name appeared or disappeared.
     pub(crate) fn changed(&mut self, name: impl FnOnce() -> WatchedName) {
-        if !self.patterns.is_empty() {
-            self.log.add(&name());
+        if !self.watches.is_empty() {
+            self.log.add(name());
         }
     }
 
@@ -202,7 +173,7 @@ impl FuzzyWatches {
     }
 
     /// Makes the messages that are due, some at a time.
-    pub(crate) fn poll<O: From<FuzzyPush>>(
+    pub(crate) fn poll<O: From<Push>>(
         &mut self,
         now: Tick,
         watched: WatchedSource<'_>,
@@ -210,7 +181,9 @@ impl FuzzyWatches {
         out: &mut Vec<O>,
     ) {
         let mut cost = 0;
-        while cost < limits::PUSHES_PER_POLL && self.wake_some(now, &mut cost) {}
+        while cost < limits::PUSHES_PER_POLL && self.woken < self.log.last() {
+            self.wake_some(now, &mut cost);
+        }
         while cost < limits::PUSHES_PER_POLL
             && let Some((client, ())) = self.due.pop_due(now)
         {
@@ -220,9 +193,9 @@ impl FuzzyWatches {
             let visibility = watcher.visibility.clone();
             let known = |name: &WatchedName| watched.known(&visibility, name);
             while let Some(news) = watcher.next(now, &self.log, known, &mut cost) {
-                let number = number();
-                watcher.mark_in_flight(now, number, news.clone());
-                out.push(FuzzyPush { client: watched.registry.client(client).id.clone(), number, news }.into());
+                let (client, number) = (watched.registry.client(client).id.clone(), number());
+                watcher.sent.insert(number, (now, news.clone()));
+                out.push(Push { client, number, supersedes: None, content: PushContent::Names(news) }.into());
             }
             if let Some(due) = watcher.due(now, &self.log, &self.settings) {
                 self.due.add(client, (), due);
@@ -231,49 +204,32 @@ impl FuzzyWatches {
         steps::count(cost);
     }
 
-    /// Wakes some of the clients that have to hear of a change. Returns false if there is nobody to wake.
-    fn wake_some(&mut self, now: Tick, cost: &mut usize) -> bool {
-        let waking = self.waking.take().or_else(|| {
-            let is_news = self.woken < self.log.last();
-            is_news.then(|| WakeRound { until: self.log.last(), at: None })
-        });
-        let Some(WakeRound { until, at }) = waking else { return false };
-        let from = at.as_ref().map_or(Bound::Unbounded, |(pattern, _)| Bound::Included(pattern.clone()));
-        let mut after = at;
-        for (pattern, clients) in self.patterns.range::<Arc<NamePattern>, _>((from, Bound::Unbounded)) {
-            if *cost >= limits::PUSHES_PER_POLL {
-                self.waking = Some(WakeRound { until, at: after.or_else(|| Some((pattern.clone(), None))) });
-                return true;
-            }
-            let mut compared = 0;
-            let mut names = self.log.between(self.woken, until).inspect(|_| compared += 1);
-            let is_affected = names.any(|name| pattern.matches(name));
-            *cost += 1 + compared / COMPARED;
-            let after = after.take().filter(|(at, _)| at == pattern).and_then(|(_, after)| after);
-            let start = after.map_or(Bound::Unbounded, Bound::Excluded);
-            for client in clients.range((start, Bound::Unbounded)).filter(|_| is_affected) {
+    /// Wakes some clients of the next pattern, if a changed name matches it.
+    fn wake_some(&mut self, now: Tick, cost: &mut usize) {
+        let (until, after) = self.waking.take().unzip();
+        let until = until.unwrap_or(self.log.last());
+        let rest = self.watches.range((after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded));
+        let Some((pattern, _)) = rest.clone().next() else {
+            self.woken = until;
+            return;
+        };
+        let (mut compared, mut last) = (0, ClientNo::LAST);
+        if self.log.after(self.woken).inspect(|_| compared += 1).any(|(_, name)| pattern.matches(name)) {
+            for (_, client) in rest.take_while(|(of, _)| of == pattern).take(limits::PUSHES_PER_POLL - *cost) {
                 self.due.add(*client, (), now);
-                *cost += 1;
-                if *cost >= limits::PUSHES_PER_POLL {
-                    self.waking = Some(WakeRound { until, at: Some((pattern.clone(), Some(*client))) });
-                    return true;
-                }
+                (*cost, last) = (*cost + 1, *client);
             }
         }
-        self.woken = until;
-        true
+        *cost += 1 + compared / COMPARED;
+        self.waking = Some((until, (pattern.clone(), last)));
     }
 
     /// Panics when the watches contradict themselves.
     pub(crate) fn assert_invariants(&self) {
-        let pairs = self.patterns.iter().flat_map(|(pattern, clients)| clients.iter().map(move |one| (one, pattern)));
-        let known = pairs.inspect(|(client, pattern)| {
-            assert!(self.watchers[*client].patterns.contains_key(*pattern), "a watcher knows its patterns");
-        });
-        assert_eq!(known.count(), self.count(), "each pattern knows its watchers");
+        let own = self.watchers.iter().flat_map(|(client, one)| one.patterns.keys().map(|of| (of.clone(), *client)));
+        assert_eq!(self.watches, own.collect(), "patterns and watchers know each other");
         assert!(self.watchers.values().all(|watcher| !watcher.patterns.is_empty()), "watchers watch something");
         assert!(self.due.all().all(|(client, _)| self.watchers.contains_key(&client)), "only watchers are told");
         self.due.assert_invariants();
-        self.log.assert_invariants();
     }
 }

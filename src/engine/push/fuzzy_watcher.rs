@@ -36,7 +36,8 @@ pub(super) struct FuzzyWatcher {
     read: u64,
     /// Names that the client has to hear of apart from the log. It knows them.
     again: BTreeSet<WatchedName>,
-    sent: BTreeMap<PushNo, (Tick, FuzzyUpdate)>,
+    /// Messages without an ack, and when they were sent.
+    pub(super) sent: BTreeMap<PushNo, (Tick, FuzzyUpdate)>,
     retry: Retry,
     /// Nothing is sent before that, because the client failed to answer.
     paused: Tick,
@@ -117,18 +118,20 @@ impl FuzzyWatcher {
                 let exists = known(&name) == ClientKnowledge::Exists;
                 return Some(FuzzyUpdate::Changed { name, exists });
             }
-            if self.read < log.last() {
-                // A client that is too far behind misses something. It asks again every 3 minutes.
-                self.read = (self.read + 1).max(log.first());
-                let mut patterns = self.patterns.iter().filter(|(_, answer)| answer.asked < self.read);
-                let changed = log.get(self.read);
-                let name = changed.filter(|name| patterns.any(|(pattern, _)| pattern.matches(name)));
-                // What the user may not read is a secret.
-                let Some((name, state)) = name.map(|name| (name.clone(), known(name))) else { continue };
-                if state != ClientKnowledge::Hidden {
-                    return Some(FuzzyUpdate::Changed { name, exists: state == ClientKnowledge::Exists });
+            // A client that is too far behind misses something. It asks again every 3 minutes.
+            if let Some((number, name)) = log.after(self.read).next() {
+                self.read = *number;
+                let is_watched =
+                    self.patterns.iter().any(|(pattern, sync)| sync.asked < *number && pattern.matches(name));
+                match is_watched.then(|| known(name)) {
+                    None | Some(ClientKnowledge::Hidden) => continue,
+                    Some(state) => {
+                        return Some(FuzzyUpdate::Changed {
+                            name: name.clone(),
+                            exists: state == ClientKnowledge::Exists,
+                        });
+                    }
                 }
-                continue;
             }
             let waiting = self.patterns.iter_mut().find(|(_, answer)| !answer.waiting.is_empty());
             let Some((pattern, answer)) = waiting else { break };
@@ -142,11 +145,6 @@ impl FuzzyWatcher {
         }
         let ended = self.patterns.iter().find(|(pattern, answer)| self.ends(pattern, answer));
         ended.map(|(pattern, _)| FuzzyUpdate::Complete(pattern.clone()))
-    }
-
-    /// A message leaves.
-    pub(super) fn mark_in_flight(&mut self, now: Tick, number: PushNo, news: FuzzyUpdate) {
-        self.sent.insert(number, (now, news));
     }
 
     /// The client answered a message.

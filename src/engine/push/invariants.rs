@@ -13,20 +13,21 @@ impl PushEngine {
         for ((topic, client), delivery) in &self.deliveries {
             let is_wanted = match *topic {
                 Topic::Service(service) => registry.subscriber(service, *client).is_some(),
-                Topic::Config(config) => registry.listened(config).namespace_for(*client).is_some(),
+                Topic::Config(config) => registry.listened(config).listeners.contains_key(client),
             };
             assert!(is_wanted, "a delivery has its subscription");
             if let Some(in_flight) = &delivery.in_flight {
-                let found = self.flights.topic(*client, Some(in_flight.number));
-                assert_eq!(found, Some(*topic), "an ack finds its push");
-                let by_udp = self.flights.udp_subscriber(in_flight.number) == Some(*client);
+                assert_eq!(self.flights.get((*client, in_flight.number)), Some(topic), "an ack finds its push");
+                let by_udp = self.udp_subscriber(in_flight.number) == Some(*client);
                 assert_eq!(by_udp, delivery.retry.is_udp(), "an ack over UDP finds its push");
             } else {
                 assert!(delivery.pending.is_none(), "only a push in flight holds another back");
             }
         }
         let in_flight = self.deliveries.values().filter(|delivery| delivery.in_flight.is_some()).count();
-        self.flights.assert_invariants(in_flight);
+        assert_eq!(self.flights.len(), in_flight, "nothing else is in flight");
+        assert!(self.udp_flights.iter().all(|(number, client)| self.flights.get((*client, *number)).is_some()));
+        self.flights.assert_invariants();
         self.late.assert_invariants(|service, client| registry.subscriber(service, client).is_some());
         self.marks.assert_invariants();
     }

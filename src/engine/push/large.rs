@@ -3,7 +3,11 @@
 //! SDKs that get a message above their limit reconnect again and again. So operators are warned when a list has half the length
 //! that one of its subscribers accepts, and again when it is too long.
 
-use std::{collections::BTreeMap, fmt, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    sync::Arc,
+};
 
 use compact_str::CompactString;
 
@@ -64,25 +68,13 @@ impl fmt::Display for LargeList {
 /// Which lists are large, and which warnings operators got.
 #[derive(Debug, Default)]
 pub(super) struct LargeLists {
-    told: BTreeMap<ServiceNo, WarningState>,
-    /// How many services have a large list now.
-    count: usize,
-}
-
-#[derive(Debug, Default)]
-struct WarningState {
-    /// Whether the last list was large.
-    large: bool,
-    /// When operators were warned that a list has more bytes than this.
-    above: BTreeMap<usize, Tick>,
+    /// The services whose last list was large.
+    pub(super) services: BTreeSet<ServiceNo>,
+    /// When operators were warned that a list of a service has more bytes than this.
+    warned: BTreeMap<ServiceNo, BTreeMap<usize, Tick>>,
 }
 
 impl LargeLists {
-    /// How many services have a large list.
-    pub(super) fn count(&self) -> usize {
-        self.count
-    }
-
     /// A warning for operators, if a list of `bytes` is nearly too long for a subscriber and they do not know it.
     pub(super) fn warning(
         &mut self,
@@ -92,36 +84,23 @@ impl LargeLists {
         registry: &Registry,
     ) -> Option<LargeList> {
         let limit = subscription.client.attributes().message_limit();
-        (bytes > limit / 2 && self.is_news(now, service, bytes, limit)).then(|| {
+        let mut is_news = false;
+        for threshold in [limit / 2, limit].into_iter().filter(|threshold| bytes > *threshold) {
+            self.services.insert(service);
+            let warned = self.warned.entry(service).or_default();
+            if warned.get(&threshold).is_none_or(|last| now.since(*last) >= limits::LARGE_LIST_REMINDER_MILLIS) {
+                warned.insert(threshold, now);
+                is_news = true;
+            }
+        }
+        is_news.then(|| {
             let (service, view) = registry.shared(service);
             LargeList { service: service.key.clone(), bytes, filter: subscription.subscriber.filter.clone(), view }
         })
     }
 
-    /// Whether to warn operators of a list of `bytes`, for a subscriber with this limit.
-    fn is_news(&mut self, now: Tick, service: ServiceNo, bytes: usize, limit: usize) -> bool {
-        let told = self.told.entry(service).or_default();
-        self.count += usize::from(!std::mem::replace(&mut told.large, true));
-        let mut news = false;
-        for mark in [limit / 2, limit].into_iter().filter(|mark| bytes > *mark) {
-            let last = told.above.get(&mark);
-            if last.is_none_or(|last| now.since(*last) >= limits::LARGE_LIST_REMINDER_MILLIS) {
-                told.above.insert(mark, now);
-                news = true;
-            }
-        }
-        news
-    }
-
-    /// The list of a service is made again, and may be shorter.
-    pub(super) fn begin(&mut self, service: ServiceNo) {
-        if let Some(told) = self.told.get_mut(&service) {
-            self.count -= usize::from(std::mem::take(&mut told.large));
-        }
-    }
-
     pub(super) fn forget(&mut self, service: ServiceNo) {
-        self.begin(service);
-        self.told.remove(&service);
+        self.services.remove(&service);
+        self.warned.remove(&service);
     }
 }

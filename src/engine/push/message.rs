@@ -13,54 +13,50 @@ use crate::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PushNo(pub u64);
 
-/// One list for one subscriber.
+/// One message that a client must acknowledge.
 #[derive(Clone, Debug)]
 pub struct Push {
-    /// The subscriber.
+    /// The recipient.
     pub client: ClientId,
     /// The ack must contain it.
     pub number: PushNo,
     /// The push before this one in the same subscription. If it still waits, it need not be sent.
     pub supersedes: Option<PushNo>,
-    /// The service.
-    pub service: Arc<ServiceKey>,
-    /// The clusters as the subscriber named them.
-    pub clusters: CompactString,
-    /// The list.
-    pub list: EncodedList,
+    /// What it tells.
+    pub content: PushContent,
 }
+
+/// What a push tells.
+#[derive(Clone, Debug)]
+#[expect(missing_docs, reason = "described with the variants")]
+pub enum PushContent {
+    /// The list of a service. `clusters` is as the subscriber wrote it.
+    List { service: Arc<ServiceKey>, clusters: CompactString, list: EncodedList },
+    /// A config changed, and the client shall read it. `namespace` is as the listener wrote it.
+    Config { key: Arc<ConfigKey>, namespace: CompactString },
+    /// A fuzzy watch notification.
+    Names(FuzzyUpdate),
+}
+
+/// About the bytes of one name in a push.
+const NAME_BYTES: usize = 128;
 
 impl Push {
-    /// The list as it is encoded for the subscriber.
-    pub fn info(&self) -> ServiceInfo<'_> {
-        ServiceInfo { service: &self.service, clusters: &self.clusters, list: &self.list }
+    /// The list as it is encoded for the subscriber. None for other content.
+    pub fn info(&self) -> Option<ServiceInfo<'_>> {
+        let PushContent::List { service, clusters, list } = &self.content else { return None };
+        Some(ServiceInfo { service, clusters, list })
     }
-}
 
-/// Tells one listener that a config changed. The client then reads it.
-#[derive(Clone, Debug)]
-pub struct ConfigPush {
-    /// The listener.
-    pub client: ClientId,
-    /// The ack must contain it.
-    pub number: PushNo,
-    /// The push before this one for the same config. If it still waits, it need not be sent.
-    pub supersedes: Option<PushNo>,
-    /// The config.
-    pub key: Arc<ConfigKey>,
-    /// Its namespace, as the listener wrote it.
-    pub namespace: CompactString,
-}
-
-/// A fuzzy watch notification.
-#[derive(Clone, Debug)]
-pub struct FuzzyPush {
-    /// The client.
-    pub client: ClientId,
-    /// The ack must contain it.
-    pub number: PushNo,
-    /// What it tells.
-    pub news: FuzzyUpdate,
+    /// About the memory that it takes.
+    pub(super) fn bytes(&self) -> usize {
+        match &self.content {
+            PushContent::List { list, .. } => list.hosts.len(),
+            PushContent::Config { key, .. } => key.id.len(),
+            PushContent::Names(FuzzyUpdate::Exist { names, .. }) => NAME_BYTES * names.len(),
+            PushContent::Names(_) => NAME_BYTES,
+        }
+    }
 }
 
 /// The content of a fuzzy watch notification.

@@ -14,7 +14,6 @@ mod encode_test;
 mod fan_out;
 mod fuzzy_watch;
 mod fuzzy_watcher;
-mod in_flight;
 mod invariants;
 mod large;
 #[cfg(test)]
@@ -29,16 +28,15 @@ mod retry;
 mod settings;
 #[cfg(test)]
 mod udp_test;
-mod unacknowledged;
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, ops::Bound};
 
 pub(crate) use backlog::Backlog;
-pub use backlog::{BacklogFull, StreamPush};
+pub use backlog::BacklogFull;
 pub use encode::{EncodeTask, EncodedPushes};
 pub(crate) use fuzzy_watch::{FuzzyWatches, WatchedSource};
 pub use large::LargeList;
-pub use message::{ConfigPush, FuzzyPush, FuzzyUpdate, Push, PushNo};
+pub use message::{FuzzyUpdate, Push, PushContent, PushNo};
 pub use settings::PushSettings;
 
 use crate::{
@@ -47,7 +45,6 @@ use crate::{
             ack_latency::{Receipt, UnackedServices},
             encode::{ListSource, Recipients},
             fan_out::FanOut,
-            in_flight::InFlightPushes,
             large::LargeLists,
             pace::{Burst, PushPace},
             refresh::Refreshes,
@@ -94,7 +91,7 @@ enum PushTask {
 }
 
 /// Marks, and pushes without an ack.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct PushEngine {
     settings: PushSettings,
     marks: DelayedTasks<PushTask, Burst>,
@@ -102,7 +99,10 @@ pub(crate) struct PushEngine {
     /// How many [`EncodeTask`]s are not answered yet.
     encode_tasks: usize,
     deliveries: BTreeMap<(Topic, ClientNo), Delivery>,
-    flights: InFlightPushes,
+    /// Pushes without an ack, due at their timeout: at most one of each subscription.
+    flights: DelayedTasks<(ClientNo, PushNo), Topic>,
+    /// Those over UDP. Their acks contain only the number.
+    udp_flights: BTreeMap<PushNo, ClientNo>,
     late: UnackedServices,
     paces: BTreeMap<Topic, PushPace>,
     large: LargeLists,
@@ -119,22 +119,7 @@ impl PushEngine {
     /// Without subscribers.
     pub(crate) fn new(settings: PushSettings) -> Self {
         let switches = Switches::default();
-        Self {
-            settings,
-            marks: DelayedTasks::default(),
-            fan_outs: BTreeMap::new(),
-            encode_tasks: 0,
-            deliveries: BTreeMap::new(),
-            flights: InFlightPushes::default(),
-            late: UnackedServices::default(),
-            paces: BTreeMap::new(),
-            large: LargeLists::default(),
-            refreshes: Refreshes::default(),
-            last_number: 0,
-            counts: PushCounts::default(),
-            enabled: switches.pushes(),
-            cache: switches.push_cache(),
-        }
+        Self { settings, enabled: switches.pushes(), cache: switches.push_cache(), ..Self::default() }
     }
 
     /// Allows or stops pushes, and sets how long clients may use a list without asking again.
@@ -145,7 +130,7 @@ impl PushEngine {
 
     /// The counts so far.
     pub(crate) fn counts(&self) -> PushCounts {
-        PushCounts { large_lists: self.large.count(), ..self.counts }
+        PushCounts { large_lists: self.large.services.len(), ..self.counts }
     }
 
     /// How many services and subscribers wait for a push.
@@ -188,7 +173,7 @@ impl PushEngine {
             // What a client publishes has the labels that selectors compare.
             Change::ClientChanged { client, .. } | Change::ClientDeregistered { client, .. } => {
                 for service in registry.selecting(client) {
-                    self.marks.add(PushTask::Subscriber(Topic::Service(service), client), Burst::at(now), now);
+                    self.mark(PushTask::Subscriber(Topic::Service(service), client), Burst::at(now), now);
                 }
             }
             Change::ClientConnected
@@ -203,8 +188,34 @@ impl PushEngine {
         if let Some(fan_out) = self.fan_outs.get_mut(&topic) {
             Burst::at(now).add_to(&mut fan_out.later);
         } else if registry.count_subscribers(topic) > 0 {
-            self.marks.add(PushTask::All(topic), Burst::at(now), self.due(now, topic));
+            self.mark(PushTask::All(topic), Burst::at(now), self.due(now, topic));
         }
+    }
+
+    /// Plans a push. It merges with one that is planned already.
+    fn mark(&mut self, task: PushTask, burst: Burst, due: Tick) {
+        self.marks.merge(task, burst, due, Burst::merge);
+    }
+
+    /// The subscribers of a topic after `after`.
+    fn subscribers(&self, topic: Topic, after: Option<ClientNo>) -> impl Iterator<Item = (ClientNo, &Delivery)> {
+        let start = after.map_or(Bound::Included((topic, ClientNo::FIRST)), |after| Bound::Excluded((topic, after)));
+        let found = self.deliveries.range((start, Bound::Included((topic, ClientNo::LAST))));
+        found.map(|((_, client), delivery)| (*client, delivery))
+    }
+
+    /// Of the next subscribers of a service, those with a connection whose last list is not newer than revision `before`. The time
+    /// says since when a push is in flight. Also returns where to go on, or None at the end.
+    pub(crate) fn unacked(
+        &self,
+        service: ServiceNo,
+        before: HybridTime,
+        after: Option<ClientNo>,
+    ) -> (Vec<(ClientNo, Option<Tick>)>, Option<ClientNo>) {
+        let some: Vec<_> = self.subscribers(Topic::Service(service), after).take(limits::PUSHES_PER_POLL).collect();
+        let late = some.iter().filter(|(_, delivery)| !delivery.retry.is_udp() && delivery.has <= before);
+        let late = late.map(|(client, delivery)| (*client, delivery.in_flight.as_ref().map(|push| push.since)));
+        (late.collect(), some.get(limits::PUSHES_PER_POLL - 1).map(|(last, _)| *last))
     }
 
     fn forget(&mut self, topic: Topic) {
@@ -239,7 +250,7 @@ impl PushEngine {
         if first {
             // Nacos also pushes what it just answered; inside the window, so that the answer comes first.
             let due = now + self.settings.window;
-            self.marks.add(PushTask::Subscriber(topic, client), Burst::at(now), due);
+            self.mark(PushTask::Subscriber(topic, client), Burst::at(now), due);
         }
     }
 
@@ -253,13 +264,14 @@ impl PushEngine {
 
     /// Which changes were pushed and acknowledged since the last call.
     pub(crate) fn take_events(&mut self) -> Vec<(ServiceNo, EventKind)> {
-        self.late.take()
+        std::mem::take(&mut self.late.events)
     }
 
     /// Ends a push without an ack.
     fn end_in_flight(&mut self, topic: Topic, client: ClientNo) -> Option<InFlight> {
         let in_flight = self.deliveries.get_mut(&(topic, client))?.in_flight.take()?;
-        self.flights.end_in_flight(topic, client, in_flight.number);
+        self.flights.remove((client, in_flight.number));
+        self.udp_flights.remove(&in_flight.number);
         Some(in_flight)
     }
 
@@ -271,7 +283,7 @@ impl PushEngine {
 
     /// The subscriber that a UDP push without an ack was sent to.
     pub(crate) fn udp_subscriber(&self, number: PushNo) -> Option<ClientNo> {
-        self.flights.udp_subscriber(number)
+        self.udp_flights.get(&number).copied()
     }
 
     /// Handles an ack. Without a number (from the Node SDK) it is for the oldest push to the client. Returns the time from the
@@ -283,49 +295,53 @@ impl PushEngine {
         number: Option<PushNo>,
         success: bool,
     ) -> Option<Millis> {
-        let topic = self.flights.topic(client, number)?;
+        let oldest = || self.flights.first_in((client, PushNo(0))..=(client, PushNo(u64::MAX)));
+        let topic = *self.flights.get(number.map(|number| (client, number)).or_else(oldest)?)?;
+        if !success {
+            self.counts.refused += 1;
+            self.retry(now, (topic, client), false);
+            return None;
+        }
         let landed = self.end_in_flight(topic, client)?;
         let delivery = self.deliveries.get_mut(&(topic, client))?;
-        if success {
-            self.counts.acked += 1;
-            delivery.acknowledge(&landed);
-            match delivery.pending.take() {
-                Some(burst) => self.marks.add(PushTask::Subscriber(topic, client), burst, now),
-                None => self.late.settle(topic, client, Receipt::Confirmed),
-            }
-            let delay = now.since(landed.since);
-            self.counts.acked_millis += delay;
-            self.counts.slowest_ack = self.counts.slowest_ack.max(delay);
-            return Some(delay);
+        delivery.acknowledge(&landed);
+        match delivery.pending.take() {
+            Some(burst) => self.mark(PushTask::Subscriber(topic, client), burst, now),
+            None => self.late.settle(topic, client, Receipt::Confirmed),
         }
-        self.counts.refused += 1;
-        let pause = delivery.fail(&self.settings, &landed)?;
-        let burst = delivery.pending.take().unwrap_or(Burst::at(landed.since));
-        self.marks.add(PushTask::Subscriber(topic, client), burst, now + pause);
-        None
+        let delay = now.since(landed.since);
+        self.counts.acked += 1;
+        self.counts.acked_millis += delay;
+        self.counts.slowest_ack = self.counts.slowest_ack.max(delay);
+        Some(delay)
     }
 
     /// Makes the pushes that are due, some at a time.
     pub(crate) fn poll<O>(&mut self, now: Now, registry: &Registry, clock: &SharedClock, out: &mut Vec<O>)
     where
-        O: From<EncodeTask> + From<ConfigPush>,
+        O: From<EncodeTask> + From<Push>,
     {
-        self.time_out(now.tick);
+        for _ in 0..limits::PUSHES_PER_POLL {
+            let Some(((client, _), topic)) = self.flights.pop_due(now.tick) else { break };
+            self.counts.timed_out += 1;
+            self.retry(now.tick, (topic, client), true);
+        }
         let mut cost = 0;
         while self.may_push() && cost < limits::PUSHES_PER_POLL {
             let Some((mark, burst)) = self.marks.pop_due(now.tick) else { break };
             let mut source = None;
             let (topic, mut clients, weight, recipients) = match mark {
                 PushTask::All(topic) => {
-                    let Some(fan_out) = self.fan_out(now.tick, topic, burst, registry) else {
+                    let Some(&mut FanOut { weight, after, .. }) = self.fan_out(now.tick, topic, burst, registry) else {
                         cost += 1;
                         continue;
                     };
-                    let most = (limits::PUSHES_PER_POLL - cost).div_ceil(fan_out.weight);
-                    let clients = registry.subscribers(topic, fan_out.after, most);
+                    let most = (limits::PUSHES_PER_POLL - cost).div_ceil(weight);
+                    let clients: Vec<_> = self.subscribers(topic, after).take(most).map(|(client, _)| client).collect();
+                    let fan_out = self.fan_outs.get_mut(&topic).expect("it has begun");
                     (fan_out.after, source) = (clients.last().copied(), fan_out.source.take());
                     let recipients = if clients.len() < most { Recipients::Last } else { Recipients::Next };
-                    (topic, clients, fan_out.weight, recipients)
+                    (topic, clients, weight, recipients)
                 }
                 // A push to all subscribers includes this one.
                 PushTask::Subscriber(topic, _) if self.is_marked(topic) => (topic, Vec::new(), 1, Recipients::One),
@@ -351,21 +367,18 @@ impl PushEngine {
         }
     }
 
-    fn time_out(&mut self, now: Tick) {
-        for _ in 0..limits::PUSHES_PER_POLL {
-            let Some((topic, client)) = self.flights.pop_overdue(now) else { return };
-            let Some(landed) = self.end_in_flight(topic, client) else { continue };
-            let Some(delivery) = self.deliveries.get_mut(&(topic, client)) else { continue };
-            self.counts.timed_out += 1;
-            let pause = delivery.fail(&self.settings, &landed);
-            // What changed meanwhile is news and has waited long enough; the same again must not press.
-            let (burst, due) = match (delivery.pending.take(), pause) {
-                (Some(burst), _) => (burst, now),
-                (None, Some(pause)) => (Burst::at(landed.since), now + pause),
-                (None, None) => continue,
-            };
-            self.marks.add(PushTask::Subscriber(topic, client), burst, due);
-        }
+    /// Ends a push that was refused or timed out, and plans the next try.
+    fn retry(&mut self, now: Tick, (topic, client): (Topic, ClientNo), is_timeout: bool) {
+        let Some(landed) = self.end_in_flight(topic, client) else { return };
+        let Some(delivery) = self.deliveries.get_mut(&(topic, client)) else { return };
+        let (burst, due) = match (delivery.pending.take(), delivery.fail(&self.settings, &landed)) {
+            (Some(burst), Some(pause)) if !is_timeout => (burst, now + pause),
+            // A later change has waited long enough, and is pushed even if the earlier one is given up.
+            (Some(burst), _) => (burst, now),
+            (None, Some(pause)) => (Burst::at(landed.since), now + pause),
+            (None, None) => return,
+        };
+        self.mark(PushTask::Subscriber(topic, client), burst, due);
     }
 
     /// Whether a subscriber can get a push now. If it must acknowledge another one first, the changes wait for that.
@@ -384,13 +397,13 @@ impl PushEngine {
         (config, client): (ConfigNo, ClientNo),
         burst: Burst,
         registry: &Registry,
-    ) -> Option<ConfigPush> {
+    ) -> Option<Push> {
         let listened = registry.listened(config);
-        let namespace = listened.namespace_for(client)?.clone();
+        let namespace = listened.listeners.get(&client)?.clone();
         let content = (listened.version, HybridTime::default());
         let (number, supersedes) = self.send(now, (Topic::Config(config), client), content, burst)?;
         let client = registry.client(client).id.clone();
-        Some(ConfigPush { client, number, supersedes, key: listened.key.clone(), namespace })
+        Some(Push { client, number, supersedes, content: PushContent::Config { key: listened.key.clone(), namespace } })
     }
 
     /// Begins a push of this content. Returns its number, and that of the push before it. None if the subscriber has acked the
@@ -412,14 +425,13 @@ impl PushEngine {
         self.counts.sent += 1;
         let number = PushNo(self.last_number);
         let supersedes = delivery.last.replace(number);
-        if let Topic::Service(service) = topic
-            && !delivery.retry.is_udp()
-        {
+        if delivery.retry.is_udp() {
+            self.udp_flights.insert(number, client);
+        } else if let Topic::Service(service) = topic {
             self.late.note(service, client, Receipt::Awaited);
         }
-        delivery.in_flight = Some(InFlight { number, fingerprint, revision, since: burst.since() });
-        let timeout = now + delivery.retry.ack_timeout(&self.settings);
-        self.flights.mark_in_flight(topic, client, number, timeout, delivery.retry.is_udp());
+        delivery.in_flight = Some(InFlight { number, fingerprint, revision, since: burst.first });
+        self.flights.add((client, number), topic, now + delivery.retry.ack_timeout(&self.settings));
         Some((number, supersedes))
     }
 }

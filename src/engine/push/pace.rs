@@ -6,27 +6,26 @@
 //! SDK needs most of a second for 3 MB.
 
 use crate::{
-    engine::{push::PushSettings, task::Task},
+    engine::push::PushSettings,
     model::{Millis, Tick},
 };
 
 /// Changes of one service that are pushed together.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Burst {
-    first: Tick,
+    /// When the first of them happened.
+    pub(super) first: Tick,
     last: Tick,
     changes: u64,
 }
 
-impl Task for Burst {
-    fn merge(&mut self, later: Self) {
+impl Burst {
+    pub(super) fn merge(&mut self, later: Self) {
         self.first = self.first.min(later.first);
         self.last = self.last.max(later.last);
         self.changes = self.changes.saturating_add(later.changes);
     }
-}
 
-impl Burst {
     pub(super) fn at(now: Tick) -> Self {
         Self { first: now, last: now, changes: 1 }
     }
@@ -38,11 +37,6 @@ impl Burst {
             None => *waiting = Some(self),
         }
     }
-
-    /// When the first change happened.
-    pub(super) fn since(&self) -> Tick {
-        self.first
-    }
 }
 
 /// When a service was pushed to all subscribers, and how long later changes merge.
@@ -50,8 +44,8 @@ impl Burst {
 pub(super) struct PushPace {
     pushed: Tick,
     window: Millis,
-    /// The bytes of the longest list since then.
-    longest: usize,
+    /// The bytes of the longest list that was made since then, sent or not.
+    pub(super) longest: usize,
 }
 
 /// After a longer list there is a pause of a millisecond for each KiB.
@@ -62,15 +56,6 @@ impl PushPace {
     pub(super) fn after(now: Tick, cost: u64, settings: &PushSettings) -> Self {
         let window = settings.window.saturating_mul(cost) / settings.storm_bytes.max(1);
         Self { pushed: now, window: window.min(settings.window_max).max(settings.window), longest: 0 }
-    }
-
-    pub(super) fn longest(&self) -> usize {
-        self.longest
-    }
-
-    /// A list of `bytes` was made, whether it is sent or not.
-    pub(super) fn made(&mut self, bytes: usize) {
-        self.longest = self.longest.max(bytes);
     }
 
     /// A subscriber got a list of `bytes`.

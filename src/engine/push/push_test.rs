@@ -8,33 +8,17 @@ use crate::{
 
 const SETTINGS: PushSettings = PushSettings::DEFAULT;
 
+#[derive(derive_more::From)]
 enum Left {
     Encode(EncodeTask),
     Push(Push),
     LargeList(LargeList),
 }
 
-impl From<EncodeTask> for Left {
-    fn from(task: EncodeTask) -> Self {
-        Left::Encode(task)
-    }
-}
-
-impl From<Push> for Left {
-    fn from(push: Push) -> Self {
-        Left::Push(push)
-    }
-}
-
-impl From<ConfigPush> for Left {
-    fn from(_: ConfigPush) -> Self {
-        unreachable!("nobody listens to configs here")
-    }
-}
-
-impl From<LargeList> for Left {
-    fn from(list: LargeList) -> Self {
-        Left::LargeList(list)
+impl Push {
+    /// Panics unless it has a list.
+    pub(crate) fn listed(&self) -> crate::wire::ServiceInfo<'_> {
+        self.info().expect("a list")
     }
 }
 
@@ -96,7 +80,7 @@ impl Scene {
         self.engine.assert_invariants(&self.registry);
         let size = self.registry.size();
         assert!(self.engine.pending() <= size.subscribers + size.services, "marks are bounded");
-        assert!(self.engine.flights.all().len() <= size.subscribers, "pushes in flight are bounded");
+        assert!(self.engine.flights.len() <= size.subscribers, "pushes in flight are bounded");
     }
 
     fn connect(&mut self, client: &str) {
@@ -227,7 +211,7 @@ pub(super) fn instance(port: u16, cluster: &str) -> Instance {
 }
 
 pub(super) fn ports(push: &Push) -> Vec<u64> {
-    let hosts: serde_json::Value = serde_json::from_slice(&push.list.hosts).expect("JSON");
+    let hosts: serde_json::Value = serde_json::from_slice(&push.listed().list.hosts).expect("JSON");
     hosts.as_array().expect("an array").iter().map(|host| host["port"].as_u64().expect("a port")).collect()
 }
 
@@ -283,7 +267,7 @@ fn one_push_is_in_flight_and_the_newest_state_waits_behind_it() {
     let second = only(scene.poll());
     assert_eq!(ports(&second), [5], "what came between is never sent");
     assert_eq!(second.supersedes, Some(first.number));
-    assert!(second.list.stamp > first.list.stamp);
+    assert!(second.listed().list.stamp > first.listed().list.stamp);
     scene.ack("b", Some(second.number), true);
     assert_eq!(scene.pass(60_000).len(), 0);
     assert_eq!(scene.engine.next_due(), None);
@@ -332,10 +316,10 @@ fn a_refused_push_is_tried_again_after_growing_pauses_until_it_is_taken() {
     let mut push = only(scene.poll());
     for pause in [1_000, 2_000, 4_000, 8_000, 16_000, 30_000, 30_000] {
         assert_eq!(scene.ack("b", Some(push.number), false), None);
-        let stamp = push.list.stamp;
+        let stamp = push.listed().list.stamp;
         let (at, again) = scene.next_push();
         assert!((pause..=pause + pause / 4).contains(&at), "{at} of {pause}");
-        assert!(again.list.stamp > stamp && ports(&again) == [1]);
+        assert!(again.listed().list.stamp > stamp && ports(&again) == [1]);
         push = again;
     }
     assert!(scene.ack("b", Some(push.number), true).is_some());
@@ -349,7 +333,10 @@ fn a_push_without_an_answer_is_sent_again_and_news_do_not_wait_for_it_twice() {
     scene.register("a", "s", &[1]);
     let lost = only(scene.poll());
     let (at, again) = scene.next_push();
-    assert!((6_000..=6_250).contains(&at) && ports(&again) == [1] && again.list.stamp > lost.list.stamp, "{at}");
+    assert!(
+        (6_000..=6_250).contains(&at) && ports(&again) == [1] && again.listed().list.stamp > lost.listed().list.stamp,
+        "{at}"
+    );
     scene.register("a", "s", &[2]);
     let (at, news) = scene.next_push();
     assert_eq!((at, ports(&news)), (5_000, vec![2]), "at its time-out, without a pause");
@@ -389,13 +376,13 @@ fn a_first_subscription_is_pushed_once_inside_the_window_and_a_second_never() {
     let mut scene = Scene::new();
     scene.subscribe("b", "s", "");
     let (at, push) = only(scene.pass(3_000));
-    assert!(at <= SETTINGS.window && push.list.hosts == "[]", "also for a service nobody publishes");
+    assert!(at <= SETTINGS.window && push.listed().list.hosts == "[]", "also for a service nobody publishes");
     scene.ack("b", Some(push.number), true);
     scene.subscribe("b", "s", "c1");
     assert_eq!(scene.pass(10_000).len(), 0);
     scene.publish("a", "s", vec![instance(1, "c1"), instance(2, "c2")]);
     let push = only(scene.poll());
-    assert_eq!((push.clusters.as_str(), ports(&push)), ("c1", vec![1]), "by the filter it has now");
+    assert_eq!((push.listed().clusters, ports(&push)), ("c1", vec![1]), "by the filter it has now");
 }
 
 #[test]
@@ -464,7 +451,7 @@ fn a_poll_is_bounded_and_the_next_one_goes_on() {
     assert_eq!(scene.engine.next_due(), Some(due), "work remains");
     assert_eq!(scene.poll().len(), limits::PUSHES_PER_POLL);
     assert_eq!(scene.poll().len(), 2 * many - 2 * limits::PUSHES_PER_POLL);
-    for (client, number) in scene.engine.flights.all() {
+    for ((client, number), _) in scene.engine.flights.all().collect::<Vec<_>>() {
         scene.engine.acked(scene.now, client, Some(number), true);
     }
     scene.register("a", "all", &[1]);

@@ -8,7 +8,7 @@ use crate::{
     engine::{
         push::{PushEngine, PushTask, pace::Burst},
         registry::{ClientNo, ServiceNo, Topic},
-        task::{DelayedTasks, Task},
+        task::DelayedTasks,
     },
     model::{Millis, Tick, limits},
 };
@@ -18,16 +18,11 @@ const RESTART_LEAD_MILLIS: Millis = 10_000;
 /// How far an unheard clock is usually ahead at most.
 const CLOCK_LEAD_MILLIS: Millis = 3 * RESTART_LEAD_MILLIS;
 
-/// How long a refresh waited.
-#[derive(Debug)]
-pub(super) struct RefreshDelay(Millis);
-
-impl Task for RefreshDelay {}
-
 /// The subscriptions that get their list again.
 #[derive(Debug, Default)]
 pub(super) struct Refreshes {
-    pub(super) planned: DelayedTasks<(Topic, ClientNo), RefreshDelay>,
+    /// Each with its delay.
+    pub(super) planned: DelayedTasks<(Topic, ClientNo), Millis>,
     /// All subscriptions from this one on.
     cursor: Option<(Topic, ClientNo)>,
 }
@@ -38,13 +33,13 @@ impl Refreshes {
     }
 
     fn plan(&mut self, now: Tick, subscription: (Topic, ClientNo), delay: Millis) {
-        self.planned.add(subscription, RefreshDelay(delay), now + delay);
+        self.planned.add(subscription, delay, now + delay);
     }
 
     /// The next subscription whose refresh is due. While a member is unheard, its lead is unknown. So the refresh is repeated with
     /// backoff, up to the greatest lead that a node follows.
     fn pop_due(&mut self, now: Tick, hears_all: impl Fn() -> bool) -> Option<(Topic, ClientNo)> {
-        let (subscription, RefreshDelay(delay)) = self.planned.pop_due(now)?;
+        let (subscription, delay) = self.planned.pop_due(now)?;
         if !hears_all() && delay < limits::FOLLOWED_MILLIS {
             self.plan(now, subscription, 2 * delay);
         }
@@ -77,7 +72,7 @@ impl PushEngine {
             let Some((topic, client)) = next.or_else(|| self.refreshes.pop_due(now, &hears_all)) else { return };
             self.end_in_flight(topic, client);
             self.deliveries.entry((topic, client)).and_modify(|delivery| delivery.forget_content());
-            self.marks.add(PushTask::Subscriber(topic, client), Burst::at(now), now);
+            self.mark(PushTask::Subscriber(topic, client), Burst::at(now), now);
         }
     }
 }

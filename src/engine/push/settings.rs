@@ -19,6 +19,12 @@ pub struct PushSettings {
     pub retry_max: Millis,
 }
 
+impl Default for PushSettings {
+    fn default() -> Self {
+        Self::DEFAULT
+    }
+}
+
 impl PushSettings {
     /// The recommended settings.
     pub const DEFAULT: Self = Self {

@@ -29,7 +29,7 @@ fn acknowledge(scene: &mut Scene, number: PushNo) -> bool {
 
 fn assert_at_rest(scene: &Scene) {
     assert_eq!((scene.engine.next_due(), scene.engine.pending()), (None, 0), "nothing is waited for");
-    assert_eq!(scene.engine.flights.all(), [], "nothing is in flight");
+    assert_eq!(scene.engine.flights.len(), 0, "nothing is in flight");
 }
 
 #[test]
@@ -40,7 +40,7 @@ fn an_unanswered_datagram_is_sent_once_more_and_then_given_up() {
     let left = scene.pass(120_000);
     let (at, again) = only(left);
     assert_eq!((at, ports(&again)), (10_000, vec![1]));
-    assert!(again.list.stamp > lost.list.stamp && again.number != lost.number);
+    assert!(again.listed().list.stamp > lost.listed().list.stamp && again.number != lost.number);
     assert_at_rest(&scene);
     assert!(!acknowledge(&mut scene, lost.number) && !acknowledge(&mut scene, again.number), "too late");
     scene.register("a", "s", &[2]);
@@ -120,7 +120,7 @@ fn what_was_acknowledged_before_something_was_lost_is_sent_again() {
     assert_eq!(ports(&only(scene.poll())), [1]);
     scene.register("a", "s", &[]);
     let (_, back) = only(scene.pass(5_000));
-    assert_eq!(back.list.hosts, "[]", "acknowledged before, but the list between may have arrived");
+    assert_eq!(back.listed().list.hosts, "[]", "acknowledged before, but the list between may have arrived");
 }
 
 #[test]

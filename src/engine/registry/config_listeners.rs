@@ -1,6 +1,6 @@
 //! Clients listen to configs (Nacos `ConfigChangeListenContext`). The registry knows who listens, and not the texts.
 
-use std::{collections::BTreeMap, num::NonZeroU32, ops::Bound, sync::Arc};
+use std::{collections::BTreeMap, num::NonZeroU32, sync::Arc};
 
 use compact_str::CompactString;
 
@@ -30,16 +30,9 @@ pub(crate) struct ListenedConfig {
     /// Its name.
     pub key: Arc<ConfigKey>,
     /// Each listener, with the namespace as the client wrote it, because pushes repeat it.
-    listeners: BTreeMap<ClientNo, CompactString>,
+    pub listeners: BTreeMap<ClientNo, CompactString>,
     /// Grows with each change.
     pub version: u64,
-}
-
-impl ListenedConfig {
-    /// The namespace as a listener wrote it.
-    pub(crate) fn namespace_for(&self, client: ClientNo) -> Option<&CompactString> {
-        self.listeners.get(&client)
-    }
 }
 
 /// About the memory of one more config that a client listens to.
@@ -113,18 +106,6 @@ impl Registry {
     /// A config that clients listen to.
     pub(crate) fn listened(&self, config: ConfigNo) -> &ListenedConfig {
         &self.configs[config.slot()]
-    }
-
-    /// The next listeners of a config after `after`, `most` of them.
-    pub(super) fn listeners(&self, config: ConfigNo, after: Option<ClientNo>, most: usize) -> Vec<ClientNo> {
-        let start = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let listeners = &self.listened(config).listeners;
-        listeners.range((start, Bound::Unbounded)).take(most).map(|(client, _)| *client).collect()
-    }
-
-    /// How many clients listen to a config.
-    pub(super) fn count_listeners(&self, config: ConfigNo) -> usize {
-        self.listened(config).listeners.len()
     }
 
     /// Panics unless clients and configs agree on who listens.

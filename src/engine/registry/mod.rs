@@ -57,7 +57,6 @@ mod watch_test;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
-    ops::Bound,
     sync::Arc,
 };
 
@@ -325,22 +324,11 @@ impl Registry {
         self.client(client).lock().publishes.after(after).next()
     }
 
-    /// The next subscribers of a topic after `after`, `most` of them.
-    pub fn subscribers(&self, topic: Topic, after: Option<ClientNo>, most: usize) -> Vec<ClientNo> {
-        let service = match topic {
-            Topic::Service(service) => service,
-            Topic::Config(config) => return self.listeners(config, after, most),
-        };
-        let start = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let service = self.service(service).lock();
-        service.subscribers.range((start, Bound::Unbounded)).take(most).map(|(client, _)| *client).collect()
-    }
-
     /// How many subscribers a topic has.
     pub(crate) fn count_subscribers(&self, topic: Topic) -> usize {
         match topic {
             Topic::Service(service) => self.service(service).lock().subscribers.len(),
-            Topic::Config(config) => self.count_listeners(config),
+            Topic::Config(config) => self.listened(config).listeners.len(),
         }
     }
 

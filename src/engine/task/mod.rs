@@ -15,19 +15,6 @@ pub(crate) use slots::Slots;
 
 use crate::model::{Millis, Tick};
 
-/// Work that two additions of one key merge into.
-pub(crate) trait Task: Sized {
-    /// Takes in what `later`, added for the same key, asks for. Usually that replaces what was asked before.
-    fn merge(&mut self, later: Self) {
-        *self = later;
-    }
-}
-
-impl Task for () {}
-
-/// The last sign of life.
-impl Task for Tick {}
-
 /// At most one task for each key, with the time when it is due.
 #[derive(Debug)]
 pub(crate) struct DelayedTasks<K, T> {
@@ -44,37 +31,34 @@ impl<K, T> Default for DelayedTasks<K, T> {
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "nearly all keys are numbers")]
-impl<K: Ord + Clone, T: Task> DelayedTasks<K, T> {
-    /// Adds `task` for `key`, due at `at`. If the key has a task, the two merge and the earlier due time stays.
+impl<K: Ord + Clone, T> DelayedTasks<K, T> {
+    /// Adds `task` for `key`, due at `at`. It replaces a task that the key has, but the earlier due time stays.
     pub(crate) fn add(&mut self, key: K, task: T, at: Tick) {
+        self.merge(key, task, at, |present, later| *present = later);
+    }
+
+    /// The same, but `merge` combines the two tasks.
+    pub(crate) fn merge(&mut self, key: K, task: T, at: Tick, merge: impl FnOnce(&mut T, T)) {
         steps::count(1);
         let at = Tick(at.0.saturating_sub(self.postponed));
-        match self.tasks.get_mut(&key) {
-            None => {
-                self.tasks.insert(key.clone(), (at, task));
-                self.due.insert((at, key));
+        if let Some((due, present)) = self.tasks.get_mut(&key) {
+            merge(present, task);
+            if at >= *due {
+                return;
             }
-            Some((due, present)) => {
-                present.merge(task);
-                if at < *due {
-                    self.due.remove(&(*due, key.clone()));
-                    *due = at;
-                    self.due.insert((at, key));
-                }
-            }
+            self.due.remove(&(std::mem::replace(due, at), key.clone()));
+        } else {
+            self.tasks.insert(key.clone(), (at, task));
         }
+        self.due.insert((at, key));
     }
 
     /// Takes the task that has been due longest, if one is due at `now`.
     pub(crate) fn pop_due(&mut self, now: Tick) -> Option<(K, T)> {
         steps::count(1);
-        let (at, key) = self.due.first()?.clone();
-        if at + self.postponed > now {
-            return None;
-        }
-        self.due.pop_first();
-        let (_, task) = self.tasks.remove(&key)?;
-        Some((key, task))
+        self.next_due().filter(|due| *due <= now)?;
+        let (_, key) = self.due.pop_first()?;
+        self.tasks.remove_entry(&key).map(|(key, (_, task))| (key, task))
     }
 
     /// Drops the task of `key`.
@@ -154,7 +138,7 @@ mod tests {
     #[derive(Clone, Debug, PartialEq)]
     struct Sum(u32);
 
-    impl Task for Sum {
+    impl Sum {
         fn merge(&mut self, later: Self) {
             self.0 += later.0;
         }
@@ -163,9 +147,9 @@ mod tests {
     #[test]
     fn tasks_of_one_key_merge_and_the_earlier_time_stays() {
         let mut tasks = DelayedTasks::default();
-        tasks.add(1, Sum(1), Tick(100));
-        tasks.add(1, Sum(2), Tick(300));
-        tasks.add(1, Sum(4), Tick(50));
+        tasks.merge(1, Sum(1), Tick(100), Sum::merge);
+        tasks.merge(1, Sum(2), Tick(300), Sum::merge);
+        tasks.merge(1, Sum(4), Tick(50), Sum::merge);
         assert_eq!(tasks.next_due(), Some(Tick(50)));
         assert_eq!(tasks.pop_due(Tick(49)), None);
         assert_eq!(tasks.pop_due(Tick(50)), Some((1, Sum(7))));
@@ -191,7 +175,7 @@ mod tests {
             for (step, key, at) in steps {
                 match step {
                     0 => {
-                        tasks.add(key, Sum(1), Tick(at));
+                        tasks.merge(key, Sum(1), Tick(at), Sum::merge);
                         let entry = model.entry(key).or_insert((at, 0));
                         *entry = (entry.0.min(at), entry.1 + 1);
                     }

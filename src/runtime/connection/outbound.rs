@@ -20,7 +20,7 @@ use prost::encoding::{self, WireType};
 use tonic::Status;
 
 use crate::{
-    engine::push::{Backlog, BacklogFull, FuzzyUpdate, StreamPush},
+    engine::push::{Backlog, BacklogFull, FuzzyUpdate, Push, PushContent},
     proto::{Metadata, Payload, google::protobuf::Any},
     runtime::connection::request_id,
     wire,
@@ -47,7 +47,7 @@ pub struct Outbound {
 #[derive(Debug, Default)]
 struct OutboundSlots {
     control: VecDeque<(&'static str, Body)>,
-    pushes: Backlog<StreamPush>,
+    pushes: Backlog,
     end: Option<Option<Status>>,
     ended: bool,
     waker: Option<Waker>,
@@ -71,7 +71,7 @@ impl Outbound {
     }
 
     /// Queues a push. It replaces the push that it supersedes, if that was not sent yet.
-    pub fn push(&self, push: StreamPush) -> Result<(), BacklogFull> {
+    pub fn push(&self, push: Push) -> Result<(), BacklogFull> {
         let mut slots = self.slots.lock();
         slots.pushes.add(push, self.budget)?;
         slots.wake();
@@ -82,7 +82,7 @@ impl Outbound {
     pub fn end(&self, status: Option<Status>) {
         let mut slots = self.slots.lock();
         slots.control.clear();
-        slots.pushes.clear();
+        slots.pushes = Backlog::default();
         slots.end.get_or_insert(status);
         slots.wake();
     }
@@ -99,25 +99,20 @@ impl Outbound {
             return None;
         };
         drop(slots);
-        whole(match &push {
-            StreamPush::List(push) => {
-                let id = request_id::of_push(push.number);
-                return Some(("NotifySubscriberRequest", wire::notify_subscriber(id, &push.info())));
+        let id = request_id::of_push(push.number);
+        whole(match &push.content {
+            PushContent::List { service, clusters, list } => {
+                let info = wire::ServiceInfo { service, clusters, list };
+                return Some(("NotifySubscriberRequest", wire::notify_subscriber(id, &info)));
             }
-            StreamPush::Config(push) => {
-                let id = request_id::of_push(push.number);
-                ("ConfigChangeNotifyRequest", wire::notify_listener(id, &push.key, &push.namespace))
+            PushContent::Config { key, namespace } => {
+                ("ConfigChangeNotifyRequest", wire::notify_listener(id, key, namespace))
             }
-            StreamPush::Names(push) => {
-                let id = request_id::of_push(push.number);
-                match &push.news {
-                    FuzzyUpdate::Exist { pattern, names, initial, batch } => {
-                        wire::notify_names(id, pattern, names, *initial, *batch)
-                    }
-                    FuzzyUpdate::Complete(pattern) => wire::notify_names(id, pattern, &[], true, (1, 1)),
-                    FuzzyUpdate::Changed { name, exists } => wire::notify_name_changed(id, name, *exists),
-                }
+            PushContent::Names(FuzzyUpdate::Exist { pattern, names, initial, batch }) => {
+                wire::notify_names(id, pattern, names, *initial, *batch)
             }
+            PushContent::Names(FuzzyUpdate::Complete(pattern)) => wire::notify_names(id, pattern, &[], true, (1, 1)),
+            PushContent::Names(FuzzyUpdate::Changed { name, exists }) => wire::notify_name_changed(id, name, *exists),
         })
     }
 }
@@ -222,27 +217,25 @@ mod tests {
     use prost::Message as _;
 
     use super::*;
-    use crate::{
-        engine::push::{Push, PushNo},
-        model::ServiceKey,
-        wire::EncodedList,
-    };
+    use crate::{engine::push::PushNo, model::ServiceKey, wire::EncodedList};
 
-    fn push(number: u64, supersedes: Option<u64>, size: usize) -> StreamPush {
-        StreamPush::List(Push {
+    fn push(number: u64, supersedes: Option<u64>, size: usize) -> Push {
+        Push {
             client: "c".into(),
             number: PushNo(number),
             supersedes: supersedes.map(PushNo),
-            service: Arc::new(ServiceKey::new("", "", "s").expect("legal")),
-            clusters: "".into(),
-            list: EncodedList {
-                hosts: vec![b' '; size].into(),
-                count: 0,
-                stamp: number,
-                protected: false,
-                cache: 10_000,
+            content: PushContent::List {
+                service: Arc::new(ServiceKey::new("", "", "s").expect("legal")),
+                clusters: "".into(),
+                list: EncodedList {
+                    hosts: vec![b' '; size].into(),
+                    count: 0,
+                    stamp: number,
+                    protected: false,
+                    cache: 10_000,
+                },
             },
-        })
+        }
     }
 
     fn outbound(budget: usize) -> Arc<Outbound> {

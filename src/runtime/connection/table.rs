@@ -18,7 +18,7 @@ use tonic::Status;
 use crate::{
     engine::{
         node::{Input, NodeError, Reply},
-        push::StreamPush,
+        push::Push,
     },
     model::{Attributes, ClientId, CloseReason, ConfigKey, Millis, ServiceKey, Tick},
     runtime::{
@@ -274,8 +274,8 @@ impl Connections {
     }
 
     /// Queues a push for its connection. If the connection is closed, the node has already removed the client.
-    pub fn deliver(&self, push: StreamPush) {
-        let connection = self.table.read().connections.get(push.client()).cloned();
+    pub fn deliver(&self, push: Push) {
+        let connection = self.table.read().connections.get(&push.client).cloned();
         let Some(connection) = connection else { return };
         let Some(outbound) = connection.outbound() else {
             return;
