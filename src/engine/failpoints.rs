@@ -25,7 +25,8 @@ static PLANTED: LazyLock<String> = LazyLock::new(|| std::env::var("FAILPOINT").u
 static TIMES: AtomicU64 = AtomicU64::new(0);
 
 /// A bug that can be switched on.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::AsRefStr)]
+#[strum(serialize_all = "kebab-case")]
 pub(crate) enum Bug {
     /// The leader acknowledges a write before any other member has it.
     AcknowledgeBeforeCommit,
@@ -40,19 +41,9 @@ pub(crate) enum Bug {
 }
 
 impl Bug {
-    fn name(self) -> &'static str {
-        match self {
-            Self::AcknowledgeBeforeCommit => "acknowledge-before-commit",
-            Self::SkipSync => "skip-sync",
-            Self::DropSync => "drop-sync",
-            Self::ForgetLease => "forget-lease",
-            Self::PushOldView => "push-old-view",
-        }
-    }
-
     /// Whether this process has the bug.
     pub(crate) fn is_planted(self) -> bool {
-        *PLANTED == self.name()
+        *PLANTED == self.as_ref()
     }
 
     /// Whether a rare bug appears this time.

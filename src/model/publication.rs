@@ -103,6 +103,12 @@ impl Publication {
         (self.rank, self.published) = (rank, self.published.next());
     }
 
+    /// Whether the client registered the same instances again after `before`. A [`Publication::rerank`] is no registration.
+    pub(crate) fn is_restart_of(&self, before: &Self) -> bool {
+        let is_rerank = self.rank != before.rank && self.published == before.published.next();
+        self.published != before.published && !is_rerank && self.content.instances() == before.content.instances()
+    }
+
     /// Content that does not live by heartbeats, published later than all that this returned before.
     #[cfg(test)]
     pub(crate) fn newest(content: Published) -> Self {

@@ -263,7 +263,7 @@ impl Runtime {
                 () = tokio::time::sleep(CEILING_PERIOD) => {}
                 () = self.ask.notified() => {}
             }
-            self.reader.forget_unread(self.clock.tick());
+            self.reader.views().forget_unread(self.clock.tick());
             let (runtime, data) = (self.clone(), data.clone());
             let raised = tokio::task::spawn_blocking(move || runtime.raise_ceiling(&data)).await;
             match raised {

@@ -9,7 +9,7 @@ use crate::{
     api::http::{ApiError, ApiResult, bad_request, context::Context, json_response},
     engine::registry::ServiceView,
     model::{
-        ClusterMetadata, DEFAULT_CLUSTER, HealthChecker, MetadataOperation, ParamName, Proposal, check_param,
+        Address, ClusterMetadata, DEFAULT_CLUSTER, HealthChecker, MetadataOperation, ParamName, Proposal, check_param,
         check_port,
     },
     runtime::probe::parse_header,
@@ -84,15 +84,14 @@ pub(crate) async fn change(context: &Context) -> ApiResult {
 
 /// Adds the health status from probes to the instances of a list that have one.
 pub(crate) fn explain(list: Bytes, view: &ServiceView) -> Result<Bytes, ApiError> {
-    let found = view.visible_statuses();
-    if found.is_empty() {
+    if !view.has_statuses() {
         return Ok(list);
     }
     let mut list: Value = serde_json::from_slice(&list).map_err(bad_request)?;
     for host in list["hosts"].as_array_mut().into_iter().flatten() {
         let (ip, cluster) = (host["ip"].as_str().unwrap_or_default(), host["clusterName"].as_str().unwrap_or_default());
         let port = host["port"].as_u64().and_then(|port| u16::try_from(port).ok()).unwrap_or_default();
-        if let Some(status) = found.get(&(ip, port, cluster)) {
+        if let Some(status) = view.status_at(&Address { ip: ip.into(), port, cluster: cluster.into() }) {
             let (reason, since) = (json!(status.reason), json!(status.since.millis()));
             (host["healthReason"], host["healthSince"]) = (reason, since);
         }

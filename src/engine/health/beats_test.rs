@@ -23,7 +23,7 @@ impl Scene {
     fn change<T>(&mut self, change: impl FnOnce(&mut Registry) -> T) -> T {
         self.registry.advance(Tick(0), HybridTime::default());
         let result = change(&mut self.registry);
-        for change in self.registry.take_changes() {
+        for change in self.registry.take_changes().events {
             if let Change::ClientDeregistered { service, client } = change {
                 self.beats.forget(service, client);
             }

@@ -9,7 +9,6 @@
 //! may be broken, and the others probe in its place.
 
 use compact_str::{CompactString, format_compact};
-use xxhash_rust::xxh3::Xxh3;
 
 use crate::{
     engine::{
@@ -17,7 +16,9 @@ use crate::{
         registry::{ClientNo, Registry, ServiceNo},
         task::DelayedTasks,
     },
-    model::{ClientId, Instance, Millis, Probe, ProbePace, ProbeResult, ServiceKey, Switches, Tick, limits},
+    model::{
+        ClientId, Fingerprint, Instance, Millis, Probe, ProbePace, ProbeResult, ServiceKey, Switches, Tick, limits,
+    },
     wire::peer::{MemberState, Phase},
 };
 
@@ -120,7 +121,7 @@ impl ProbedInstance {
 }
 
 /// Schedules the probes of a node.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct ProbeScheduler {
     /// Due when the next moment of an instance is to be looked at.
     instances: DelayedTasks<ProbeKey, ProbedInstance>,
@@ -141,25 +142,13 @@ pub(crate) struct ProbeScheduler {
     counts: ProbeCounts,
 }
 
-impl Default for ProbeScheduler {
-    fn default() -> Self {
-        let switches = Switches::default();
-        Self {
-            instances: DelayedTasks::default(),
-            is_enabled: switches.checks(),
-            times: switches.check_times(),
-            unsettled: Tick::default(),
-            silence: 0,
-            awake: Tick::default(),
-            resumed: Tick::default(),
-            looked: Tick::default(),
-            last_number: 0,
-            counts: ProbeCounts::default(),
-        }
-    }
-}
-
 impl ProbeScheduler {
+    /// With the default switches.
+    pub(crate) fn new() -> Self {
+        let switches = Switches::default();
+        Self { is_enabled: switches.checks(), times: switches.check_times(), ..Self::default() }
+    }
+
     /// Numbers for operators.
     pub(crate) fn counts(&self) -> ProbeCounts {
         ProbeCounts { instances: self.instances.len(), ..self.counts }
@@ -373,13 +362,12 @@ fn is_cut_off(cluster: &Cluster) -> bool {
 
 /// The same on all nodes.
 fn hash(service: &ServiceKey, instance: &Instance) -> u64 {
-    let mut hash = Xxh3::new();
-    for text in [&service.namespace, &service.group, &service.name, &instance.ip, &instance.cluster] {
-        hash.update(&(text.len() as u64).to_le_bytes());
-        hash.update(text.as_bytes());
-    }
-    hash.update(&instance.port.to_le_bytes());
-    hash.digest()
+    let mut hash = Fingerprint::default();
+    hash.service(service);
+    hash.text(&instance.ip);
+    hash.text(&instance.cluster);
+    hash.bytes(&instance.port.to_le_bytes());
+    hash.finish()
 }
 
 /// The last moment of an instance that is not after `time`.

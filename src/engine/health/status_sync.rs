@@ -72,7 +72,7 @@ impl StatusSync {
         is_due.then_some(self.next)
     }
 
-    /// The messages to send now, each to one of `members`.
+    /// The messages to send at [`StatusSync::next_due`], each to one of `members`.
     pub(crate) fn poll(
         &mut self,
         now: Tick,
@@ -80,9 +80,6 @@ impl StatusSync {
         members: &[NodeId],
         out: &mut Vec<(NodeId, Message)>,
     ) {
-        if self.next_due().is_none_or(|due| due > now) {
-            return;
-        }
         self.next = now + PAUSE;
         self.members.retain(|member, _| members.contains(member));
         let some = self.news.len().min(limits::HEALTH_STATUSES);

@@ -1,9 +1,12 @@
 //! Validates proposals, and applies committed changes. A committed change is never refused.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use crate::{
-    engine::node::{Input, Node, NodeError, Poll, Reply},
+    engine::{
+        configs::ConfigChange,
+        node::{Input, Node, NodeError, Output, Poll, Reply},
+    },
     model::{
         Cause, CommittedChange, CommittedKey, CommittedValue, ConfigOperation, MetadataOperation, Now,
         PersistentOperation, Proposal, RegistryError, SteadyTime, Switches,
@@ -20,26 +23,39 @@ impl Node {
             };
             match change {
                 CommittedChange::Put(CommittedValue::Namespace(namespace)) => {
-                    self.reader.change_namespaces(|all| drop(all.insert(namespace.id.clone(), namespace)));
+                    Arc::make_mut(&mut self.reader.namespaces.write()).insert(namespace.id.clone(), namespace);
                 }
                 CommittedChange::Gone(CommittedKey::Namespace(id)) => {
-                    self.reader.change_namespaces(|all| drop(all.remove(&id)));
+                    Arc::make_mut(&mut self.reader.namespaces.write()).remove(&id);
                 }
                 CommittedChange::Put(CommittedValue::Switch(switch)) => self.switch(|all| all.set(switch)),
                 CommittedChange::Gone(CommittedKey::Switch(name)) => self.switch(|all| all.reset(&name)),
                 CommittedChange::Put(CommittedValue::ClusterVersion(version)) => self.cluster_version = version,
                 CommittedChange::Put(CommittedValue::Origin(origin)) => {
-                    self.reader.set_origin(*origin);
+                    Arc::make_mut(&mut self.reader.origins.write()).insert(origin.name.clone(), *origin);
                     self.registry.set_origins(now.tick, self.reader.origins().values());
                 }
-                change if self.reader.change_access(&change) => {}
-                change if let Some(change) = self.reader.change_configs(&change) => self.config_changed(now, change),
+                change if Arc::make_mut(&mut self.reader.access.write()).change(&change) => {}
+                change if self.change_config(now, &change) => {}
                 change => {
                     let cause = if self.reader.is_recovering() { Cause::Loaded } else { Cause::Committed(by) };
                     self.change(now, cause, |registry| registry.apply_committed(change));
                 }
             }
         }
+    }
+
+    /// Applies a change of a config, and tells its listeners and watchers. Returns false if the change is about something else.
+    fn change_config(&mut self, now: Now, change: &CommittedChange) -> bool {
+        let Some(change) = self.reader.configs.write().change(change) else { return false };
+        if let ConfigChange::Existence(key) = &change {
+            self.names.changed(|| key.clone().into());
+        }
+        if let ConfigChange::Content(key) | ConfigChange::Existence(key) = change {
+            self.change(now, Cause::Committed(None), |registry| registry.config_changed(&key));
+            self.outputs.push(Output::ConfigChanged(key));
+        }
+        true
     }
 
     /// Checks a proposal. If it registers an instance that needs a generated id, the instance gets it now.
@@ -76,7 +92,7 @@ impl Node {
 
     /// Changes switches on this node.
     pub(super) fn switch(&mut self, change: impl FnOnce(&mut Switches)) {
-        self.reader.change_switches(change);
+        change(Arc::make_mut(&mut self.reader.switches.write()));
         let switches = self.reader.switches();
         self.push.switch(switches.pushes(), switches.push_cache());
         self.probes.switch(&switches);

@@ -1,29 +1,14 @@
 //! Fuzzy watch: clients watch which services or configs match a pattern.
 
-use std::sync::Arc;
-
 use crate::{
     engine::{
-        acl::Visibility,
-        node::{Node, NodeError, Output, Reply},
+        node::{Node, Output, Reply},
         push::{PushNo, WatchedSource},
     },
-    model::{ClientId, NamePattern, Now},
+    model::{ClientId, Now},
 };
 
 impl Node {
-    /// A client watches a pattern.
-    pub(super) fn fuzzy_watch(
-        &mut self,
-        client: &ClientId,
-        pattern: &Arc<NamePattern>,
-        visibility: Visibility,
-        initial: bool,
-    ) -> Result<(), NodeError> {
-        let number = self.registry.connected(client)?;
-        Ok(self.names.watch(number, pattern, visibility, initial)?)
-    }
-
     /// Handles the answer of a subscriber or a watcher to a push.
     pub(super) fn acked(&mut self, now: Now, client: &ClientId, push: Option<PushNo>, success: bool) -> Reply {
         let Some(client) = self.registry.client_no(client) else { return Reply::Acked(None) };

@@ -12,7 +12,6 @@ mod cluster;
 #[cfg(test)]
 mod cluster_test;
 mod committed;
-mod configs;
 #[cfg(test)]
 mod configs_test;
 #[cfg(test)]
@@ -60,6 +59,7 @@ mod subscribe;
 use std::sync::Arc;
 
 use compact_str::CompactString;
+use strum::{IntoDiscriminant as _, VariantNames as _};
 
 pub use error::NodeError;
 pub use input::Input;
@@ -160,8 +160,8 @@ pub struct Stats {
     pub copies: usize,
     /// How often self-preservation delayed a removal.
     pub held_back: u64,
-    /// Changes of the registry, by [`Change::kind`].
-    pub changes: [u64; Change::KINDS.len()],
+    /// Changes of the registry, in the order of the variants of [`Change`].
+    pub changes: [u64; Change::VARIANTS.len()],
     /// The longest time that the node's lock was held, in microseconds. The runtime sets it.
     pub longest_hold: u64,
 }
@@ -197,7 +197,7 @@ pub struct Node {
     leaving: bool,
     /// For the next poll.
     outputs: Vec<Output>,
-    changes: [u64; Change::KINDS.len()],
+    changes: [u64; Change::VARIANTS.len()],
 }
 
 impl Membership {
@@ -236,11 +236,11 @@ impl Node {
             names: FuzzyWatches::new(settings.push),
             just_left: DelayedTasks::default(),
             beats: Beats::default(),
-            probes: ProbeScheduler::default(),
+            probes: ProbeScheduler::new(),
             status_sync: StatusSync::default(),
             polling: DelayedTasks::default(),
             clock,
-            changes: [0; Change::KINDS.len()],
+            changes: [0; Change::VARIANTS.len()],
         }
     }
 
@@ -257,15 +257,19 @@ impl Node {
                 return self.unsubscribe(now, &client, &service, &clusters);
             }
             Input::Poll(poll) => return self.polled(now, poll),
-            Input::Listen { client, configs } => self.listen(now, &client, &configs)?,
-            Input::Unlisten { client, configs } => self.unlisten(now, &client, &configs),
+            Input::Listen { client, configs } => {
+                self.change(now, Cause::Client, |registry| registry.listen(&client, &configs))?;
+            }
+            Input::Unlisten { client, configs } => {
+                self.change(now, Cause::Client, |registry| registry.unlisten(&client, &configs));
+            }
             Input::Validate(proposal) => return self.validate(now, proposal),
             Input::FindExpired { after } => {
                 let (keys, last) = self.registry.find_expired(now.tick, after);
                 return Ok(Reply::Expired(keys, last));
             }
             Input::FuzzyWatch { client, pattern, visibility, initial } => {
-                self.fuzzy_watch(&client, &pattern, visibility, initial)?;
+                self.names.watch(self.registry.connected(&client)?, &pattern, visibility, initial)?;
             }
             Input::FuzzySync { client, pattern, names, last } => {
                 if let Some(client) = self.registry.client_no(&client) {
@@ -318,9 +322,7 @@ impl Node {
         if self.beats.next_due().is_some_and(|due| due <= now.tick) {
             self.expire_silent(now);
         }
-        if self.polling.next_due().is_some_and(|due| due <= now.tick) {
-            self.expire_unpolled(now);
-        }
+        self.expire_unpolled(now);
         self.poll_cluster(now, out);
         self.push_fuzzy_updates(now, out);
         if self.probes.next_due().is_some_and(|due| due <= now.tick) {
@@ -417,17 +419,10 @@ impl Node {
             Cause::Heard => before.heard(clock.lock().give(now, before.heard), node),
             _ => before.written(steady, clock.lock().give(now, before.heard), node),
         };
-        for change in self.registry.take_changes() {
-            self.changes[change.kind()] += 1;
+        let changes = self.registry.take_changes();
+        for change in changes.events {
+            self.changes[change.discriminant() as usize] += 1;
             self.push.note(now.tick, change, &self.registry);
-            match change {
-                Change::ClientChanged { service, client } => {
-                    let time = clock.lock().now(now);
-                    self.probes.follow(now.tick, time, (service, client), &self.registry);
-                }
-                Change::ClientDeregistered { service, client } => self.probes.forget((service, client)),
-                _ => {}
-            }
             match change {
                 Change::ServiceChanged(service) if self.reader.is_watched() => {
                     self.outputs.push(Output::ServiceChanged(self.registry.service(service).key.clone()));
@@ -438,23 +433,26 @@ impl Node {
                 Change::ServiceRemoved(service) => self.preservation.forget(service),
                 Change::ClientUnsubscribed { service, client } => drop(self.polling.remove((service, client))),
                 Change::ClientDeregistered { service, client } => {
+                    self.probes.forget((service, client));
                     self.beats.forget(service, client);
                     if !is_replicated {
                         self.distro.withdrawn(now.tick, (service, client), &mut self.members, (&cause, next));
                     }
                 }
-                Change::ClientChanged { service, client } if !is_replicated => {
-                    self.distro.changed(now.tick, (service, client), (&self.registry, &mut self.members), next);
+                Change::ClientChanged { service, client } => {
+                    self.probes.follow(now.tick, self.time(now), (service, client), &self.registry);
+                    if !is_replicated {
+                        self.distro.changed(now.tick, (service, client), (&self.registry, &mut self.members), next);
+                    }
                 }
                 _ => {}
             }
         }
-        let unpushed = self.registry.take_unpushed();
         if self.reader.is_watched() {
-            self.outputs.extend(unpushed.into_iter().map(Output::ServiceChanged));
+            self.outputs.extend(changes.unpushed.into_iter().map(Output::ServiceChanged));
         }
-        self.detach_orphaned();
-        self.follow_ended(now, !is_replicated && cause != Cause::Heard);
+        changes.orphaned.into_iter().for_each(|client| self.detach(client));
+        self.follow_ended(now, changes.ended, !is_replicated && cause != Cause::Heard);
         self.trace_informed(now);
         result
     }

@@ -62,12 +62,10 @@ impl Node {
     }
 
     /// Begins the leases of what [`Node::disconnect`] kept. If this node leaves, the others have begun them.
-    pub(super) fn detach_orphaned(&mut self) {
-        for client in self.registry.take_orphaned() {
-            if self.members.phase != Phase::Leaving {
-                let (id, paused) = (self.registry.client(client).id.clone(), self.steady_time(self.pause.began));
-                self.distro.detach(id, paused, self.lease_end(client));
-            }
+    pub(super) fn detach(&mut self, client: ClientNo) {
+        if self.members.phase != Phase::Leaving {
+            let (id, paused) = (self.registry.client(client).id.clone(), self.steady_time(self.pause.began));
+            self.distro.detach(id, paused, self.lease_end(client));
         }
     }
 }

@@ -71,17 +71,8 @@ impl Node {
                 self.polling.add((service, client), last, end);
                 continue;
             }
-            self.end_polling(now, (service, client));
+            self.end_subscription(now, service, client);
         }
-    }
-
-    /// Ends a subscription by polling.
-    pub(super) fn end_polling(&mut self, now: Now, (service, client): (ServiceNo, ClientNo)) {
-        self.polling.remove((service, client));
-        self.change(now, Cause::Client, |registry| {
-            registry.unsubscribe(service, client);
-            registry.disconnect_idle(client);
-        });
     }
 
     /// Panics when a subscription is kept that is not there, or would end too late.

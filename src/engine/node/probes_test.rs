@@ -62,7 +62,8 @@ impl Nodes {
     fn status(&self, index: usize, port: u16) -> HealthStatus {
         let node = self.nodes[index].as_ref().expect("runs");
         let (_, view) = node.reader().service(&key("db")).expect("complete").expect("there");
-        view.visible_statuses()[&("10.0.0.1", port, "DEFAULT")].clone()
+        let address = crate::model::Address { ip: "10.0.0.1".into(), port, cluster: "DEFAULT".into() };
+        view.status_at(&address).expect("a status").clone()
     }
 
     fn probe_counts(&self, index: usize) -> ProbeCounts {

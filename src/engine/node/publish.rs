@@ -133,11 +133,10 @@ impl Node {
         cause: Cause,
     ) -> Result<Reply, NodeError> {
         let is_address = client.is_address();
-        let known = match is_address {
-            true => self.registry.numbers(service, client),
-            false => self.registry.require(service, client)?,
-        };
-        let Some(numbers) = known else { return Ok(Reply::Deregistered(false)) };
+        if !is_address {
+            self.registry.connected(client)?;
+        }
+        let Some(numbers) = self.registry.numbers(service, client) else { return Ok(Reply::Deregistered(false)) };
         if let Cause::Request(_) = cause {
             self.remember_left(now, client, service);
         }

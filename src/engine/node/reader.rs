@@ -15,12 +15,12 @@ use parking_lot::RwLock;
 use crate::{
     engine::{
         acl::AccessRules,
-        configs::{ConfigChange, ConfigLimits, Configs},
+        configs::{ConfigLimits, Configs},
         node::{Input, NodeError},
         push::EncodeTask,
         registry::{CaseInsensitiveMatch, ClientDetail, EncodedHosts, Selection, Service, ServiceView, Views},
     },
-    model::{ClientId, CommittedChange, Millis, Namespace, Now, Origin, ServiceKey, SharedClock, Switches, Tick},
+    model::{ClientId, Millis, Namespace, Now, Origin, ServiceKey, SharedClock, Switches, Tick},
     wire::EncodedList,
 };
 
@@ -29,11 +29,11 @@ use crate::{
 pub struct Reader {
     views: Arc<Views>,
     clock: SharedClock,
-    switches: RwLock<Arc<Switches>>,
-    namespaces: RwLock<Arc<Namespaces>>,
-    origins: RwLock<Arc<BTreeMap<CompactString, Origin>>>,
-    access: RwLock<Arc<AccessRules>>,
-    configs: RwLock<Configs>,
+    pub(super) switches: RwLock<Arc<Switches>>,
+    pub(super) namespaces: RwLock<Arc<Namespaces>>,
+    pub(super) origins: RwLock<Arc<BTreeMap<CompactString, Origin>>>,
+    pub(super) access: RwLock<Arc<AccessRules>>,
+    pub(super) configs: RwLock<Configs>,
     recovering: AtomicBool,
     /// Each watcher of services has a clone.
     watched: Arc<()>,
@@ -97,11 +97,6 @@ impl Reader {
         self.complete().map(|_| self.access())
     }
 
-    /// Applies a change of users, roles or permissions. Returns false if the change is about something else.
-    pub(super) fn change_access(&self, change: &CommittedChange) -> bool {
-        Arc::make_mut(&mut self.access.write()).change(change)
-    }
-
     /// All configs. While the node recovers they may be old.
     pub(super) fn configs(&self) -> Configs {
         self.configs.read().clone()
@@ -112,26 +107,9 @@ impl Reader {
         self.complete().map(|_| self.configs())
     }
 
-    /// Applies a change of a config. `None` if the change is about something else.
-    pub(super) fn change_configs(&self, change: &CommittedChange) -> Option<ConfigChange> {
-        self.configs.write().change(change)
-    }
-
     /// All origins by name, also those that have ended. While the node recovers they may be old.
     pub fn origins(&self) -> Arc<BTreeMap<CompactString, Origin>> {
         self.origins.read().clone()
-    }
-
-    pub(super) fn set_origin(&self, origin: Origin) {
-        Arc::make_mut(&mut self.origins.write()).insert(origin.name.clone(), origin);
-    }
-
-    pub(super) fn change_switches(&self, change: impl FnOnce(&mut Switches)) {
-        change(Arc::make_mut(&mut self.switches.write()));
-    }
-
-    pub(super) fn change_namespaces(&self, change: impl FnOnce(&mut Namespaces)) {
-        change(Arc::make_mut(&mut self.namespaces.write()));
     }
 
     /// Whether this node may lack committed changes.
@@ -165,10 +143,7 @@ impl Reader {
 
     /// A service, if it exists. Lists may not show it.
     pub fn service(&self, key: &ServiceKey) -> Result<Option<(Arc<Service>, ServiceView)>, NodeError> {
-        let found = self.views.find(key).map(|service| {
-            let view = service.view();
-            (service, view)
-        });
+        let found = self.views.find(key).map(Service::with_view);
         self.check_certain(found.as_ref().map(|(_, view)| view))?;
         Ok(found)
     }
@@ -240,11 +215,6 @@ impl Reader {
     /// Encodes lists for pushes. The node must get the result.
     pub fn encode(&self, now: Tick, task: EncodeTask) -> Input {
         Input::Encoded(task.run(now, &self.views))
-    }
-
-    /// Removes encoded lists that nobody read lately.
-    pub(crate) fn forget_unread(&self, now: Tick) {
-        self.views.forget_unread(now);
     }
 
     /// Refuses a read if this node may lack committed changes that decide the answer.

@@ -3,7 +3,7 @@
 use crate::{
     engine::{
         node::Node,
-        registry::{ClientNo, ServiceNo},
+        registry::{ClientNo, ServiceNo, SharedPublisher},
     },
     model::{Cause, ClientId, Now, PublicationId, PublicationState, ServiceKey, Tick, Version, limits},
 };
@@ -75,8 +75,8 @@ impl Node {
     }
 
     /// Follows the publications that the last change removed or overwrote. `by_client`: whether a client of this node did that.
-    pub(super) fn follow_ended(&mut self, now: Now, by_client: bool) {
-        for (service, ended) in self.registry.take_ended() {
+    pub(super) fn follow_ended(&mut self, now: Now, all: Vec<(ServiceNo, SharedPublisher)>, by_client: bool) {
+        for (service, ended) in all {
             self.distro.name_successor(now.tick, (service, &ended), &self.registry, &mut self.members);
             if by_client {
                 for id in self.distro.end_replaced(now.tick, (service, &ended), &self.registry, &mut self.members) {

@@ -42,16 +42,23 @@ impl Node {
         service: &ServiceKey,
         clusters: &str,
     ) -> Result<Reply, NodeError> {
-        match self.registry.require(service, client)? {
-            Some(numbers) if client.is_address() => self.end_polling(now, numbers),
-            Some((service, client)) => {
-                self.change(now, Cause::Client, |registry| registry.unsubscribe(service, client));
-            }
-            None => {}
+        let number = self.registry.connected(client)?;
+        if let Some(service) = self.registry.find(service) {
+            self.end_subscription(now, service, number);
         }
         let selection = Selection { filter: ClusterFilter::parse(clusters), ..Selection::default() };
         let (service, stamp) = self.registry.views().stamped(service, |floor| self.clock.lock().stamp(now, floor));
         Ok(Reply::Snapshot(ListSnapshot { service, selection, stamp }))
+    }
+
+    /// A client without a connection is removed with its last subscription, unless it publishes something.
+    pub(super) fn end_subscription(&mut self, now: Now, service: ServiceNo, client: ClientNo) {
+        self.change(now, Cause::Client, |registry| {
+            registry.unsubscribe(service, client);
+            if registry.client(client).id.is_address() {
+                registry.disconnect_idle(client);
+            }
+        });
     }
 
     /// Some of the subscribers that have not acknowledged a change yet.
@@ -67,7 +74,8 @@ impl Node {
         let above = self.push.last_stamp(service, client);
         let stamp = self.registry.stamp(service, above, |floor| self.clock.lock().stamp(now, floor));
         self.push.answered(service, client, stamp);
-        let selection = self.registry.select_for(service, &self.registry.client(client).id, selection);
-        Reply::Snapshot(ListSnapshot { service: Some(self.registry.shared(service)), selection, stamp })
+        let (service, view) = self.registry.shared(service);
+        let selection = self.registry.views().select_for(&self.registry.client(client).id, &view, selection);
+        Reply::Snapshot(ListSnapshot { service: Some((service, view)), selection, stamp })
     }
 }

@@ -69,7 +69,7 @@ impl Scene {
     fn change_unchecked<T>(&mut self, change: impl FnOnce(&mut Registry) -> T) -> T {
         self.registry.advance(self.now, HybridTime::default());
         let result = change(&mut self.registry);
-        for change in self.registry.take_changes() {
+        for change in self.registry.take_changes().events {
             self.engine.note(self.now, change, &self.registry);
         }
         result

@@ -7,7 +7,7 @@ use imbl::OrdSet;
 
 use crate::{
     engine::{
-        registry::{ClientNo, Publisher, Registry, ServiceNo, ServiceView, SharedPublisher},
+        registry::{ClientNo, Publisher, Registry, ServiceNo, ServiceView, SharedPublisher, view::InstanceAddress},
         task::steps,
     },
     model::{Address, ClientId, Instance, limits},
@@ -23,9 +23,7 @@ type AddressEntry = (u32, ClientNo, u32);
 #[derive(Clone, Debug, Default)]
 pub(super) struct Addresses(Option<OrdSet<AddressEntry>>);
 
-type AddressShards<'a> = (&'a str, u16, &'a str);
-
-fn hash(address: AddressShards<'_>) -> u32 {
+fn hash(address: InstanceAddress<'_>) -> u32 {
     FixedState::default().hash_one(address) as u32
 }
 
@@ -60,7 +58,10 @@ impl ServiceView {
     }
 
     /// All instances with an address, with their publishers.
-    pub(super) fn at<'a>(&'a self, address: AddressShards<'a>) -> impl Iterator<Item = (&'a Publisher, &'a Instance)> {
+    pub(super) fn at<'a>(
+        &'a self,
+        address: InstanceAddress<'a>,
+    ) -> impl Iterator<Item = (&'a Publisher, &'a Instance)> {
         let hash = hash(address);
         let (first, last) = ((hash, ClientNo(0), 0), (hash, ClientNo(u32::MAX), u32::MAX));
         let indexed = self.addresses.0.iter().flat_map(move |entries| entries.range(first..=last));
@@ -109,7 +110,7 @@ impl Registry {
 
 impl Address {
     /// Its parts, as [`Instance::address`] returns them.
-    pub(crate) fn parts(&self) -> AddressShards<'_> {
+    pub(crate) fn parts(&self) -> InstanceAddress<'_> {
         (&self.ip, self.port, &self.cluster)
     }
 }

@@ -31,7 +31,7 @@ impl Views {
         let index = self.index.read();
         let groups = || index.directory.groups(namespace).into_iter().flat_map(|groups| spellings(groups, group));
         let named = groups().flat_map(|(_, group)| spellings(&group.names, name));
-        let mut listed = named.filter_map(|(_, number)| index.service(*number)).filter(|service| service.lock().listed);
+        let mut listed = named.map(|(_, service)| service).filter(|service| service.lock().listed);
         if let Some(service) = listed.next() {
             return CaseInsensitiveMatch::Service(service.clone(), listed.next().cloned());
         }

@@ -1,9 +1,28 @@
 //! The change events of the registry, named after those of Nacos.
 
-use crate::engine::registry::{ClientNo, ConfigNo, ServiceNo};
+use std::sync::Arc;
 
-/// One change.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+use crate::{
+    engine::registry::{ClientNo, ConfigNo, ServiceNo, SharedPublisher},
+    model::ServiceKey,
+};
+
+/// What happened in the registry since the node last asked.
+#[derive(Debug, Default)]
+pub(crate) struct ChangeBatch {
+    /// In their order.
+    pub events: Vec<Change>,
+    /// Publications that were removed or overwritten.
+    pub ended: Vec<(ServiceNo, SharedPublisher)>,
+    /// Clients without a connection that have nothing but publications now.
+    pub orphaned: Vec<ClientNo>,
+    /// Services with new entries in the history, but the same lists.
+    pub unpushed: Vec<Arc<ServiceKey>>,
+}
+
+/// One change. The names of the variants are labels of a metric.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::EnumDiscriminants, strum::VariantNames)]
+#[strum(serialize_all = "snake_case")]
 #[expect(missing_docs, reason = "the fields are named after their types")]
 pub enum Change {
     /// A client was added.
@@ -36,46 +55,4 @@ pub enum Change {
     ConfigChanged(ConfigNo),
     /// A config has no listeners any more. Its number may be reused.
     ConfigForgotten(ConfigNo),
-}
-
-impl Change {
-    /// The kinds of changes, by the index of [`Change::kind`].
-    pub const KINDS: [&'static str; 15] = [
-        "client_connected",
-        "client_disconnected",
-        "client_registered",
-        "client_deregistered",
-        "client_subscribed",
-        "client_unsubscribed",
-        "service_changed",
-        "service_removed",
-        "client_changed",
-        "client_listens",
-        "client_ignores",
-        "config_changed",
-        "config_forgotten",
-        "service_appeared",
-        "service_disappeared",
-    ];
-
-    /// Which kind of [`Change::KINDS`] this is.
-    pub fn kind(self) -> usize {
-        match self {
-            Change::ClientConnected => 0,
-            Change::ClientDisconnected => 1,
-            Change::ClientRegistered => 2,
-            Change::ClientDeregistered { .. } => 3,
-            Change::ClientSubscribed { .. } => 4,
-            Change::ClientUnsubscribed { .. } => 5,
-            Change::ServiceChanged(_) => 6,
-            Change::ServiceRemoved(_) => 7,
-            Change::ClientChanged { .. } => 8,
-            Change::ClientListens { .. } => 9,
-            Change::ClientIgnores { .. } => 10,
-            Change::ConfigChanged(_) => 11,
-            Change::ConfigForgotten(_) => 12,
-            Change::ServiceAppeared(_) => 13,
-            Change::ServiceDisappeared(_) => 14,
-        }
-    }
 }

@@ -90,7 +90,7 @@ impl Registry {
             views.change().clients.insert(id.clone(), client.clone());
             client
         });
-        self.changes.push(Change::ClientConnected);
+        self.changes.events.push(Change::ClientConnected);
         ClientNo(slot as u32)
     }
 
@@ -153,7 +153,7 @@ impl Registry {
                 self.forget_listener(config, client);
                 continue;
             } else if is_orphan {
-                self.orphaned.push(client);
+                self.changes.orphaned.push(client);
                 return;
             }
             let published = gone.lock().publishes.remove_min();
@@ -163,7 +163,7 @@ impl Registry {
                 self.clients.remove(client.0 as usize);
                 self.size.persistent_clients -= usize::from(gone.id.is_persistent());
                 self.size.connected_clients -= usize::from(!gone.id.is_address());
-                self.changes.push(Change::ClientDisconnected);
+                self.changes.events.push(Change::ClientDisconnected);
                 return;
             }
         }

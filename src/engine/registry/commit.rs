@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 
+use parking_lot::Mutex;
+
 use crate::{
     engine::registry::{
         Change, ClientNo, Registry, ServiceNo, ServiceView, SharedPublisher, health_status::HealthStatuses,
-        history::HistoryWriter, trace::Trace,
+        history::ChangeHistory, trace::Trace,
     },
     model::{HybridTime, ServiceKey},
 };
@@ -16,27 +18,26 @@ pub(super) struct ServiceCommit<'a> {
     pub(super) view: &'a mut ServiceView,
     /// The revision that the service gets if its lists change.
     pub(super) revision: HybridTime,
-    pub(super) history: &'a mut HistoryWriter,
+    pub(super) history: &'a Mutex<ChangeHistory>,
     pub(super) trace: &'a mut Trace,
     pub(super) statuses: &'a mut HealthStatuses,
 }
 
 impl Registry {
-    /// Changes a service. No reader sees it before the history has the change. If its revision changes, the node is told.
-    pub(super) fn commit<T>(&mut self, number: ServiceNo, change: impl FnOnce(ServiceCommit<'_>) -> T) -> T {
+    /// Changes a service. No reader sees it before the history has the change. The node then wakes those who follow it.
+    pub(super) fn commit<T>(&mut self, number: ServiceNo, change: impl FnOnce(&mut ServiceCommit<'_>) -> T) -> T {
         let revision = self.next_revision();
-        let Self { services, recorder: history, trace, statuses, failover, .. } = self;
+        let Self { services, views, trace, statuses, failover, .. } = self;
         let service = &services[number.slot()];
-        let mut view = service.lock();
-        let result = change(ServiceCommit { key: &service.key, view: &mut view, revision, history, trace, statuses });
-        failover.follow(
-            self.now,
-            number,
-            ServiceCommit { key: &service.key, view: &mut view, revision, history, trace, statuses },
-        );
-        self.views.history.lock().extend(history);
+        let (key, history, view) = (&service.key, &views.history, &mut *service.lock());
+        let marked = view.marked;
+        let mut commit = ServiceCommit { key, view, revision, history, trace, statuses };
+        let result = change(&mut commit);
+        failover.follow(self.now, number, &mut commit, marked);
         if view.revision == revision {
-            self.changes.push(Change::ServiceChanged(number));
+            self.changes.events.push(Change::ServiceChanged(number));
+        } else if view.marked != marked {
+            self.changes.unpushed.push(key.clone());
         }
         result
     }
@@ -48,27 +49,25 @@ impl Registry {
         publisher: Option<&SharedPublisher>,
     ) -> Option<SharedPublisher> {
         let now = self.now;
-        let mut unpushed = None;
-        let before = self.commit(number, |ServiceCommit { key, view, revision, history, trace, statuses }| {
+        let before = self.commit(number, |commit| {
+            let view = &mut *commit.view;
             let before = view.replace(client, publisher);
             view.follow_presence(now, before.iter().chain(publisher).flat_map(|publisher| publisher.instances()));
-            let forgotten = statuses.follow(view, (number, client));
+            let forgotten = commit.statuses.follow(view, (number, client));
             // Callers hear nothing of a reserve that is not in use.
-            match before.as_ref().or(publisher).is_none_or(|one| view.sites.shows(&one.client.id)) {
-                true => view.changed(revision),
-                false => unpushed = Some(key.clone()),
+            if before.as_ref().or(publisher).is_none_or(|one| view.sites.shows(&one.client.id)) {
+                view.changed(commit.revision);
             }
-            history.published(key, view, (before.as_deref(), forgotten), publisher.map(SharedPublisher::as_ref));
-            trace.published(revision, key, before.as_ref(), publisher);
             let ephemeral = view.follow_kind(publisher.filter(|_| before.is_none()).map(|added| &added.client.id));
-            if view.listed && ephemeral != view.ephemeral {
-                history.list(key, view, false);
-                view.ephemeral = ephemeral;
-                history.list(key, view, true);
+            commit.note_publisher(before.as_deref(), publisher.map(SharedPublisher::as_ref), forgotten);
+            commit.trace_publisher(before.as_ref(), publisher);
+            if commit.view.listed && ephemeral != commit.view.ephemeral {
+                commit.set_listed(false);
+                commit.view.ephemeral = ephemeral;
+                commit.set_listed(true);
             }
             before
         });
-        self.unpushed.extend(unpushed);
         let size = |publisher: Option<&SharedPublisher>| {
             publisher.map_or((0, 0), |publisher| (publisher.instances().len(), publisher.publication.content.bytes()))
         };

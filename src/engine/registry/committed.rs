@@ -8,7 +8,6 @@ use std::sync::Arc;
 use crate::{
     engine::registry::{
         Registry, ServiceNo, ServiceView,
-        commit::ServiceCommit,
         history::ServiceDelta,
         record::{DrainMark, ServiceRecord},
     },
@@ -21,17 +20,13 @@ use crate::{
 impl Registry {
     /// Makes a change that Raft committed.
     pub(crate) fn apply_committed(&mut self, change: CommittedChange) {
-        if let CommittedChange::Gone(key) = &change
-            && self.ended_overrides.remove(key).is_some()
-        {
-            return;
+        match &change {
+            CommittedChange::Gone(key) if self.ended_overrides.remove(key).is_some() => {}
+            _ => self.apply_traced(change),
         }
-        let traced = self.begin_trace(&change);
-        self.apply_change(change);
-        traced.into_iter().for_each(|traced| self.end_trace(traced));
     }
 
-    fn apply_change(&mut self, change: CommittedChange) {
+    pub(super) fn apply_change(&mut self, change: CommittedChange) {
         match change {
             CommittedChange::Put(CommittedValue::Service { service, ephemeral, metadata }) => {
                 let number = self.find_or_create(&service);
@@ -98,21 +93,22 @@ impl Registry {
         key: &CommittedKey,
         set: impl FnOnce(&ServiceView, &mut ServiceRecord),
     ) -> bool {
-        let now = self.now;
-        let is_bare =
-            self.commit(number, |ServiceCommit { key: service, view, revision, history, statuses, .. }| {
-                let mut record = view.record.take().map_or_else(|| ServiceRecord::new(now), Arc::unwrap_or_clone);
-                let mut before = record.hash(key);
-                set(view, &mut record);
-                let (after, is_bare, changed) = (record.hash(key), record.is_bare(), view.seen(key));
-                view.record = Some(Arc::new(record));
-                if let CommittedKey::Cluster(..) = key {
-                    before = before.wrapping_add(statuses.forget_unprobed(number, view));
-                }
-                view.changed(revision);
-                history.note(service, view, (before, after), vec![changed]);
-                is_bare
-            });
+        let idle_since = self.now;
+        let new = || ServiceRecord { idle_since, ..ServiceRecord::default() };
+        let is_bare = self.commit(number, |commit| {
+            let view = &mut *commit.view;
+            let mut record = view.record.take().map_or_else(new, Arc::unwrap_or_clone);
+            let mut before = record.hash(key);
+            set(view, &mut record);
+            let (after, is_bare, changed) = (record.hash(key), record.is_bare(), view.seen(key));
+            view.record = Some(Arc::new(record));
+            if let CommittedKey::Cluster(..) = key {
+                before = before.wrapping_add(commit.statuses.forget_unprobed(number, view));
+            }
+            view.changed(commit.revision);
+            commit.note((before, after), vec![changed]);
+            is_bare
+        });
         self.recorded.insert(number);
         self.note_selector(number);
         is_bare

@@ -55,7 +55,7 @@ impl Registry {
                 activity.listens.insert(config);
                 drop(activity);
                 self.size.listeners += 1;
-                self.changes.push(Change::ClientListens { config, client });
+                self.changes.events.push(Change::ClientListens { config, client });
             }
         }
         Ok(())
@@ -71,12 +71,14 @@ impl Registry {
         })
     }
 
-    /// A client does not listen to a config any more.
-    pub(crate) fn unlisten(&mut self, client: &ClientId, key: &ConfigKey) {
-        let Some((client, config)) = self.client_no(client).zip(self.listened_to.get(key).copied()) else { return };
-        let listened = self.client(client).lock().listens.remove(config);
-        if listened {
-            self.forget_listener(config, client);
+    /// A client does not listen to these configs any more.
+    pub(crate) fn unlisten(&mut self, client: &ClientId, keys: &[ConfigKey]) {
+        let Some(client) = self.client_no(client) else { return };
+        for key in keys {
+            let known = self.listened_to.get(key).copied();
+            if let Some(config) = known.filter(|config| self.client(client).lock().listens.remove(*config)) {
+                self.forget_listener(config, client);
+            }
         }
     }
 
@@ -87,11 +89,11 @@ impl Registry {
         listened.listeners.remove(&client);
         let is_last = listened.listeners.is_empty();
         self.size.listeners -= 1;
-        self.changes.push(Change::ClientIgnores { config, client });
+        self.changes.events.push(Change::ClientIgnores { config, client });
         if is_last {
             let listened = self.configs.remove(config.slot());
             self.listened_to.remove(&listened.key);
-            self.changes.push(Change::ConfigForgotten(config));
+            self.changes.events.push(Change::ConfigForgotten(config));
         }
     }
 
@@ -99,7 +101,7 @@ impl Registry {
     pub(crate) fn config_changed(&mut self, key: &ConfigKey) {
         if let Some(config) = self.listened_to.get(key).copied() {
             self.configs[config.slot()].version += 1;
-            self.changes.push(Change::ConfigChanged(config));
+            self.changes.events.push(Change::ConfigChanged(config));
         }
     }
 

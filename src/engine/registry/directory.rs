@@ -3,16 +3,17 @@
 use std::{
     collections::BTreeMap,
     ops::Bound::{Excluded, Included, Unbounded},
+    sync::Arc,
 };
 
 use compact_str::CompactString;
 
-use crate::{engine::registry::ServiceNo, model::ServiceKey};
+use crate::{engine::registry::Service, model::ServiceKey};
 
 /// The services of a group.
 #[derive(Debug, Default)]
 pub(super) struct GroupEntry {
-    pub(super) names: BTreeMap<CompactString, ServiceNo>,
+    pub(super) names: BTreeMap<CompactString, Arc<Service>>,
     /// How many of them lists show.
     pub(super) listed: usize,
 }
@@ -26,11 +27,11 @@ pub(super) struct Directory {
 }
 
 impl Directory {
-    pub(super) fn find(&self, key: &ServiceKey) -> Option<ServiceNo> {
-        self.namespaces.get(&key.namespace)?.get(&key.group)?.names.get(&key.name).copied()
+    pub(super) fn find(&self, key: &ServiceKey) -> Option<&Arc<Service>> {
+        self.namespaces.get(&key.namespace)?.get(&key.group)?.names.get(&key.name)
     }
 
-    pub(super) fn insert(&mut self, key: &ServiceKey, service: ServiceNo) {
+    pub(super) fn insert(&mut self, key: &ServiceKey, service: Arc<Service>) {
         let namespace = self.namespaces.entry(key.namespace.clone()).or_default();
         namespace.entry(key.group.clone()).or_default().names.insert(key.name.clone(), service);
     }
@@ -62,22 +63,22 @@ impl Directory {
     }
 
     /// All services after `key`, which need not exist, by namespace, group and name.
-    pub(super) fn behind<'a>(&'a self, key: &'a ServiceKey) -> impl Iterator<Item = ServiceNo> + 'a {
+    pub(super) fn behind<'a>(&'a self, key: &'a ServiceKey) -> impl Iterator<Item = &'a Arc<Service>> + 'a {
         let namespaces = self.namespaces.range::<str, _>((Included(&*key.namespace), Unbounded));
         namespaces.flat_map(move |(namespace, groups)| {
             let here = *namespace == key.namespace;
             let start = if here { Included(&*key.group) } else { Unbounded };
             groups.range::<str, _>((start, Unbounded)).flat_map(move |(name, group)| {
                 let start = if here && *name == key.group { Excluded(&*key.name) } else { Unbounded };
-                group.names.range::<str, _>((start, Unbounded)).map(|(_, service)| *service)
+                group.names.range::<str, _>((start, Unbounded)).map(|(_, service)| service)
             })
         })
     }
 
     /// The services with this name in the first groups of all namespaces.
-    pub(super) fn named<'a>(&'a self, name: &'a str, groups: usize) -> impl Iterator<Item = ServiceNo> + 'a {
+    pub(super) fn named<'a>(&'a self, name: &'a str, groups: usize) -> impl Iterator<Item = &'a Arc<Service>> + 'a {
         let groups = self.namespaces.values().flat_map(BTreeMap::values).take(groups);
-        groups.filter_map(|group| group.names.get(name).copied())
+        groups.filter_map(|group| group.names.get(name))
     }
 
     /// The namespaces in which lists show a service.

@@ -16,15 +16,16 @@ use crate::{
         registry::{Registry, ServiceNo, ServiceView, address, commit::ServiceCommit, history::ServiceDelta},
         task::DelayedTasks,
     },
-    model::{Address, Cause, ClientId, Fingerprint, Instance, Millis, Origin, ServiceKey, SitePolicy, Tick},
+    model::{Address, Cause, ClientId, EventKind, Fingerprint, Instance, Millis, Origin, ServiceKey, SitePolicy, Tick},
 };
 
 /// The name of the own site.
 const OWN: &str = "";
 
 /// The sites whose instances callers get.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) enum ServedSites {
+    #[default]
     Own,
     Reserve(Arc<CompactString>),
     All,
@@ -133,19 +134,20 @@ impl ServiceSites {
 }
 
 impl Failover {
-    /// Ends a commit with the choice of the site.
-    pub(super) fn follow(&mut self, now: Tick, number: ServiceNo, commit: ServiceCommit<'_>) {
+    /// Ends a commit with the choice of the site. `marked` is the last change before that commit.
+    pub(super) fn follow(&mut self, now: Tick, number: ServiceNo, commit: &mut ServiceCommit<'_>, marked: u64) {
         if commit.view.site_imports == 0 && !self.services.contains_key(&number) {
             return;
         }
         let service = self.services.entry(number).or_default();
         let ServiceCommit { key, view, revision, history, trace, .. } = commit;
-        if service.callable.is_empty() || history.deltas().any(|delta| *delta == ServiceDelta::Everything) {
+        let deltas = history.lock().of_service(marked, view.marked).unwrap_or_else(|| vec![ServiceDelta::Everything]);
+        if service.callable.is_empty() || deltas.contains(&ServiceDelta::Everything) {
             service.callable.clear();
             let all = view.publications.values().flat_map(|publisher| publisher.instances());
             all.for_each(|instance| service.recount(view, &address(instance)));
         }
-        for delta in history.deltas() {
+        for delta in &deltas {
             if let ServiceDelta::Instance(address) | ServiceDelta::Reserve(address) = delta {
                 service.recount(view, address);
             }
@@ -167,13 +169,12 @@ impl Failover {
             }
         };
         if chosen != view.sites {
-            if chosen.reserve() != view.reserve() {
-                trace.failover(revision, key, chosen.reserve());
-            }
             let hashes = (view.sites.hash(key), chosen.hash(key));
-            view.sites = chosen;
-            view.changed(revision);
-            history.note(key, view, hashes, vec![ServiceDelta::Everything]);
+            view.changed(*revision);
+            if std::mem::replace(&mut view.sites, chosen.clone()).reserve() != chosen.reserve() {
+                commit.trace_event(None, EventKind::Failover(chosen.reserve().map(Into::into)));
+            }
+            commit.note(hashes, vec![ServiceDelta::Everything]);
         }
     }
 }

@@ -5,19 +5,14 @@
 
 use std::{collections::BTreeSet, ops::Bound, sync::Arc};
 
-use imbl::ordmap::Entry;
-
 use crate::{
     engine::{
-        registry::{
-            ClientNo, Publisher, Registry, ServiceNo, ServiceView, address, commit::ServiceCommit,
-            history::ServiceDelta,
-        },
+        registry::{ClientNo, Publisher, Registry, ServiceNo, ServiceView, address, history::ServiceDelta},
         task::steps,
     },
     model::{
-        Address, ClientId, ClusterMetadata, Fingerprint, HealthChecker, HealthStatus, Instance, InstanceHealth, Probe,
-        ProbePace, PublicationId, ServiceKey,
+        Address, ClientId, ClusterMetadata, EventKind, Fingerprint, HealthChecker, HealthStatus, Instance,
+        InstanceHealth, Probe, ProbePace, PublicationId, ServiceKey,
     },
 };
 
@@ -139,7 +134,8 @@ impl Registry {
 
     /// Notes what probes found out about an instance. Returns false if the instance is not there, or something newer is known.
     pub(crate) fn set_health_status(&mut self, (number, client, address): StatusKey, status: &HealthStatus) -> bool {
-        self.commit(number, |ServiceCommit { key, view, revision, history, trace, statuses }| {
+        self.commit(number, |commit| {
+            let (key, view, statuses) = (commit.key, &mut *commit.view, &mut *commit.statuses);
             let Some(publisher) = view.publications.get(&client).cloned() else { return false };
             steps::count(publisher.instances().len());
             let is_persistent = publisher.client.id.is_persistent();
@@ -150,25 +146,22 @@ impl Registry {
             let Some(instance) = publisher.instances().iter().find(is_judged).filter(|_| is_probed) else {
                 return false;
             };
+            if view.status(client, instance).is_some_and(|known| known.rank() >= status.rank()) {
+                return false;
+            }
             let before = view.is_healthy(&publisher, instance);
             let new = HashedStatus { status: status.clone(), hash: hash(&publisher.client.id, key, &address, status) };
             let added = new.hash;
-            let replaced = match view.statuses.entry((client, address.clone())) {
-                Entry::Occupied(known) if known.get().status.rank() >= status.rank() => return false,
-                Entry::Occupied(mut known) => known.insert(new).hash,
-                Entry::Vacant(free) => {
-                    free.insert(new);
-                    0
-                }
-            };
+            let replaced = view.statuses.insert((client, address.clone()), new).map_or(0, |known| known.hash);
             statuses.digest = statuses.digest.wrapping_add(added).wrapping_sub(replaced);
             statuses.services.insert(number);
             if view.is_healthy(&publisher, instance) != before {
-                trace.health_changed(revision, key, &address, status);
-                view.changed(revision);
+                view.changed(commit.revision);
+                let HealthStatus { healthy, reason, since, by } = status.clone();
+                commit.trace_event(Some(address.clone()), EventKind::Checked { healthy, reason, since, by });
             }
             // Watchers also see the reason.
-            history.note(key, view, (replaced, added), vec![ServiceDelta::Instance(Box::new(address))]);
+            commit.note((replaced, added), vec![ServiceDelta::Instance(Box::new(address))]);
             true
         })
     }
@@ -181,11 +174,8 @@ impl Registry {
     /// The next health statuses after `after`, `most` of them, as other nodes know the instances. Also returns where to go on.
     pub fn statuses(&self, after: Option<&StatusKey>, most: usize) -> (Vec<InstanceHealth>, Option<StatusKey>) {
         let (mut found, mut last) = (Vec::new(), None);
-        let services = match after {
-            Some((service, ..)) => self.statuses.services.range(*service..),
-            None => self.statuses.services.range(..),
-        };
-        for number in services {
+        let first = after.map_or(Bound::Unbounded, |(service, ..)| Bound::Included(service));
+        for number in self.statuses.services.range((first, Bound::Unbounded)) {
             let service = self.service(*number);
             let view = service.lock();
             let start = match after {

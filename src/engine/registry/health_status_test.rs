@@ -68,6 +68,17 @@ fn the_newest_status_wins_over_the_registered_health() {
 }
 
 #[test]
+fn a_new_status_with_the_same_health_wakes_watchers_but_no_subscribers() {
+    let mut checked = Checked::new();
+    checked.put(instance(1));
+    checked.judge(&persistent(1), "db", 1, &status(false, 5));
+    let (service, client) = checked.registry.numbers(&key("db"), &persistent(1)).expect("both are there");
+    checked.registry.set_health_status((service, client, address(&instance(1))), &status(false, 6));
+    let changes = checked.registry.take_changes();
+    assert_eq!((changes.events, changes.unpushed), (vec![], vec![key("db").into()]));
+}
+
+#[test]
 fn without_checks_the_registered_health_counts() {
     let mut registry = Checked::new();
     registry.put(instance(1));

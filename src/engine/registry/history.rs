@@ -11,7 +11,7 @@ use std::{collections::VecDeque, fmt, str::FromStr, sync::Arc};
 use thiserror::Error;
 
 use crate::{
-    engine::registry::{Publisher, ServiceView, address},
+    engine::registry::{Publisher, ServiceView, address, commit::ServiceCommit},
     model::{Address, Fingerprint, Instance, ServiceKey, limits},
 };
 
@@ -47,7 +47,7 @@ impl StateHash {
     }
 
     /// Replaces a part.
-    fn replace(&mut self, before: u64, now: u64) {
+    fn replace(&mut self, (before, now): (u64, u64)) {
         self.0 = self.0.wrapping_sub(before).wrapping_add(now);
     }
 }
@@ -87,8 +87,9 @@ struct HistoryEntry {
 pub(super) struct ChangeHistory {
     marks: VecDeque<HistoryEntry>,
     /// The number of the last change.
-    last: u64,
-    hash: StateHash,
+    pub(super) last: u64,
+    /// The hash of all services.
+    pub(super) hash: StateHash,
     /// The hash before the first of these changes.
     first_hash: StateHash,
 }
@@ -110,28 +111,30 @@ impl ChangeHistory {
         self.marks.get(usize::try_from(number.checked_sub(first)?).ok()?)
     }
 
-    /// Adds changes that readers can see now.
-    pub(super) fn extend(&mut self, recorder: &mut HistoryWriter) {
-        for mark in recorder.noted.drain(..) {
+    /// Appends changes of a service that had the hash `before`. The hash of all services follows `part`.
+    fn append(
+        &mut self,
+        commit: &mut ServiceCommit<'_>,
+        before: StateHash,
+        part: (u64, u64),
+        changes: Vec<ServiceDelta>,
+    ) {
+        self.hash.replace(part);
+        let mut service_before = before;
+        for changed in changes {
             // First, or the buffer would double.
             if self.marks.len() == limits::WATCH_HISTORY {
                 self.first_hash = self.marks.pop_front().map_or(self.first_hash, |oldest| oldest.all);
             }
-            self.marks.push_back(mark);
+            let (service, before) = (commit.key.clone(), commit.view.marked);
+            self.marks.push_back(HistoryEntry { service, changed, before, service_before, all: self.hash });
+            self.last += 1;
+            (commit.view.marked, service_before) = (self.last, commit.view.hash);
         }
-        (self.last, self.hash) = (recorder.last, recorder.hash);
-    }
-
-    /// The number of the last change, and the hash of all services.
-    pub(super) fn now(&self) -> (u64, StateHash) {
-        (self.last, self.hash)
     }
 
     /// The last change after which all services had this hash. None if that was too long ago, or never here.
     pub(super) fn find(&self, hash: StateHash) -> Option<u64> {
-        if hash == self.hash {
-            return Some(self.last);
-        }
         let back = self.marks.iter().rev().position(|mark| mark.all == hash);
         let back = back.or_else(|| (hash == self.first_hash).then_some(self.marks.len()))?;
         Some(self.last - back as u64)
@@ -169,89 +172,42 @@ impl ChangeHistory {
     }
 }
 
-/// Notes the changes of one commit, for [`ChangeHistory::extend`].
-#[derive(Debug, Default)]
-pub(super) struct HistoryWriter {
-    last: u64,
-    hash: StateHash,
-    noted: Vec<HistoryEntry>,
-}
-
-impl HistoryWriter {
-    /// What this commit has changed so far.
-    pub(super) fn deltas(&self) -> impl Iterator<Item = &ServiceDelta> {
-        self.noted.iter().map(|entry| &entry.changed)
-    }
-
+impl ServiceCommit<'_> {
     /// A client publishes `now` instead of `before`. The view has it already. `forgotten` is the sum of the hashes of health statuses
     /// that ended with that.
-    pub(super) fn published(
-        &mut self,
-        service: &Arc<ServiceKey>,
-        view: &mut ServiceView,
-        (before, forgotten): (Option<&Publisher>, u64),
-        now: Option<&Publisher>,
-    ) {
+    pub(super) fn note_publisher(&mut self, before: Option<&Publisher>, now: Option<&Publisher>, forgotten: u64) {
         let instances = [before, now].map(|publisher| publisher.map_or(&[][..], Publisher::instances));
-        let changes = match before.or(now).filter(|one| !view.sites.shows(&one.client.id)) {
-            _ if !view.listed => Vec::new(),
-            Some(hidden) => {
-                hidden.instances().iter().map(|one| ServiceDelta::Reserve(Box::new(address(one)))).collect()
-            }
-            None => view.compare(instances[0], instances[1]),
+        let changes = match before.or(now).filter(|one| !self.view.sites.shows(&one.client.id)) {
+            _ if !self.view.listed => Vec::new(),
+            Some(hidden) => hidden.instances().iter().map(|one| ServiceDelta::Reserve(address(one).into())).collect(),
+            None => self.view.compare(instances[0], instances[1]),
         };
-        let hashes = (hash_publisher(service, before).wrapping_add(forgotten), hash_publisher(service, now));
-        self.note(service, view, hashes, changes);
+        self.note((hash_publisher(self.key, before).wrapping_add(forgotten), hash_publisher(self.key, now)), changes);
     }
 
-    /// A part of a service had the hash `before` and has the hash `now`, or zero if it is not there.
-    pub(super) fn note(
-        &mut self,
-        service: &Arc<ServiceKey>,
-        view: &mut ServiceView,
-        (before, now): (u64, u64),
-        changes: Vec<ServiceDelta>,
-    ) {
-        let service_before = view.hash;
-        view.hash.replace(before, now);
-        if view.listed {
-            self.hash.replace(before, now);
-            self.push(service, view, service_before, changes);
+    /// A part of the service changed. `part` is its hash before and now, or zero if it is not there.
+    pub(super) fn note(&mut self, part: (u64, u64), changes: Vec<ServiceDelta>) {
+        let before = self.view.hash;
+        self.view.hash.replace(part);
+        if self.view.listed {
+            self.history.lock().append(self, before, part, changes);
         }
     }
 
-    /// Lists show a service from now on, or not any more.
-    pub(super) fn list(&mut self, service: &Arc<ServiceKey>, view: &mut ServiceView, listed: bool) {
+    /// Lists show the service from now on, or not any more.
+    pub(super) fn set_listed(&mut self, listed: bool) {
         let mut hash = Fingerprint::default();
-        hash.service(service);
-        hash.number(u64::from(view.ephemeral));
-        let (own, before) = (hash.finish(), view.hash);
-        view.listed = listed;
-        if listed {
-            view.hash.replace(0, own);
-            self.hash.replace(0, view.hash.0);
+        hash.service(self.key);
+        hash.number(u64::from(self.view.ephemeral));
+        let (own, before) = (hash.finish(), self.view.hash);
+        self.view.listed = listed;
+        self.view.hash.replace(if listed { (0, own) } else { (own, 0) });
+        let (part, change) = if listed {
+            ((0, self.view.hash.0), ServiceDelta::Everything)
         } else {
-            view.hash.replace(own, 0);
-            self.hash.replace(before.0, 0);
-        }
-        self.push(service, view, before, vec![if listed { ServiceDelta::Everything } else { ServiceDelta::Gone }]);
-    }
-
-    fn push(
-        &mut self,
-        service: &Arc<ServiceKey>,
-        view: &mut ServiceView,
-        before: StateHash,
-        changes: Vec<ServiceDelta>,
-    ) {
-        let mut service_before = before;
-        for changed in changes {
-            self.last += 1;
-            let (service, all) = (service.clone(), self.hash);
-            self.noted.push(HistoryEntry { service, changed, before: view.marked, service_before, all });
-            view.marked = self.last;
-            service_before = view.hash;
-        }
+            ((before.0, 0), ServiceDelta::Gone)
+        };
+        self.history.lock().append(self, before, part, vec![change]);
     }
 }
 
@@ -273,8 +229,9 @@ impl ServiceView {
         for place in 0..before.len().max(now.len()) {
             let (before, now) = (before.get(place), now.get(place));
             // If two clients publish the same address, watchers see the newer one. A new publication also ends a drain.
-            let depends_on_time =
-                |instance: &Instance| self.at(instance.address()).nth(1).is_some() || self.has_override(instance);
+            let depends_on_time = |instance: &Instance| {
+                self.at(instance.address()).nth(1).is_some() || self.override_of(instance).is_some()
+            };
             if before == now && !now.is_some_and(depends_on_time) {
                 continue;
             }

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use crate::{
-    engine::registry::{Change, Registry, Service, ServiceNo, commit::ServiceCommit},
-    model::{ServiceKey, limits},
+    engine::registry::{Change, Registry, ServiceNo},
+    model::{EventKind, ServiceKey, limits},
 };
 
 impl Registry {
@@ -15,27 +15,17 @@ impl Registry {
     /// Adds a service that is not there.
     pub(super) fn create(&mut self, key: &ServiceKey) -> ServiceNo {
         let revision = self.next_revision();
-        let views = self.views.clone();
-        let slot = self.services.insert_with(|slot| {
-            let number = ServiceNo::of(slot);
-            let make = |stamp| Arc::new(Service::new(number, Arc::new(key.clone()), revision, stamp));
-            views.change().insert(number, make)
-        });
-        ServiceNo::of(slot)
+        ServiceNo::of(self.services.insert_with(|slot| self.views.change().insert(ServiceNo::of(slot), key, revision)))
     }
 
     /// Sets whether lists show a service.
     pub(super) fn set_listed(&mut self, number: ServiceNo, listed: bool) {
-        self.commit(number, |ServiceCommit { key, view, revision, history, trace, .. }| {
-            view.takes_any_kind &= listed;
-            history.list(key, view, listed);
-            trace.listed(revision, key, listed);
+        self.commit(number, |commit| {
+            commit.view.takes_any_kind &= listed;
+            commit.set_listed(listed);
+            commit.trace_event(None, EventKind::Listed(listed));
         });
-        let service = &self.services[number.slot()];
-        if !listed {
-            self.unpushed.push(service.key.clone());
-        }
-        self.views.change().set_listed(service, listed);
+        self.views.change().set_listed(self.service(number), listed);
         self.size.services = if listed { self.size.services + 1 } else { self.size.services - 1 };
     }
 
@@ -44,8 +34,8 @@ impl Registry {
             let service = self.services.remove(number.slot());
             self.views.change().remove(&service);
             // The node cannot follow changes of a service that is gone.
-            self.changes.retain(|change| *change != Change::ServiceChanged(number));
-            self.changes.push(Change::ServiceRemoved(number));
+            self.changes.events.retain(|change| *change != Change::ServiceChanged(number));
+            self.changes.events.push(Change::ServiceRemoved(number));
         }
     }
 

@@ -78,12 +78,10 @@ pub use watch::{NamePart, WatchEvent, WatchScope, WatchUpdate, Watcher};
 
 use crate::{
     engine::{
-        registry::history::HistoryWriter,
+        registry::change::ChangeBatch,
         task::{DelayedTasks, Slots},
     },
-    model::{
-        Cause, ClientId, CommittedKey, ConfigKey, HybridTime, Millis, RegistryError, ServiceKey, SteadyTime, Tick,
-    },
+    model::{Cause, ClientId, CommittedKey, ConfigKey, HybridTime, Millis, ServiceKey, SteadyTime, Tick},
 };
 
 /// The limits of a registry.
@@ -155,19 +153,11 @@ pub struct Registry {
     failover: failover::Failover,
     /// The last revision of a service.
     revision: HybridTime,
-    recorder: HistoryWriter,
     trace: trace::Trace,
     size: RegistrySize,
     /// The time of the current change.
     now: Tick,
-    /// The changes since the node last took them.
-    changes: Vec<Change>,
-    /// What was published until then, and is not any more.
-    ended: Vec<(ServiceNo, SharedPublisher)>,
-    /// Clients for which [`Registry::orphan`] is done.
-    orphaned: Vec<ClientNo>,
-    /// Services that changed for watchers, but not for subscribers.
-    unpushed: Vec<Arc<ServiceKey>>,
+    changes: ChangeBatch,
 }
 
 impl Registry {
@@ -188,14 +178,10 @@ impl Registry {
             statuses: health_status::HealthStatuses::default(),
             failover: failover::Failover::default(),
             revision: HybridTime::default(),
-            recorder: HistoryWriter::default(),
             trace: trace::Trace::default(),
             size: RegistrySize::default(),
             now: Tick::default(),
-            changes: Vec::new(),
-            ended: Vec::new(),
-            orphaned: Vec::new(),
-            unpushed: Vec::new(),
+            changes: ChangeBatch::default(),
         }
     }
 
@@ -215,24 +201,9 @@ impl Registry {
         self.revision = self.revision.max(time);
     }
 
-    /// The changes since the last call, in their order.
-    pub(crate) fn take_changes(&mut self) -> Vec<Change> {
+    /// The changes since the last call.
+    pub(crate) fn take_changes(&mut self) -> ChangeBatch {
         std::mem::take(&mut self.changes)
-    }
-
-    /// What clients published for services until the last changes, and do not publish any more.
-    pub(crate) fn take_ended(&mut self) -> Vec<(ServiceNo, SharedPublisher)> {
-        std::mem::take(&mut self.ended)
-    }
-
-    /// The clients of [`Registry::orphan`] that have nothing but publications since the last changes.
-    pub(crate) fn take_orphaned(&mut self) -> Vec<ClientNo> {
-        std::mem::take(&mut self.orphaned)
-    }
-
-    /// The services that changed for watchers only: lists do not show them any more, or an unused reserve changed.
-    pub(crate) fn take_unpushed(&mut self) -> Vec<Arc<ServiceKey>> {
-        std::mem::take(&mut self.unpushed)
     }
 
     fn next_revision(&mut self) -> HybridTime {
@@ -247,9 +218,7 @@ impl Registry {
 
     /// The service with this number, and what readers see of it now.
     pub fn shared(&self, service: ServiceNo) -> (Arc<Service>, ServiceView) {
-        let service = self.services[service.slot()].clone();
-        let view = service.view();
-        (service, view)
+        self.services[service.slot()].clone().with_view()
     }
 
     /// The number of a service, unless it was removed.
@@ -269,27 +238,17 @@ impl Registry {
 
     /// The number of a service, if it exists.
     pub fn find(&self, service: &ServiceKey) -> Option<ServiceNo> {
-        self.views.number(service)
+        self.views.index.read().directory.find(service).map(|service| service.number)
     }
 
     /// The number of a client, if it exists.
     pub(crate) fn client_no(&self, client: &ClientId) -> Option<ClientNo> {
-        self.views.client_no(client)
+        self.views.index.read().clients.get(client).map(|client| client.number)
     }
 
     /// The numbers of a service and a client, if both exist.
     pub fn numbers(&self, service: &ServiceKey, client: &ClientId) -> Option<(ServiceNo, ClientNo)> {
         self.find(service).zip(self.client_no(client))
-    }
-
-    /// The same for a request of the client, which must exist.
-    pub(crate) fn require(
-        &self,
-        service: &ServiceKey,
-        client: &ClientId,
-    ) -> Result<Option<(ServiceNo, ClientNo)>, RegistryError> {
-        let client = self.connected(client)?;
-        Ok(self.find(service).map(|service| (service, client)))
     }
 
     /// Whether anybody publishes a service.

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     engine::registry::{ClientNo, Publisher, Registry, ServiceNo, SharedPublisher, address},
-    model::{Address, Amendment, ClientId, CommittedChange, CommittedKey, Instance, ServiceKey, SteadyTime},
+    model::{Address, Amendment, ClientId, CommittedChange, CommittedKey, EventKind, Instance, ServiceKey, SteadyTime},
 };
 
 impl Registry {
@@ -20,7 +20,7 @@ impl Registry {
         let (service, client) = self.numbers(service, client)?;
         let view = self.service(service).lock();
         let publisher = view.publications.get(&client)?;
-        publisher.instances().iter().any(|instance| view.has_override(instance)).then(|| publisher.clone())
+        publisher.instances().iter().any(|instance| view.override_of(instance).is_some()).then(|| publisher.clone())
     }
 
     /// Ends the overrides of the instances in `before` that their client has deregistered. `at` is when it did so at another node.
@@ -75,7 +75,7 @@ impl Registry {
                 && let Some(value) = &set.value
                 && set.heir.replace(published) != Some(published)
             {
-                self.trace.inherited(at, &service.key, address, value);
+                self.trace.event(at, &service.key, Some(address), EventKind::Inherited(value.clone()));
             }
         }
     }

@@ -5,15 +5,11 @@ use std::ops::Bound;
 use crate::{
     engine::registry::{Registry, ServiceNo},
     model::{
-        Address, AmendedMetadata, Amendment, CommittedKey, MetadataOperation, Millis, PersistentOperation, Proposal,
+        Address, AmendedMetadata, Amendment, CommittedKey, MetadataOperation, PersistentOperation, Proposal,
         RegistryError, ServiceKey, Tick, limits,
     },
 };
 
-/// How long the settings of an instance are kept while nobody publishes it (Nacos
-/// `nacos.naming.clean.expired-metadata.expired-time`). An application that restarts comes back with its weight and its
-/// `enabled=false`.
-const OVERRIDE_EXPIRY: Millis = 60_000;
 /// The most services that are searched while the node's lock is held once.
 const SEARCHED_AT_ONCE: usize = 1_024;
 
@@ -98,7 +94,7 @@ impl Registry {
             let view = service.view();
             if let Some(record) = &view.record {
                 let idle = !view.listed && now.since(record.idle_since) >= self.limits.empty_service_expiry;
-                record.find_expired(&service.key, now, idle, OVERRIDE_EXPIRY, &mut keys);
+                record.find_expired(&service.key, now, idle, &mut keys);
             }
         }
         (keys, last)

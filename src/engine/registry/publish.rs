@@ -80,7 +80,7 @@ impl Registry {
             if known.beating != now.publication.beating {
                 service.replace(client, Some(&now));
                 now.client.lock().updated = self.now;
-                self.changes.push(changed);
+                self.changes.events.push(changed);
             }
             return;
         }
@@ -89,9 +89,9 @@ impl Registry {
             service.ephemeral = !now.client.id.is_persistent();
         }
         drop(service);
-        self.changes.extend([Change::ClientRegistered, changed]);
+        self.changes.events.extend([Change::ClientRegistered, changed]);
         match self.commit_publisher((number, client), Some(&now)) {
-            Some(replaced) => self.ended.push((number, replaced)),
+            Some(replaced) => self.changes.ended.push((number, replaced)),
             None => now.client.lock().publishes.insert(number),
         }
         if is_new {
@@ -99,7 +99,7 @@ impl Registry {
         }
         if is_first {
             self.empty.remove(number);
-            self.changes.push(Change::ServiceAppeared(number));
+            self.changes.events.push(Change::ServiceAppeared(number));
         }
     }
 
@@ -114,12 +114,12 @@ impl Registry {
 
     /// Removes a publication that its client no longer lists.
     pub(super) fn forget_publisher(&mut self, number: ServiceNo, client: ClientNo) {
-        self.changes.push(Change::ClientDeregistered { service: number, client });
+        self.changes.events.push(Change::ClientDeregistered { service: number, client });
         let withdrawn = self.commit_publisher((number, client), None).expect("the index agrees with the client");
-        self.ended.push((number, withdrawn));
+        self.changes.ended.push((number, withdrawn));
         if self.service(number).lock().publications.is_empty() {
             self.empty.add(number, (), self.now + self.limits.empty_service_expiry);
-            self.changes.push(Change::ServiceDisappeared(number));
+            self.changes.events.push(Change::ServiceDisappeared(number));
         }
     }
 
@@ -132,7 +132,7 @@ impl Registry {
             return;
         };
         now.publication.content.instances_mut().iter_mut().for_each(|instance| instance.healthy = healthy);
-        self.changes.push(Change::ClientChanged { service: number, client });
+        self.changes.events.push(Change::ClientChanged { service: number, client });
         self.commit_publisher((number, client), Some(&SharedPublisher::new(now)));
     }
 }

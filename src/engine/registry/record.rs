@@ -1,6 +1,6 @@
 //! The metadata that operators set on one service (Nacos `NamingMetadataManager`).
 
-use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc};
 
 use compact_str::CompactString;
 use imbl::OrdMap;
@@ -14,8 +14,13 @@ use crate::{
     wire::raft::encode,
 };
 
+/// How long the settings of an instance are kept while nobody publishes it (Nacos
+/// `nacos.naming.clean.expired-metadata.expired-time`). An application that restarts comes back with its weight and its
+/// `enabled=false`.
+const OVERRIDE_EXPIRY: Millis = 60_000;
+
 /// Settings beside what clients publish. Most services have none.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct ServiceRecord {
     /// Since when it is of no use while its service is not listed.
     pub(super) idle_since: Tick,
@@ -46,17 +51,24 @@ pub(super) struct OverrideEntry {
     pub(super) absent: Option<Tick>,
 }
 
-impl ServiceRecord {
-    /// One with nothing in it.
-    pub(super) fn new(now: Tick) -> Self {
-        Self {
-            idle_since: now,
-            metadata: ServiceMetadata::default(),
-            clusters: BTreeMap::new(),
-            overrides: OrdMap::new(),
-        }
+impl OverrideEntry {
+    /// Whether a drain hides what was published at that time.
+    fn hides(&self, published: HybridTime) -> bool {
+        self.drained.is_some_and(|drained| published <= drained.at)
     }
 
+    /// Changes an instance that was published at that time to how it is shown.
+    pub(super) fn apply(&self, instance: &mut Instance, published: HybridTime) {
+        if let Some(value) = &self.value {
+            instance.weight = value.weight.unwrap_or(instance.weight);
+            instance.enabled = value.enabled.unwrap_or(instance.enabled);
+            instance.metadata = instance.metadata.merged(&value.metadata);
+        }
+        instance.enabled &= !self.hides(published);
+    }
+}
+
+impl ServiceRecord {
     /// Whether it says nothing.
     pub(super) fn is_bare(&self) -> bool {
         self.clusters.is_empty() && self.overrides.is_empty() && self.metadata == ServiceMetadata::default()
@@ -84,16 +96,9 @@ impl ServiceRecord {
     }
 
     /// What of it nobody needs any more: all of it when its service is `idle`, and what is set on instances that are away for
-    /// `expiry`.
-    pub(super) fn find_expired(
-        &self,
-        service: &ServiceKey,
-        now: Tick,
-        idle: bool,
-        expiry: Millis,
-        keys: &mut Vec<CommittedKey>,
-    ) {
-        let away = |set: &OverrideEntry| set.absent.is_some_and(|since| now.since(since) >= expiry);
+    /// [`OVERRIDE_EXPIRY`].
+    pub(super) fn find_expired(&self, service: &ServiceKey, now: Tick, idle: bool, keys: &mut Vec<CommittedKey>) {
+        let away = |set: &OverrideEntry| set.absent.is_some_and(|since| now.since(since) >= OVERRIDE_EXPIRY);
         for (address, set) in self.overrides.iter().filter(|(_, set)| away(set)) {
             let of = || (service.clone(), address.clone());
             keys.extend(set.value.as_ref().map(|_| CommittedKey::Override(of().0, of().1)));
@@ -103,22 +108,6 @@ impl ServiceRecord {
             keys.extend(self.clusters.keys().map(|cluster| CommittedKey::Cluster(service.clone(), cluster.clone())));
             keys.push(CommittedKey::Service(service.clone()));
         }
-    }
-
-    /// The instance as it is shown, if it was published at that time.
-    pub(super) fn shown<'a>(&self, instance: &'a Instance, published: HybridTime) -> Cow<'a, Instance> {
-        if self.overrides.is_empty() {
-            return Cow::Borrowed(instance);
-        }
-        let Some(set) = self.overrides.get(&address(instance)) else { return Cow::Borrowed(instance) };
-        let mut shown = instance.clone();
-        if let Some(value) = &set.value {
-            shown.weight = value.weight.unwrap_or(instance.weight);
-            shown.enabled = value.enabled.unwrap_or(instance.enabled);
-            shown.metadata = instance.metadata.merged(&value.metadata);
-        }
-        shown.enabled &= set.drained.is_none_or(|drained| published > drained.at);
-        Cow::Owned(shown)
     }
 
     /// What is set on one instance of `service`, to be changed.
@@ -140,18 +129,15 @@ impl ServiceRecord {
 }
 
 impl ServiceView {
-    /// Whether an operator set something on an instance, or drained it.
-    pub(super) fn has_override(&self, instance: &Instance) -> bool {
-        let record = self.record.as_ref().filter(|record| !record.overrides.is_empty());
-        record.is_some_and(|record| record.overrides.contains_key(&address(instance)))
+    /// What an operator set on an instance, including a drain.
+    pub(super) fn override_of(&self, instance: &Instance) -> Option<&OverrideEntry> {
+        self.record.as_ref().filter(|record| !record.overrides.is_empty())?.overrides.get(&address(instance))
     }
 
     /// Whether something that a client publishes was drained.
     pub(super) fn hides(&self, publisher: &Publisher) -> bool {
-        let Some(record) = self.record.as_ref().filter(|record| !record.overrides.is_empty()) else { return false };
-        let drained = |instance| record.overrides.get(&address(instance)).and_then(|set| set.drained);
-        let published = publisher.publication.published;
-        publisher.instances().iter().filter_map(drained).any(|drained| published <= drained.at)
+        let mut all = publisher.instances().iter().filter_map(|instance| self.override_of(instance));
+        all.any(|set| set.hides(publisher.publication.published))
     }
 
     /// Whether and when an instance was drained.
@@ -184,7 +170,7 @@ impl ServiceView {
 
     /// These instances came or went. What is set on one stays while it is published, and then waits for it.
     pub(super) fn follow_presence<'a>(&mut self, now: Tick, instances: impl Iterator<Item = &'a Instance>) {
-        let affected: Vec<Address> = instances.filter(|instance| self.has_override(instance)).map(address).collect();
+        let affected: Vec<Address> = instances.filter(|one| self.override_of(one).is_some()).map(address).collect();
         for address in affected {
             let absent = (!self.has(&address)).then_some(now);
             if let Some(set) = self.with_overrides().and_then(|record| record.overrides.get_mut(&address)) {

@@ -48,7 +48,7 @@ impl Checked {
         self.registry.advance(self.now, HybridTime::default());
         let before = self.registry.size();
         let result = change(&mut self.registry);
-        let changes = self.registry.take_changes();
+        let changes = self.registry.take_changes().events;
         self.registry.assert_invariants();
         let unchanged = changes.is_empty() && self.registry.size() == before;
         assert!(result.is_ok() || unchanged, "a refused change changes nothing");
@@ -115,8 +115,8 @@ impl Checked {
         change: impl FnOnce(&mut Registry, ServiceNo, ClientNo) -> T,
     ) -> Result<Vec<Change>, RegistryError> {
         self.attempt(|registry| {
-            let numbers = registry.require(&key(service), &client.into())?;
-            Ok(numbers.map(|(service, client)| change(registry, service, client)))
+            let client = registry.connected(&client.into())?;
+            Ok(registry.find(&key(service)).map(|service| change(registry, service, client)))
         })
     }
 

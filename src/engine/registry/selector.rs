@@ -74,14 +74,6 @@ impl Views {
 }
 
 impl Registry {
-    /// Like [`Views::select_for`].
-    pub(crate) fn select_for(&self, service: ServiceNo, consumer: &ClientId, selection: Selection) -> Selection {
-        if !self.selecting.contains(&service) {
-            return selection;
-        }
-        self.views.select_for(consumer, &self.service(service).view(), selection)
-    }
-
     /// A setting of a service changed, which may be its selector.
     pub(super) fn note_selector(&mut self, service: ServiceNo) {
         if self.service(service).lock().common_labels().is_empty() {

@@ -142,6 +142,12 @@ impl Service {
         self.lock().clone()
     }
 
+    /// Itself, and how it is now.
+    pub(crate) fn with_view(self: Arc<Self>) -> (Arc<Self>, ServiceView) {
+        let view = self.view();
+        (self, view)
+    }
+
     /// The service itself. Take no other lock meanwhile, and hold it for a few steps only.
     pub(super) fn lock(&self) -> MutexGuard<'_, ServiceView> {
         self.view.lock()
@@ -149,7 +155,7 @@ impl Service {
 }
 
 /// What readers see of a service at one moment.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct ServiceView {
     /// Grows with each change that readers can see. Different services never have the same one.
     pub revision: HybridTime,
@@ -187,26 +193,8 @@ pub struct ServiceView {
 impl ServiceView {
     /// A service that nobody publishes.
     pub(crate) fn empty() -> Self {
-        Self {
-            revision: HybridTime::default(),
-            publications: OrdMap::new(),
-            subscribers: OrdMap::new(),
-            instances: 0,
-            imports: 0,
-            site_imports: 0,
-            takes_any_kind: false,
-            listed: false,
-            ephemeral: true,
-            stamp: 0,
-            // A service that nobody publishes looks like one that does not exist.
-            is_stamped: true,
-            statuses: OrdMap::new(),
-            record: None,
-            addresses: Addresses::default(),
-            sites: ServedSites::Own,
-            marked: 0,
-            hash: StateHash::default(),
-        }
+        // Its list has the same stamp as that of a service that does not exist.
+        Self { ephemeral: true, is_stamped: true, ..Self::default() }
     }
 
     /// Readers can see a change.

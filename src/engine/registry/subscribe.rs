@@ -34,7 +34,7 @@ impl Registry {
             self.views.change().subscribers.insert(client.id.clone(), client);
         }
         self.size.subscribers += usize::from(replaced.is_none());
-        self.changes.push(Change::ClientSubscribed { service, client: number, first: replaced.is_none() });
+        self.changes.events.push(Change::ClientSubscribed { service, client: number, first: replaced.is_none() });
         Ok((service, number))
     }
 
@@ -52,7 +52,7 @@ impl Registry {
         let removed = removed.expect("the index agrees with the client");
         removed.client.lock().kept -= removed.subscriber.bytes();
         self.size.subscribers -= 1;
-        self.changes.push(Change::ClientUnsubscribed { service, client });
+        self.changes.events.push(Change::ClientUnsubscribed { service, client });
         self.forget_if_unused(service);
     }
 

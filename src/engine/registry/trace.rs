@@ -3,15 +3,15 @@
 //! An entry shares what the registry had, so that noting it takes a few steps under the node's lock. Whoever takes the entries has
 //! them described as [`Event`]s outside of it.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{cell::LazyCell, collections::BTreeMap, sync::Arc};
 
 use compact_str::CompactString;
 
 use crate::{
-    engine::registry::{Publisher, Registry, ServiceNo, SharedPublisher, address},
+    engine::registry::{Publisher, Registry, ServiceNo, SharedPublisher, address, commit::ServiceCommit},
     model::{
-        Address, Cause, CommittedChange, CommittedKey, CommittedValue, Event, EventKind, HealthStatus, HybridTime,
-        Instance, InstanceDiff, Override, ServiceKey, limits,
+        Address, Cause, CommittedChange, CommittedKey, CommittedValue, Event, EventKind, HybridTime, Instance,
+        InstanceDiff, ServiceKey, limits,
     },
 };
 
@@ -26,29 +26,9 @@ pub struct TraceEntry {
 #[derive(Clone, Debug)]
 enum TraceKind {
     /// A client publishes `now` instead of `before`.
-    Published {
-        before: Option<SharedPublisher>,
-        now: Option<SharedPublisher>,
-        cause: Cause,
-    },
-    Listed(bool),
+    Published { before: Option<SharedPublisher>, now: Option<SharedPublisher>, cause: Cause },
     /// Something rare, with the instance that it is about.
     Described(Box<(Option<Address>, EventKind)>),
-}
-
-impl TraceKind {
-    fn of(address: Option<Address>, kind: EventKind) -> Self {
-        Self::Described(Box::new((address, kind)))
-    }
-}
-
-/// A committed change that is about to be applied, and its instance as lists show it until then.
-pub(super) struct CommitTrace {
-    at: HybridTime,
-    service: Arc<ServiceKey>,
-    address: Option<Address>,
-    kind: EventKind,
-    before: Option<Instance>,
 }
 
 /// The entries since the last call of [`Registry::take_trace`].
@@ -66,68 +46,40 @@ pub(super) struct Trace {
 }
 
 impl Trace {
-    fn add(&mut self, at: HybridTime, service: &Arc<ServiceKey>, weight: usize, what: impl FnOnce() -> TraceKind) {
-        if !self.is_on {
-            return;
-        }
+    fn add(&mut self, at: HybridTime, service: &Arc<ServiceKey>, weight: usize, what: TraceKind) {
         if self.weight >= limits::TRACE {
             self.lost += 1;
-            return;
-        }
-        self.weight += 1 + weight;
-        self.entries.push(TraceEntry { at, service: service.clone(), what: what() });
-    }
-
-    /// A client publishes `now` instead of `before`.
-    pub(super) fn published(
-        &mut self,
-        at: HybridTime,
-        service: &Arc<ServiceKey>,
-        before: Option<&SharedPublisher>,
-        now: Option<&SharedPublisher>,
-    ) {
-        // Another site records its own instances.
-        if !self.is_on
-            || self.cause == Cause::Loaded
-            || before.or(now).is_some_and(|one| one.client.id.site().is_some())
-        {
-            return;
-        }
-        let weight = [before, now].into_iter().flatten().map(|publisher| publisher.instances().len()).sum();
-        let cause = self.cause.clone();
-        self.add(at, service, weight, || TraceKind::Published { before: before.cloned(), now: now.cloned(), cause });
-    }
-
-    /// The health of an instance changed, because a health check found something out.
-    pub(super) fn health_changed(
-        &mut self,
-        at: HybridTime,
-        service: &Arc<ServiceKey>,
-        address: &Address,
-        status: &HealthStatus,
-    ) {
-        self.add(at, service, 0, || {
-            let HealthStatus { healthy, reason, since, by } = status.clone();
-            TraceKind::of(Some(address.clone()), EventKind::Checked { healthy, reason, since, by })
-        });
-    }
-
-    /// A registration gets what was set on its address before.
-    pub(super) fn inherited(&mut self, at: HybridTime, service: &Arc<ServiceKey>, address: Address, value: &Override) {
-        self.add(at, service, 0, || TraceKind::of(Some(address), EventKind::Inherited(value.clone())));
-    }
-
-    /// The callers of a service get this site from now on, or their own.
-    pub(super) fn failover(&mut self, at: HybridTime, service: &Arc<ServiceKey>, site: Option<&str>) {
-        if self.cause != Cause::Loaded {
-            self.add(at, service, 0, || TraceKind::of(None, EventKind::Failover(site.map(Into::into))));
+        } else if self.is_on {
+            self.weight += 1 + weight;
+            self.entries.push(TraceEntry { at, service: service.clone(), what });
         }
     }
 
-    /// Lists of services show a service from now on, or not any more.
-    pub(super) fn listed(&mut self, at: HybridTime, service: &Arc<ServiceKey>, listed: bool) {
-        if self.cause != Cause::Loaded {
-            self.add(at, service, 0, || TraceKind::Listed(listed));
+    /// Notes an event of a service, or of its instance at an address.
+    pub(super) fn event(&mut self, at: HybridTime, key: &Arc<ServiceKey>, address: Option<Address>, kind: EventKind) {
+        self.add(at, key, 0, TraceKind::Described(Box::new((address, kind))));
+    }
+
+    /// Whether the current change is recorded. What a starting node loads happened earlier.
+    fn is_recording(&self) -> bool {
+        self.is_on && self.cause != Cause::Loaded
+    }
+}
+
+impl ServiceCommit<'_> {
+    /// A client publishes `now` instead of `before`. Another site records its own instances.
+    pub(super) fn trace_publisher(&mut self, before: Option<&SharedPublisher>, now: Option<&SharedPublisher>) {
+        if self.trace.is_recording() && before.or(now).is_none_or(|one| one.client.id.site().is_none()) {
+            let weight = [before, now].into_iter().flatten().map(|publisher| publisher.instances().len()).sum();
+            let (before, now, cause) = (before.cloned(), now.cloned(), self.trace.cause.clone());
+            self.trace.add(self.revision, self.key, weight, TraceKind::Published { before, now, cause });
+        }
+    }
+
+    /// Any other event of this commit.
+    pub(super) fn trace_event(&mut self, address: Option<Address>, kind: EventKind) {
+        if self.trace.is_recording() {
+            self.trace.event(self.revision, self.key, address, kind);
         }
     }
 }
@@ -164,19 +116,20 @@ impl Registry {
     /// Notes that the list of a service was pushed or acknowledged.
     pub(crate) fn trace_push(&mut self, service: ServiceNo, event: EventKind) {
         let at = self.next_revision();
-        let service = &self.services[service.slot()].key;
-        self.trace.add(at, service, 0, || TraceKind::of(None, event));
+        self.trace.event(at, &self.services[service.slot()].key, None, event);
     }
 
-    /// Begins to note what somebody sets on a service. Instances are noted when they are published.
-    pub(super) fn begin_trace(&mut self, change: &CommittedChange) -> Option<CommitTrace> {
+    /// Applies and notes what somebody sets on a service. Instances are noted when they are published.
+    pub(super) fn apply_traced(&mut self, change: CommittedChange) {
         use CommittedChange::{Gone, Put};
-        let service = change.service().filter(|_| self.trace.is_on && self.trace.cause != Cause::Loaded)?;
+        let is_instance = matches!(change, Put(CommittedValue::Instance { .. }) | Gone(CommittedKey::Instance(..)));
+        let Some(service) = change.service().filter(|_| !is_instance && self.trace.is_recording()).cloned() else {
+            return self.apply_change(change);
+        };
         // A deregistration also ends an override, but its requester did not set anything.
         let by = if let Cause::Committed(by) = &self.trace.cause { by.as_deref().cloned() } else { None };
         let changes = InstanceDiff::default();
-        let (address, kind) = match change {
-            Put(CommittedValue::Instance { .. }) | Gone(CommittedKey::Instance(..)) => return None,
+        let (address, mut kind) = match &change {
             Put(CommittedValue::Override { address, value, .. }) => {
                 (Some(address), EventKind::Set { value: Some(value.clone()), changes, by })
             }
@@ -187,18 +140,14 @@ impl Registry {
             Gone(CommittedKey::Drained(_, address)) => (Some(address), EventKind::Drained { at: None, by }),
             _ => (None, EventKind::Configured(by)),
         };
-        let (at, before) = (self.next_revision(), self.shown_at(service, address));
-        Some(CommitTrace { at, service: Arc::new(service.clone()), address: address.cloned(), kind, before })
-    }
-
-    /// Notes a change that was applied, with its effect.
-    pub(super) fn end_trace(&mut self, CommitTrace { at, service, address, mut kind, before }: CommitTrace) {
-        if let EventKind::Set { changes: effect, .. } = &mut kind
+        let (at, before, address) = (self.next_revision(), self.shown_at(&service, address), address.cloned());
+        self.apply_change(change);
+        if let EventKind::Set { changes, .. } = &mut kind
             && let Some((before, now)) = before.zip(self.shown_at(&service, address.as_ref()))
         {
-            *effect = changes(&before, &now);
+            *changes = difference(&before, &now);
         }
-        self.trace.add(at, &service, 0, || TraceKind::of(address, kind));
+        self.trace.event(at, &Arc::new(service), address, kind);
     }
 
     fn shown_at(&self, service: &ServiceKey, address: Option<&Address>) -> Option<Instance> {
@@ -215,7 +164,6 @@ impl TraceEntry {
             TraceKind::Published { before, now, cause } => {
                 compare(before.as_deref(), now.as_deref(), &cause, |instance, kind| of(Some(address(instance)), kind));
             }
-            TraceKind::Listed(listed) => of(None, EventKind::Listed(listed)),
             TraceKind::Described(event) => of(event.0, event.1),
         }
     }
@@ -229,19 +177,19 @@ fn compare(
     mut add: impl FnMut(&Instance, EventKind),
 ) {
     let [old, new] = [before, now].map(|publisher| publisher.map_or(&[][..], Publisher::instances));
-    let counterparts = Counterparts::new(old, new);
+    let (in_old, in_new) = (by_address(old), by_address(new));
     if let Some(Publisher { client, publication }) = now {
         let published = publication.published;
         // Somebody who registers the same again has started again, see `Registry::register`.
-        let is_restart = old == new && before.is_some_and(|before| before.publication.published != published);
+        let is_restart = before.is_some_and(|before| publication.is_restart_of(&before.publication));
         for (place, instance) in new.iter().enumerate() {
             let (client_id, cause) = (client.id.clone(), cause.clone());
-            let Some(known) = counterparts.find(old, place, instance).filter(|_| !is_restart) else {
+            let Some(known) = in_old(place, instance).filter(|_| !is_restart) else {
                 let agent = client.attributes().agent.clone();
                 add(instance, EventKind::Registered { client: client_id, agent, published, cause });
                 continue;
             };
-            let changes = changes(known, instance);
+            let changes = difference(known, instance);
             if changes != InstanceDiff::default() {
                 add(
                     instance,
@@ -254,45 +202,24 @@ fn compare(
         }
     }
     if let Some(Publisher { client, publication }) = before {
-        let back = Counterparts::new(new, old);
         let cause = if now.is_some() { &Cause::Instead } else { cause };
-        for (place, instance) in old.iter().enumerate() {
-            if back.find(new, place, instance).is_none() {
-                let (client, published) = (client.id.clone(), publication.published);
-                add(
-                    instance,
-                    EventKind::Ended {
-                        client,
-                        published,
-                        cause: cause.clone(),
-                        zone: instance.zone().into(),
-                        healthy: instance.healthy,
-                    },
-                );
-            }
+        for (_, instance) in old.iter().enumerate().filter(|(place, instance)| in_new(*place, instance).is_none()) {
+            let (client, published, zone) = (client.id.clone(), publication.published, instance.zone().into());
+            let ended = EventKind::Ended { client, published, cause: cause.clone(), zone, healthy: instance.healthy };
+            add(instance, ended);
         }
     }
 }
 
-/// Finds the instance with the same address in another publication. Most are at the same place.
-struct Counterparts<'a>(Option<BTreeMap<(&'a str, u16, &'a str), usize>>);
-
-impl<'a> Counterparts<'a> {
-    /// To find instances of `of` among `all`.
-    fn new(all: &'a [Instance], of: &[Instance]) -> Self {
-        let is_alike = all.is_empty() || all.iter().map(Instance::address).eq(of.iter().map(Instance::address));
-        Self((!is_alike).then(|| all.iter().enumerate().map(|(place, one)| (one.address(), place)).collect()))
-    }
-
-    fn find<'b>(&self, all: &'b [Instance], place: usize, instance: &Instance) -> Option<&'b Instance> {
-        match &self.0 {
-            None => all.get(place),
-            Some(places) => places.get(&instance.address()).map(|place| &all[*place]),
-        }
+/// Finds the instance among `all` with the same address as another one. Most are at the same place, and need no index.
+fn by_address<'a>(all: &'a [Instance]) -> impl Fn(usize, &'a Instance) -> Option<&'a Instance> {
+    let index = LazyCell::new(|| all.iter().map(|one| (one.address(), one)).collect::<BTreeMap<_, _>>());
+    move |place, other| {
+        all.get(place).filter(|one| one.address() == other.address()).or_else(|| index.get(&other.address()).copied())
     }
 }
 
-fn changes(before: &Instance, now: &Instance) -> InstanceDiff {
+fn difference(before: &Instance, now: &Instance) -> InstanceDiff {
     InstanceDiff {
         weight: (before.weight != now.weight).then_some((before.weight, now.weight)),
         enabled: (before.enabled != now.enabled).then_some(now.enabled),
@@ -319,6 +246,41 @@ fn changed_keys(before: &Instance, now: &Instance) -> Vec<CompactString> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{
+        engine::{
+            node::NodeSettings,
+            registry::registry_test::{instance, key},
+        },
+        model::{Publication, Published},
+    };
+
+    /// The events when a replica of the ports 1 and 2 is changed, each with its port.
+    fn events_of(change: impl FnOnce(&mut Publication)) -> Vec<(u16, EventKind)> {
+        let mut registry = Registry::new(NodeSettings::DEFAULT.registry);
+        let mut publication = Publication::newest(Published::Batch([1, 2].map(instance).into()));
+        registry.replicate(&"a".into(), &key("s"), publication.clone());
+        registry.enable_trace();
+        change(&mut publication);
+        registry.replicate(&"a".into(), &key("s"), publication);
+        let mut events = Vec::new();
+        for entry in registry.trace.entries {
+            entry.describe(|event| events.push((event.address.expect("of an instance").port, event.kind)));
+        }
+        events
+    }
+
+    #[test]
+    fn a_new_rank_is_no_registration() {
+        assert_eq!(events_of(|one| one.rerank(one.rank.next())), []);
+        let again = events_of(|one| one.published = one.published.next());
+        assert!(matches!(again[..], [(1, EventKind::Registered { .. }), (2, EventKind::Registered { .. })]));
+    }
+
+    #[test]
+    fn an_instance_is_found_at_another_place_of_its_batch() {
+        let events = events_of(|one| one.content = Published::Batch([2, 3].map(instance).into()));
+        assert!(matches!(events[..], [(3, EventKind::Registered { .. }), (1, EventKind::Ended { .. })]), "{events:?}");
+    }
 
     #[test]
     fn changed_labels_are_found() {
@@ -328,7 +290,7 @@ mod tests {
         };
         let before = with(&[("removed", "1"), ("same", "1"), ("changed", "1")]);
         let now = with(&[("same", "1"), ("changed", "2"), ("added", "1")]);
-        assert_eq!(changes(&before, &now).metadata, ["added", "changed", "removed"]);
-        assert_eq!(changes(&before, &before), InstanceDiff::default());
+        assert_eq!(difference(&before, &now).metadata, ["added", "changed", "removed"]);
+        assert_eq!(difference(&before, &before), InstanceDiff::default());
     }
 }

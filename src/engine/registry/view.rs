@@ -2,7 +2,7 @@
 
 use std::{
     borrow::Cow,
-    collections::{BTreeMap, BTreeSet, btree_map::Entry},
+    collections::{BTreeMap, BTreeSet},
 };
 
 use compact_str::CompactString;
@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// IP, port and cluster.
-type InstanceAddress<'a> = (&'a str, u16, &'a str);
+pub(super) type InstanceAddress<'a> = (&'a str, u16, &'a str);
 
 /// Selects instances for a reader.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -80,16 +80,9 @@ impl ServiceView {
         healthy.map(|(publisher, instance)| (instance, publisher.publication.published))
     }
 
-    /// What health checks found out about visible instances, by their address.
-    pub(crate) fn visible_statuses(&self) -> BTreeMap<InstanceAddress<'_>, &HealthStatus> {
-        if self.statuses.is_empty() {
-            return BTreeMap::new();
-        }
-        let all = self.newest().into_iter();
-        let found = |(address, (publisher, instance)): (_, (&Publisher, _))| {
-            Some((address, self.status(publisher.client.number, instance)?))
-        };
-        all.filter_map(found).collect()
+    /// Whether health checks found out anything.
+    pub(crate) fn has_statuses(&self) -> bool {
+        !self.statuses.is_empty()
     }
 
     /// The newest instance at each address, with its publisher.
@@ -98,15 +91,10 @@ impl ServiceView {
         for publisher in self.publications.values().filter(|publisher| self.sites.shows(&publisher.client.id)) {
             steps::count(publisher.instances().len());
             for instance in publisher.instances() {
-                match newest.entry(instance.address()) {
-                    Entry::Vacant(free) => {
-                        free.insert((publisher, instance));
-                    }
-                    // Within one batch the later one counts.
-                    Entry::Occupied(mut taken) if publisher.order() >= taken.get().0.order() => {
-                        taken.insert((publisher, instance));
-                    }
-                    Entry::Occupied(_) => {}
+                let shown = newest.entry(instance.address()).or_insert((publisher, instance));
+                // Within one batch the later one counts.
+                if std::ptr::eq(shown.0, &**publisher) || publisher.order() >= shown.0.order() {
+                    *shown = (publisher, instance);
                 }
             }
         }
@@ -139,10 +127,10 @@ impl ServiceView {
 
     /// Applies what operators set on the instance, and what health checks found out.
     pub(super) fn shown<'a>(&'a self, publisher: &Publisher, instance: &'a Instance) -> Cow<'a, Instance> {
-        let mut shown = match &self.record {
-            None => Cow::Borrowed(instance),
-            Some(record) => record.shown(instance, publisher.publication.published),
-        };
+        let mut shown = Cow::Borrowed(instance);
+        if let Some(set) = self.override_of(instance) {
+            set.apply(shown.to_mut(), publisher.publication.published);
+        }
         let healthy = self.is_healthy(publisher, instance);
         if healthy != instance.healthy {
             shown.to_mut().healthy = healthy;
@@ -173,12 +161,11 @@ impl ServiceView {
     /// The service as operators see it.
     pub fn detail(&self) -> ServiceDetail {
         let record = self.record.as_deref();
-        let set = |name: &CompactString| record.and_then(|record| record.clusters.get(name)).cloned();
         let names: BTreeSet<CompactString> = self.visible().map(|(_, instance)| instance.cluster.clone()).collect();
         ServiceDetail {
             ephemeral: self.ephemeral,
             metadata: record.map(|record| record.metadata.clone()).unwrap_or_default(),
-            clusters: names.into_iter().map(|name| (name.clone(), set(&name).unwrap_or_default())).collect(),
+            clusters: names.into_iter().map(|name| (name.clone(), self.settings(&name))).collect(),
         }
     }
 

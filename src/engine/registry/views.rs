@@ -15,10 +15,13 @@ use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 
 use crate::{
     engine::registry::{
-        Client, ClientNo, Service, ServiceNo, ServiceView, StateHash, directory::Directory, encodings::Encodings,
+        Client, Service, ServiceNo, ServiceView, StateHash, directory::Directory, encodings::Encodings,
         history::ChangeHistory,
     },
-    model::{Address, Attributes, ClientId, Instance, Millis, NamePattern, Published, ServiceKey, Tick, WatchedName},
+    model::{
+        Address, Attributes, ClientId, HybridTime, Instance, Millis, NamePattern, Published, ServiceKey, Tick,
+        WatchedName,
+    },
 };
 
 /// The most services or clients that are searched while the index is locked once.
@@ -48,23 +51,19 @@ pub(super) struct ViewIndex {
 }
 
 impl ViewIndex {
-    fn find(&self, key: &ServiceKey) -> Option<&Arc<Service>> {
-        self.directory.find(key).and_then(|number| self.service(number))
-    }
-
     pub(super) fn service(&self, number: ServiceNo) -> Option<&Arc<Service>> {
         self.services[number.slot()].as_ref()
     }
 
     /// Adds a service. Its lists are newer than the empty ones before.
-    pub(super) fn insert(&mut self, number: ServiceNo, make: impl FnOnce(Millis) -> Arc<Service>) -> Arc<Service> {
-        let service = make(*self.absent_stamp.get_mut());
+    pub(super) fn insert(&mut self, number: ServiceNo, key: &ServiceKey, revision: HybridTime) -> Arc<Service> {
+        let service = Arc::new(Service::new(number, Arc::new(key.clone()), revision, *self.absent_stamp.get_mut()));
         let slot = number.slot();
         if self.services.len() <= slot {
             self.services.resize(slot + 1, None);
         }
         self.services[slot] = Some(service.clone());
-        self.directory.insert(&service.key, number);
+        self.directory.insert(key, service.clone());
         self.unlisted.insert(number);
         service
     }
@@ -87,6 +86,11 @@ impl ViewIndex {
         self.unlisted.remove(&service.number);
         self.services[service.number.slot()] = None;
     }
+}
+
+fn clients_after(all: &BTreeMap<ClientId, Arc<Client>>, last: Option<&Arc<Client>>, most: usize) -> Vec<Arc<Client>> {
+    let start = last.map_or(Bound::Unbounded, |last| Bound::Excluded(&last.id));
+    all.range((start, Bound::Unbounded)).take(most).map(|(_, client)| client.clone()).collect()
 }
 
 /// What a client does.
@@ -113,17 +117,9 @@ impl Views {
         self.index.write()
     }
 
-    pub(super) fn number(&self, key: &ServiceKey) -> Option<ServiceNo> {
-        self.index.read().directory.find(key)
-    }
-
-    pub(super) fn client_no(&self, id: &ClientId) -> Option<ClientNo> {
-        self.index.read().clients.get(id).map(|client| client.number)
-    }
-
     /// A service, if it exists. Lists may not show it.
     pub fn find(&self, key: &ServiceKey) -> Option<Arc<Service>> {
-        self.index.read().find(key).cloned()
+        self.index.read().directory.find(key).cloned()
     }
 
     /// A service, if it exists, and a stamp for its list. `clock` returns a hybrid time that is not below its argument.
@@ -133,7 +129,7 @@ impl Views {
         clock: impl FnOnce(Millis) -> Millis,
     ) -> (Option<(Arc<Service>, ServiceView)>, Millis) {
         let index = self.index.read();
-        if let Some(service) = index.find(key) {
+        if let Some(service) = index.directory.find(key) {
             let mut view = service.lock();
             let stamp = view.next_stamp(None, clock);
             return (Some((service.clone(), view.clone())), stamp);
@@ -150,20 +146,8 @@ impl Views {
         after: ServiceKey,
         within: impl Fn(&ServiceKey) -> bool,
     ) -> impl Iterator<Item = Arc<Service>> {
-        let (mut after, mut found) = (Some(Arc::new(after)), Vec::new().into_iter());
-        let mut most = 1;
-        let all = iter::from_fn(move || {
-            if let Some(service) = found.next() {
-                return Some(service);
-            }
-            let from = after.take()?;
-            most = (most * 8).min(STRETCH);
-            let index = self.index.read();
-            let some = index.directory.behind(&from).take(most);
-            let some: Vec<_> = some.filter_map(|number| index.services[number.slot()].clone()).collect();
-            after = some.last().filter(|_| some.len() == most).map(|last| last.key.clone());
-            found = some.into_iter();
-            found.next()
+        let all = self.walk(move |index, last: Option<&Arc<Service>>, most| {
+            index.directory.behind(last.map_or(&after, |last| &last.key)).take(most).cloned().collect()
         });
         all.take_while(move |service| within(&service.key))
     }
@@ -176,7 +160,7 @@ impl Views {
 
     /// The hash of all services. It is the same on all nodes with the same instances.
     pub fn state(&self) -> StateHash {
-        self.history.lock().now().1
+        self.history.lock().hash
     }
 
     /// Services that somebody subscribes to, but nobody publishes. Looks at [`STRETCH`] services that lists do not show.
@@ -190,9 +174,7 @@ impl Views {
 
     /// Services with this name in any group and namespace. Looks at [`STRETCH`] groups at most.
     pub(crate) fn namesakes(&self, name: &str) -> impl Iterator<Item = Arc<Service>> {
-        let index = self.index.read();
-        let found = index.directory.named(name, STRETCH).filter_map(|number| index.service(number).cloned());
-        found.collect::<Vec<_>>().into_iter()
+        self.index.read().directory.named(name, STRETCH).cloned().collect::<Vec<_>>().into_iter()
     }
 
     /// The names of published services that match a pattern, in order.
@@ -223,26 +205,24 @@ impl Views {
 
     /// All clients, in the order of their ids. Finds all that exist during the whole search.
     pub fn clients(&self) -> impl Iterator<Item = Arc<Client>> {
-        self.walk(|index| &index.clients)
+        self.walk(|index, last, most| clients_after(&index.clients, last, most))
     }
 
     /// All clients that subscribe to something, in the same way.
     pub fn subscribers(&self) -> impl Iterator<Item = Arc<Client>> {
-        self.walk(|index| &index.subscribers).filter(|client| client.is_subscriber())
+        self.walk(|index, last, most| clients_after(&index.subscribers, last, most)).filter(|one| one.is_subscriber())
     }
 
-    fn walk(&self, all: fn(&ViewIndex) -> &BTreeMap<ClientId, Arc<Client>>) -> impl Iterator<Item = Arc<Client>> {
-        let (mut last, mut found) = (None::<Arc<Client>>, Vec::new().into_iter());
-        iter::from_fn(move || {
-            if found.len() == 0 {
-                let start = last.as_ref().map_or(Bound::Unbounded, |last| Bound::Excluded(&last.id));
-                let index = self.index.read();
-                let some = all(&index).range((start, Bound::Unbounded)).take(STRETCH);
-                found = some.map(|(_, client)| client.clone()).collect::<Vec<_>>().into_iter();
-            }
-            last = found.next();
-            last.clone()
-        })
+    /// Reads the index in growing pages, and locks it for one at a time. `page` gets the last item, and the most to return.
+    fn walk<T: Clone>(&self, page: impl Fn(&ViewIndex, Option<&T>, usize) -> Vec<T>) -> impl Iterator<Item = T> {
+        let (mut last, mut most) = (None, 1);
+        let pages = iter::from_fn(move || {
+            most = (most * 8).min(STRETCH);
+            let some = page(&self.index.read(), last.as_ref(), most);
+            last = Some(some.last()?.clone());
+            Some(some)
+        });
+        pages.flatten()
     }
 
     /// Whether an origin has instances here.
@@ -252,35 +232,27 @@ impl Views {
     }
 
     /// Whether an origin has exactly this instance at an address of a service, or none.
-    pub(crate) fn is_imported(
-        &self,
-        origin: &str,
-        key: &ServiceKey,
-        address: &Address,
-        instance: Option<&Instance>,
-    ) -> bool {
-        let Some(service) = self.find(key) else { return instance.is_none() };
+    pub(crate) fn is_imported(&self, origin: &str, key: &ServiceKey, at: &Address, wanted: Option<&Instance>) -> bool {
+        let Some(service) = self.find(key) else { return wanted.is_none() };
         let view = service.lock();
-        view.at(address.parts()).find_map(|(by, found)| (by.client.id.origin() == Some(origin)).then_some(found))
-            == instance
+        view.at(at.parts()).find_map(|(by, found)| (by.client.id.origin() == Some(origin)).then_some(found)) == wanted
     }
 
     /// What a client does.
     pub fn client(&self, id: &ClientId) -> Option<ClientDetail> {
         let client = self.index.read().clients.get(id)?.clone();
-        let activity = client.lock().clone();
-        let find = |numbers: Vec<ServiceNo>| self.numbered(&numbers);
+        let updated = client.lock().updated;
         // What the client took back meanwhile is left out.
-        let publishes = find(activity.publishes.iter().collect()).into_iter().filter_map(|service| {
+        let publishes = self.published_by(&client).into_iter().filter_map(|service| {
             let content = service.lock().publications.get(&client.number)?.publication.content.clone();
             Some((service.key.clone(), content))
         });
-        let subscribes = find(activity.subscribes.iter().collect()).into_iter().filter_map(|service| {
+        let subscribes = self.subscribed_by(&client).into_iter().filter_map(|service| {
             let attributes = service.lock().subscribers.get(&client.number)?.attributes().clone();
             Some((service.key.clone(), attributes))
         });
         let (publishes, subscribes) = (publishes.collect(), subscribes.collect());
-        Some(ClientDetail { attributes: client.attributes().clone(), updated: activity.updated, publishes, subscribes })
+        Some(ClientDetail { attributes: client.attributes().clone(), updated, publishes, subscribes })
     }
 
     /// The services that a client publishes, in order.
@@ -323,7 +295,10 @@ impl Views {
         let unlisted = index.services.iter().flatten().filter(|service| !service.lock().listed);
         assert!(unlisted.map(|service| service.number).eq(index.unlisted.iter().copied()), "lists show the others");
         for service in index.services.iter().flatten() {
-            assert!(index.find(&service.key).is_some_and(|found| Arc::ptr_eq(found, service)), "found by name");
+            assert!(
+                index.directory.find(&service.key).is_some_and(|found| Arc::ptr_eq(found, service)),
+                "found by name"
+            );
         }
     }
 }

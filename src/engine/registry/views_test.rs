@@ -140,11 +140,11 @@ fn a_search_goes_on_after_any_key() {
     let all = || parts.into_iter().flat_map(|n| parts.map(|g| parts.map(|s| (n, g, s)))).flatten();
     let keys: Vec<_> = all().filter(|(n, g, s)| [n, g, s] != [&"b"; 3]).map(|(n, g, s)| key(n, g, s)).collect();
     for (number, key) in keys.iter().enumerate() {
-        directory.insert(key, ServiceNo::of(number));
+        directory.insert(key, Service::new(ServiceNo::of(number), key.clone().into(), HybridTime::default(), 0).into());
     }
     let others = [key("0", "0", "0"), key("z", "z", "z"), key("b", "bb", "a")];
     for after in all().map(|(n, g, s)| key(n, g, s)).chain(others) {
-        let behind: Vec<_> = directory.behind(&after).map(|number| &keys[number.slot()]).collect();
+        let behind: Vec<_> = directory.behind(&after).map(|service| &*service.key).collect();
         let expected: Vec<_> = keys.iter().filter(|key| **key > after).collect();
         assert_eq!(behind, expected, "after {after}");
     }

@@ -148,9 +148,7 @@ impl WatchScope {
 
     /// The only service that can be in it.
     pub fn one(&self) -> Option<ServiceKey> {
-        let ServiceKey { namespace, group, name } = self.first();
-        let is_one = [&self.namespace, &self.group, &self.name].into_iter().all(NamePart::is_one);
-        is_one.then_some(ServiceKey { namespace, group, name })
+        [&self.namespace, &self.group, &self.name].into_iter().all(NamePart::is_one).then(|| self.first())
     }
 
     /// No service in it comes before this.
@@ -195,11 +193,8 @@ impl Watcher {
     /// A watcher that hears only of what changes from now on.
     pub(crate) fn from_now(scope: WatchScope, views: &Views) -> Self {
         let place = match scope.one() {
-            Some(key) => {
-                let listed = views.find(&key).map(|service| service.view()).filter(|view| view.listed);
-                WatchCursor::One(listed.map(|view| view.marked))
-            }
-            None => WatchCursor::Following(views.history.lock().now().0),
+            Some(key) => WatchCursor::One(views.listed(&key).map(|(_, view)| view.marked)),
+            None => WatchCursor::Following(views.history.lock().last),
         };
         Self { scope, place, ahead: 0, sees_reserves: false }
     }
@@ -214,23 +209,18 @@ impl Watcher {
         match self.place.clone() {
             WatchCursor::Start => match self.scope.one() {
                 Some(key) => {
-                    self.place = WatchCursor::One(None);
                     let mut news = self.follow_one(views, &key, None);
                     news.events.insert(0, WatchEvent::Reset);
                     news
                 }
                 None => {
-                    let (since, _) = views.history.lock().now();
-                    self.place = WatchCursor::Listing { told: None, since };
+                    self.place = WatchCursor::Listing { told: None, since: views.history.lock().last };
                     WatchUpdate { events: vec![WatchEvent::Reset], state: None }
                 }
             },
             WatchCursor::Listing { told, since } => self.list(views, told.as_deref(), since),
             WatchCursor::Following(since) => self.follow(views, since),
-            WatchCursor::One(since) => {
-                let key = self.scope.one().expect("a place for one service");
-                self.follow_one(views, &key, since)
-            }
+            WatchCursor::One(since) => self.follow_one(views, &self.scope.first(), since),
         }
     }
 
@@ -284,11 +274,7 @@ impl Watcher {
     }
 
     fn follow_one(&mut self, views: &Views, key: &ServiceKey, since: Option<u64>) -> WatchUpdate {
-        let found = views.find(key).map(|service| {
-            let view = service.view();
-            (service, view)
-        });
-        let Some((service, view)) = found.filter(|(_, view)| view.listed) else {
+        let Some((service, view)) = views.listed(key) else {
             self.place = WatchCursor::One(None);
             let gone = since.map(|_| WatchEvent::Gone(Arc::new(key.clone())));
             return WatchUpdate { events: gone.into_iter().collect(), state: Some(StateHash::default()) };
@@ -324,19 +310,20 @@ fn event(service: Arc<Service>, view: ServiceView, changed: Vec<ServiceDelta>) -
 }
 
 impl Views {
+    /// A service that lists show.
+    fn listed(&self, key: &ServiceKey) -> Option<(Arc<Service>, ServiceView)> {
+        self.find(key).map(Service::with_view).filter(|(_, view)| view.listed)
+    }
+
     /// The place of a watcher of one service that has this state. None if this node does not remember the state.
     fn place_of(&self, key: &ServiceKey, state: StateHash) -> Option<WatchCursor> {
         if state == StateHash::default() {
             return Some(WatchCursor::One(None));
         }
-        let found = self.find(key).map(|service| service.view()).filter(|view| view.listed);
         // The watcher is told that the service is gone.
-        let Some(view) = found else { return Some(WatchCursor::One(Some(0))) };
-        let marked = if view.hash == state {
-            Some(view.marked)
-        } else {
-            self.history.lock().find_of_service(state, view.marked)
-        };
+        let Some((_, view)) = self.listed(key) else { return Some(WatchCursor::One(Some(0))) };
+        let current = (view.hash == state).then_some(view.marked);
+        let marked = current.or_else(|| self.history.lock().find_of_service(state, view.marked));
         marked.map(|marked| WatchCursor::One(Some(marked)))
     }
 }

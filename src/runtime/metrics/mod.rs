@@ -21,6 +21,7 @@ pub(crate) use http::UNKNOWN;
 pub use http::{HttpCounter, RequestGuard};
 pub(crate) use machine::MachineUsage;
 pub(crate) use nacos::render as render_as_nacos;
+use strum::VariantNames as _;
 
 use crate::{
     engine::{membership::Cluster, node::Stats, registry::Change},
@@ -226,7 +227,7 @@ fn publish(stats: &Stats, connections: usize) {
     for (to, value) in [("unhealthy", stats.health.unhealthy), ("removed", stats.health.removed)] {
         counter!(names::EXPIRED, "to" => to).absolute(value);
     }
-    for (kind, value) in Change::KINDS.into_iter().zip(stats.changes) {
+    for (kind, value) in Change::VARIANTS.iter().copied().zip(stats.changes) {
         counter!(names::CHANGES, "change" => kind).absolute(value);
     }
 }
