@@ -60,6 +60,24 @@ impl Need {
     }
 }
 
+macro_rules! is_given {
+    () => {
+        false
+    };
+    ($word:ident) => {
+        true
+    };
+}
+
+macro_rules! given_id {
+    () => {
+        None
+    };
+    ($id:ident) => {
+        Some(OperationId::$id)
+    };
+}
+
 /// Each entry: the operation, its name, and its need. If it is `Audited`, also the operation whose answer shows what changes.
 macro_rules! operations {
     ($($(#[doc = $summary:literal])+ $id:ident $name:literal $need:expr $(, $audited:ident $($shown_by:ident)?)?;)*) => {
@@ -93,12 +111,12 @@ macro_rules! operations {
 
             /// Whether the audit trail has it: changes by people and tools, but not what clients do all the time.
             pub(crate) const fn is_audited(self) -> bool {
-                match self { $(Self::$id => !stringify!($($audited)?).is_empty(),)* }
+                match self { $(Self::$id => is_given!($($audited)?),)* }
             }
 
             /// The operation whose answer shows what this one changes, with the same parameters.
             pub(crate) const fn shown_by(self) -> Option<Self> {
-                match self { $(Self::$id => [$($(Self::$shown_by)?)?].first().copied(),)* }
+                match self { $(Self::$id => given_id!($($($shown_by)?)?),)* }
             }
         }
     };

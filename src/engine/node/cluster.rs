@@ -26,7 +26,7 @@ impl Node {
     /// The list of members changed.
     pub(super) fn membership(&mut self, now: Now, addresses: Vec<CompactString>) {
         self.wake(now);
-        self.members.set(addresses, self.clock.lock().now(now));
+        self.members.set(addresses, self.time(now));
         // One voter less may make a majority.
         self.members.poll(now.tick);
         self.follow_members(now);
@@ -77,7 +77,7 @@ impl Node {
             return;
         }
         let heartbeat = if let Message::Heartbeat(heartbeat) = &message { Some(heartbeat) } else { None };
-        self.members.hear(now, self.clock.lock().now(now), from.node, heartbeat);
+        self.members.hear(now, self.time(now), from.node, heartbeat);
         self.members.poll(now.tick);
         self.follow_members(now);
         #[cfg(feature = "failpoints")]
@@ -180,7 +180,7 @@ impl Node {
         if state.owner == from || self.distro.version(&state.id).is_some() {
             return false;
         }
-        let age = self.clock.lock().now(now).saturating_sub(state.version.heard.millis());
+        let age = self.time(now).saturating_sub(state.version.heard.millis());
         let owner = self.members.all.iter().find(|member| member.peer.incarnation == Some(state.owner));
         owner.and_then(|owner| owner.has_all).is_some_and(|at| age > now.tick.since(at) + limits::TOMBSTONE_MILLIS)
     }
@@ -258,7 +258,7 @@ impl Node {
     }
 
     fn send_messages(&mut self, now: Now, out: &mut Vec<Output>) {
-        let time = self.clock.lock().now(now);
+        let time = self.time(now);
         let mut said = self.members.signs_of_life(now, time, self.registry.status_digest());
         if self.status_sync.next_due().is_some_and(|due| due <= now.tick) {
             let linked = self.members.all.iter().filter(|member| member.progress.is_linked());

@@ -143,6 +143,22 @@ impl Scene {
 }
 
 #[test]
+fn watchers_are_told_while_names_change_faster_than_all_patterns_are_compared() {
+    let mut scene = Scene::new();
+    for number in 0..limits::PUSHES_PER_POLL + 1 {
+        let other = Arc::new(NamePattern::new(ResourceKind::Services, &format!("public>>g{number}>>*")));
+        scene.watch(10 + number / limits::PATTERNS_PER_CLIENT, &other, None, |_| {});
+    }
+    scene.watch(0, &pattern(0), None, |_| {});
+    scene.settle();
+    let is_told = (0..SERVICES).any(|number| {
+        scene.publish(number, true);
+        !scene.poll().expect("due").is_empty()
+    });
+    assert!(is_told);
+}
+
+#[test]
 fn the_end_comes_after_all_services_are_acknowledged() {
     let mut scene = Scene::new();
     (0..SERVICES).for_each(|number| scene.publish(number, true));

@@ -71,7 +71,7 @@ impl Node {
     /// The next changes for the journal. `None` while this node loads, even if it is stopping: it has not replayed the journal
     /// of its last run, so that must stay.
     pub(super) fn journal_batch(&mut self, now: Now, all: bool) -> Option<JournalBatch> {
-        let at = self.clock.lock().now(now);
+        let at = self.time(now);
         let is_loaded = self.loading.is_none();
         is_loaded.then(|| self.distro.journal_batch((now.tick, at), all, &self.members, &self.registry))
     }
@@ -167,7 +167,7 @@ impl Node {
     /// How long ago the journal was written, or up to one jump of the hybrid clock more. That clock jumps with each restart of
     /// a member, and the steady clock only when all restart.
     fn time_since(&self, now: Now, at: JournalTime) -> Millis {
-        let hybrid = self.clock.lock().now(now).saturating_sub(at.hybrid);
+        let hybrid = self.time(now).saturating_sub(at.hybrid);
         let steady = self.steady_time(now.tick).since(at.steady);
         steady.map_or(hybrid, |steady| hybrid.min(steady + limits::CEILING_AHEAD_MILLIS))
     }

@@ -12,7 +12,7 @@ use crate::{
 impl Node {
     /// Gives out the probes that are due.
     pub(super) fn poll_probes(&mut self, now: Now, out: &mut Vec<Output>) {
-        let time = self.clock.lock().now(now);
+        let time = self.time(now);
         let probes = self.probes.poll(now.tick, time, &self.registry, self.members.cluster());
         out.extend(probes.into_iter().map(|probe| Output::Probe(Box::new(probe))));
     }

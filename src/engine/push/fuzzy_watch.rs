@@ -184,6 +184,8 @@ impl FuzzyWatches {
         while cost < limits::PUSHES_PER_POLL && self.woken < self.log.last() {
             self.wake_some(now, &mut cost);
         }
+        // Sending has its own budget, because waking does not end while names change.
+        steps::count(std::mem::take(&mut cost));
         while cost < limits::PUSHES_PER_POLL
             && let Some((client, ())) = self.due.pop_due(now)
         {
@@ -214,6 +216,7 @@ impl FuzzyWatches {
             return;
         };
         let (mut compared, mut last) = (0, ClientNo::LAST);
+        // Also beyond `until`, because a name that flaps is always there.
         if self.log.after(self.woken).inspect(|_| compared += 1).any(|(_, name)| pattern.matches(name)) {
             for (_, client) in rest.take_while(|(of, _)| of == pattern).take(limits::PUSHES_PER_POLL - *cost) {
                 self.due.add(*client, (), now);

@@ -25,6 +25,7 @@ pub(super) struct ServiceCommit<'a> {
 
 impl Registry {
     /// Changes a service. No reader sees it before the history has the change. The node then wakes those who follow it.
+    /// Readers of the history may see a part of a commit. They can resume from there.
     pub(super) fn commit<T>(&mut self, number: ServiceNo, change: impl FnOnce(&mut ServiceCommit<'_>) -> T) -> T {
         let revision = self.next_revision();
         let Self { services, views, trace, statuses, failover, .. } = self;
@@ -62,9 +63,9 @@ impl Registry {
             commit.note_publisher(before.as_deref(), publisher.map(SharedPublisher::as_ref), forgotten);
             commit.trace_publisher(before.as_ref(), publisher);
             if commit.view.listed && ephemeral != commit.view.ephemeral {
-                commit.set_listed(false);
+                commit.note_listed(false);
                 commit.view.ephemeral = ephemeral;
-                commit.set_listed(true);
+                commit.note_listed(true);
             }
             before
         });

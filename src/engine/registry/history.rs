@@ -111,16 +111,15 @@ impl ChangeHistory {
         self.marks.get(usize::try_from(number.checked_sub(first)?).ok()?)
     }
 
-    /// Appends changes of a service that had the hash `before`. The hash of all services follows `part`.
+    /// Appends changes of a service that had the hash `service_before`. The hash of all services follows `part`.
     fn append(
         &mut self,
         commit: &mut ServiceCommit<'_>,
-        before: StateHash,
+        mut service_before: StateHash,
         part: (u64, u64),
         changes: Vec<ServiceDelta>,
     ) {
         self.hash.replace(part);
-        let mut service_before = before;
         for changed in changes {
             // First, or the buffer would double.
             if self.marks.len() == limits::WATCH_HISTORY {
@@ -195,7 +194,7 @@ impl ServiceCommit<'_> {
     }
 
     /// Lists show the service from now on, or not any more.
-    pub(super) fn set_listed(&mut self, listed: bool) {
+    pub(super) fn note_listed(&mut self, listed: bool) {
         let mut hash = Fingerprint::default();
         hash.service(self.key);
         hash.number(u64::from(self.view.ephemeral));

@@ -22,7 +22,7 @@ impl Registry {
     pub(super) fn set_listed(&mut self, number: ServiceNo, listed: bool) {
         self.commit(number, |commit| {
             commit.view.takes_any_kind &= listed;
-            commit.set_listed(listed);
+            commit.note_listed(listed);
             commit.trace_event(None, EventKind::Listed(listed));
         });
         self.views.change().set_listed(self.service(number), listed);

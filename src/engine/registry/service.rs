@@ -148,7 +148,7 @@ impl Service {
         (self, view)
     }
 
-    /// The service itself. Take no other lock meanwhile, and hold it for a few steps only.
+    /// The service itself. Lock only the history meanwhile, and hold it for a few steps only.
     pub(super) fn lock(&self) -> MutexGuard<'_, ServiceView> {
         self.view.lock()
     }

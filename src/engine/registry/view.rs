@@ -93,7 +93,7 @@ impl ServiceView {
             for instance in publisher.instances() {
                 let shown = newest.entry(instance.address()).or_insert((publisher, instance));
                 // Within one batch the later one counts.
-                if std::ptr::eq(shown.0, &**publisher) || publisher.order() >= shown.0.order() {
+                if publisher.order() >= shown.0.order() {
                     *shown = (publisher, instance);
                 }
             }

@@ -3,7 +3,10 @@
 use compact_str::CompactString;
 
 use crate::{
-    engine::state_machine::{State, state::Pair},
+    engine::{
+        registry::address,
+        state_machine::{State, state::Pair},
+    },
     model::{
         Address, Amended, Amendment, ClusterMetadata, CommittedChange, CommittedKey, CommittedValue, DEFAULT_NAMESPACE,
         ExpiredValue, MetadataOperation, NamespaceOperation, Outcome, PersistentOperation, Proposal, ProposalId,
@@ -70,9 +73,7 @@ impl Edit<'_> {
         match operation {
             PersistentOperation::Register { service, instance } => {
                 // It starts again.
-                let address =
-                    Address { ip: instance.ip.clone(), port: instance.port, cluster: instance.cluster.clone() };
-                self.remove(CommittedKey::Drained(service.clone(), address));
+                self.remove(CommittedKey::Drained(service.clone(), address(&instance)));
                 self.put(CommittedValue::Instance { service, instance });
                 Outcome::Done
             }
