@@ -134,6 +134,7 @@ impl World {
         // The members already treated it so when its node was removed. If it was just added again, some may know that.
         let at = self.oracle.removed_at(host, self.now).unwrap_or(self.now);
         self.oracle.orphaned(&session.id, if self.hosts[host].away > 0 { at } else { self.now });
+        self.note_twins(&session.id);
         let left = &mut self.clients[session.client];
         // The node may also have held a connection that the client has left, or one of a program that died.
         left.orphaned = left.orphaned.max(Some((connection, at)));

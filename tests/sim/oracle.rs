@@ -48,6 +48,8 @@ pub struct Connection {
     pub ended: Option<Micros>,
     /// When its node died or left.
     pub orphaned: Option<Micros>,
+    /// The services that other nodes then still had of another connection of its client, see [`Oracle::unreported_twins`].
+    pub twin_services: Vec<u8>,
 }
 
 /// The relation between two hosts. They work together if both run and serve, and hear each other.
@@ -80,7 +82,8 @@ impl Oracle {
     }
 
     pub fn opened(&mut self, id: ClientId, client: usize, (host, owner): (usize, Incarnation)) {
-        self.connections.insert(id, Connection { client, host, owner, ended: None, orphaned: None });
+        self.connections
+            .insert(id, Connection { client, host, owner, ended: None, orphaned: None, twin_services: Vec::new() });
     }
 
     pub fn ended(&mut self, id: &ClientId, now: Micros) {
@@ -93,6 +96,14 @@ impl Oracle {
         if let Some(connection) = self.connections.get_mut(id) {
             connection.orphaned = Some(now);
         }
+    }
+
+    /// The connections of the same client to the same process that ended since it has had trouble with all other hosts.
+    pub fn unreported_twins(&self, of: &Connection, now: Micros) -> impl Iterator<Item = &ClientId> {
+        let others = (0..self.hosts).filter(|other| *other != of.host);
+        let alone = others.map(|other| self.trouble(other, of.host, now).unwrap_or(0)).min().unwrap_or(0);
+        let same = self.connections.iter().filter(|(_, other)| (other.client, other.owner) == (of.client, of.owner));
+        same.filter(move |(_, other)| other.ended.is_some_and(|at| now - at < alone)).map(|(id, _)| id)
     }
 
     pub fn beaten(&mut self, client: usize, now: Micros) {

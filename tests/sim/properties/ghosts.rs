@@ -1,12 +1,15 @@
 //! Property 4, first half: an instance is removed when its client has ended and the owner knows it, or when its owner is down and
 //! the lease has ended.
 
+use roster::model::ClientId;
+
 use crate::{
     client::Link,
     event::{Micros, SECOND},
     host::Entry,
     oracle::{Connection, RECOVERY},
     properties::{Views, settles},
+    service_number,
     world::World,
 };
 
@@ -26,6 +29,19 @@ pub fn look(world: &mut World, views: &Views) {
                 return;
             }
         }
+    }
+}
+
+impl World {
+    /// A connection has lost its node. Notes for which services the other nodes still know a second one of its client.
+    pub fn note_twins(&mut self, id: &ClientId) {
+        let Some(connection) = self.oracle.connections.get(id) else { return };
+        let others = (0..self.hosts.len()).filter(|other| *other != connection.host);
+        let readers: Vec<_> = others.filter_map(|other| self.hosts[other].reader()).collect();
+        let replicas = |twin| readers.iter().filter_map(move |reader| reader.views().client(twin));
+        let known = self.oracle.unreported_twins(connection, self.now).flat_map(replicas);
+        let services = known.flat_map(|twin| twin.publishes).map(|(service, _)| service_number(&service)).collect();
+        self.oracle.connections.get_mut(id).expect("just found").twin_services = services;
     }
 }
 
@@ -61,15 +77,12 @@ fn replaced(world: &World, host: usize, service: u8, entry: &Entry, connection: 
         && !world.network.is_cut(owner, connection.host);
     let bound = if host == owner { 0 } else { settles(world) };
     // A node that is lost with two connections of a program cannot say whether there were two programs.
-    // A connection that ended while the node was cut off counts too: no other node knows of its end.
-    let others = (0..world.hosts.len()).filter(|other| *other != connection.host);
-    let alone = others.map(|other| oracle.trouble_from(other, connection.host)).max().unwrap_or(lost)..lost;
     let is_twin = |other: &&Connection| {
         (other.client, other.host) == (connection.client, connection.host)
-            && (other.orphaned.is_some_and(|at| at.abs_diff(lost) <= SECOND)
-                || other.ended.is_some_and(|at| alone.contains(&at)))
+            && other.orphaned.is_some_and(|at| at.abs_diff(lost) <= SECOND)
     };
-    let is_single = oracle.connections.values().filter(is_twin).count() == 1;
+    let is_single =
+        oracle.connections.values().filter(is_twin).count() == 1 && !connection.twin_services.contains(&service);
     // If the client comes after its lease, its node knows no predecessor. A host that was away meanwhile lets its own lease run out.
     let could_end = host == owner || answered.min(oracle.disturbed_at) < lost + client.kind.lease();
     let works = |a, b| a == b || oracle.well(a, b, world.now).is_some_and(|well| well > bound);
