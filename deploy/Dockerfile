@@ -13,7 +13,7 @@ COPY . .
 ARG BUILD_COMMIT
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/source/target \
-    cargo build --release --locked --features kubernetes --bin roster \
+    CARGO_PROFILE_RELEASE_LTO=fat cargo build --release --locked --features kubernetes --bin roster \
     && cp target/release/roster /roster
 
 FROM debian:bookworm-slim
