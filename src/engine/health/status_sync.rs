@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use crate::{
     engine::registry::{Registry, StatusKey},
-    model::{InstanceHealth, Millis, NodeId, Tick, limits},
+    model::{Address, HealthStatus, InstanceHealth, Millis, NodeId, PublicationId, Tick, limits},
     wire::peer::Message,
 };
 
@@ -15,7 +15,7 @@ use crate::{
 const PATIENCE: Millis = 1_500;
 /// Pause between two messages to a member. A slow member must not have to queue many of them.
 const PAUSE: Millis = 50;
-/// New health statuses that may wait to be sent. More are left to the comparison of digests.
+/// Health statuses that may wait to be sent, or for their instances. More are left to the comparison of digests.
 const WAITING: usize = 64 * limits::HEALTH_STATUSES;
 
 /// The health statuses that wait to be sent.
@@ -27,6 +27,8 @@ pub(crate) struct StatusSync {
     next: Tick,
     /// Members whose health statuses differ from those of this node.
     members: BTreeMap<NodeId, DivergedMember>,
+    /// What this node was told while it starts. The instances may come later, from a member or from the Raft log.
+    pub(crate) early: BTreeMap<(PublicationId, Address), HealthStatus>,
 }
 
 /// A member that has other health statuses.
@@ -44,6 +46,14 @@ impl StatusSync {
     pub(crate) fn broadcast(&mut self, status: InstanceHealth) {
         if self.news.len() < WAITING {
             self.news.push(status);
+        }
+    }
+
+    /// Keeps a health status in [`StatusSync::early`], unless a newer one is there.
+    pub(crate) fn keep(&mut self, InstanceHealth { publication, address, status }: InstanceHealth) {
+        let key = (publication, address);
+        if self.early.get(&key).map_or(self.early.len() < WAITING, |known| known.rank() < status.rank()) {
+            self.early.insert(key, status);
         }
     }
 

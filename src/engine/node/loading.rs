@@ -108,6 +108,11 @@ impl Node {
         others.iter().any(|other| other.client.attributes() == &state.attributes && other.publication.rank > old.rank)
     }
 
+    /// Whether this node may still lack instances that the others had at its start.
+    pub(super) fn is_starting(&self) -> bool {
+        self.loading.is_some() || self.reader.is_recovering()
+    }
+
     /// Whether the whole journal was replayed.
     pub(super) fn has_replayed_journal(&self) -> bool {
         self.loading.as_ref().is_none_or(|loading| loading.journal.is_none())

@@ -406,6 +406,9 @@ impl Node {
 
     /// Changes the registry, and has all other parts of the node follow.
     fn change<T>(&mut self, now: Now, cause: Cause, change: impl FnOnce(&mut Registry) -> T) -> T {
+        if !self.is_starting() {
+            self.status_sync.early.clear();
+        }
         let (clock, node) = (&self.clock, self.members.cluster().this.node);
         self.registry.advance(now.tick, clock.lock().give(now, HybridTime::default()));
         let is_replicated = cause.is_replicated();
@@ -419,7 +422,7 @@ impl Node {
             Cause::Heard => before.heard(clock.lock().give(now, before.heard), node),
             _ => before.written(steady, clock.lock().give(now, before.heard), node),
         };
-        let changes = self.registry.take_changes();
+        let (changes, mut published) = (self.registry.take_changes(), Vec::new());
         for change in changes.events {
             self.changes[change.discriminant() as usize] += 1;
             self.push.note(now.tick, change, &self.registry);
@@ -440,6 +443,7 @@ impl Node {
                     }
                 }
                 Change::ClientChanged { service, client } => {
+                    published.extend((!self.status_sync.early.is_empty()).then_some((service, client)));
                     self.probes.follow(now.tick, self.time(now), (service, client), &self.registry);
                     if !is_replicated {
                         self.distro.changed(now.tick, (service, client), (&self.registry, &mut self.members), next);
@@ -451,6 +455,7 @@ impl Node {
         if self.reader.is_watched() {
             self.outputs.extend(changes.unpushed.into_iter().map(Output::ServiceChanged));
         }
+        published.into_iter().for_each(|(service, client)| self.apply_early_statuses(now, service, client));
         changes.orphaned.into_iter().for_each(|client| self.detach(client));
         self.follow_ended(now, changes.ended, !is_replicated && cause != Cause::Heard);
         self.trace_informed(now);

@@ -4,9 +4,9 @@ use crate::{
     engine::{
         health::{HealthChange, ProbeId},
         node::{Node, Output},
-        registry::address,
+        registry::{ClientNo, ServiceNo, address},
     },
-    model::{Cause, HealthStatus, InstanceHealth, NodeId, Now, ProbeResult, PublicationId},
+    model::{Address, Cause, HealthStatus, InstanceHealth, NodeId, Now, ProbeResult, PublicationId},
 };
 
 impl Node {
@@ -44,9 +44,24 @@ impl Node {
         self.outputs.push(Output::HealthChanged(Box::new(told)));
     }
 
-    /// Applies health statuses of another node. Those of unknown instances are resent later.
+    /// Applies the health statuses that came before their publication.
+    pub(super) fn apply_early_statuses(&mut self, now: Now, service: ServiceNo, client: ClientNo) {
+        let (key, id) = (self.registry.service(service).key.clone(), self.registry.client(client).id.clone());
+        let first = (PublicationId { client: id, service: key }, Address::default());
+        let own = self.status_sync.early.range(&first..).take_while(|((id, _), _)| *id == first.0);
+        for (address, status) in own.map(|((_, at), status)| (at.clone(), status.clone())).collect::<Vec<_>>() {
+            self.change(now, Cause::Loaded, |registry| registry.set_health_status((service, client, address), &status));
+        }
+    }
+
+    /// Applies health statuses of another node. Those of unknown instances are resent later, which is too late for a starting node.
     pub(super) fn receive_statuses(&mut self, now: Now, from: NodeId, told: &[InstanceHealth]) {
-        self.change(now, Cause::Told(from, None), |registry| {
+        let mut cause = Cause::Told(from, None);
+        if self.is_starting() {
+            told.iter().for_each(|one| self.status_sync.keep(one.clone()));
+            cause = Cause::Loaded;
+        }
+        self.change(now, cause, |registry| {
             for InstanceHealth { publication, address, status } in told {
                 if let Some((service, client)) = registry.numbers(&publication.service, &publication.client) {
                     registry.set_health_status((service, client, address.clone()), status);

@@ -102,6 +102,28 @@ fn a_refused_connection_counts_at_once_and_silence_after_three_times() {
 }
 
 #[test]
+fn a_recovering_node_applies_a_status_that_came_before_its_instance() {
+    let mut nodes = Nodes::start(2);
+    let (address, from) = (address(1), nodes.nodes[1].as_ref().expect("runs").cluster().this);
+    let health = |(port, healthy, since)| crate::model::InstanceHealth {
+        publication: crate::model::PublicationId {
+            client: ClientId::persistent("10.0.0.1", port),
+            service: key("db").into(),
+        },
+        address: crate::model::Address { ip: "10.0.0.1".into(), port, cluster: "DEFAULT".into() },
+        status: HealthStatus { healthy, reason: "".into(), since: HybridTime(since), by: from.node },
+    };
+    let message = Message::HealthStatuses([(1, false, 5), (1, true, 4), (3, false, 5)].map(health).into());
+    nodes.handle(0, Input::Recovering(true));
+    nodes.handle(0, Input::Peer { address, from, message });
+    nodes.register_persistent(1..3);
+    nodes.handle(0, Input::Recovering(false));
+    assert_eq!(nodes.unhealthy(0, "db"), [1]);
+    nodes.register_persistent(3..4);
+    assert_eq!(nodes.unhealthy(0, "db"), [1], "a later registration is another instance");
+}
+
+#[test]
 fn a_cluster_sets_its_own_pace() {
     let mut nodes = Nodes::start(1);
     nodes.register_persistent(1..2);
