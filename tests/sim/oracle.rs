@@ -48,7 +48,7 @@ pub struct Connection {
     pub ended: Option<Micros>,
     /// When its node died or left.
     pub orphaned: Option<Micros>,
-    /// The services that other nodes then still had of another connection of its client, see [`Oracle::unreported_twins`].
+    /// The services of its [`Oracle::unreported_twins`] that other nodes still had at that time.
     pub twin_services: Vec<u8>,
 }
 
@@ -98,7 +98,7 @@ impl Oracle {
         }
     }
 
-    /// The connections of the same client to the same process that ended since it has had trouble with all other hosts.
+    /// Other connections between the same client and node. They ended while that node had trouble with all others.
     pub fn unreported_twins(&self, of: &Connection, now: Micros) -> impl Iterator<Item = &ClientId> {
         let others = (0..self.hosts).filter(|other| *other != of.host);
         let alone = others.map(|other| self.trouble(other, of.host, now).unwrap_or(0)).min().unwrap_or(0);

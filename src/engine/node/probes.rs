@@ -54,7 +54,7 @@ impl Node {
         }
     }
 
-    /// Applies health statuses of another node. Those of unknown instances are resent later, which is too late for a starting node.
+    /// Applies health statuses of another node. A starting node also keeps them, because their instances may come later.
     pub(super) fn receive_statuses(&mut self, now: Now, from: NodeId, told: &[InstanceHealth]) {
         let mut cause = Cause::Told(from, None);
         if self.is_starting() {

@@ -38,7 +38,7 @@ pub(crate) struct FuzzyWatches {
     log: NameLog,
     /// The last change in the log for which all clients were woken.
     woken: u64,
-    /// A pass over the watches in progress: the last change when it began, and the last watch that it has passed.
+    /// The scan of the watches that is in progress: the newest change at its start, and its cursor.
     waking: Option<(u64, (Arc<NamePattern>, ClientNo))>,
     /// Clients that have something to hear, or to answer.
     due: DelayedTasks<ClientNo, ()>,
@@ -216,7 +216,7 @@ impl FuzzyWatches {
             return;
         };
         let (mut compared, mut last) = (0, ClientNo::LAST);
-        // Also beyond `until`, because a name that flaps is always there.
+        // Reads changes after `until` too. A name that changes again moves to the end of the log.
         if self.log.after(self.woken).inspect(|_| compared += 1).any(|(_, name)| pattern.matches(name)) {
             for (_, client) in rest.take_while(|(of, _)| of == pattern).take(limits::PUSHES_PER_POLL - *cost) {
                 self.due.add(*client, (), now);
@@ -234,5 +234,6 @@ impl FuzzyWatches {
         assert!(self.watchers.values().all(|watcher| !watcher.patterns.is_empty()), "watchers watch something");
         assert!(self.due.all().all(|(client, _)| self.watchers.contains_key(&client)), "only watchers are told");
         self.due.assert_invariants();
+        self.log.assert_invariants();
     }
 }

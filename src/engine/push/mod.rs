@@ -204,8 +204,8 @@ impl PushEngine {
         found.map(|((_, client), delivery)| (*client, delivery))
     }
 
-    /// Of the next subscribers of a service, those with a connection whose last list is not newer than revision `before`. The time
-    /// says since when a push is in flight. Also returns where to go on, or None at the end.
+    /// Checks one page of subscribers, and skips those over UDP. Returns those that have acknowledged no revision after `before`.
+    /// Each comes with the time of the change that is in flight to it. The second value is the cursor of the next page.
     pub(crate) fn unacked(
         &self,
         service: ServiceNo,

@@ -33,6 +33,13 @@ impl NameLog {
     pub(super) fn after(&self, number: u64) -> impl Iterator<Item = (&u64, &WatchedName)> {
         self.names.range(number + 1..)
     }
+
+    /// Panics unless each name has its last change.
+    pub(super) fn assert_invariants(&self) {
+        assert!(self.names.len() <= limits::NAME_CHANGES, "the log has a limit");
+        assert_eq!(self.names.len(), self.numbers.len(), "each name is in the log once");
+        assert!(self.names.iter().all(|(number, name)| self.numbers.get(name) == Some(number)), "found by name");
+    }
 }
 
 #[cfg(test)]

@@ -142,7 +142,7 @@ impl Service {
         self.lock().clone()
     }
 
-    /// Itself, and how it is now.
+    /// The service with its current view.
     pub(crate) fn with_view(self: Arc<Self>) -> (Arc<Self>, ServiceView) {
         let view = self.view();
         (self, view)

@@ -91,11 +91,13 @@ impl ServiceView {
         for publisher in self.publications.values().filter(|publisher| self.sites.shows(&publisher.client.id)) {
             steps::count(publisher.instances().len());
             for instance in publisher.instances() {
-                let shown = newest.entry(instance.address()).or_insert((publisher, instance));
                 // Within one batch the later one counts.
-                if publisher.order() >= shown.0.order() {
-                    *shown = (publisher, instance);
-                }
+                let entry = newest.entry(instance.address()).and_modify(|shown| {
+                    if publisher.order() >= shown.0.order() {
+                        *shown = (publisher, instance);
+                    }
+                });
+                entry.or_insert((publisher, instance));
             }
         }
         newest

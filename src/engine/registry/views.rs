@@ -16,7 +16,7 @@ use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use crate::{
     engine::registry::{
         Client, Service, ServiceNo, ServiceView, StateHash, directory::Directory, encodings::Encodings,
-        history::ChangeHistory,
+        history::ChangeHistory, number_set::NumberSet,
     },
     model::{
         Address, Attributes, ClientId, HybridTime, Instance, Millis, NamePattern, Published, ServiceKey, Tick,
@@ -257,19 +257,19 @@ impl Views {
 
     /// The services that a client publishes, in order.
     pub(crate) fn published_by(&self, client: &Client) -> Vec<Arc<Service>> {
-        let numbers: Vec<ServiceNo> = client.lock().publishes.iter().collect();
+        let numbers = client.lock().publishes.clone();
         self.numbered(&numbers)
     }
 
     /// The services that a client subscribes to, in order.
     pub(crate) fn subscribed_by(&self, client: &Client) -> Vec<Arc<Service>> {
-        let numbers: Vec<ServiceNo> = client.lock().subscribes.iter().collect();
+        let numbers = client.lock().subscribes.clone();
         self.numbered(&numbers)
     }
 
-    fn numbered(&self, numbers: &[ServiceNo]) -> Vec<Arc<Service>> {
+    fn numbered(&self, numbers: &NumberSet<ServiceNo>) -> Vec<Arc<Service>> {
         let mut found = Vec::new();
-        for some in numbers.chunks(STRETCH) {
+        for some in numbers.iter().collect::<Vec<_>>().chunks(STRETCH) {
             let index = self.index.read();
             found.extend(some.iter().filter_map(|number| index.services.get(number.slot())?.clone()));
         }
