@@ -30,6 +30,12 @@ fn told(push: &Push) -> (&ConfigKey, &str) {
     (key, namespace)
 }
 
+/// The numbers of the client and the config of a push.
+fn listener(push: &Push) -> (usize, usize) {
+    let number = |name: &str| name[1..].parse().expect("a number");
+    (number(push.client.as_str()), number(&told(push).0.id))
+}
+
 struct Scene {
     node: Node,
     now: Now,
@@ -112,16 +118,13 @@ fn a_change_is_pushed_at_once_with_the_namespace_as_the_client_wrote_it() {
 }
 
 #[test]
-fn a_client_that_never_acks_is_not_told_for_ever() {
+fn a_client_that_never_acks_is_told_six_times_and_then_of_the_next_change() {
     let mut scene = Scene::new();
     scene.listen(0, 0);
-    scene.change(0, false);
-    let mut pushes = 0;
-    while let Some(some) = scene.poll() {
-        pushes += some.len();
-        assert!(pushes < 20, "it ends");
+    for expected in [6, 1] {
+        scene.change(0, false);
+        assert_eq!(std::iter::from_fn(|| scene.poll()).flatten().take(20).count(), expected);
     }
-    assert!((3..10).contains(&pushes), "{pushes} pushes");
 }
 
 #[test]
@@ -166,11 +169,10 @@ proptest! {
     fn listeners_have_the_newest_text_in_the_end(steps in steps()) {
         let mut scene = Scene::new();
         let mut seen: BTreeMap<(usize, usize), Option<String>> = BTreeMap::new();
-        // After six refusals in a row the node gives up.
-        let mut refusals = 0;
+        // The node gives up on a listener after six refusals in a row, whatever other listeners answer.
+        let mut refusals: BTreeMap<(usize, usize), usize> = BTreeMap::new();
         let read = |scene: &mut Scene, seen: &mut BTreeMap<_, _>, push: &Push| {
-            let number: usize = push.client.as_str()[1..].parse().expect("a number");
-            let config: usize = told(push).0.id[1..].parse().expect("a number");
+            let (number, config) = listener(push);
             if let Some(text) = seen.get_mut(&(number, config)) {
                 *text = scene.text(config);
             }
@@ -192,8 +194,9 @@ proptest! {
                 }
                 Step::Pass(answers) => {
                     for push in scene.poll().into_iter().flatten() {
-                        refusals = if answers { 0 } else { refusals + 1 };
-                        let answers = answers || refusals > 5;
+                        let refusals = refusals.entry(listener(&push)).or_default();
+                        let answers = answers || *refusals == 5;
+                        *refusals = if answers { 0 } else { *refusals + 1 };
                         if answers {
                             read(&mut scene, &mut seen, &push);
                         }
