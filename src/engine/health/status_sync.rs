@@ -17,6 +17,8 @@ const PATIENCE: Millis = 1_500;
 const PAUSE: Millis = 50;
 /// Health statuses that may wait to be sent, or for their instances. More are left to the comparison of digests.
 const WAITING: usize = 64 * limits::HEALTH_STATUSES;
+/// How long the instances for a connected member wait for their health statuses: the time to send as many as it can keep.
+const HEAD_START: Millis = PAUSE * (WAITING / limits::HEALTH_STATUSES) as Millis;
 
 /// The health statuses that wait to be sent.
 #[derive(Debug, Default)]
@@ -60,6 +62,12 @@ impl StatusSync {
     /// A member is connected. It may be new, so it gets all health statuses before it serves.
     pub(crate) fn member_connected(&mut self, now: Tick, member: NodeId) {
         self.members.insert(member, DivergedMember { since: now, sent: Some(now), next: Some(None) });
+    }
+
+    /// Until when Distro's digest for a newly connected member must wait. A starting member may serve as soon as it has the digest.
+    pub(crate) fn holds_digest(&self, member: NodeId) -> Option<Tick> {
+        let member = self.members.get(&member).filter(|member| member.next.is_some())?;
+        (member.sent == Some(member.since)).then(|| self.next.min(member.since + HEAD_START))
     }
 
     /// Compares the digest of a member with that of this node.

@@ -265,6 +265,11 @@ impl Node {
             let linked: Vec<NodeId> = linked.filter_map(|member| member.peer.id()).collect();
             self.status_sync.poll(now.tick, &self.registry, &linked, &mut said);
         }
+        for Member { peer, progress, .. } in self.members.all.iter_mut().filter(|one| one.peer.phase == Phase::Loading)
+        {
+            let held = peer.id().and_then(|member| self.status_sync.holds_digest(member));
+            progress.next_digest = progress.next_digest.max(held.unwrap_or_default());
+        }
         let may_compare = self.has_replayed_journal();
         let time = || self.clock.lock().give(now, HybridTime::default());
         self.distro.poll(now.tick, (&self.registry, &mut self.members), may_compare, time, &mut said);

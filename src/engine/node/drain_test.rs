@@ -164,6 +164,9 @@ fn what_is_drained_is_forgotten_when_the_instance_is_gone() {
         other => panic!("{other:?}"),
     };
     scene.pass(100_000);
+    steps::take();
+    scene.node.handle(scene.now, Input::FindExpired { after: None }).expect("not refused");
+    assert_eq!(steps::take(), 1, "the service is looked at, but no override of a published instance");
     assert_eq!(forgettable(&mut scene), 0, "the instance is there");
     scene.handle(Input::Disconnect("publisher".into(), CloseReason::TransportEnded));
     scene.pass(59_000);

@@ -376,10 +376,11 @@ impl Node {
 
     /// Numbers for operators.
     pub fn stats(&self) -> Stats {
+        let configs = self.reader.configs();
         Stats {
             size: self.registry.size(),
-            configs: self.reader.configs().len(),
-            config_bytes: self.reader.configs().bytes(),
+            configs: configs.len(),
+            config_bytes: configs.bytes(),
             pushes: self.push.counts(),
             pending_pushes: self.push.pending(),
             health: self.beats.counts(),

@@ -124,6 +124,25 @@ fn a_recovering_node_applies_a_status_that_came_before_its_instance() {
 }
 
 #[test]
+fn a_starting_node_serves_only_when_it_has_all_statuses() {
+    let ports = 1..3 * crate::model::limits::HEALTH_STATUSES as u16;
+    let mut nodes = Nodes::start(2);
+    nodes.unchecked = true;
+    nodes.register_persistent(ports.clone());
+    nodes.broken = ports.clone().map(|port| (port, refused())).collect();
+    nodes.pass(FIRST + INTERVAL);
+    nodes.kill(1);
+    nodes.run(1);
+    nodes.register_persistent(ports.clone());
+    let serves = (0..100).any(|_| {
+        nodes.pass(10);
+        nodes.cluster(1).phase == Phase::Serving
+    });
+    assert!(serves, "it waits no longer than they take");
+    assert_eq!(nodes.unhealthy(1, "db").len(), ports.len());
+}
+
+#[test]
 fn a_cluster_sets_its_own_pace() {
     let mut nodes = Nodes::start(1);
     nodes.register_persistent(1..2);

@@ -1,6 +1,6 @@
 //! Finds the instances of a service by their address.
 
-use std::{collections::BTreeSet, hash::BuildHasher as _};
+use std::{collections::BTreeSet, hash::BuildHasher as _, ops::RangeInclusive};
 
 use foldhash::fast::FixedState;
 use imbl::OrdSet;
@@ -62,16 +62,24 @@ impl ServiceView {
         &'a self,
         address: InstanceAddress<'a>,
     ) -> impl Iterator<Item = (&'a Publisher, &'a Instance)> {
+        self.published_at(address, ClientNo::FIRST..=ClientNo::LAST)
+    }
+
+    /// The same, of these clients only.
+    pub(super) fn published_at<'a>(
+        &'a self,
+        address: InstanceAddress<'a>,
+        clients: RangeInclusive<ClientNo>,
+    ) -> impl Iterator<Item = (&'a Publisher, &'a Instance)> {
         let hash = hash(address);
-        let (first, last) = ((hash, ClientNo(0), 0), (hash, ClientNo(u32::MAX), u32::MAX));
+        let (first, last) = ((hash, *clients.start(), 0), (hash, *clients.end(), u32::MAX));
         let indexed = self.addresses.0.iter().flat_map(move |entries| entries.range(first..=last));
         let indexed = indexed.filter_map(|(_, client, place)| {
             let publisher = self.publications.get(client)?;
             Some((&**publisher, publisher.instances().get(*place as usize)?))
         });
-        let searched = if self.addresses.0.is_none() { Some(self.publications.values()) } else { None };
-        let searched = searched.into_iter().flatten();
-        let searched = searched.flat_map(|publisher| publisher.instances().iter().map(move |one| (&**publisher, one)));
+        let searched = self.addresses.0.is_none().then(|| self.publications.range(clients)).into_iter().flatten();
+        let searched = searched.flat_map(|(_, of)| of.instances().iter().map(move |one| (&**of, one)));
         indexed.chain(searched).inspect(|_| steps::count(1)).filter(move |(_, instance)| instance.address() == address)
     }
 

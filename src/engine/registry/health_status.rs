@@ -137,15 +137,12 @@ impl Registry {
         self.commit(number, |commit| {
             let (key, view, statuses) = (commit.key, &mut *commit.view, &mut *commit.statuses);
             let Some(publisher) = view.publications.get(&client).cloned() else { return false };
-            steps::count(publisher.instances().len());
             let is_persistent = publisher.client.id.is_persistent();
-            let is_judged =
-                |instance: &&Instance| instance.can_be_probed(is_persistent) && super::address(instance) == address;
+            let found =
+                view.published_at(address.parts(), client..=client).find(|(_, one)| one.can_be_probed(is_persistent));
             // The result may come from a node that does not know yet that the cluster is not probed any more.
-            let is_probed = view.is_probed(&address.cluster);
-            let Some(instance) = publisher.instances().iter().find(is_judged).filter(|_| is_probed) else {
-                return false;
-            };
+            let Some((_, instance)) = found.filter(|_| view.is_probed(&address.cluster)) else { return false };
+            let instance = &instance.clone();
             if view.status(client, instance).is_some_and(|known| known.rank() >= status.rank()) {
                 return false;
             }

@@ -4,6 +4,7 @@ use super::{
     registry_test::{Checked, instance, key, one},
     *,
 };
+use crate::engine::task::steps;
 use crate::model::{
     Attributes, ClusterMetadata, CommittedChange, CommittedKey, CommittedValue, HealthChecker, HealthStatus, Instance,
     InstanceHealth, NodeId, Published,
@@ -43,6 +44,22 @@ impl Checked {
         let view = self.registry.views().find(&key(service)).expect("there").view();
         view.visible().map(|(_, instance)| (instance.port, instance.healthy)).collect()
     }
+}
+
+#[test]
+fn a_status_in_a_large_batch_takes_no_more_steps_than_in_a_small_one() {
+    let [small, large] = [10, 5_000].map(|count| {
+        let mut registry = Checked::new();
+        for client in ["a", "b"] {
+            registry.connect(client);
+            registry.register(client, "s", Published::Batch((1..=count).map(checked).collect()));
+        }
+        let (service, client) = registry.registry.numbers(&key("s"), &"b".into()).expect("both are there");
+        steps::take();
+        assert!(registry.registry.set_health_status((service, client, address(&instance(count))), &status(false, 5)));
+        steps::take()
+    });
+    assert!(large <= small, "{large} steps against {small}");
 }
 
 #[test]

@@ -32,9 +32,9 @@ impl Registry {
     }
 
     fn assert_override_invariants(view: &ServiceView) {
-        for (address, set) in view.record.iter().flat_map(|record| &record.overrides) {
-            assert_eq!(set.absent.is_none(), view.has(address), "{address:?} is there or was missed");
-        }
+        let Some(record) = &view.record else { return };
+        let absent = record.overrides.keys().filter(|address| !view.has(address));
+        assert!(absent.eq(record.absent.keys()), "exactly the overrides without an instance can expire");
     }
 
     fn assert_client_invariants(&self) {

@@ -6,7 +6,10 @@ use compact_str::CompactString;
 use imbl::OrdMap;
 
 use crate::{
-    engine::registry::{Publisher, ServiceView},
+    engine::{
+        registry::{Publisher, ServiceView},
+        task::steps,
+    },
     model::{
         Address, ClusterMetadata, CommittedKey, Fingerprint, HybridTime, Instance, Millis, Override, ServiceKey,
         ServiceMetadata, Tick,
@@ -27,6 +30,8 @@ pub(super) struct ServiceRecord {
     pub(super) metadata: ServiceMetadata,
     pub(super) clusters: BTreeMap<CompactString, ClusterMetadata>,
     pub(super) overrides: OrdMap<Address, OverrideEntry>,
+    /// The overridden instances that nobody publishes, and since when.
+    pub(super) absent: OrdMap<Address, Tick>,
 }
 
 /// An instance that is about to stop.
@@ -47,8 +52,6 @@ pub(super) struct OverrideEntry {
     /// The registration, by its time, that is known to have inherited the value.
     pub(super) heir: Option<HybridTime>,
     pub(super) drained: Option<DrainMark>,
-    /// Since when nobody publishes the instance; none while somebody does.
-    pub(super) absent: Option<Tick>,
 }
 
 impl OverrideEntry {
@@ -98,8 +101,9 @@ impl ServiceRecord {
     /// What of it nobody needs any more: all of it when its service is `idle`, and what is set on instances that are away for
     /// [`OVERRIDE_EXPIRY`].
     pub(super) fn find_expired(&self, service: &ServiceKey, now: Tick, idle: bool, keys: &mut Vec<CommittedKey>) {
-        let away = |set: &OverrideEntry| set.absent.is_some_and(|since| now.since(since) >= OVERRIDE_EXPIRY);
-        for (address, set) in self.overrides.iter().filter(|(_, set)| away(set)) {
+        steps::count(self.absent.len());
+        for (address, _) in self.absent.iter().filter(|(_, since)| now.since(**since) >= OVERRIDE_EXPIRY) {
+            let set = &self.overrides[address];
             let of = || (service.clone(), address.clone());
             keys.extend(set.value.as_ref().map(|_| CommittedKey::Override(of().0, of().1)));
             keys.extend(set.drained.map(|_| CommittedKey::Drained(of().0, of().1)));
@@ -112,10 +116,16 @@ impl ServiceRecord {
 
     /// What is set on one instance of `service`, to be changed.
     pub(super) fn on_instance(&mut self, now: Tick, service: &ServiceView, address: Address) -> &mut OverrideEntry {
-        let absent = (!service.has(&address)).then_some(now);
-        let set = self.overrides.entry(address).or_default();
-        set.absent = absent;
-        set
+        self.note_presence(now, &address, service.has(&address));
+        self.overrides.entry(address).or_default()
+    }
+
+    fn note_presence(&mut self, now: Tick, address: &Address, is_published: bool) {
+        if is_published {
+            self.absent.remove(address)
+        } else {
+            self.absent.insert(address.clone(), now)
+        };
     }
 
     /// Takes back something that is set on one instance.
@@ -124,6 +134,7 @@ impl ServiceRecord {
         forget(set);
         if set.value.is_none() && set.drained.is_none() {
             self.overrides.remove(address);
+            self.absent.remove(address);
         }
     }
 }
@@ -172,9 +183,9 @@ impl ServiceView {
     pub(super) fn follow_presence<'a>(&mut self, now: Tick, instances: impl Iterator<Item = &'a Instance>) {
         let affected: Vec<Address> = instances.filter(|one| self.override_of(one).is_some()).map(address).collect();
         for address in affected {
-            let absent = (!self.has(&address)).then_some(now);
-            if let Some(set) = self.with_overrides().and_then(|record| record.overrides.get_mut(&address)) {
-                set.absent = absent;
+            let is_published = self.has(&address);
+            if let Some(record) = self.with_overrides() {
+                record.note_presence(now, &address, is_published);
             }
         }
     }
