@@ -17,7 +17,7 @@ const PATIENCE: Millis = 1_500;
 const PAUSE: Millis = 50;
 /// Health statuses that may wait to be sent, or for their instances. More are left to the comparison of digests.
 const WAITING: usize = 64 * limits::HEALTH_STATUSES;
-/// How long the instances for a connected member wait for their health statuses: the time to send as many as it can keep.
+/// How long Distro's digest for a starting member waits for health statuses: about the time to send as many as it can keep.
 const HEAD_START: Millis = PAUSE * (WAITING / limits::HEALTH_STATUSES) as Millis;
 
 /// The health statuses that wait to be sent.
