@@ -17,8 +17,8 @@ const PATIENCE: Millis = 1_500;
 const PAUSE: Millis = 50;
 /// Health statuses that may wait to be sent, or for their instances. More are left to the comparison of digests.
 const WAITING: usize = 64 * limits::HEALTH_STATUSES;
-/// How long Distro's digest for a starting member waits for health statuses: about the time to send as many as it can keep.
-const HEAD_START: Millis = PAUSE * (WAITING / limits::HEALTH_STATUSES) as Millis;
+/// The longest delay of Distro's digest for a starting member. It is about the time to send [`WAITING`] health statuses.
+const MAX_DIGEST_DELAY: Millis = PAUSE * (WAITING / limits::HEALTH_STATUSES) as Millis;
 
 /// The health statuses that wait to be sent.
 #[derive(Debug, Default)]
@@ -64,10 +64,12 @@ impl StatusSync {
         self.members.insert(member, DivergedMember { since: now, sent: Some(now), next: Some(None) });
     }
 
-    /// Until when Distro's digest for a newly connected member must wait. A starting member may serve as soon as it has the digest.
-    pub(crate) fn holds_digest(&self, member: NodeId) -> Option<Tick> {
+    /// The earliest time for Distro's digest to a newly connected member. None if all health statuses were sent.
+    /// They must arrive first, because a starting member may serve once it has the digest.
+    pub(crate) fn digest_not_before(&self, member: NodeId) -> Option<Tick> {
         let member = self.members.get(&member).filter(|member| member.next.is_some())?;
-        (member.sent == Some(member.since)).then(|| self.next.min(member.since + HEAD_START))
+        let is_initial_sync = member.sent == Some(member.since);
+        is_initial_sync.then(|| self.next.min(member.since + MAX_DIGEST_DELAY))
     }
 
     /// Compares the digest of a member with that of this node.

@@ -267,7 +267,7 @@ impl Node {
         }
         for Member { peer, progress, .. } in self.members.all.iter_mut().filter(|one| one.peer.phase == Phase::Loading)
         {
-            let held = peer.id().and_then(|member| self.status_sync.holds_digest(member));
+            let held = peer.id().and_then(|member| self.status_sync.digest_not_before(member));
             progress.next_digest = progress.next_digest.max(held.unwrap_or_default());
         }
         let may_compare = self.has_replayed_journal();

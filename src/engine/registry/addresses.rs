@@ -62,11 +62,11 @@ impl ServiceView {
         &'a self,
         address: InstanceAddress<'a>,
     ) -> impl Iterator<Item = (&'a Publisher, &'a Instance)> {
-        self.published_at(address, ClientNo::FIRST..=ClientNo::LAST)
+        self.at_of_clients(address, ClientNo::FIRST..=ClientNo::LAST)
     }
 
     /// The same, of these clients only.
-    pub(super) fn published_at<'a>(
+    pub(super) fn at_of_clients<'a>(
         &'a self,
         address: InstanceAddress<'a>,
         clients: RangeInclusive<ClientNo>,

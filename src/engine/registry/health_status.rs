@@ -139,7 +139,7 @@ impl Registry {
             let Some(publisher) = view.publications.get(&client).cloned() else { return false };
             let is_persistent = publisher.client.id.is_persistent();
             let found =
-                view.published_at(address.parts(), client..=client).find(|(_, one)| one.can_be_probed(is_persistent));
+                view.at_of_clients(address.parts(), client..=client).find(|(_, one)| one.can_be_probed(is_persistent));
             // The result may come from a node that does not know yet that the cluster is not probed any more.
             let Some((_, instance)) = found.filter(|_| view.is_probed(&address.cluster)) else { return false };
             let instance = &instance.clone();
