@@ -1,6 +1,6 @@
 # Common commands. Every change must pass `make verify`.
 
-.PHONY: run verify test fix clients frameworks origins origins-measure bench fuzz sim chaos upgrade-test kubernetes-test deploy release audit
+.PHONY: run verify verify-all test fix origins-measure bench fuzz sim chaos release audit
 
 run: ## start a node on this machine
 	cargo run --release -- server
@@ -8,24 +8,16 @@ run: ## start a node on this machine
 verify: ## all checks that a change must pass
 	.ci/run
 
+SUITES ?= all
+verify-all: ## the gate and all slow suites, or only some: SUITES="kubernetes upgrade"
+	.ci/run $(SUITES)
+
 test: ## the tests that only need Rust
 	cargo test
 
 fix: ## format the code and apply the fixes of clippy
 	cargo fmt
 	cargo clippy --all-targets --fix --allow-dirty --allow-staged
-
-clients: ## test the official clients of other languages
-	cargo build --release
-	tests/clients/run
-
-frameworks: ## test applications with Dubbo, Spring Cloud Alibaba, Seata and SOFARPC
-	cargo build --release
-	tests/frameworks/run
-
-origins: ## test migrations and linked sites with r-nacos and real clients
-	cargo build --release
-	tests/origins/run
 
 origins-measure: ## measure a migration and a link; BASELINE names the binary of an older release
 	cargo build --release --features load
@@ -42,25 +34,12 @@ fuzz: ## fuzz each target for FUZZ_SECONDS; needs cargo-fuzz
 SEEDS ?= 1000
 FROM ?= 1
 sim: ## simulate a cluster with faults: SEEDS runs, starting with seed FROM
-	SEEDS=$(SEEDS) FROM=$(FROM) cargo test --release --test sim many -- --exact --ignored --nocapture
+	SEEDS=$(SEEDS) FROM=$(FROM) cargo test --release -p roster-sim many -- --exact --ignored --nocapture
 
 DURATION ?= 1h
 SEED ?= 1
 chaos: ## test a real cluster with all faults
 	cargo run --release -- chaos --duration $(DURATION) --seed $(SEED)
-
-upgrade-test: ## upgrade a cluster from the last release and roll it back, under load
-	tests/releases/upgrade-test
-
-kubernetes-test: ## test the bridge and the chart at a real control plane of Kubernetes
-	cargo build --release --features kubernetes
-	tests/kubernetes/run
-	tests/kubernetes/control_plane.py deploy/chart-test
-
-deploy: ## check the files in deploy/, and run docs/deploying.md; needs root
-	cargo build --release --features load
-	deploy/check
-	deploy/namespaces
 
 release: ## build an archive, a deb, an rpm, the chart and an SBOM into target/dist
 	deploy/package/release

@@ -6,6 +6,7 @@
 //!
 //! `cargo bench --features load --bench floor`. Options: `cargo bench --features load --bench floor -- --help`.
 
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "it prints reports for developers")]
 #![expect(clippy::disallowed_methods, reason = "it measures real processes")]
 
 mod floor {
@@ -65,8 +66,6 @@ struct Options {
 
 const PUSH: &str = "push to 100";
 const IDLE: &str = "idle connection";
-const LISTEN: &str = "listen to 1 MB";
-const CONFIGS: &str = "10,000 configs of 2 KiB";
 const LOGIN: &str = "register with permissions";
 
 /// The operations whose CPU time is measured: name, workload, and target for the ratio of both servers.
@@ -124,9 +123,6 @@ fn main() -> Result<()> {
     if options.measures(LOGIN) {
         rows.push(permissions(&options)?);
     }
-    if options.measures(LISTEN) {
-        rows.push(listening(&options)?);
-    }
     if options.measures(PUSH) {
         rows.extend(pushes(&options)?);
     }
@@ -155,15 +151,6 @@ fn compare(baseline: &Path, options: &Options, rows: &mut Vec<Row>) -> Result<()
         }
         rows.push(row);
     }
-    if options.measures(CONFIGS) {
-        let mut row = Row::new(CONFIGS, "more resident bytes", Some(0.7));
-        let workload = ["config", "--listeners", "1", "--listened", "1", "--rounds", "1"];
-        for _ in 0..options.hold_rounds {
-            let (old, new) = (Server::roster(baseline, None)?, Server::roster(&options.roster, None)?);
-            row.add([&old, &new], options, &workload, "/configs_and_listeners_rss_bytes")?;
-        }
-        rows.push(row);
-    }
     for (measure, figures) in cluster::MEASUREMENTS.into_iter().filter(|(_, figures)| options.measures(figures[0].0)) {
         eprintln!("{}", figures[0].0);
         let pairs = measure(baseline, options)?.into_iter().zip(measure(&options.roster, options)?);
@@ -188,18 +175,6 @@ fn permissions(options: &Options) -> Result<Row> {
     let row = Row::new(LOGIN, "server CPU µs, left: auth = off", Some(LOGIN_TARGET));
     let [off, on] = ["off", "on"].map(|auth| Server::roster(&options.roster, Some(auth)));
     cpu_time(row, [&off?, &on?], options, &["register"])
-}
-
-/// Compares requests to listen to a small and to a large config, at one node.
-fn listening(options: &Options) -> Result<Row> {
-    let mut row = Row::new(LISTEN, "server CPU µs, left: to 1 KB", Some(1.2));
-    let (roster, seconds) = (Server::roster(&options.roster, None)?, format!("{}s", options.seconds));
-    for _ in 0..options.rounds {
-        let [small, large] = ["1000", "1000000"]
-            .map(|bytes| bench(&roster, options, &["listen", "--bytes", bytes, "--duration", &seconds]));
-        row.note(&[small?, large?], "/server_cpu_us_per_op")?;
-    }
-    Ok(row)
 }
 
 fn idle(options: &Options) -> Result<Row> {

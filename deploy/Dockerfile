@@ -13,8 +13,8 @@ COPY . .
 ARG BUILD_COMMIT
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/source/target \
-    CARGO_PROFILE_RELEASE_LTO=fat cargo build --release --locked --features kubernetes --bin roster \
-    && cp target/release/roster /roster
+    cargo build --profile packaged --locked --features kubernetes --bin roster \
+    && cp target/packaged/roster /roster
 
 FROM debian:bookworm-slim
 # The user id is a number, so that Kubernetes can see that it is not root. The directory belongs to this user, and so do new

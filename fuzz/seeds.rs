@@ -4,7 +4,7 @@ use std::{fs, io, path::Path};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use prost::Message;
-use roster::wire::envelope::payload;
+use roster_wire::envelope::payload;
 use shared::{check, dns, http, peer, raft, samples, xds};
 
 /// Writes samples into the corpus of a target.

@@ -1,13 +1,51 @@
 //! The program `roster`.
 
-use std::process::ExitCode;
+mod manual;
+#[cfg(not(feature = "load"))]
+mod not_built;
 
-use clap::{CommandFactory, FromArgMatches};
-use roster::cli::Cli;
+use std::{path::PathBuf, process::ExitCode};
+
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+#[cfg(not(feature = "load"))]
+use not_built::{self as bench, IgnoredArgs as BenchArgs};
+use roster::server::command::{self as server, ServerArgs};
+#[cfg(feature = "load")]
+use roster_bench::{self as bench, BenchArgs};
+use roster_chaos::ChaosArgs;
+use roster_cli::OperatorCommand;
 
 /// Chosen by measurement (decision 51).
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// A service registry that speaks the Nacos naming protocol.
+#[derive(Parser)]
+#[command(name = "roster", version, about)]
+struct Cli {
+    #[command(subcommand)]
+    command: Subcommands,
+}
+
+#[derive(Subcommand)]
+enum Subcommands {
+    /// Run a node.
+    Server(Box<ServerArgs>),
+    #[command(flatten)]
+    Operator(Box<OperatorCommand>),
+    /// Load-test a Nacos-compatible server. Needs a build with `--features load`.
+    Bench(Box<BenchArgs>),
+    /// Run a cluster on this machine, inject faults while clients use it, and check that nothing is lost.
+    Chaos(ChaosArgs),
+    /// Print a script that completes commands in a shell.
+    Completions {
+        /// The shell.
+        shell: clap_complete::Shell,
+    },
+    /// Write a man page for each command.
+    #[command(hide = true)]
+    Manual { directory: PathBuf },
+}
 
 fn main() -> ExitCode {
     // `make release` names the commit. Only this file reads it, so a new commit does not compile the library again.
@@ -15,11 +53,36 @@ fn main() -> ExitCode {
     let version: &str = format!("{} ({commit})", env!("CARGO_PKG_VERSION")).leak();
     let cli =
         Cli::from_arg_matches(&Cli::command().version(version).get_matches()).unwrap_or_else(|error| error.exit());
-    roster::cli::run(cli).unwrap_or_else(|error| fail(&error))
+    run(cli).unwrap_or_else(|error| fail(&error))
+}
+
+fn run(cli: Cli) -> anyhow::Result<ExitCode> {
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .on_thread_park(roster_runtime::release_memory)
+        .enable_all()
+        .build()?;
+    match cli.command {
+        Subcommands::Server(args) => runtime.block_on(server::run(*args)),
+        Subcommands::Operator(command) => runtime.block_on(roster_cli::run(*command)),
+        Subcommands::Bench(args) => runtime.block_on(bench::run(*args)),
+        Subcommands::Chaos(args) => runtime.block_on(roster_chaos::run(args)),
+        Subcommands::Completions { shell } => manual::completions(shell),
+        Subcommands::Manual { directory } => manual::pages(&directory),
+    }
 }
 
 /// Prints the error with its causes in one line.
 fn fail(error: &anyhow::Error) -> ExitCode {
-    roster::runtime::terminal::say(format_args!("roster: {error:#}"));
+    roster_process::terminal::say(format_args!("roster: {error:#}"));
     ExitCode::FAILURE
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+
+    #[test]
+    fn no_command_has_two_arguments_with_one_name() {
+        super::Cli::command().debug_assert();
+    }
 }

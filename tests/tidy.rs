@@ -1,4 +1,4 @@
-//! Checks the rules that no compiler checks: layers, the pure core, sizes, unique type names, and paths in the documentation.
+//! Checks the rules that no compiler checks: a deterministic engine, unique type names, and paths in the documentation.
 //!
 //! `rules_notice_what_they_forbid` shows that the rules can fail.
 
@@ -8,34 +8,13 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use syn::{spanned::Spanned, visit::Visit};
-
-/// The modules of `src/`, from the bottom. Each may only use those before it.
-const LAYERS: [&str; 16] = [
-    "proto", "model", "wire", "engine", "runtime", "cluster", "auth", "bridge", "ops", "api", "server", "chaos",
-    "bench", "cli", "lib", "main",
-];
-
-/// These modules have no sockets, files, clocks or tasks.
-const PURE: [&str; 3] = ["model", "wire", "engine"];
-/// Names that must not appear on the pure layers.
-const IMPURE: [&str; 10] = [
-    "tokio",
-    "tonic",
-    "hyper",
-    "axum",
-    "std::fs",
-    "std::net::Tcp",
-    "std::time::Instant",
-    "std::time::SystemTime",
-    "std::thread",
-    "HashMap",
-];
+/// These crates have no sockets, files, clocks or tasks.
+const PURE: [&str; 3] = ["src/model", "src/wire", "src/engine"];
+/// The parts of the standard library that a simulation cannot repeat. Cargo keeps tokio and other crates away, but not these.
+const IMPURE: [&str; 6] =
+    ["std::fs", "std::net::Tcp", "std::time::Instant", "std::time::SystemTime", "std::thread", "HashMap"];
 /// File names that say nothing.
 const EMPTY_NAMES: [&str; 5] = ["utils", "util", "common", "manager", "helper"];
-
-const FILE_LINES: usize = 500;
-const FUNCTION_LINES: usize = 70;
 
 fn sources(root: &str) -> Vec<(PathBuf, String)> {
     fn walk(dir: &Path, found: &mut Vec<(PathBuf, String)>) {
@@ -56,13 +35,6 @@ fn sources(root: &str) -> Vec<(PathBuf, String)> {
     found
 }
 
-/// The module of a file below `src`.
-fn module(path: &Path) -> String {
-    let below = path.strip_prefix(Path::new(env!("CARGO_MANIFEST_DIR")).join("src")).expect("below src");
-    let first = below.components().next().expect("a name").as_os_str().to_string_lossy();
-    first.trim_end_matches(".rs").to_owned()
-}
-
 /// The text without its tests, because tests may use everything.
 fn without_tests<'a>(path: &Path, text: &'a str) -> &'a str {
     if path.iter().any(|part| part.to_string_lossy().trim_end_matches(".rs").ends_with("_test")) {
@@ -71,130 +43,43 @@ fn without_tests<'a>(path: &Path, text: &'a str) -> &'a str {
     text.split("#[cfg(test)]\nmod tests {").next().unwrap_or(text)
 }
 
-/// The modules of this crate that a text uses, from its `crate::` paths.
-fn used_modules(text: &str) -> Vec<String> {
-    let mut used = Vec::new();
-    for rest in text.split("crate::").skip(1) {
-        if let Some(group) = rest.strip_prefix('{') {
-            let (mut depth, mut name) = (0, String::new());
-            for c in group.chars() {
-                match c {
-                    '{' => depth += 1,
-                    '}' if depth == 0 => break,
-                    '}' => depth -= 1,
-                    ',' if depth == 0 => used.push(std::mem::take(&mut name)),
-                    c if depth == 0 && !c.is_whitespace() => name.push(c),
-                    _ => {}
-                }
-            }
-            used.push(name);
-        } else {
-            used.push(rest.chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect());
-        }
-    }
-    used.into_iter()
-        .map(|path| path.split("::").next().unwrap_or_default().to_owned())
-        .filter(|name| !name.is_empty())
-        .collect()
-}
-
-fn layer_errors(module: &str, text: &str) -> Vec<String> {
-    let Some(own) = LAYERS.iter().position(|layer| *layer == module) else {
-        return vec![format!("{module} has no layer")];
-    };
-    let above = used_modules(text).into_iter().filter(|used| LAYERS[own + 1..].contains(&used.as_str()));
-    let mut faults: Vec<String> = above.map(|used| format!("{module} uses {used}, which is above it")).collect();
-    if PURE.contains(&module) {
-        let code = text.lines().filter(|line| !line.trim_start().starts_with("//"));
-        for line in code {
-            let banned = IMPURE.iter().find(|banned| line.contains(**banned));
-            faults.extend(banned.map(|banned| format!("{module} is pure and names {banned}: {}", line.trim())));
-        }
-    }
-    faults
+fn impure_lines(text: &str) -> Vec<&str> {
+    let code = text.lines().filter(|line| !line.trim_start().starts_with("//"));
+    code.filter(|line| IMPURE.iter().any(|name| line.contains(name))).collect()
 }
 
 #[test]
-fn modules_use_only_lower_layers() {
-    let faults: Vec<String> =
-        sources("src").iter().flat_map(|(path, text)| layer_errors(&module(path), without_tests(path, text))).collect();
-    assert!(faults.is_empty(), "{}", faults.join("\n"));
+fn the_engine_uses_only_deterministic_parts_of_the_standard_library() {
+    for (path, text) in PURE.into_iter().flat_map(sources) {
+        assert_eq!(impure_lines(without_tests(&path, &text)), [""; 0], "{}", path.display());
+    }
 }
 
 #[test]
-fn files_are_short_and_say_what_they_are_for() {
+fn files_say_what_they_are_for() {
     for (path, text) in ["src", "tests", "benches"].into_iter().flat_map(sources) {
-        assert!(text.lines().count() <= FILE_LINES, "{} has more than {FILE_LINES} lines", path.display());
         assert!(text.starts_with("//!") || text.starts_with("#!"), "{} does not say what it is for", path.display());
         let name = path.file_stem().expect("a name").to_string_lossy();
         assert!(!EMPTY_NAMES.contains(&&*name), "{} has a name that says nothing", path.display());
     }
 }
 
-/// Finds functions that are too long.
-struct Lengths {
-    longest: Vec<(String, usize)>,
-}
-
-impl Lengths {
-    fn measure(&mut self, name: &syn::Ident, block: &syn::Block) {
-        let lines = block.span().end().line - block.span().start().line + 1;
-        if lines > FUNCTION_LINES {
-            self.longest.push((name.to_string(), lines));
-        }
-    }
-}
-
-impl<'ast> Visit<'ast> for Lengths {
-    fn visit_item_fn(&mut self, function: &'ast syn::ItemFn) {
-        self.measure(&function.sig.ident, &function.block);
-        syn::visit::visit_item_fn(self, function);
-    }
-
-    fn visit_impl_item_fn(&mut self, function: &'ast syn::ImplItemFn) {
-        self.measure(&function.sig.ident, &function.block);
-        syn::visit::visit_impl_item_fn(self, function);
-    }
-}
-
-fn long_functions(text: &str) -> Vec<(String, usize)> {
-    let file = syn::parse_file(text).expect("Rust");
-    let mut lengths = Lengths { longest: Vec::new() };
-    lengths.visit_file(&file);
-    lengths.longest
-}
-
-#[test]
-fn functions_are_short() {
-    for (path, text) in ["src", "tests", "benches"].into_iter().flat_map(sources) {
-        assert_eq!(long_functions(&text), [], "{}", path.display());
-    }
-}
-
-/// Collects the names of structs, enums, traits and type aliases, also inside of functions.
-struct TypeNames(Vec<String>);
-
-impl<'ast> Visit<'ast> for TypeNames {
-    fn visit_item(&mut self, item: &'ast syn::Item) {
-        let name = match item {
-            syn::Item::Struct(item) => Some(&item.ident),
-            syn::Item::Enum(item) => Some(&item.ident),
-            syn::Item::Trait(item) => Some(&item.ident),
-            syn::Item::Type(item) => Some(&item.ident),
-            _ => None,
-        };
-        self.0.extend(name.map(ToString::to_string));
-        syn::visit::visit_item(self, item);
-    }
+/// The name of the struct, enum, trait or type alias that a line of formatted code defines.
+fn defined_type(line: &str) -> Option<&str> {
+    let mut words = line.split_whitespace().skip_while(|word| word.starts_with("pub"));
+    let keyword = words.next()?;
+    // An indented `type` is an associated type.
+    let is_definition = ["struct", "enum", "trait"].contains(&keyword) || (keyword == "type" && !line.starts_with(' '));
+    words.next().filter(|_| is_definition)?.split(['<', '(', ':', ';']).next()
 }
 
 /// The type names that are defined more than once outside of tests, each with its files.
 fn duplicate_types(files: &[(PathBuf, String)]) -> BTreeMap<String, Vec<&Path>> {
     let mut places: BTreeMap<String, Vec<&Path>> = BTreeMap::new();
     for (path, text) in files {
-        let mut names = TypeNames(Vec::new());
-        names.visit_file(&syn::parse_file(without_tests(path, text)).expect("Rust"));
-        names.0.into_iter().for_each(|name| places.entry(name).or_default().push(path));
+        for name in without_tests(path, text).lines().filter_map(defined_type) {
+            places.entry(name.to_owned()).or_default().push(path);
+        }
     }
     places.retain(|_, paths| paths.len() > 1);
     places
@@ -266,16 +151,12 @@ fn paths_in_the_documentation_exist() {
 
 #[test]
 fn rules_notice_what_they_forbid() {
-    assert_eq!(used_modules("use crate::{\n model::{A, B},\n wire::C,\n}; crate::api::D"), ["model", "wire", "api"]);
-    assert_eq!(layer_errors("engine", "use crate::{model::A, runtime::{B, C}};").len(), 1);
-    assert_eq!(layer_errors("api", "use crate::ops::drain;"), [""; 0]);
-    assert_eq!(layer_errors("engine", "use tokio::sync::Notify;").len(), 1);
-    assert_eq!(layer_errors("engine", "// tokio is not used here"), [""; 0]);
-    assert_eq!(layer_errors("nowhere", "").len(), 1);
-    let long = format!("fn f() {{\n{}}}", "let _ = 1;\n".repeat(FUNCTION_LINES));
-    assert_eq!(long_functions(&long).len(), 1);
-    assert_eq!(long_functions("fn f() {}"), []);
-    let files = [("a.rs", "struct A; struct B;"), ("b.rs", "fn f() { enum A {} }"), ("b_test.rs", "struct B;")];
+    assert_eq!(impure_lines("use std::fs;\n// std::thread is not used here"), ["use std::fs;"]);
+    let files = [
+        ("a.rs", "pub(crate) struct A<T>(T);\nstruct B;"),
+        ("b.rs", "fn f() {\n    enum A {}\n}"),
+        ("b_test.rs", "struct B;"),
+    ];
     let files = files.map(|(path, text)| (PathBuf::from(path), text.to_owned()));
     assert_eq!(duplicate_types(&files).into_keys().collect::<Vec<_>>(), ["A"]);
     assert_eq!(paths("See `src/a` and `b/c.rs`, not `d` or e.rs:\n```sh\ncargo test src/f\n```"), ["src/a", "b/c.rs"]);

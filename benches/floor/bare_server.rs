@@ -15,14 +15,14 @@ use std::{
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use parking_lot::RwLock;
-use roster::{
-    proto::{
-        Payload,
-        bi_request_stream_server::{BiRequestStream, BiRequestStreamServer},
-        request_server::{Request as RequestService, RequestServer},
-    },
-    server::settings::GRPC_OFFSET,
-    wire::envelope::{open, payload},
+use roster_model::GRPC_OFFSET;
+use roster_net::grpc::{
+    bi_request_stream_server::{BiRequestStream, BiRequestStreamServer},
+    request_server::{Request as RequestService, RequestServer},
+};
+use roster_wire::{
+    envelope::{open, payload},
+    proto::Payload,
 };
 use serde_json::{Value, json};
 use tokio::sync::broadcast;

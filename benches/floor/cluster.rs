@@ -1,18 +1,12 @@
 //! What a cluster of three nodes costs: CPU time per persistent write, memory and disk.
 
-use std::{
-    io::{self, Write},
-    net::TcpStream,
-    path::Path,
-    thread,
-    time::Duration,
-};
+use std::{path::Path, thread, time::Duration};
 
 use anyhow::{Context, Result, ensure};
-use roster::{
-    bench::TemporaryCluster,
-    chaos::{ProcessStats, file_bytes},
-};
+use roster_bench::TemporaryCluster;
+use roster_chaos::file_bytes;
+use roster_net::http::plaintext_client_builder;
+use roster_process::ProcessStats;
 
 use crate::{Options, run_bench};
 
@@ -80,9 +74,9 @@ fn replicas(program: &Path, options: &Options) -> Result<Vec<f64>> {
 fn restart(program: &Path, options: &Options) -> Result<Vec<f64>> {
     let mut cluster = start(program)?;
     // The probes of so many instances would use all cores of a small machine.
-    let mut stream = TcpStream::connect(&cluster.addresses()[0])?;
-    write!(stream, "PUT /nacos/v1/ns/operator/switches?entry=check&value=false HTTP/1.0\r\n\r\n")?;
-    let response = io::read_to_string(stream)?;
+    let url = format!("http://{}/nacos/v1/ns/operator/switches?entry=check&value=false", cluster.addresses()[0]);
+    let switch_off = async { plaintext_client_builder().build()?.put(url).send().await?.text().await };
+    let response = tokio::runtime::Runtime::new()?.block_on(switch_off)?;
     ensure!(response.ends_with("ok"), "health checks are not switched off: {response}");
     persist(&cluster, options, "--writers 256 --instances 96000 --count 96000")?;
     cluster.restart()?;

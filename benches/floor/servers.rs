@@ -9,10 +9,8 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail, ensure};
-use roster::{
-    chaos::{ChildProcess, free_ports},
-    server::settings::GRPC_OFFSET,
-};
+use roster_model::GRPC_OFFSET;
+use roster_process::{ChildProcess, NodeLauncher, free_ports, this_program};
 use tempfile::TempDir;
 
 const START_DEADLINE: Duration = Duration::from_secs(15);
@@ -29,20 +27,19 @@ pub struct Server {
 impl Server {
     pub fn bare() -> Result<Self> {
         let port = free_ports(1)?[0];
-        let program = std::env::current_exe().context("finding this program")?;
-        let mut command = Command::new(program);
+        let mut command = Command::new(this_program()?);
         command.args(["--bare-server", &(port + GRPC_OFFSET).to_string()]);
-        Self::start(command, port, None)
+        Self::listening(ChildProcess(command.spawn().context("starting the minimal server")?), port, None)
     }
 
     /// Starts a node with default settings, or with this value of `auth` and an admin.
     pub fn roster(program: &Path, auth: Option<&str>) -> Result<Self> {
         let (port, data) = (free_ports(1)?[0], tempfile::tempdir().context("making a data directory")?);
-        let mut command = Command::new(program);
-        command.args(["server", "--port", &port.to_string(), "--data"]).arg(data.path());
-        let Some(auth) = auth else { return Self::start(command, port, Some(data)) };
-        command.args(["--auth", auth]).env("ROSTER_ADMIN_PASSWORD", ADMIN_PASSWORD);
-        let mut server = Self::start(command, port, Some(data))?;
+        let mut launcher = NodeLauncher::new(Command::new(program), port, data.path());
+        launcher.command.stderr(Stdio::null());
+        let Some(auth) = auth else { return Self::listening(launcher.start()?, port, Some(data)) };
+        launcher.command.args(["--auth", auth]).env("ROSTER_ADMIN_PASSWORD", ADMIN_PASSWORD);
+        let mut server = Self::listening(launcher.start()?, port, Some(data))?;
         server.has_admin = true;
         let deadline = Instant::now() + START_DEADLINE;
         loop {
@@ -64,21 +61,16 @@ impl Server {
         self.has_admin.then_some(("ROSTER_ADMIN_PASSWORD", ADMIN_PASSWORD))
     }
 
-    fn start(mut command: Command, port: u16, data: Option<TempDir>) -> Result<Self> {
-        let child = command
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()
-            .with_context(|| format!("starting {command:?}"))?;
-        let mut server = Self { child: ChildProcess(child), port, has_admin: false, _data: data };
+    /// Waits until the process accepts connections.
+    fn listening(child: ChildProcess, port: u16, data: Option<TempDir>) -> Result<Self> {
+        let mut server = Self { child, port, has_admin: false, _data: data };
         let grpc = SocketAddr::from(([127, 0, 0, 1], port + GRPC_OFFSET));
         let deadline = Instant::now() + START_DEADLINE;
         while TcpStream::connect_timeout(&grpc, Duration::from_secs(1)).is_err() {
             if let Some(status) = server.child.0.try_wait().context("looking after the server")? {
-                bail!("{command:?} ended with {status}");
+                bail!("the server ended with {status}");
             }
-            ensure!(Instant::now() < deadline, "{command:?} does not listen on {grpc} after {START_DEADLINE:?}");
+            ensure!(Instant::now() < deadline, "the server does not listen on {grpc} after {START_DEADLINE:?}");
             thread::sleep(Duration::from_millis(20));
         }
         Ok(server)

@@ -15,10 +15,9 @@ use std::{
 
 use compact_str::CompactString;
 use parking_lot::Mutex;
+use roster_model::{Language, Millis, phrase};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-
-use crate::model::{Language, Millis, phrase};
 
 /// A full file has this many bytes. There are two files.
 const FILE_BYTES: u64 = 16 * 1024 * 1024;
@@ -57,7 +56,7 @@ pub struct AuditEntry {
 
 impl AuditEntry {
     /// What was applied, in a line. If nobody knows that, what was asked for.
-    pub(crate) fn summary(&self, language: Language) -> String {
+    pub fn summary(&self, language: Language) -> String {
         let Self { request, before, after, status, count, .. } = self;
         let asked = request.as_object().into_iter().flatten().map(|(name, value)| format!("{name}={value}"));
         let asked = asked.collect::<Vec<_>>().join(" ");
@@ -135,7 +134,7 @@ impl Drop for UnwrittenEntries {
 
 impl AuditTrail {
     /// The trail in this data directory.
-    pub fn new(dir: &Path) -> Arc<Self> {
+    pub(crate) fn new(dir: &Path) -> Arc<Self> {
         Arc::new(Self { dir: dir.to_owned(), file_bytes: FILE_BYTES, writing: Mutex::new(()) })
     }
 
@@ -257,7 +256,7 @@ fn fair_share(mut sizes: Vec<u64>, mut room: u64) -> u64 {
 }
 
 /// The members in which two JSON objects differ. Other values are returned whole.
-pub(crate) fn differences(before: Value, after: Value) -> (Value, Value) {
+pub fn differences(before: Value, after: Value) -> (Value, Value) {
     match (before, after) {
         (Value::Object(mut before), Value::Object(mut after)) => {
             let all = before.clone();

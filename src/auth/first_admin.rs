@@ -9,10 +9,9 @@ use std::{
     time::Duration,
 };
 
-use crate::{
-    auth::{AuthMode, Authorizer},
-    model::{AccessOperation, Proposal},
-};
+use roster_model::{AccessOperation, FIRST_ADMIN, Proposal};
+
+use crate::{AuthMode, Authorizer};
 
 /// The file with the password, in the data directory.
 pub const PASSWORD_FILE: &str = "admin-password";
@@ -20,7 +19,7 @@ pub const PASSWORD_FILE: &str = "admin-password";
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// The task that creates the first admin.
-pub(crate) struct FirstAdmin {
+pub struct FirstAdmin {
     /// The authorizer of this node.
     pub authorizer: Arc<Authorizer>,
     /// The data directory.
@@ -31,7 +30,7 @@ pub(crate) struct FirstAdmin {
 
 impl FirstAdmin {
     /// Returns when there is an admin. Does nothing if no permissions are needed.
-    pub(crate) async fn create(self) {
+    pub async fn create(self) {
         if self.authorizer.mode() != AuthMode::On {
             return;
         }
@@ -57,7 +56,7 @@ impl FirstAdmin {
         if chosen.is_none() {
             write_private(&file, &password)?;
         }
-        let user = self.authorizer.user_with(Authorizer::FIRST_ADMIN, &password, &self.authorizer.node()).await?;
+        let user = self.authorizer.user_with(FIRST_ADMIN, &password, &self.authorizer.node()).await?;
         while !self.authorizer.rules().has_admin() {
             let operation = AccessOperation::CreateFirstAdmin(user.clone());
             if let Err(error) = self.authorizer.group.propose(Proposal::Access(operation)).await {
@@ -65,11 +64,11 @@ impl FirstAdmin {
                 tokio::time::sleep(PAUSE).await;
             }
         }
-        let is_own = self.authorizer.rules().password(Authorizer::FIRST_ADMIN) == Some(&user.password);
+        let is_own = self.authorizer.rules().password(FIRST_ADMIN) == Some(&user.password);
         match (is_own, chosen) {
             (_, Some(_)) => {}
             (true, None) => tracing::warn!(
-                user = Authorizer::FIRST_ADMIN,
+                user = FIRST_ADMIN,
                 // A log that is not a terminal is kept, and many people read it.
                 password = io::stderr().is_terminal().then_some(password),
                 file = %file.display(),

@@ -9,13 +9,10 @@ use argon2::{
 use compact_str::CompactString;
 use parking_lot::Mutex;
 use ring::hmac;
+use roster_model::{Millis, Tick, limits};
+use roster_runtime::{FairQueue, KeyedLock, Party, Turn};
 use thiserror::Error;
 use tokio::time::{Instant, timeout_at};
-
-use crate::{
-    model::{Millis, Tick, limits},
-    runtime::{FairQueue, KeyedLock, Party, Turn},
-};
 
 /// Longest password, in bytes. Nacos has the same limit, because bcrypt ignores all further bytes.
 pub(crate) const PASSWORD_BYTES: usize = 72;
@@ -56,7 +53,7 @@ impl From<getrandom::Error> for PasswordError {
 }
 
 /// Refuses a password that is too short to be set by a person.
-pub(crate) fn check_new_password(password: &str) -> Result<(), PasswordError> {
+pub fn check_new_password(password: &str) -> Result<(), PasswordError> {
     if password.chars().count() < PASSWORD_CHARACTERS { Err(PasswordError::Short) } else { Ok(()) }
 }
 

@@ -3,24 +3,22 @@
 use std::{fmt, net::IpAddr, ops::Deref, sync::Arc};
 
 use compact_str::CompactString;
+use roster_cluster::raft::{Consensus, GroupError};
+use roster_engine::{
+    acl::{AccessTarget, Need, OperationId, Protected, Session, Visibility},
+    node::Reply,
+};
+use roster_model::{
+    Action, ChangedBy, ConfigOperation, HostPort, Permission, PersistentOperation, Proposal, Requester, ResourceKind,
+    ServiceKey, limits,
+};
+use roster_runtime::{Party, Share};
 use serde_json::json;
 
-use crate::{
-    auth::{AuthError, AuthMode, Authorizer, TokenError, audit::AuditEntry},
-    cluster::raft::{Consensus, GroupError},
-    engine::{
-        acl::{AccessTarget, Need, OperationId, Protected, Session, Visibility},
-        node::{Input, Poll, Reply},
-    },
-    model::{
-        Action, ChangedBy, ConfigOperation, HostPort, Permission, PersistentOperation, Proposal, Requester,
-        ResourceKind, ServiceKey, limits,
-    },
-    runtime::{Party, Share},
-};
+use crate::{AuthError, AuthMode, Authorizer, TokenError, audit::AuditEntry};
 
 /// How the command line names itself in the header `User-Agent`.
-pub(crate) const COMMAND_LINE_AGENT: &str = concat!("roster-cli/", env!("CARGO_PKG_VERSION"));
+pub const COMMAND_LINE_AGENT: &str = concat!("roster-cli/", env!("CARGO_PKG_VERSION"));
 
 /// A value that its sender may read or execute. Only a [`Principal`] can create this, and nobody can change its target.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,7 +35,7 @@ impl<T> Authorized<T> {
 
 impl<T: Protected> Authorized<T> {
     /// Turns the proof for a service or a config into the proof for a change of it. Panics if the change has another target.
-    pub(crate) fn map<U: Protected>(self, change: impl FnOnce(T) -> U) -> Authorized<U> {
+    pub fn map<U: Protected>(self, change: impl FnOnce(T) -> U) -> Authorized<U> {
         let (target, value) = (self.value.target(), change(self.value));
         assert!(value.target() == target, "a proof is only valid for its target");
         Authorized { value }
@@ -55,21 +53,6 @@ impl<T> Deref for Authorized<T> {
 impl<T: fmt::Display> fmt::Display for Authorized<T> {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.value.fmt(out)
-    }
-}
-
-impl Protected for Input {
-    fn target(&self) -> AccessTarget {
-        match self {
-            Self::Write(write) => write.service.target(),
-            _ => AccessTarget::Server,
-        }
-    }
-}
-
-impl Protected for Poll {
-    fn target(&self) -> AccessTarget {
-        self.service.target()
     }
 }
 
@@ -94,18 +77,18 @@ pub struct Principal {
 
 impl Principal {
     /// The same sender, with the program that its header `User-Agent` names.
-    pub(crate) fn with_agent(self, agent: &str) -> Self {
+    pub fn with_agent(self, agent: &str) -> Self {
         Self { is_interactive: agent.starts_with("Mozilla/") || agent.starts_with(COMMAND_LINE_AGENT), ..self }
     }
 
     /// Whether the sender may read or change some services or configs of a namespace. Without a namespace: of any.
-    pub(crate) fn may_some(&self, action: Action, kind: ResourceKind, namespace: Option<&str>) -> bool {
+    pub fn may_some(&self, action: Action, kind: ResourceKind, namespace: Option<&str>) -> bool {
         let permits = |one: &Permission| one.action.includes(action) && one.resource.touches(kind, namespace);
         self.is_admin() || self.user().is_some_and(|user| self.authorizer.rules().permissions_of(&user).any(permits))
     }
 
     /// [`Principal::may_some`] for reading.
-    pub(crate) fn reads_some(&self, kind: ResourceKind, namespace: Option<&str>) -> bool {
+    pub fn reads_some(&self, kind: ResourceKind, namespace: Option<&str>) -> bool {
         self.may_some(Action::Read, kind, namespace)
     }
 
@@ -123,17 +106,17 @@ impl Principal {
     }
 
     /// Whether the sender may see a service.
-    pub(crate) fn may_read(&self, service: &ServiceKey) -> bool {
+    pub fn may_read(&self, service: &ServiceKey) -> bool {
         self.filter(OperationId::Subscribe, service).is_some()
     }
 
     /// Whether the sender may do everything.
-    pub(crate) fn is_admin(&self) -> bool {
+    pub fn is_admin(&self) -> bool {
         !self.is_restricted() || self.session().is_some_and(|session| self.authorizer.rules().is_admin(&session.user))
     }
 
     /// Refuses a sender without a login if the operation needs one. This comes before the work of decoding a request.
-    pub(crate) fn require_login(&self, operation: OperationId) -> Result<(), AuthError> {
+    pub fn require_login(&self, operation: OperationId) -> Result<(), AuthError> {
         if self.is_restricted() && self.session().is_none() {
             self.authorize(operation, AccessTarget::Server)?;
         }
@@ -167,7 +150,7 @@ impl Principal {
     }
 
     /// Completes when the login has ended.
-    pub(crate) async fn revoked(&self) {
+    pub async fn revoked(&self) {
         // The sender lives as long as this principal.
         let _ = self.authorizer.changes.subscribe().wait_for(|()| self.is_revoked()).await;
     }
@@ -200,7 +183,7 @@ impl Principal {
     }
 
     /// Who is charged for what the sender uses.
-    pub(crate) fn party(&self) -> Party {
+    pub fn party(&self) -> Party {
         match self.visibility() {
             Visibility::Nothing => Party::Anonymous(self.address.into()),
             Visibility::User(user) => Party::User(user),
@@ -209,13 +192,13 @@ impl Principal {
     }
 
     /// Takes one of the places for proposals in progress.
-    pub(crate) fn begin_proposal(&self) -> Result<Share, GroupError> {
+    pub fn begin_proposal(&self) -> Result<Share, GroupError> {
         self.authorizer.proposals.take(self.party(), 1).ok_or(GroupError::Busy)
     }
 
     /// Proposes a change that is authorized. A change of a config and a deregistration get into the audit trail with the sender's
     /// program `agent`, even if the sender does not wait for the result.
-    pub(crate) async fn propose(
+    pub async fn propose(
         &self,
         group: &Arc<dyn Consensus>,
         proposal: Proposal,
@@ -250,7 +233,7 @@ impl Principal {
     }
 
     /// An entry of the audit trail for what the sender does now, without details.
-    pub(crate) fn audit_entry(&self, operation: OperationId, target: &AccessTarget) -> AuditEntry {
+    pub fn audit_entry(&self, operation: OperationId, target: &AccessTarget) -> AuditEntry {
         let (at, user, from) = (self.authorizer.runtime.clock().now().wall, self.user(), self.address);
         let (operation, target) = (operation.name().into(), target.to_string().into());
         let (agent, request, before, after, status) = Default::default();
@@ -258,12 +241,12 @@ impl Principal {
     }
 
     /// The sender as the cause of a deregistration.
-    pub(crate) fn requester(&self) -> Requester {
+    pub fn requester(&self) -> Requester {
         Requester { address: self.address, user: self.user() }
     }
 
     /// The sender as the author of a config that changes now.
-    pub(crate) fn author(&self) -> ChangedBy {
+    pub fn author(&self) -> ChangedBy {
         ChangedBy::new(self.authorizer.runtime.clock().now().wall, self.user(), self.address)
     }
 }

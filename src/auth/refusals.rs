@@ -4,13 +4,11 @@ use std::{cmp::Reverse, collections::BTreeMap, net::IpAddr};
 
 use compact_str::CompactString;
 use parking_lot::Mutex;
+use roster_engine::acl::{AccessTarget, OperationId};
+use roster_model::{Millis, Now, Tick};
 use serde_json::{Value, json};
 
-use crate::{
-    auth::{AuthError, audit::AuditEntry},
-    engine::acl::{AccessTarget, OperationId},
-    model::{Millis, Now, Tick},
-};
+use crate::{AuthError, audit::AuditEntry};
 
 /// The most different refusals that are remembered.
 const MOST: usize = 1_000;

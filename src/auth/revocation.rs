@@ -11,16 +11,14 @@ use std::{collections::HashMap, net::SocketAddr, sync::Arc, time::Duration};
 
 use compact_str::CompactString;
 use parking_lot::Mutex;
-
-use crate::{
-    auth::{AuthMode, Authorizer, Principal},
-    engine::{
-        acl::{AccessRules, OperationId, Protected, Session},
-        node::Input,
-    },
-    model::{ClientId, CloseReason, ServiceKey, Tick, limits},
-    runtime::connection::{Connection, ConnectionLogin, Connections},
+use roster_engine::{
+    acl::{AccessRules, OperationId, Protected, Session},
+    node::Input,
 };
+use roster_model::{ClientId, CloseReason, ServiceKey, Tick, limits};
+use roster_runtime::connection::{Connection, ConnectionLogin, Connections};
+
+use crate::{AuthMode, Authorizer, Principal};
 
 /// How often the node looks whether the permissions changed. That costs the same for any number of users and connections.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -30,7 +28,7 @@ pub(super) type UdpSubscriptions = Mutex<HashMap<(SocketAddr, ServiceKey), (Sess
 
 impl Principal {
     /// Remembers a subscription with pushes over UDP, to end it together with the permission.
-    pub(crate) fn subscribed_over_udp(&self, address: SocketAddr, service: &ServiceKey, now: Tick) {
+    pub fn subscribed_over_udp(&self, address: SocketAddr, service: &ServiceKey, now: Tick) {
         if let Some(session) = self.session().filter(|_| self.is_restricted()) {
             self.authorizer.udp.lock().insert((address, service.clone()), (session.clone(), now));
         }
@@ -39,7 +37,7 @@ impl Principal {
 
 impl Authorizer {
     /// Applies each change of the permissions to the connections. Returns at once if no permissions are needed.
-    pub(crate) async fn follow_changes(self: Arc<Self>, connections: Arc<Connections>) {
+    pub async fn follow_changes(self: Arc<Self>, connections: Arc<Connections>) {
         if self.mode != AuthMode::On {
             return;
         }
@@ -66,7 +64,7 @@ impl Authorizer {
     }
 
     /// Closes a connection if it is affected by what changed since the rules were `known`.
-    pub(crate) fn review(&self, connections: &Connections, connection: &Connection, known: &Arc<AccessRules>) {
+    pub fn review(&self, connections: &Connections, connection: &Connection, known: &Arc<AccessRules>) {
         let rules = self.rules();
         if self.mode != AuthMode::On || Arc::ptr_eq(known, &rules) {
             return;

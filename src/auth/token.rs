@@ -14,21 +14,18 @@ use jsonwebtoken::{
 };
 use parking_lot::Mutex;
 use ring::hmac;
+use roster_engine::acl::Session;
+use roster_model::{Millis, TokenId, TokenKeys};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::{
-    engine::acl::Session,
-    model::{Millis, TokenId, TokenKeys},
-};
-
 /// How long a token is valid, in seconds. Nacos has the same default.
-pub(crate) const LIFETIME: u64 = 18_000;
+pub const LIFETIME: u64 = 18_000;
 /// What clients are told, in seconds. They then log in more often, so they recover faster after a change of the key
 /// (security.md 5).
-pub(crate) const ANNOUNCED_LIFETIME: u64 = 1_800;
+pub const ANNOUNCED_LIFETIME: u64 = 1_800;
 /// The shortest key that Nacos accepts, in bytes.
-pub(crate) const KEY_BYTES: usize = 32;
+pub const KEY_BYTES: usize = 32;
 
 /// The most tokens that are remembered, and the longest one, in bytes.
 const MOST_VERIFIED: usize = 10_000;

@@ -6,6 +6,7 @@
 use std::{sync::Arc, time::Duration};
 
 use anyhow::{Result, ensure};
+use roster_chaos::client::{CallCounters, CallError, ClientInstance};
 use tokio::{task::JoinSet, time};
 
 use super::{
@@ -19,7 +20,6 @@ use super::{
     report::{Latencies, RunResult, latencies, per, record},
     session::BenchSession,
 };
-use crate::chaos::client::{CallCounters, CallError, ClientInstance};
 
 #[derive(clap::Args)]
 pub struct BeatWorkload {

@@ -13,13 +13,13 @@ use std::{
 
 use anyhow::{Result, ensure};
 use indicatif::ProgressBar;
+use roster_chaos::client::{CallCounters, CallError};
 use tokio::{task::JoinSet, time};
 
 use super::{
     report::{Latencies, RunResult, latencies, per, record},
     session::BenchSession,
 };
-use crate::chaos::client::{CallCounters, CallError};
 
 /// Pause after a failed call. Without it, the loop would flood a broken server.
 const PAUSE_AFTER_FAULT: Duration = Duration::from_millis(10);

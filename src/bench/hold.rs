@@ -6,16 +6,14 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use anyhow::{Context, Result, ensure};
 use futures_util::{StreamExt, stream};
+use roster_chaos::client::{CallError, ClientInstance, NacosClient, ignore_pushes};
+use roster_process::{ProcessStats, ResourceMeter, ResourceUsage};
 use tokio::time;
 
 use super::{
     http::{HttpCaller, message},
     report::{Latencies, RunResult, latencies, per, record},
     session::BenchSession,
-};
-use crate::chaos::{
-    client::{CallError, ClientInstance, NacosClient, ignore_pushes},
-    process_stats::{ProcessStats, ResourceMeter, ResourceUsage},
 };
 
 const REGISTERING_CLIENTS: usize = 32;

@@ -4,6 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use anyhow::Result;
+use roster_chaos::client::{CallError, ClientInstance, ListedService};
 use tokio::time;
 
 use super::{
@@ -17,7 +18,6 @@ use super::{
     report::RunResult,
     session::BenchSession,
 };
-use crate::chaos::client::{CallError, ClientInstance, ListedService};
 
 /// Pause before the node is asked again whether it has the new instances.
 const POLL: Duration = Duration::from_millis(20);

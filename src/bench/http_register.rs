@@ -5,9 +5,10 @@
 use std::sync::Arc;
 
 use anyhow::{Result, ensure};
+use roster_chaos::client::CallError;
 
 use super::{
-    closed_loop::{self, LoopWorker, RunLength},
+    closed_loop::{self, LoopWorker},
     http::{
         HttpCaller, HttpLoad,
         instance_cycle::{InstanceCycle, publication},
@@ -17,7 +18,6 @@ use super::{
     report::RunResult,
     session::BenchSession,
 };
-use crate::chaos::client::CallError;
 
 #[derive(clap::Args)]
 pub struct HttpRegisterWorkload {
@@ -32,13 +32,6 @@ pub struct HttpRegisterWorkload {
     /// Register the same instances again without a change
     #[arg(long)]
     same: bool,
-}
-
-impl HttpRegisterWorkload {
-    /// The defaults, for a measurement of this length.
-    pub fn of(length: RunLength) -> Self {
-        Self { load: HttpLoad { connections: 32, length }, instances: 10_000, services: 1_000, same: false }
-    }
 }
 
 pub async fn run(session: &BenchSession, args: &HttpRegisterWorkload) -> Result<RunResult> {

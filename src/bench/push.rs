@@ -14,6 +14,7 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use parking_lot::Mutex;
+use roster_chaos::client::{ClientInstance, ListedInstance, NacosClient, PushCallback, ReceivedPush, ignore_pushes};
 use tokio::{
     sync::{Notify, watch},
     task::JoinSet,
@@ -25,7 +26,6 @@ use super::{
     report::{Latencies, RunResult, latencies, per, record},
     session::BenchSession,
 };
-use crate::chaos::client::{ClientInstance, ListedInstance, NacosClient, PushCallback, ReceivedPush, ignore_pushes};
 
 /// How long no push may arrive before the first change, because the server also pushes after a new subscription.
 const QUIET_BEFORE_START: Duration = Duration::from_secs(1);

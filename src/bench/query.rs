@@ -4,13 +4,13 @@
 use std::{iter::repeat_n, sync::Arc};
 
 use anyhow::Result;
+use roster_chaos::client::{CallError, ClientInstance, NacosClient, ignore_pushes};
 
 use super::{
     closed_loop::{self, GrpcLoad, LoopWorker},
     report::RunResult,
     session::BenchSession,
 };
-use crate::chaos::client::{CallError, ClientInstance, NacosClient, ignore_pushes};
 
 #[derive(clap::Args)]
 pub struct QueryWorkload {

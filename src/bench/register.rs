@@ -4,13 +4,13 @@
 use std::sync::Arc;
 
 use anyhow::{Result, ensure};
+use roster_chaos::client::{CallError, ClientInstance, NacosClient, ignore_pushes};
 
 use super::{
     closed_loop::{self, GrpcLoad, LoopWorker},
     report::RunResult,
     session::BenchSession,
 };
-use crate::chaos::client::{CallError, ClientInstance, NacosClient, ignore_pushes};
 
 #[derive(clap::Args)]
 pub struct RegisterWorkload {

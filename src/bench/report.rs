@@ -5,13 +5,10 @@ use std::{process::ExitCode, time::Duration};
 
 use comfy_table::{CellAlignment, Table, presets};
 use hdrhistogram::Histogram;
+use roster_chaos::client::CallCounters;
+use roster_process::{ResourceUsage, terminal::print};
 use serde::{Serialize, Serializer};
 use serde_json::{Map, Value};
-
-use crate::{
-    chaos::{client::CallCounters, process_stats::ResourceUsage},
-    runtime::terminal::print,
-};
 
 /// Latencies in microseconds with three digits. The longest is one hour.
 pub type Latencies = Histogram<u64>;
@@ -132,12 +129,6 @@ impl RunResult {
             run.count(&format!("errors_{status}"), count);
         }
         run
-    }
-
-    /// CPU time of the server for each operation, in microseconds. 0 if it was not measured.
-    pub(crate) fn cpu_per_operation(&self) -> f64 {
-        let found = self.figures.0.iter().find(|(name, _)| name == "server_cpu_us_per_op");
-        found.and_then(|(_, value)| value.as_f64()).unwrap_or_default()
     }
 
     pub(crate) fn with_rate(mut self) -> Self {

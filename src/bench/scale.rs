@@ -7,19 +7,17 @@
 use std::{path::PathBuf, time::Duration};
 
 use anyhow::{Context, Result, ensure};
+use roster_chaos::client::{CallError, ClientInstance, NacosClient, ignore_pushes};
+use roster_process::{ProcessStats, this_program, written_bytes};
 use tokio::time;
 
 use super::{
     closed_loop::{GrpcLoad, RunLength},
     hold,
-    persist::{TemporaryCluster, this_program},
+    persist::TemporaryCluster,
     query,
     report::{RunResult, per},
     session::BenchSession,
-};
-use crate::chaos::{
-    client::{CallError, ClientInstance, NacosClient, ignore_pushes},
-    process_stats::{ProcessStats, written_bytes},
 };
 
 /// The highest good value of each figure, for the default sizes on two cores.

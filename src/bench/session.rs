@@ -10,20 +10,15 @@ use std::{
 use anyhow::{Context, Result, bail, ensure};
 use futures_util::{StreamExt, stream};
 use indicatif::{ProgressBar, ProgressStyle};
+use roster_chaos::client::{CallCounters, NacosClient, PushCallback, ServerEndpoint, ignore_pushes};
+use roster_model::{ContextPath, GRPC_OFFSET};
+use roster_process::{ResourceMeter, ResourceUsage, login_of_commands};
 use tokio::time;
 
 use super::{
     http::{HttpCaller, message},
     persist::TemporaryCluster,
     report::RunResult,
-};
-use crate::{
-    api::http::ContextPath,
-    chaos::{
-        client::{CallCounters, NacosClient, PushCallback, ServerEndpoint, ignore_pushes},
-        process_stats::{ResourceMeter, ResourceUsage},
-    },
-    server::settings::{GRPC_OFFSET, login_of_commands},
 };
 
 const DEFAULT_PORT: u16 = 8848;

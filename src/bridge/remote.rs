@@ -3,22 +3,20 @@
 use std::{future::ready, io, path::Path, time::Duration};
 
 use bytes::Bytes;
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::{Method, Request, StatusCode, Uri, header};
+use http_body_util::{BodyExt, Limited};
+use hyper::{Method, StatusCode, Uri};
 use hyper_rustls::HttpsConnector;
-use hyper_util::{
-    client::legacy::{Client, connect::HttpConnector},
-    rt::TokioExecutor,
-};
+use hyper_util::client::legacy::connect::HttpConnector;
 use parking_lot::Mutex;
+use roster_cluster::raft::GroupError;
+use roster_model::Remote;
+use roster_net::{http::client_builder, tls};
 use serde_json::Value;
 use thiserror::Error;
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_rustls::rustls::ClientConfig;
 use tonic::transport::{Channel, Endpoint};
 use tower::{ServiceExt, service_fn};
-
-use crate::{cluster::raft::GroupError, model::Remote, runtime::tls};
 
 /// Timeout for a response.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
@@ -32,28 +30,40 @@ pub(super) const AGENT: &str = "Roster-Bridge";
 
 /// Why a bridge cannot do something. No text has a password or a token.
 #[derive(Debug, Error)]
-pub(crate) enum BridgeError {
+pub enum BridgeError {
     /// What the operator asked for cannot work.
     #[error("{0}")]
     Invalid(String),
+    /// The server does not answer, or the connection broke.
     #[error("{0}")]
     Unreachable(String),
+    /// The server at this URL refuses the user or the password.
     #[error("{0} refuses the login; check the user and the password in ROSTER_SOURCE_LOGIN")]
     Login(String),
+    /// The user lacks the permission for this request.
     #[error("no permission for {0}; set ROSTER_SOURCE_LOGIN to `user:password` of a user that has it")]
     Denied(String),
-    /// With the HTTP status, or the `errorCode` of gRPC.
+    /// The server answered with an error.
     #[error("{request} is refused with {code}: {message}")]
-    Refused { request: String, code: i64, message: String },
+    Refused {
+        /// The path or the type of the request.
+        request: String,
+        /// The HTTP status, or the `errorCode` of gRPC.
+        code: i64,
+        /// The explanation of the server.
+        message: String,
+    },
+    /// The response is not what the protocol describes.
     #[error("cannot understand the answer: {0}")]
     Malformed(String),
+    /// Roster's own Raft group could not do a read or a write.
     #[error(transparent)]
     Group(#[from] GroupError),
 }
 
 /// Spaces out requests. Callers go in the order of their arrival.
 pub(super) struct RequestPacer {
-    interval: Duration,
+    pub(super) interval: Duration,
     next: Mutex<Instant>,
 }
 
@@ -79,17 +89,19 @@ impl RequestPacer {
 
 /// The address of a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct ServerUrl {
+pub struct ServerUrl {
     pub(super) is_tls: bool,
-    pub(crate) host: String,
-    pub(crate) port: u16,
+    /// A host name or an IP address. An IPv6 address is in brackets.
+    pub host: String,
+    /// The main port, 8848 unless the URL has another one.
+    pub port: u16,
     /// The context path, without a slash at its end. None if the URL has no path.
     pub(super) path: Option<String>,
 }
 
 impl ServerUrl {
     /// Reads `[http[s]://]host[:port][/path]`. The error does not repeat the text, which may have a password.
-    pub(crate) fn parse(text: &str) -> Result<Self, BridgeError> {
+    pub fn parse(text: &str) -> Result<Self, BridgeError> {
         let invalid = || {
             BridgeError::Invalid(
                 "an address must be like http://HOST:8848; a login belongs in ROSTER_SOURCE_LOGIN".into(),
@@ -121,24 +133,19 @@ pub(super) struct RemoteServer {
     pub(super) url: ServerUrl,
     pub(super) pacer: RequestPacer,
     tls: ClientConfig,
-    http: Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
+    http: reqwest::Client,
     login: Option<(String, String)>,
     login_path: &'static str,
     token: Mutex<Option<RemoteToken>>,
 }
 
-fn connector(mut tls: ClientConfig, protocol: &str) -> HttpsConnector<HttpConnector> {
+fn grpc_connector(mut tls: ClientConfig) -> HttpsConnector<HttpConnector> {
     let mut tcp = HttpConnector::new();
     tcp.enforce_http(false);
     tcp.set_nodelay(true);
     tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
-    tls.alpn_protocols = vec![protocol.into()];
+    tls.alpn_protocols = vec!["h2".into()];
     (tcp, tls).into()
-}
-
-/// Encodes parameters for a query or a form.
-pub(crate) fn form(params: &[(&str, &str)]) -> String {
-    form_urlencoded::Serializer::new(String::new()).extend_pairs(params).finish()
 }
 
 impl RemoteServer {
@@ -151,8 +158,12 @@ impl RemoteServer {
             None => SYSTEM.get_or_init(|| tls::system_roots().unwrap_or_else(tls::RootCertStore::empty)).clone(),
         };
         let tls = tls::client(roots, None).map_err(|error| invalid(&error))?;
-        let http =
-            Client::builder(TokioExecutor::new()).pool_idle_timeout(TIMEOUT).build(connector(tls.clone(), "http/1.1"));
+        let http = client_builder(tls.clone())
+            .user_agent(AGENT)
+            .connect_timeout(CONNECT_TIMEOUT)
+            .pool_idle_timeout(TIMEOUT)
+            .build()
+            .map_err(|error| invalid(&error))?;
         let (url, pacer, login) = (ServerUrl::parse(url)?, RequestPacer::new(rate), remote.login.clone());
         Ok(Self { url, pacer, tls, http, login, login_path, token: Mutex::default() })
     }
@@ -162,7 +173,7 @@ impl RemoteServer {
         let connect = async {
             let uri: Uri = url.root().parse()?;
             let mut stream =
-                Some(connector(self.tls.clone(), "h2").oneshot(uri.clone()).await.map_err(anyhow::Error::from_boxed)?);
+                Some(grpc_connector(self.tls.clone()).oneshot(uri.clone()).await.map_err(anyhow::Error::from_boxed)?);
             let once =
                 service_fn(move |_| ready(stream.take().ok_or_else(|| io::Error::other("the connection has ended"))));
             Ok(Endpoint::from_static("http://connected").origin(uri).connect_with_connector(once).await?)
@@ -179,25 +190,17 @@ impl RemoteServer {
         token: Option<&str>,
     ) -> Result<(StatusCode, Bytes), BridgeError> {
         let (root, context) = (self.url.root(), self.url.path.as_deref().unwrap_or_default());
-        let (query, body) =
-            if method == Method::POST { (String::new(), form(params)) } else { (form(params), String::new()) };
-        let mut request = Request::builder()
-            .method(method)
-            .uri(format!("{root}{context}{path}?{query}"))
-            .header(header::USER_AGENT, AGENT);
-        if !body.is_empty() {
-            request = request.header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
-        }
+        let request = self.http.request(method.clone(), format!("{root}{context}{path}"));
+        let mut request = if method == Method::POST { request.form(params) } else { request.query(params) };
         if let Some(token) = token {
-            request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
+            request = request.bearer_auth(token);
         }
         self.pacer.wait(1).await;
         let exchange = async {
-            let (head, body) = self.http.request(request.body(Full::new(body.into()))?).await?.into_parts();
-            Ok((
-                head.status,
-                Limited::new(body, RESPONSE_BYTES).collect().await.map_err(anyhow::Error::from_boxed)?.to_bytes(),
-            ))
+            let response = request.send().await.map_err(reqwest::Error::without_url)?;
+            let status = response.status();
+            let body = Limited::new(reqwest::Body::from(response), RESPONSE_BYTES).collect().await;
+            Ok((status, body.map_err(anyhow::Error::from_boxed)?.to_bytes()))
         };
         reaching(&root, TIMEOUT, exchange).await
     }

@@ -2,20 +2,20 @@
 
 use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
 
+use futures_util::future::BoxFuture;
 use prost::Message;
+use roster_engine::{
+    import::ImportedService,
+    registry::{WatchScope, address},
+};
+use roster_model::{Address, Instance, Millis, ParamName, ServiceKey, SiteLink, check_param, limits};
+use roster_net::grpc::service_watch_client::ServiceWatchClient;
+use roster_wire::proto::{watch as proto, watch::watch_event::Event};
 use tonic::{Code, Request, Status, Streaming};
 
 use crate::{
-    bridge::{
-        remote::{BridgeError, RemoteServer, TIMEOUT, reaching},
-        task::{BridgeTask, STALE_MILLIS},
-    },
-    engine::{
-        import::ImportedService,
-        registry::{WatchScope, address},
-    },
-    model::{Address, Instance, Millis, ParamName, ServiceKey, SiteLink, check_param, limits},
-    proto::watch::{self as proto, service_watch_client::ServiceWatchClient, watch_event::Event},
+    remote::{BridgeError, RemoteServer, TIMEOUT, reaching},
+    task::{BridgeTask, STALE_MILLIS},
 };
 
 /// The most changes of instances per second that are taken from one site. The watch merges what has to wait.
@@ -24,15 +24,17 @@ const CHANGES_PER_SECOND: u32 = 50_000;
 const REFETCH_MILLIS: Millis = 60_000;
 
 /// Fails unless a node of the site accepts the watch.
-pub(crate) async fn verify(link: &SiteLink) -> Result<(), BridgeError> {
-    let mut result = Ok(());
-    for url in &link.remote.urls {
-        result = open(link, url, "now").await.map(drop);
-        if result.is_ok() {
-            break;
+pub fn verify(link: &SiteLink) -> BoxFuture<'_, Result<(), BridgeError>> {
+    Box::pin(async move {
+        let mut result = Ok(());
+        for url in &link.remote.urls {
+            result = open(link, url, "now").await.map(drop);
+            if result.is_ok() {
+                break;
+            }
         }
-    }
-    result
+        result
+    })
 }
 
 /// Follows a site, at one node after the other. Never completes.

@@ -5,71 +5,80 @@ use std::{collections::BTreeMap, fmt::Display, sync::Arc, time::Duration};
 use compact_str::CompactString;
 use metrics::{Counter, Gauge, counter, gauge};
 use parking_lot::Mutex;
+use roster_cluster::raft::{Consensus, GroupError};
+use roster_engine::{
+    import::{ImportRules, ImportedService, Importer},
+    registry::Views,
+};
+use roster_model::{Millis, Origin, OriginOperation, OriginSettings, Proposal, Tick, limits};
+use roster_runtime::{Runtime, connection::Connections, metrics::names};
 use serde::{Deserialize, Serialize};
 use tokio::{
     task::{coop::consume_budget, yield_now},
     time::sleep,
 };
 
-use crate::{
-    bridge::{Bridges, remote::BridgeError},
-    cluster::raft::{Consensus, GroupError},
-    engine::{
-        import::{ImportRules, ImportedService, Importer},
-        registry::Views,
-    },
-    model::{Millis, Origin, OriginOperation, OriginSettings, Proposal, Tick, limits},
-    runtime::{Runtime, connection::Connections, metrics::names},
-};
+use crate::{Bridges, remote::BridgeError};
 
 /// Pause between two checks that an origin answers.
 pub(super) const BEAT: Duration = Duration::from_secs(1);
 /// Data is stale after so much silence. A site says something every 10 s.
 pub(super) const STALE_MILLIS: Millis = 15_000;
 /// The most differences that a report names.
-pub(crate) const NAMED: usize = 100;
+pub const NAMED: usize = 100;
 /// Steps of one confirmation. Each compares about 1,000 instances.
 const CONFIRM_STEPS: usize = 256;
 
 /// Whether a task brings instances into this cluster, or out of it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum Direction {
+pub enum Direction {
+    /// From the origin into Roster.
     #[default]
     Import,
+    /// From Roster into the origin.
     Export,
 }
 
 /// The state of a task. Nodes send it to each other as MessagePack.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct BridgeReport {
-    pub(crate) origin: CompactString,
-    pub(crate) direction: Direction,
+pub struct BridgeReport {
+    /// The name of the origin.
+    pub origin: CompactString,
+    /// Whether this bridge imports or exports.
+    pub direction: Direction,
     /// Whether this connection has seen everything once.
-    pub(crate) is_complete: bool,
-    pub(crate) is_stale: bool,
+    pub is_complete: bool,
+    /// Whether the origin has been silent for so long that its instances may be outdated.
+    pub is_stale: bool,
     /// Time since the origin was last heard.
-    pub(crate) age: Millis,
+    pub age: Millis,
     /// How long the last change took from its announcement into the registry.
-    pub(crate) delay: Option<Millis>,
-    pub(crate) error: Option<String>,
+    pub delay: Option<Millis>,
+    /// Why the bridge does not work at the moment.
+    pub error: Option<String>,
     /// Services and configs that are read, and all that are known.
-    pub(crate) progress: (usize, usize),
+    pub progress: (usize, usize),
     /// Those of them whose copy fails again and again.
-    pub(crate) failing: usize,
-    pub(crate) services: usize,
-    pub(crate) imported: usize,
-    pub(crate) held: usize,
-    pub(crate) exported: usize,
+    pub failing: usize,
+    /// The number of imported services.
+    pub services: usize,
+    /// The number of imported instances.
+    pub imported: usize,
+    /// The number of instances that stay for a while, although the origin does not list them.
+    pub held: usize,
+    /// The number of Roster's instances that are registered in the origin.
+    pub exported: usize,
     /// The first [`NAMED`] of them.
-    pub(crate) differences: Vec<String>,
-    pub(crate) difference_count: usize,
+    pub differences: Vec<String>,
+    /// The number of all differences, including those that are not named.
+    pub difference_count: usize,
     /// The id that Nacos gave its connection.
-    pub(crate) connection: Option<String>,
+    pub connection: Option<String>,
 }
 
 /// One direction of a bridge.
-pub(crate) struct BridgeTask {
+pub struct BridgeTask {
     /// As it was when the task began.
     pub(super) origin: Origin,
     pub(super) direction: Direction,
@@ -95,7 +104,8 @@ impl Drop for OriginGauge {
 }
 
 impl BridgeTask {
-    pub(crate) fn new(bridges: &Bridges, origin: Origin, direction: Direction) -> Self {
+    /// Creates the state of a bridge that has not contacted its origin yet.
+    pub fn new(bridges: &Bridges, origin: Origin, direction: Direction) -> Self {
         let (hold, linger, budget) = match &origin.settings {
             Some(OriginSettings::Nacos(migration)) => (migration.hold, 0, limits::IMPORTS),
             Some(OriginSettings::Site(link)) => (link.hold, 0, link.budget),

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use hyper::Method;
+use reqwest::Method;
 use tokio::time::{interval, sleep};
 use tokio_util::sync::CancellationToken;
 

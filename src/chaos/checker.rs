@@ -22,10 +22,12 @@ use super::{
     push_checker::CheckedSubscriber,
     workload::ExpectedLists,
 };
-use crate::chaos::client::{ListedInstance, ListedService};
+use crate::client::{ListedInstance, ListedService};
 
 /// Longest wait until all nodes agree: the lease of lost connections, and half as much again.
 const BOUND: Duration = Duration::from_secs(60);
+/// The log targets of Raft. The last one is that of earlier releases, which `--previous` runs.
+const RAFT_TARGETS: [&str; 3] = ["openraft", "roster_cluster::raft", "roster::cluster::raft"];
 const LOOK: Duration = Duration::from_millis(250);
 
 /// Whether a promise was kept.
@@ -157,7 +159,7 @@ pub(crate) fn logs(nodes: &ChaosCluster, journal: &RunJournal) {
 fn is_alarming(line: &str, disk_broke: bool) -> bool {
     let said: Value = serde_json::from_str(line).unwrap_or_default();
     let from = said["target"].as_str().unwrap_or_default();
-    let expected = disk_broke && (from.starts_with("openraft") || from.starts_with("roster::cluster::raft"));
+    let expected = disk_broke && RAFT_TARGETS.iter().any(|target| from.starts_with(target));
     line.contains("panicked at") || (said["level"] == "ERROR" && !expected)
 }
 

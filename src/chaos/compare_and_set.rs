@@ -9,8 +9,9 @@ use std::{
 };
 
 use anyhow::Result;
-use hyper::Method;
 use parking_lot::Mutex;
+use reqwest::Method;
+use roster_model::md5_of;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -19,7 +20,6 @@ use super::{
     persistent::{NAMES, PersistentWorkload, patiently},
     random::SeededRng,
 };
-use crate::model::md5_of;
 
 const PAUSE: Duration = Duration::from_millis(40);
 

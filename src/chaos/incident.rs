@@ -116,7 +116,7 @@ pub(crate) fn schedule(window: &[&InjectedFault]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::chaos::fault::{FaultKind, TargetedFault};
+    use crate::fault::{FaultKind, TargetedFault};
 
     fn incidents(violations: impl IntoIterator<Item = (Promise, f64)>) -> Vec<Incident> {
         let mut all = Vec::new();

@@ -20,9 +20,12 @@ use todc_utils::{
 
 /// An operation on a register. A read contains its answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum RegisterOperation {
+pub enum RegisterOperation {
+    /// Writes this value.
     Put(u64),
+    /// Removes the value.
     Delete,
+    /// A read that returned this value, or found none.
     Read(Option<u64>),
 }
 
@@ -50,7 +53,7 @@ impl Specification for RegisterModel {
 type RegisterHistory = Vec<(usize, Action<RegisterOperation>)>;
 
 /// The calls and answers of all registers, in the order in which they happened.
-pub(crate) struct Histories<K> {
+pub struct Histories<K> {
     actions: Mutex<BTreeMap<K, RegisterHistory>>,
     callers: AtomicUsize,
 }
@@ -63,22 +66,22 @@ impl<K> Default for Histories<K> {
 
 impl<K: Copy + Ord> Histories<K> {
     /// A new caller. A caller whose call gets no answer cannot make another one, so take a new one then.
-    pub(crate) fn caller(&self) -> usize {
+    pub fn caller(&self) -> usize {
         self.callers.fetch_add(1, Relaxed)
     }
 
     /// Records that a caller makes a call.
-    pub(crate) fn called(&self, key: K, caller: usize, operation: RegisterOperation) {
+    pub fn called(&self, key: K, caller: usize, operation: RegisterOperation) {
         self.actions.lock().entry(key).or_default().push((caller, Action::Call(operation)));
     }
 
     /// Records the answer to the last call of a caller.
-    pub(crate) fn answered(&self, key: K, caller: usize, operation: RegisterOperation) {
+    pub fn answered(&self, key: K, caller: usize, operation: RegisterOperation) {
         self.actions.lock().entry(key).or_default().push((caller, Action::Response(operation)));
     }
 
     /// Removes the last call of a caller. To be used when it certainly had no effect.
-    pub(crate) fn take_back(&self, key: K, caller: usize) {
+    pub fn take_back(&self, key: K, caller: usize) {
         let mut all = self.actions.lock();
         let actions = all.entry(key).or_default();
         let call = actions.iter().rposition(|(known, _)| *known == caller).expect("the caller made a call");
@@ -91,7 +94,7 @@ impl<K: Copy + Ord> Histories<K> {
     }
 
     /// Returns the number of operations of each register, and the registers whose history is not linearizable. May take long.
-    pub(crate) fn check(&self) -> (BTreeMap<K, usize>, Vec<(K, String)>) {
+    pub fn check(&self) -> (BTreeMap<K, usize>, Vec<(K, String)>) {
         let all = self.actions.lock().clone();
         let counts = all.iter().map(|(key, actions)| (*key, actions.len() / 2)).collect();
         let broken = all.into_iter().filter(|(_, actions)| !is_linearizable(actions));

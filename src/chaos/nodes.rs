@@ -3,23 +3,23 @@
 //! They stop when this process ends.
 
 use std::{
-    fs::File,
     net::{Ipv4Addr, SocketAddr},
-    path::{Path, PathBuf},
-    process::{Child, Command, ExitStatus, Stdio},
+    path::PathBuf,
+    process::{Command, ExitStatus},
     sync::Arc,
     time::Duration,
 };
 
 use anyhow::{Context, Result, bail, ensure};
-use hyper::Method;
 use parking_lot::Mutex;
+use reqwest::Method;
+use roster_model::PEER_OFFSET;
+use roster_process::{ChildProcess, NodeLauncher, free_ports, this_program};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, waitid};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{ChildProcess, free_ports, http_client::HttpClient, platform::Platform, proxy::ProxyLinks, shim::Shim};
-use crate::server::settings::PEER_OFFSET;
+use super::{http_client::HttpClient, platform::Platform, proxy::ProxyLinks, shim::Shim};
 
 /// Longest wait for a node to be ready. Nodes may wait 30 s for the data of other nodes.
 pub(crate) const READY: Duration = Duration::from_secs(60);
@@ -48,7 +48,7 @@ pub(crate) struct ChaosNode {
     pub advertised: String,
     pub log: PathBuf,
     pub data: PathBuf,
-    arguments: Vec<String>,
+    port: u16,
     pub shim: Option<Shim>,
     /// For its next start.
     pub release: Mutex<Release>,
@@ -60,6 +60,8 @@ pub(crate) struct ChaosCluster {
     pub all: Vec<ChaosNode>,
     pub links: Arc<ProxyLinks>,
     pub http: HttpClient,
+    /// The advertised addresses of all nodes, separated by commas.
+    peers: String,
     previous: Option<PathBuf>,
     /// The newest cluster version of the release that the nodes started with.
     first_version: u64,
@@ -81,7 +83,6 @@ impl ChaosCluster {
                 links.serve(number, real.port(), real).await.context("cannot listen for connections between nodes")?;
             }
             let data = platform.dir.join(format!("node{}", number + 1));
-            let arguments = ["--port", &port.to_string(), "--peers", &peers, "--advertise", &known(number)];
             all.push(ChaosNode {
                 number,
                 main: format!("127.0.0.1:{port}"),
@@ -90,14 +91,14 @@ impl ChaosCluster {
                 shim: library
                     .map(|library| Shim::new(library, data.with_extension("page"), data.join("raft")))
                     .transpose()?,
-                arguments: arguments.map(str::to_owned).to_vec(),
+                port,
                 data,
                 release: Mutex::new(if platform.previous.is_some() { Release::Previous } else { Release::This }),
                 child: Mutex::default(),
             });
         }
         let mut nodes =
-            Self { all, links, http: HttpClient::new()?, previous: platform.previous.clone(), first_version: 0 };
+            Self { all, links, peers, http: HttpClient::new()?, previous: platform.previous.clone(), first_version: 0 };
         for number in 0..count {
             nodes.launch(number)?;
         }
@@ -115,11 +116,18 @@ impl ChaosCluster {
         let release = *node.release.lock();
         let program = match (release, &self.previous) {
             (Release::Previous, Some(previous)) => previous.clone(),
-            _ => std::env::current_exe().context("cannot find the file of this program")?,
+            _ => this_program()?,
         };
-        let child = node.spawn(&program, if release == Release::ThisHeldBack { self.first_version } else { 0 });
-        let child = child.with_context(|| format!("cannot start {} as node {}", program.display(), number + 1))?;
-        *node.child.lock() = Some(ChildProcess(child));
+        let max_version = if release == Release::ThisHeldBack { self.first_version } else { 0 };
+        let mut launcher = NodeLauncher::new(Command::new(program), node.port, &node.data)
+            .member_of(&self.peers, &node.advertised)
+            .log_to(&node.log)?;
+        launcher.command.args(["--context-path", "/nacos", "--log-format", "json"]);
+        launcher.command.args(["--max-cluster-version", &max_version.to_string()]);
+        if let Some(shim) = &node.shim {
+            shim.preload_into(&mut launcher.command);
+        }
+        *node.child.lock() = Some(launcher.start()?);
         Ok(())
     }
 
@@ -183,19 +191,6 @@ impl ChaosCluster {
 }
 
 impl ChaosNode {
-    fn spawn(&self, program: &Path, max_version: u64) -> Result<Child> {
-        let log = File::options().create(true).append(true).open(&self.log)?;
-        let mut command = Command::new(program);
-        command.args(["server", "--exit-with-parent", "--host", "127.0.0.1", "--context-path", "/nacos"]);
-        command.args(["--max-cluster-version", &max_version.to_string(), "--log-format", "json", "--data"]);
-        command.arg(&self.data).args(&self.arguments);
-        if let Some(shim) = &self.shim {
-            shim.preload_into(&mut command);
-        }
-        // A node with --exit-with-parent stops when its standard input closes, so when this process ends.
-        Ok(command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(log).spawn()?)
-    }
-
     pub(crate) fn pid(&self) -> Option<u32> {
         self.child.lock().as_ref().map(|child| child.0.id())
     }

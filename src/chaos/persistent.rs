@@ -17,18 +17,16 @@ use std::{
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
-use hyper::Method;
+use reqwest::Method;
+use roster_net::is_refused;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::{compare_and_set::Appends, http_client::HttpClient, journal::RunJournal};
 use crate::{
-    chaos::{
-        client::ListedService,
-        linearizability::{Histories, RegisterOperation},
-        random::SeededRng,
-    },
-    cluster::peer::is_refused,
+    client::ListedService,
+    linearizability::{Histories, RegisterOperation},
+    random::SeededRng,
 };
 
 /// Number of instances in one service. With many instances, each has few calls with an unknown outcome. Each such call doubles

@@ -11,11 +11,11 @@ use std::{
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::ValueEnum;
+use roster_process::ProcessStats;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::{
     fault::{FaultGroup, FaultKind, name},
-    process_stats::ProcessStats,
     proxy::ProxyLinks,
     shim::{self, Shim, ShimFault},
 };

@@ -6,8 +6,9 @@ use std::{
     time::Duration,
 };
 
+use roster_process::terminal::say;
+
 use super::journal::RunSample;
-use crate::runtime::terminal::say;
 
 const WIDTH: usize = 30;
 /// Moves to the start of the line and erases it.

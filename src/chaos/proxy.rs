@@ -15,6 +15,7 @@ use std::{
 };
 
 use prost::Message as _;
+use roster_wire::proto::peer::{Handshake, Hello, handshake::Step};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream, tcp},
@@ -23,10 +24,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::{
-    chaos::random::SeededRng,
-    proto::peer::{Handshake, Hello, handshake::Step},
-};
+use crate::random::SeededRng;
 
 const CHUNK: usize = 16 * 1024;
 /// How long data is delayed if it is "lost" and must be sent again.
@@ -80,12 +78,12 @@ impl ProxyLinks {
     }
 
     /// The number of chunks that arrived on these links while they had a fault.
-    pub fn held(&self, ways: &[(usize, usize)]) -> u64 {
+    pub(crate) fn held(&self, ways: &[(usize, usize)]) -> u64 {
         ways.iter().map(|(from, to)| self.lines[*from][*to].held.load(Relaxed)).sum()
     }
 
     /// All links.
-    pub fn all(&self) -> Vec<(usize, usize)> {
+    pub(crate) fn all(&self) -> Vec<(usize, usize)> {
         let nodes = 0..self.lines.len();
         nodes.clone().flat_map(|from| nodes.clone().map(move |to| (from, to))).filter(|(from, to)| from != to).collect()
     }

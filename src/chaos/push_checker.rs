@@ -15,7 +15,7 @@ use super::{
     incident::Sighting,
     journal::{Promise, RunJournal},
 };
-use crate::chaos::client::{ListedInstance, ListedService, PushCallback};
+use crate::client::{ListedInstance, ListedService, PushCallback};
 
 /// Service, IP address and port of an instance.
 pub(crate) type ServiceAndAddress = (CompactString, CompactString, u16);

@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, fs, path::Path, process::ExitCode};
 use anyhow::{Context, Result};
 use clap::ValueEnum;
 use comfy_table::{Table, presets};
+use roster_process::terminal::print;
 use serde::Serialize;
 
 use super::{
@@ -14,7 +15,6 @@ use super::{
     journal::{InjectedFault, RunSample},
     timeline,
 };
-use crate::runtime::terminal::print;
 
 #[derive(Serialize)]
 pub(crate) struct ChaosReport {

@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use roster_process::ProcessStats;
 use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
@@ -16,7 +17,6 @@ use super::{
     persistent::PersistentWorkload,
     push_checker::{CheckedSubscriber, SharedChecks},
 };
-use crate::chaos::process_stats::ProcessStats;
 
 const EVERY: Duration = Duration::from_millis(500);
 /// The limit of a node's resident memory in bytes. Normally a node needs a tenth of it.

@@ -9,7 +9,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::push_checker::{CheckedSubscriber, ConnectionChecker};
-use crate::chaos::{
+use crate::{
     client::{CallCounters, CallError, ClientInstance, NacosClient, ServerEndpoint, ignore_pushes},
     random::SeededRng,
 };

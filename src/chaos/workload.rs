@@ -18,7 +18,7 @@ use super::{
     push_checker::{CheckedSubscriber, ServiceAndAddress, SharedChecks},
     sdk::ReconnectingClient,
 };
-use crate::chaos::{
+use crate::{
     client::{ClientInstance, ListedInstance, ServerEndpoint, message::ListedMetadata},
     random::SeededRng,
 };
@@ -64,7 +64,7 @@ impl ChaosWorkload {
             Arc::new(SharedChecks { journal: journal.clone(), steady: Mutex::default(), slowest: Mutex::default() });
         let address = |main: &String| -> Result<ServerEndpoint> {
             let (host, port) = main.rsplit_once(':').context("host:port")?;
-            let grpc = port.parse::<u16>()? + crate::server::settings::GRPC_OFFSET;
+            let grpc = port.parse::<u16>()? + roster_model::GRPC_OFFSET;
             Ok(ServerEndpoint { uri: format!("http://{host}:{grpc}"), timeout: PATIENCE, token: None })
         };
         let mains: Vec<String> = nodes.all.iter().map(|node| node.main.clone()).collect();

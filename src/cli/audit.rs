@@ -3,14 +3,12 @@
 use std::{process::ExitCode, time::Duration};
 
 use clap::Args;
+use roster_auth::audit::AuditEntry;
+use roster_model::Language;
+use roster_process::terminal::print;
 use serde::Deserialize;
 
-use crate::{
-    auth::audit::AuditEntry,
-    cli::{ApiArgs, items, moment, printable, say_missing, table},
-    model::Language,
-    runtime::terminal::print,
-};
+use crate::{ApiArgs, items, moment, printable, say_missing, table};
 
 /// Show who changed what. Asks all nodes, because each one has the changes that were requested from it.
 #[derive(Args)]

@@ -16,12 +16,12 @@ use rcgen::{
     BasicConstraints, Certificate, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose,
 };
+use roster_net::tls::NODE_NAME;
+use roster_process::terminal::print;
+use roster_runtime::durable;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime, pem::PemObject};
 
-use crate::{
-    cli::new_file::{FileAccess, NewFile},
-    runtime::{durable, terminal::print, tls::NODE_NAME},
-};
+use crate::new_file::{FileAccess, NewFile};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// Clocks may be wrong by this much.

@@ -3,25 +3,19 @@
 use std::{path::Path, time::Duration};
 
 use anyhow::{Context, anyhow};
-use base64::{Engine, prelude::BASE64_STANDARD};
-use http_body_util::{BodyExt, Full};
-use hyper::{
-    Method, Request, StatusCode,
-    body::Bytes,
-    header::{AUTHORIZATION, CONTENT_TYPE, USER_AGENT},
+use bytes::Bytes;
+use reqwest::{
+    Method, RequestBuilder, StatusCode,
+    header::CONTENT_TYPE,
+    multipart::{Form, Part},
 };
+use roster_model::limits::{BATCH_TIMEOUT, OPERATION_REQUEST_TIMEOUT};
 use serde_json::Value;
 
 use crate::{
-    api::http,
-    auth::COMMAND_LINE_AGENT,
-    bridge::remote::form,
-    cli::{
-        ApiArgs,
-        new_file::{FileAccess, NewFile},
-        node_address::NodeAddress,
-    },
-    server::settings::login_of_commands,
+    ApiArgs,
+    new_file::{FileAccess, NewFile},
+    node_address::NodeAddress,
 };
 
 /// Timeout for reads.
@@ -29,7 +23,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for changes. It is longer than the default `http_timeout` of a node, so the node's own error arrives first.
 const CHANGING: Duration = Duration::from_secs(35);
 /// Timeout for changes of the cluster and for backups. It is longer than the node's own timeout for them.
-pub(super) const OPERATION: Duration = http::OPERATION.saturating_add(Duration::from_secs(5));
+pub(super) const OPERATION: Duration = OPERATION_REQUEST_TIMEOUT.saturating_add(Duration::from_secs(5));
 /// Timeout for health probes.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -58,11 +52,12 @@ impl ApiArgs {
         query: &[(&str, &str)],
         body: Option<&Value>,
     ) -> anyhow::Result<Value> {
-        let (server, query) = (&self.server, form(query));
-        let uri = server.url(&format!("/roster/v1{path}?{query}"));
-        let body = Full::new(Bytes::from(body.map(Value::to_string).unwrap_or_default()));
-        let request =
-            Request::builder().method(method).uri(&uri).header(CONTENT_TYPE, "application/json").body(body)?;
+        let server = &self.server;
+        let request = server
+            .request(method, &format!("/roster/v1{path}"))?
+            .query(query)
+            .header(CONTENT_TYPE, "application/json")
+            .body(body.map(Value::to_string).unwrap_or_default());
         let (status, body) = exchange(timeout, server, request).await?;
         if status.is_success() {
             return serde_json::from_slice(&body).with_context(|| format!("the answer of {server} is not JSON"));
@@ -88,20 +83,19 @@ pub(super) async fn call_nacos(
     path: &str,
     params: &[(&str, &str)],
 ) -> anyhow::Result<Value> {
-    let uri = server.url(path);
     // The form and not the path, because paths are often logged.
-    let request = Request::builder().method(method).uri(uri).header(CONTENT_TYPE, "application/x-www-form-urlencoded");
-    nacos_data(exchange(CHANGING, server, request.body(Full::new(form(params).into()))?).await?)
+    nacos_data(exchange(CHANGING, server, server.request(method, path)?.form(params)).await?)
 }
 
 /// Sends a file to `path` of the v3 API of Nacos. Returns its data.
-pub(super) async fn upload(server: &NodeAddress, path: &str, file: &[u8]) -> anyhow::Result<Value> {
-    let boundary = uuid::Uuid::new_v4();
-    let head = format!("--{boundary}\r\nContent-Disposition: form-data; name=\"file\"; filename=\"file\"\r\n\r\n");
-    let body = [head.as_bytes(), file, format!("\r\n--{boundary}--\r\n").as_bytes()].concat();
-    let request =
-        Request::post(server.url(path)).header(CONTENT_TYPE, format!("multipart/form-data; boundary={boundary}"));
-    nacos_data(exchange(http::BATCH_TIMEOUT, server, request.body(Full::new(body.into()))?).await?)
+pub(super) async fn upload(
+    server: &NodeAddress,
+    path: &str,
+    query: &[(&str, &str)],
+    file: &[u8],
+) -> anyhow::Result<Value> {
+    let form = Form::new().part("file", Part::bytes(file.to_vec()).file_name("file"));
+    nacos_data(exchange(BATCH_TIMEOUT, server, server.request(Method::POST, path)?.query(query).multipart(form)).await?)
 }
 
 /// The data in a response of the v3 API of Nacos. Some of its errors have the status 200.
@@ -121,25 +115,27 @@ fn refused(status: StatusCode, body: &[u8]) -> anyhow::Error {
 
 /// Downloads `path` of the node at `server` to a new file and returns its length in bytes. If the download fails, no file is
 /// left.
-pub(super) async fn download(server: &NodeAddress, path: &str, file: &Path) -> anyhow::Result<u64> {
+pub(super) async fn download(
+    server: &NodeAddress,
+    path: &str,
+    query: &[(&str, &str)],
+    file: &Path,
+) -> anyhow::Result<u64> {
     let mut out = NewFile::create(file, FileAccess::Owner)?;
-    let mut request = Request::get(server.url(path)).body(Full::<Bytes>::default())?;
-    add_login(&mut request)?;
-    let client = server.client()?;
-    let response = tokio::time::timeout(OPERATION, client.request(request)).await;
+    let response = tokio::time::timeout(OPERATION, server.request(Method::GET, path)?.query(query).send()).await;
     let response = response.with_context(|| format!("the node at {server} did not answer within {OPERATION:?}"))?;
-    let response = response.with_context(|| format!("cannot reach a node at {server}"))?;
+    let mut response =
+        response.map_err(reqwest::Error::without_url).with_context(|| format!("cannot reach a node at {server}"))?;
     let status = response.status();
-    let mut body = response.into_body();
     if !status.is_success() {
-        return Err(refused(status, &body.collect().await?.to_bytes()));
+        return Err(refused(status, &response.bytes().await?));
     }
     let mut length = 0;
-    while let Some(frame) = tokio::time::timeout(TIMEOUT, body.frame()).await.context("the node stopped sending")? {
-        if let Ok(bytes) = frame.context("the node stopped sending")?.into_data() {
-            length += bytes.len() as u64;
-            out.write(&bytes).await?;
-        }
+    loop {
+        let chunk = tokio::time::timeout(TIMEOUT, response.chunk()).await.context("the node stopped sending")?;
+        let Some(bytes) = chunk.context("the node stopped sending")? else { break };
+        length += bytes.len() as u64;
+        out.write(&bytes).await?;
     }
     out.finish().await?;
     Ok(length)
@@ -148,34 +144,24 @@ pub(super) async fn download(server: &NodeAddress, path: &str, file: &Path) -> a
 /// Asks the node at `server` for a health probe: `liveness` or `readiness`.
 pub(super) async fn probe(server: &NodeAddress, probe: &str) -> anyhow::Result<bool> {
     // Nodes serve this path without a context path too, so the command need not know the context path.
-    let request = Request::get(server.url(&format!("/v2/console/health/{probe}"))).body(Full::default())?;
+    let request = server.request(Method::GET, &format!("/v2/console/health/{probe}"))?;
     let (status, body) = exchange(PROBE_TIMEOUT, server, request).await?;
     if status.is_client_error() { Err(refused(status, &body)) } else { Ok(status.is_success()) }
-}
-
-/// Adds the name of this program, and the user and the password from the environment. Other users of the machine could see them in a flag.
-fn add_login(request: &mut Request<Full<Bytes>>) -> anyhow::Result<()> {
-    request.headers_mut().insert(USER_AGENT, COMMAND_LINE_AGENT.parse()?);
-    if let Some((user, password)) = login_of_commands() {
-        let value = format!("Basic {}", BASE64_STANDARD.encode(format!("{user}:{password}")));
-        request.headers_mut().insert(AUTHORIZATION, value.parse()?);
-    }
-    Ok(())
 }
 
 async fn exchange(
     timeout: Duration,
     server: &NodeAddress,
-    mut request: Request<Full<Bytes>>,
+    request: RequestBuilder,
 ) -> anyhow::Result<(StatusCode, Bytes)> {
-    add_login(&mut request)?;
+    let (client, request) = request.build_split();
+    let request = request.with_context(|| format!("{server} is not the address of a node; write HOST:PORT"))?;
     let unknown =
         if request.method() == Method::GET { "" } else { "; the change may still happen, check before you repeat it" };
-    let client = server.client()?;
     let exchange = async {
-        let response = client.request(request).await?;
+        let response = client.execute(request).await.map_err(reqwest::Error::without_url)?;
         let status = response.status();
-        anyhow::Ok((status, response.into_body().collect().await?.to_bytes()))
+        anyhow::Ok((status, response.bytes().await?))
     };
     tokio::time::timeout(timeout, exchange)
         .await

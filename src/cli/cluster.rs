@@ -5,19 +5,17 @@ use std::{path::PathBuf, process::ExitCode, time::Duration};
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
 use compact_str::ToCompactString;
-use hyper::Method;
+use reqwest::Method;
+use roster_cluster::raft;
+use roster_model::HostPort;
+use roster_process::terminal::print;
 use serde_json::{Value, json};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::{
-    cli::{
-        ApiArgs,
-        client::{OPERATION, download},
-        items, table,
-    },
-    cluster::raft,
-    model::HostPort,
-    runtime::terminal::print,
+    ApiArgs,
+    client::{OPERATION, download},
+    items, table,
 };
 
 #[derive(Subcommand)]
@@ -129,7 +127,7 @@ pub(super) async fn run(command: ClusterCommand) -> anyhow::Result<ExitCode> {
         ClusterCommand::Backup { file, target } => {
             let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
             let bytes = tokio::select! {
-                bytes = download(&target.server, "/roster/v1/cluster/backup", &file) => bytes?,
+                bytes = download(&target.server, "/roster/v1/cluster/backup", &[], &file) => bytes?,
                 // The unfinished file is removed.
                 _ = interrupt.recv() => bail!("interrupted; there is no backup"),
                 _ = terminate.recv() => bail!("interrupted; there is no backup"),

@@ -3,12 +3,10 @@
 use std::{process::ExitCode, time::Duration};
 
 use clap::Args;
-use hyper::Method;
+use reqwest::Method;
+use roster_process::terminal::print;
 
-use crate::{
-    cli::{ApiArgs, items, text, texts},
-    runtime::terminal::print,
-};
+use crate::{ApiArgs, items, text, texts};
 
 /// Timeout. It is longer than nodes with different lists get to agree.
 const TIMEOUT: Duration = Duration::from_secs(30);

@@ -3,14 +3,12 @@
 use std::{process::ExitCode, time::Duration};
 
 use clap::Args;
-use hyper::Method;
+use reqwest::Method;
+use roster_model::HostPort;
+use roster_process::terminal::print;
 use serde_json::{Value, json};
 
-use crate::{
-    cli::{ApiArgs, ServiceGroup, items, table, text, texts},
-    model::HostPort,
-    runtime::terminal::print,
-};
+use crate::{ApiArgs, ServiceGroup, items, table, text, texts};
 
 /// How much longer than its timeout and its grace period a drain may take: the change itself needs a majority of the nodes.
 const MORE: Duration = Duration::from_secs(20);

@@ -4,13 +4,11 @@ use std::{net::IpAddr, process::ExitCode, time::Duration};
 
 use anyhow::bail;
 use clap::Args;
+use roster_model::HostPort;
+use roster_process::terminal::print;
 use serde_json::Value;
 
-use crate::{
-    cli::{ApiArgs, ServiceGroup, address, items, printable, say_missing, text},
-    model::HostPort,
-    runtime::terminal::print,
-};
+use crate::{ApiArgs, ServiceGroup, address, items, printable, say_missing, text};
 
 /// Tell why an instance is missing or unhealthy, since when, and what happened to it before. Asks all nodes.
 #[derive(Args)]

@@ -9,7 +9,7 @@ use anyhow::bail;
 use clap::Args;
 use serde_json::json;
 
-use crate::cli::{ApiArgs, client};
+use crate::{ApiArgs, client};
 
 /// Pause between two requests.
 const PAUSE: Duration = Duration::from_millis(200);

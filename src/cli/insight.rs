@@ -2,12 +2,10 @@
 
 use std::process::ExitCode;
 
+use roster_model::{DEFAULT_GROUP, DEFAULT_NAMESPACE};
 use serde_json::Value;
 
-use crate::{
-    cli::{ApiArgs, ServiceGroup, items, say_missing, table, text},
-    model::{DEFAULT_GROUP, DEFAULT_NAMESPACE},
-};
+use crate::{ApiArgs, ServiceGroup, items, say_missing, table, text};
 
 /// A service in a JSON answer. Its group and its namespace are named if they are not the defaults.
 fn service_name(service: &Value) -> String {

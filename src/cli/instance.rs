@@ -3,12 +3,10 @@
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
+use roster_model::{HostPort, numeric_order};
 use serde_json::{Map, Value, json};
 
-use crate::{
-    cli::{ApiArgs, ServiceGroup, address, drain, items, moment, printable, service, table, text},
-    model::{HostPort, numeric_order},
-};
+use crate::{ApiArgs, ServiceGroup, address, drain, items, moment, printable, service, table, text};
 
 #[derive(Subcommand)]
 pub(super) enum InstanceCommand {
@@ -78,7 +76,7 @@ pub(super) struct RegisterArgs {
     #[command(flatten)]
     address: InstanceArgs,
     /// Cluster of the instance.
-    #[arg(long, default_value = crate::model::DEFAULT_CLUSTER)]
+    #[arg(long, default_value = roster_model::DEFAULT_CLUSTER)]
     cluster: String,
     /// Weight of the instance: its share of the traffic, relative to the other instances.
     #[arg(long, default_value_t = 1.0)]

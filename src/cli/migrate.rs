@@ -4,20 +4,18 @@ use std::{process::ExitCode, time::Duration};
 
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
-use hyper::Method;
+use reqwest::Method;
+use roster_model::Origin;
+use roster_ops::origins::{OriginState, OriginStatus};
+use roster_process::terminal::say;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    cli::{
-        ApiArgs,
-        client::OPERATION,
-        origins::{RemoteArgs, describe, listing, millis},
-        printable, text,
-    },
-    model::Origin,
-    ops::origins::{OriginState, OriginStatus},
-    runtime::terminal::say,
+    ApiArgs,
+    client::OPERATION,
+    origins::{RemoteArgs, describe, listing, millis},
+    printable, text,
 };
 
 /// `start` stops waiting when the copy has failed for so long.

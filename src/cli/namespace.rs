@@ -3,10 +3,10 @@
 use std::process::ExitCode;
 
 use clap::Subcommand;
-use hyper::Method;
+use reqwest::Method;
 use serde_json::json;
 
-use crate::cli::{ApiArgs, client::call_nacos, items, table, text};
+use crate::{ApiArgs, client::call_nacos, items, table, text};
 
 const PATH: &str = "/v3/console/core/namespace";
 

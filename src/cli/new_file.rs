@@ -8,9 +8,8 @@ use std::{
 };
 
 use anyhow::{Context, bail};
+use roster_runtime::durable;
 use tokio::io::AsyncWriteExt;
-
-use crate::runtime::durable;
 
 /// Who may read a new file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

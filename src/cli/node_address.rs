@@ -7,15 +7,13 @@ use std::{
 
 use anyhow::Context;
 use clap::Args;
-use http_body_util::Full;
-use hyper::body::Bytes;
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::{
-    client::legacy::{Client, connect::HttpConnector},
-    rt::TokioExecutor,
+use reqwest::{Client, Method, RequestBuilder};
+use roster_auth::COMMAND_LINE_AGENT;
+use roster_net::{
+    http::client_builder,
+    tls::{self, TlsFiles},
 };
-
-use crate::runtime::{tls, tls::TlsFiles};
+use roster_process::login_of_commands;
 
 /// The node that a command talks to.
 #[derive(Args, Clone, Debug)]
@@ -55,8 +53,17 @@ impl NodeAddress {
         self.ca.as_deref()
     }
 
-    /// An HTTP client for this node.
-    pub(super) fn client(&self) -> anyhow::Result<Client<HttpsConnector<HttpConnector>, Full<Bytes>>> {
+    /// Prepares a request to a path on this node. The credentials come from the environment, because other users of the machine
+    /// could see them in a flag.
+    pub(super) fn request(&self, method: Method, path: &str) -> anyhow::Result<RequestBuilder> {
+        let request = self.client()?.request(method, self.url(path));
+        Ok(match login_of_commands() {
+            Some((user, password)) => request.basic_auth(user, Some(password)),
+            None => request,
+        })
+    }
+
+    fn client(&self) -> anyhow::Result<Client> {
         let roots = match &self.ca {
             Some(file) => tls::roots(file)?,
             None if self.server.starts_with("https://") => {
@@ -71,8 +78,7 @@ impl NodeAddress {
             }
             _ => None,
         };
-        let connector = HttpsConnectorBuilder::new().with_tls_config(tls::client(roots, own.as_ref())?);
-        Ok(Client::builder(TokioExecutor::new()).build(connector.https_or_http().enable_http1().build()))
+        Ok(client_builder(tls::client(roots, own.as_ref())?).user_agent(COMMAND_LINE_AGENT).build()?)
     }
 }
 

@@ -4,14 +4,12 @@ use std::{env, fs, path::PathBuf, process::ExitCode, time::Duration};
 
 use anyhow::Context;
 use clap::Args;
-use hyper::Method;
+use reqwest::Method;
+use roster_model::Origin;
+use roster_ops::origins::{OriginState, OriginStatus};
 use serde_json::{Value, json};
 
-use crate::{
-    cli::{ApiArgs, client::OPERATION, printable},
-    model::Origin,
-    ops::origins::{OriginState, OriginStatus},
-};
+use crate::{ApiArgs, client::OPERATION, printable};
 
 /// The servers of another registry.
 #[derive(Args)]

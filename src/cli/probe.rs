@@ -3,12 +3,10 @@
 use std::process::ExitCode;
 
 use clap::Args;
+use roster_process::terminal::print;
 use serde_json::{Map, Value, json};
 
-use crate::{
-    cli::{ApiArgs, ServiceGroup, printable},
-    runtime::terminal::print,
-};
+use crate::{ApiArgs, ServiceGroup, printable};
 
 /// Show or set how the persistent instances of a cluster are checked. Without one of --tcp, --http, --mysql and --none, the
 /// command shows the current check.
@@ -17,7 +15,7 @@ pub(super) struct CheckArgs {
     /// Name of the service, without its group.
     service: String,
     /// Cluster of the service.
-    #[arg(long, default_value = crate::model::DEFAULT_CLUSTER)]
+    #[arg(long, default_value = roster_model::DEFAULT_CLUSTER)]
     cluster: String,
     #[command(flatten)]
     kind: CheckTypeArgs,

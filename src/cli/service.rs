@@ -3,11 +3,13 @@
 use std::process::ExitCode;
 
 use clap::Subcommand;
+use roster_model::limits;
 use serde_json::{Value, json};
 
 use crate::{
-    cli::{ApiArgs, ServiceGroup, insight, items, probe, probe::CheckArgs, table, text},
-    model::limits,
+    ApiArgs, ServiceGroup, insight, items,
+    probe::{self, CheckArgs},
+    table, text,
 };
 
 #[derive(Subcommand)]
@@ -15,7 +17,7 @@ pub(super) enum ServiceCommand {
     /// List the services of a namespace.
     List {
         /// Namespace of the services.
-        #[arg(long, default_value = crate::model::DEFAULT_NAMESPACE)]
+        #[arg(long, default_value = roster_model::DEFAULT_NAMESPACE)]
         namespace: String,
         #[command(flatten)]
         target: ApiArgs,

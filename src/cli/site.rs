@@ -3,14 +3,12 @@
 use std::{process::ExitCode, time::Duration};
 
 use clap::Subcommand;
+use roster_model::Origin;
 use serde_json::json;
 
 use crate::{
-    cli::{
-        ApiArgs, ServiceGroup,
-        origins::{RemoteArgs, describe, millis},
-    },
-    model::Origin,
+    ApiArgs, ServiceGroup,
+    origins::{RemoteArgs, describe, millis},
 };
 
 #[derive(Subcommand)]

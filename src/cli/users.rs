@@ -3,14 +3,12 @@
 use std::{io::Read, process::ExitCode};
 
 use clap::Subcommand;
-use hyper::Method;
+use reqwest::Method;
+use roster_auth::{Authorizer, check_new_password};
+use roster_process::login_of_commands;
 use serde_json::{Value, json};
 
-use crate::{
-    auth::{Authorizer, check_new_password},
-    cli::{ApiArgs, client::call_account, items, printable, table, text},
-    server::settings::login_of_commands,
-};
+use crate::{ApiArgs, client::call_account, items, printable, table, text};
 
 #[derive(Subcommand)]
 pub(super) enum UserCommand {

@@ -4,14 +4,11 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use clap::Subcommand;
+use roster_model::{GRPC_OFFSET, HostPort};
+use roster_process::terminal::print;
 use serde_json::{Value, json};
 
-use crate::{
-    cli::{ServiceGroup, node_address::NodeAddress},
-    model::HostPort,
-    runtime::terminal::print,
-    server::settings::GRPC_OFFSET,
-};
+use crate::{ServiceGroup, node_address::NodeAddress};
 
 #[derive(Subcommand)]
 pub(super) enum XdsCommand {

@@ -12,8 +12,7 @@ use std::{
 };
 
 use bytes::Bytes;
-
-use crate::model::ServiceKey;
+use roster_model::ServiceKey;
 
 #[cfg(not(debug_assertions))]
 compile_error!("planted bugs are for debug builds only");
@@ -27,7 +26,7 @@ static TIMES: AtomicU64 = AtomicU64::new(0);
 /// A bug that can be switched on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, strum::AsRefStr)]
 #[strum(serialize_all = "kebab-case")]
-pub(crate) enum Bug {
+pub enum Bug {
     /// The leader acknowledges a write before any other member has it.
     AcknowledgeBeforeCommit,
     /// The store acknowledges data before it is durable.
@@ -42,7 +41,7 @@ pub(crate) enum Bug {
 
 impl Bug {
     /// Whether this process has the bug.
-    pub(crate) fn is_planted(self) -> bool {
+    pub fn is_planted(self) -> bool {
         *PLANTED == self.as_ref()
     }
 

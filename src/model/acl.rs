@@ -6,10 +6,12 @@ use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::model::{DEFAULT_NAMESPACE, Millis, limits};
+use crate::{DEFAULT_NAMESPACE, Millis, limits};
 
 /// The role whose users may do everything.
-pub(crate) const ADMIN_ROLE: &str = "ROLE_ADMIN";
+pub const ADMIN_ROLE: &str = "ROLE_ADMIN";
+/// Name of the first admin. Nacos has the same.
+pub const FIRST_ADMIN: &str = "nacos";
 
 /// A person or a program that can log in.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,7 +32,7 @@ impl User {
     }
 
     /// Whether a token ended with a logout. If it is so old that its logout may be forgotten, it counts as ended.
-    pub(crate) fn has_logged_out(&self, token: &TokenId) -> bool {
+    pub fn has_logged_out(&self, token: &TokenId) -> bool {
         self.logouts.contains(token) || (self.logouts.len() >= limits::LOGOUTS && self.logouts.first() > Some(token))
     }
 }
@@ -105,7 +107,7 @@ impl Action {
     }
 
     /// Whether this permission includes `needed`.
-    pub(crate) fn includes(self, needed: Self) -> bool {
+    pub fn includes(self, needed: Self) -> bool {
         self == Self::ReadWrite || self == needed
     }
 }
@@ -172,14 +174,14 @@ impl Resource {
     }
 
     /// Whether this resource contains some services or configs of a namespace. Without a namespace: of any.
-    pub(crate) fn touches(&self, kind: ResourceKind, namespace: Option<&str>) -> bool {
+    pub fn touches(&self, kind: ResourceKind, namespace: Option<&str>) -> bool {
         let (own_namespace, _, own) = self.parts();
         let own_namespace = if own_namespace.is_empty() { DEFAULT_NAMESPACE } else { own_namespace };
         (own == "*" || own.starts_with(kind.prefix())) && namespace.is_none_or(|id| matches_pattern(own_namespace, id))
     }
 
     /// The namespace that it names. None if that is a pattern.
-    pub(crate) fn namespace(&self) -> Option<&str> {
+    pub fn namespace(&self) -> Option<&str> {
         Some(self.parts().0).filter(|id| !id.is_empty() && !id.contains('*'))
     }
 
@@ -195,7 +197,7 @@ impl Resource {
 }
 
 /// Whether a whole text matches a pattern, in which `*` stands for any text.
-pub(crate) fn matches_pattern(pattern: &str, text: &str) -> bool {
+pub fn matches_pattern(pattern: &str, text: &str) -> bool {
     let Some((start, rest)) = pattern.split_once('*') else { return pattern == text };
     let Some(mut left) = text.strip_prefix(start) else { return false };
     let (middle, end) = rest.rsplit_once('*').unwrap_or(("", rest));
@@ -263,7 +265,7 @@ pub enum AccessOperation {
 
 impl AccessOperation {
     /// The user or the role that it changes, for people.
-    pub(crate) fn subject(&self) -> Option<String> {
+    pub fn subject(&self) -> Option<String> {
         Some(match self {
             Self::CreateUser(user) | Self::CreateFirstAdmin(user) | Self::SetPassword(user) => {
                 format!("user {}", user.name)
@@ -281,7 +283,7 @@ impl AccessOperation {
 }
 
 /// Checks the name of a new user or role. The error is for people.
-pub(crate) fn check_account_name(what: &str, name: &str) -> Result<(), String> {
+pub fn check_account_name(what: &str, name: &str) -> Result<(), String> {
     // HTTP Basic separates the name from the password with a colon.
     let most = super::limits::ACCOUNT_NAME;
     let is_legal = !name.trim().is_empty() && name.len() <= most && !name.contains([':', '\n']);

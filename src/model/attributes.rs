@@ -2,7 +2,7 @@
 
 use compact_str::CompactString;
 
-use crate::model::limits;
+use crate::limits;
 
 /// How a client describes itself (Nacos `ClientAttributes`). Used for lists, message limits and leases, and to
 /// recognize a client after it reconnected.
@@ -32,7 +32,7 @@ impl Attributes {
     }
 
     /// Largest gRPC message that the client accepts, in bytes. After a larger one SDKs reconnect again and again.
-    pub(crate) fn message_limit(&self) -> usize {
+    pub fn message_limit(&self) -> usize {
         let reads_more = ["Nacos-Java-Client", "Nacos-Go-Client"].iter().any(|sdk| self.agent.starts_with(sdk));
         if reads_more { limits::LARGE_CLIENT_MESSAGE_BYTES } else { limits::CLIENT_MESSAGE_BYTES }
     }

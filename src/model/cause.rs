@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 
-use crate::model::{Millis, NodeId};
+use crate::{Millis, NodeId};
 
 /// Why a connection was closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -90,12 +90,12 @@ pub enum Cause {
 
 impl Cause {
     /// The cause of a write of this client.
-    pub(crate) fn of_write(client: &super::ClientId) -> Self {
+    pub fn of_write(client: &super::ClientId) -> Self {
         client.origin().map_or(Self::Client, |origin| Self::Origin(Box::new(origin.into())))
     }
 
     /// Whether another node or all nodes decided it. Then this node has nothing to tell the others.
-    pub(crate) fn is_replicated(&self) -> bool {
+    pub fn is_replicated(&self) -> bool {
         match self {
             Cause::Client | Cause::Request(_) | Cause::Closed(_) | Cause::Heard | Cause::Silence(_) => false,
             Cause::Instead | Cause::Origin(_) => false,
@@ -109,7 +109,7 @@ impl Cause {
     }
 
     /// Who asked for it over HTTP, if that is known.
-    pub fn requester(&self) -> Option<&Requester> {
+    pub(crate) fn requester(&self) -> Option<&Requester> {
         match self.origin().0 {
             Cause::Request(by) | Cause::Committed(Some(by)) => Some(by),
             _ => None,

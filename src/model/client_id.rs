@@ -7,7 +7,7 @@ use std::{
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::model::{Address, Origin};
+use crate::{Address, Origin};
 
 /// `<millis>_<ip>_<port>` for a gRPC connection, `<ip>:<port>#true` for a client over HTTP (Nacos `IpPortBasedClient`), and
 /// `<ip>:<port>#false` for the publisher of a persistent instance. Consoles parse these forms. An imported instance has the publisher
@@ -49,7 +49,7 @@ impl ClientId {
     }
 
     /// Whether it publishes a persistent instance.
-    pub(crate) fn is_persistent(&self) -> bool {
+    pub fn is_persistent(&self) -> bool {
         self.0.ends_with("#false")
     }
 
@@ -59,18 +59,18 @@ impl ClientId {
     }
 
     /// The client that gets UDP pushes at `address`.
-    pub(crate) fn reached_at(address: SocketAddr) -> Self {
+    pub fn reached_at(address: SocketAddr) -> Self {
         Self::address(&address.ip().to_string(), address.port())
     }
 
     /// Where the client gets UDP pushes. None for a connection, and for an instance with a host name.
-    pub(crate) fn udp_address(&self) -> Option<SocketAddr> {
+    pub fn udp_address(&self) -> Option<SocketAddr> {
         let (host, port) = self.is_address().then(|| self.host_port())?;
         Some(SocketAddr::new(host.parse::<IpAddr>().ok()?, port))
     }
 
     /// Host and port of the client, in all forms of the id.
-    pub(crate) fn host_port(&self) -> (&str, u16) {
+    pub fn host_port(&self) -> (&str, u16) {
         let parts = match self.0.split_once('#') {
             Some((_, address)) if self.origin().is_some() => address.rsplit_once(':'),
             Some((address, _)) => address.rsplit_once(':'),

@@ -2,7 +2,7 @@
 
 use compact_str::CompactString;
 
-use crate::model::{ParamError, limits};
+use crate::{ParamError, limits};
 
 /// Sorted cluster names. Empty for all clusters. So `b,a` and `a,b,` are equal and share one encoded list.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -18,7 +18,7 @@ impl ClusterFilter {
     }
 
     /// Refuses a list that is too long to be kept.
-    pub(crate) fn check_length(list: &str) -> Result<(), ParamError> {
+    pub fn check_length(list: &str) -> Result<(), ParamError> {
         if list.len() > limits::CLUSTERS { Err(ParamError::Length("clusters", limits::CLUSTERS)) } else { Ok(()) }
     }
 

@@ -13,7 +13,7 @@ impl ClusterVersion {
     /// That of Roster 0.1.0, and of each cluster before its first raise.
     pub const FIRST: Self = Self(1);
     /// That of Roster 0.2.0. It adds origins, and their instances in messages between nodes.
-    pub const ORIGINS: Self = Self(2);
+    pub(crate) const ORIGINS: Self = Self(2);
     /// The newest that this binary understands. `docs/compatibility.md` lists them all.
     pub const NEWEST: Self = Self::ORIGINS;
 }

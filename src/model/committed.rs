@@ -7,7 +7,7 @@ use bytes::Bytes;
 use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 
-use crate::model::{
+use crate::{
     Address, ClusterMetadata, ClusterVersion, Config, ConfigKey, FormerConfig, HybridTime, Instance, Namespace, Origin,
     Override, Permission, Requester, RoleMember, ServiceKey, ServiceMetadata, Switch, TokenKeys, User,
 };
@@ -160,7 +160,7 @@ impl CommittedValue {
     }
 
     /// The same value, which shares a long content with its encoding.
-    pub(crate) fn sharing(mut self, encoded: &Bytes) -> Self {
+    pub fn sharing(mut self, encoded: &Bytes) -> Self {
         match &mut self {
             CommittedValue::Config(config) => config.content.share(encoded),
             CommittedValue::FormerConfig(former) => former.config.content.share(encoded),

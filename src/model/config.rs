@@ -6,7 +6,7 @@ use compact_str::{CompactString, format_compact};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::model::{
+use crate::{
     ConfigAttributes, ConfigContent, DEFAULT_GROUP, DEFAULT_NAMESPACE, Millis, ParamError, ParamName, check_param,
     config_content::md5_of, limits, name::or_default,
 };
@@ -40,7 +40,7 @@ impl ConfigKey {
     }
 
     /// What comes before all configs of a namespace.
-    pub(crate) fn first(namespace: &str) -> Self {
+    pub fn first(namespace: &str) -> Self {
         Self { namespace: namespace.into(), ..Self::default() }
     }
 }
@@ -77,12 +77,12 @@ impl ChangedBy {
     }
 
     /// The author, or else the user. None if there is neither.
-    pub(crate) fn name(&self) -> Option<&str> {
+    pub fn name(&self) -> Option<&str> {
         [&self.author, &self.user].into_iter().find(|name| !name.is_empty()).map(CompactString::as_str)
     }
 
     /// Refuses texts that are too long.
-    pub(crate) fn check(&self) -> Result<(), ConfigError> {
+    pub fn check(&self) -> Result<(), ConfigError> {
         ConfigError::check_length("src_user", &self.author, limits::CONFIG_WORDS)?;
         ConfigError::check_length("message", &self.message, limits::CONFIG_MESSAGE)
     }
@@ -102,12 +102,12 @@ pub enum Audience {
 
 impl Audience {
     /// The name of the gray release with addresses. A config has one at most.
-    pub(crate) const BETA: &str = "beta";
+    pub const BETA: &str = "beta";
     /// What is before the tag in the name of other gray releases.
-    pub(crate) const TAG_PREFIX: &str = "tag_";
+    pub const TAG_PREFIX: &str = "tag_";
 
     /// The audience that a request names with one of these, or with none.
-    pub(crate) fn new(addresses: &str, tag: &str) -> Result<Self, ConfigError> {
+    pub fn new(addresses: &str, tag: &str) -> Result<Self, ConfigError> {
         ConfigError::check_length("betaIps", addresses, limits::BETA_ADDRESSES)?;
         match (addresses.trim(), tag.trim()) {
             ("", "") => Ok(Self::All),
@@ -131,7 +131,7 @@ impl Audience {
     }
 
     /// Whether a client is in it.
-    pub(crate) fn includes(&self, client: &Recipient) -> bool {
+    pub fn includes(&self, client: &Recipient) -> bool {
         match self {
             Self::All => true,
             Self::Beta(addresses) => addresses.split(',').any(|address| address.trim() == client.address),
@@ -178,7 +178,7 @@ impl Config {
     }
 
     /// Refuses an empty content, and attributes that Nacos refuses.
-    pub(crate) fn check(&self) -> Result<(), ConfigError> {
+    pub fn check(&self) -> Result<(), ConfigError> {
         if self.content.is_empty() {
             return Err(ConfigError::Invalid("the content is empty".into()));
         }
@@ -220,12 +220,12 @@ pub enum Precondition {
 
 impl Precondition {
     /// The precondition of a Nacos request. An empty `casMd5` is none.
-    pub(crate) fn of_nacos(md5: &str) -> Self {
+    pub fn of_nacos(md5: &str) -> Self {
         if md5.is_empty() { Self::None } else { Self::Md5OrAbsent(md5.into()) }
     }
 
     /// Whether it holds for a config with this MD5, which is empty if there is none.
-    pub(crate) fn holds(&self, md5: &str) -> bool {
+    pub fn holds(&self, md5: &str) -> bool {
         match self {
             Self::None => true,
             Self::Md5(expected) => expected == md5,
@@ -299,7 +299,7 @@ pub enum ConfigError {
 
 impl ConfigError {
     /// The text of Nacos for [`ConfigError::Changed`].
-    pub(crate) const CHANGED_IN_NACOS: &str = "Cas publish fail, server md5 may have changed.";
+    pub const CHANGED_IN_NACOS: &str = "Cas publish fail, server md5 may have changed.";
 
     /// Refuses a text with more than `most` characters, in the words of Nacos.
     pub(super) fn check_length(name: &str, text: &str, most: usize) -> Result<(), Self> {

@@ -11,7 +11,7 @@ use flate2::{
 use md5::{Digest, Md5};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Visitor};
 
-use crate::model::{ConfigError, limits};
+use crate::{ConfigError, limits};
 
 /// The text of a config. It stays compressed in memory, in the log and on disk. A copy shares its bytes.
 ///
@@ -47,7 +47,7 @@ impl ConfigContent {
     }
 
     /// Uses the bytes at the end of an encoded value instead of its own, if they are the same. So they are in memory once.
-    pub fn share(&mut self, encoded: &Bytes) {
+    pub(crate) fn share(&mut self, encoded: &Bytes) {
         if encoded.ends_with(&self.0) {
             self.0 = encoded.slice(encoded.len() - self.0.len()..);
         }
@@ -81,7 +81,7 @@ impl<'de> Deserialize<'de> for ConfigContent {
 }
 
 /// The MD5 of a text in UTF-8, as 32 hexadecimal digits.
-pub(crate) fn md5_of(content: &str) -> CompactString {
+pub fn md5_of(content: &str) -> CompactString {
     Md5::digest(content).iter().map(|byte| format_compact!("{byte:02x}")).collect()
 }
 
@@ -101,7 +101,7 @@ pub enum ConfigFormat {
 
 impl ConfigFormat {
     /// All formats that Nacos 2.5.1 knows.
-    pub(crate) const ALL: [Self; 7] =
+    pub const ALL: [Self; 7] =
         [Self::Text, Self::Yaml, Self::Json, Self::Properties, Self::Xml, Self::Toml, Self::Html];
 
     /// The name in all APIs.
@@ -110,17 +110,17 @@ impl ConfigFormat {
     }
 
     /// The format with this name.
-    pub(crate) fn named(name: &str) -> Option<Self> {
+    pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|format| format.name().eq_ignore_ascii_case(name.trim()))
     }
 
     /// This format, unless it is text. Nacos clients publish that when they name none.
-    pub(crate) fn or(self, other: Self) -> Self {
+    pub fn or(self, other: Self) -> Self {
         if self == Self::Text { other } else { self }
     }
 
     /// The format that the extension of a file name suggests.
-    pub(crate) fn of_file(name: &str) -> Self {
+    pub fn of_file(name: &str) -> Self {
         match name.rsplit_once('.') {
             Some((_, "yml")) => Self::Yaml,
             extension => extension.and_then(|(_, extension)| Self::named(extension)).unwrap_or_default(),
@@ -158,7 +158,7 @@ pub struct ConfigAttributes {
 
 impl ConfigAttributes {
     /// Completes the attributes of a publication with those that stay from the version before it.
-    pub(crate) fn inherit(&mut self, before: Option<&Self>) {
+    pub fn inherit(&mut self, before: Option<&Self>) {
         let merge = |own: &mut Option<CompactString>, before: Option<&CompactString>| {
             *own = own.take().or_else(|| before.cloned()).filter(|text| !text.is_empty());
         };
@@ -167,7 +167,7 @@ impl ConfigAttributes {
     }
 
     /// Each of the tags.
-    pub(crate) fn each_tag(&self) -> impl Iterator<Item = &str> {
+    pub fn each_tag(&self) -> impl Iterator<Item = &str> {
         self.tags.iter().flat_map(|tags| tags.split(',')).map(str::trim).filter(|tag| !tag.is_empty())
     }
 

@@ -5,11 +5,11 @@ use std::str::FromStr;
 use thiserror::Error;
 
 /// The parameter and the header that ask for it.
-pub(crate) const CONSISTENCY: &str = "consistency";
+pub const CONSISTENCY: &str = "consistency";
 
 /// How new a read must be.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Consistency {
+pub enum Consistency {
     /// The node answers with what it has.
     #[default]
     Local,
@@ -20,7 +20,7 @@ pub(crate) enum Consistency {
 /// The text is no consistency. A typing error must not silently weaken a read.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("Param 'consistency' is illegal, it is 'strong' or absent, not '{0}'")]
-pub(crate) struct ConsistencyError(String);
+pub struct ConsistencyError(String);
 
 impl FromStr for Consistency {
     type Err = ConsistencyError;

@@ -4,13 +4,13 @@ use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::model::{AccessError, ClientId, ClusterVersion, ConfigError, ServiceKey, limits};
+use crate::{AccessError, ClientId, ClusterVersion, ConfigError, ServiceKey, limits};
 
 /// Why a change was refused. It changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 pub enum RegistryError {
     /// The client is not connected (Nacos `ClientManager.checkClientIsLegal`). All nodes never agree on a change of a connected
-    /// client, so this is never part of an [`Outcome`](crate::model::Outcome).
+    /// client, so this is never part of an [`Outcome`](crate::Outcome).
     #[serde(skip)]
     #[error("Client [{0}] connection already disconnect, can't register ephemeral instance.")]
     ClientGone(ClientId),

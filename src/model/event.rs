@@ -7,7 +7,7 @@ use std::sync::Arc;
 use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 
-use crate::model::{Address, Cause, ClientId, HybridTime, Millis, NodeId, Override, Requester, ServiceKey};
+use crate::{Address, Cause, ClientId, HybridTime, Millis, NodeId, Override, Requester, ServiceKey};
 
 /// One event.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -153,7 +153,7 @@ mod shared {
 
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-    use crate::model::ServiceKey;
+    use crate::ServiceKey;
 
     pub(super) fn serialize<S: Serializer>(service: &Option<Arc<ServiceKey>>, to: S) -> Result<S::Ok, S::Error> {
         service.as_deref().serialize(to)

@@ -4,13 +4,13 @@
 
 use xxhash_rust::xxh3::{Xxh3Default, xxh3_64};
 
-use crate::model::{Instance, ServiceKey};
+use crate::{Instance, ServiceKey};
 
 /// The hash of one instance usually has no more bytes.
 const BUFFER: usize = 320;
 
 /// A hash in the making. The parts are collected first, because XXH3 is slow if it gets a few bytes at a time.
-pub(crate) struct Fingerprint {
+pub struct Fingerprint {
     buffer: [u8; BUFFER],
     used: usize,
     /// What did not fit into the buffer. It comes before that.
@@ -26,7 +26,7 @@ impl Default for Fingerprint {
 impl Fingerprint {
     /// Adds bytes without their length.
     #[inline]
-    pub(crate) fn bytes(&mut self, bytes: &[u8]) {
+    pub fn bytes(&mut self, bytes: &[u8]) {
         let Some(room) = self.buffer.get_mut(self.used..self.used + bytes.len()) else { return self.flush(bytes) };
         room.copy_from_slice(bytes);
         self.used += bytes.len();
@@ -39,23 +39,23 @@ impl Fingerprint {
     }
 
     /// Adds a number.
-    pub(crate) fn number(&mut self, number: u64) {
+    pub fn number(&mut self, number: u64) {
         self.bytes(&number.to_le_bytes());
     }
 
     /// Adds a text.
-    pub(crate) fn text(&mut self, text: &str) {
+    pub fn text(&mut self, text: &str) {
         self.number(text.len() as u64);
         self.bytes(text.as_bytes());
     }
 
     /// Adds the name of a service.
-    pub(crate) fn service(&mut self, ServiceKey { namespace, group, name }: &ServiceKey) {
+    pub fn service(&mut self, ServiceKey { namespace, group, name }: &ServiceKey) {
         [namespace, group, name].into_iter().for_each(|part| self.text(part));
     }
 
     /// Adds an instance without its id, which follows from the rest or came with it.
-    pub(crate) fn instance(&mut self, instance: &Instance) {
+    pub fn instance(&mut self, instance: &Instance) {
         self.text(&instance.ip);
         self.number(u64::from(instance.port));
         self.text(&instance.cluster);
@@ -68,7 +68,7 @@ impl Fingerprint {
     }
 
     /// The hash of all that was added.
-    pub(crate) fn finish(&self) -> u64 {
+    pub fn finish(&self) -> u64 {
         let rest = &self.buffer[..self.used];
         let Some(mut stream) = self.stream.clone() else { return xxh3_64(rest) };
         stream.update(rest);

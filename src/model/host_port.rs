@@ -22,6 +22,8 @@ pub struct HostPortError(String);
 
 /// Nacos clients add this to the main port to get the gRPC port.
 pub const GRPC_OFFSET: u16 = 1_000;
+/// Other nodes add this to the main port to get the cluster port.
+pub const PEER_OFFSET: u16 = 1_001;
 /// The longest name in DNS.
 const HOST_BYTES: usize = 253;
 
@@ -72,7 +74,7 @@ impl Serialize for HostPort {
 }
 
 /// Sorts addresses as people expect: `10.0.0.5` before `10.0.0.10`. Host names come first, and keep their order.
-pub(crate) fn numeric_order(host: &str, port: u16) -> (Option<std::net::IpAddr>, Option<u16>) {
+pub fn numeric_order(host: &str, port: u16) -> (Option<std::net::IpAddr>, Option<u16>) {
     let ip = host.parse().ok();
     (ip, ip.map(|_| port))
 }

@@ -6,7 +6,7 @@ use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::model::{DEFAULT_CLUSTER, Metadata, Millis, ServiceKey};
+use crate::{DEFAULT_CLUSTER, Metadata, Millis, ServiceKey};
 
 const HEART_BEAT_INTERVAL: &str = "preserved.heart.beat.interval";
 const HEART_BEAT_TIMEOUT: &str = "preserved.heart.beat.timeout";
@@ -70,7 +70,7 @@ pub enum InstanceId {
 
 /// The heart beat times of an instance, from its `preserved.*` metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct HeartBeat {
+pub struct HeartBeat {
     /// How often a client that beats is to beat.
     pub interval: Millis,
     /// Silence after which it counts as unhealthy.
@@ -84,7 +84,7 @@ pub(crate) struct HeartBeat {
 
 /// Why an instance may not be registered (Nacos `NamingUtils.checkInstanceIsLegal` and the id generators).
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub(crate) enum InstanceError {
+pub enum InstanceError {
     /// The beat interval exceeds one of the time-outs.
     #[error("Instance 'heart beat interval' must less than 'heart beat timeout' and 'ip delete timeout'.")]
     HeartBeat,
@@ -96,21 +96,21 @@ pub(crate) enum InstanceError {
 /// An id generator that there is not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("The InstanceIdGenerator type is not found ")]
-pub(crate) struct IdGeneratorError;
+pub struct IdGeneratorError;
 
 impl InstanceId {
     /// An id that is to be generated when the instance is published (Nacos generator `snowflake`).
-    pub(crate) fn pending() -> Self {
+    pub fn pending() -> Self {
         Self::Given(Box::default())
     }
 
     /// Whether this is [`InstanceId::pending`].
-    pub(crate) fn is_pending(&self) -> bool {
+    pub fn is_pending(&self) -> bool {
         matches!(self, Self::Given(id) if id.is_empty())
     }
 
     /// The id of an instance that names its generator in its metadata, or none.
-    pub(crate) fn generated(metadata: &Metadata) -> Result<Self, IdGeneratorError> {
+    pub fn generated(metadata: &Metadata) -> Result<Self, IdGeneratorError> {
         match metadata.get(ID_GENERATOR) {
             None | Some("simple" | "") => Ok(Self::Derived),
             Some("snowflake") => Ok(Self::pending()),
@@ -127,12 +127,12 @@ impl Instance {
     }
 
     /// Whether clients call it: it is healthy and enabled, and has a weight.
-    pub(crate) fn is_callable(&self) -> bool {
+    pub fn is_callable(&self) -> bool {
         self.healthy && self.enabled && self.weight > 0.0
     }
 
     /// The times after which a silent instance is unhealthy and removed.
-    pub(crate) fn heart_beat(&self) -> HeartBeat {
+    pub fn heart_beat(&self) -> HeartBeat {
         HeartBeat {
             interval: self.own_beat_interval().unwrap_or(5_000),
             timeout: self.metadata.number(HEART_BEAT_TIMEOUT).unwrap_or(15_000),
@@ -145,17 +145,17 @@ impl Instance {
     }
 
     /// How often the instance says that it beats, if it does.
-    pub(crate) fn own_beat_interval(&self) -> Option<Millis> {
+    pub fn own_beat_interval(&self) -> Option<Millis> {
         self.metadata.number(HEART_BEAT_INTERVAL)
     }
 
     /// The id generator readers are told of: the one asked for, or `simple` for an instance without metadata.
-    pub(crate) fn id_generator(&self) -> Option<&str> {
+    pub fn id_generator(&self) -> Option<&str> {
         if self.metadata.is_empty() { Some("simple") } else { self.metadata.get(ID_GENERATOR) }
     }
 
     /// Checks what a single registration is checked for; batches are not, as in Nacos.
-    pub(crate) fn check_legal(&self) -> Result<(), InstanceError> {
+    pub fn check_legal(&self) -> Result<(), InstanceError> {
         let beat = self.heart_beat();
         if beat.timeout < beat.interval || beat.delete_timeout < beat.interval {
             return Err(InstanceError::HeartBeat);
@@ -168,7 +168,7 @@ impl Instance {
     }
 
     /// The id readers see, for an instance of `service`.
-    pub(crate) fn display_id<'a>(&'a self, service: &'a ServiceKey) -> impl fmt::Display + 'a {
+    pub fn display_id<'a>(&'a self, service: &'a ServiceKey) -> impl fmt::Display + 'a {
         fmt::from_fn(move |out| match &self.id {
             InstanceId::Given(id) => out.write_str(id),
             InstanceId::Derived => {
@@ -178,7 +178,7 @@ impl Instance {
     }
 
     /// About how many bytes it takes to keep this.
-    pub(crate) fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         let id = if let InstanceId::Given(id) = &self.id { id.len() } else { 0 };
         size_of::<Self>() + self.ip.len() + self.cluster.len() + id + self.metadata.kept_bytes()
     }
@@ -234,7 +234,7 @@ impl Published {
     }
 
     /// The instances, to be completed before they are published.
-    pub(crate) fn instances_mut(&mut self) -> &mut [Instance] {
+    pub fn instances_mut(&mut self) -> &mut [Instance] {
         match self {
             Published::One(instance) => std::slice::from_mut(instance),
             Published::Batch(instances) => instances,

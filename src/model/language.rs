@@ -36,15 +36,15 @@ impl Language {
 }
 
 /// Formats a text in one of the languages, with the variables in scope.
+#[macro_export]
 macro_rules! phrase {
     ($language:expr, $english:literal, $chinese:literal $(,)?) => {
         match $language {
-            $crate::model::Language::English => format!($english),
-            $crate::model::Language::Chinese => format!($chinese),
+            $crate::Language::English => format!($english),
+            $crate::Language::Chinese => format!($chinese),
         }
     };
 }
-pub(crate) use phrase;
 
 #[cfg(test)]
 mod tests {

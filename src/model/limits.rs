@@ -1,25 +1,26 @@
 //! Fixed limits, each with its reason. Limits that operators may change are settings (`server/settings/`).
 
+use std::time::Duration;
 /// Longest namespace id in UTF-16 units, as Java counts (Nacos `ParamCheckRule`).
 pub const NAMESPACE: usize = 64;
 /// Longest id of a namespace that is created over the v3 admin API, which has a rule of its own.
-pub(crate) const NAMESPACE_V3: usize = 128;
+pub const NAMESPACE_V3: usize = 128;
 /// Longest name of a namespace (Nacos `ParamCheckRule`).
 pub(crate) const NAMESPACE_NAME: usize = 256;
 /// Longest description of a namespace: the column in the database of Nacos.
-pub(crate) const NAMESPACE_DESCRIPTION: usize = 256;
+pub const NAMESPACE_DESCRIPTION: usize = 256;
 /// Most namespaces, so that callers cannot fill the memory.
-pub(crate) const NAMESPACES: usize = 10_000;
+pub const NAMESPACES: usize = 10_000;
 /// Most users, most pairs of user and role, and most permissions. Each change of one of them counts them.
-pub(crate) const ACCESS_ENTRIES: usize = 10_000;
+pub const ACCESS_ENTRIES: usize = 10_000;
 /// Longest name of a user or a role, in bytes. Nacos has the same limit.
-pub(crate) const ACCOUNT_NAME: usize = 50;
+pub const ACCOUNT_NAME: usize = 50;
 /// Logouts that are remembered of one user. With more, the oldest tokens of that user end early.
-pub(crate) const LOGOUTS: usize = 256;
+pub const LOGOUTS: usize = 256;
 /// Most old keys whose tokens stay valid.
-pub(crate) const TOKEN_KEYS: usize = 8;
+pub const TOKEN_KEYS: usize = 8;
 /// Longest value of a switch. Some are lists that each request searches.
-pub(crate) const SWITCH_VALUE: usize = 4_096;
+pub const SWITCH_VALUE: usize = 4_096;
 /// Longest service name (Nacos `ParamCheckRule`).
 pub const SERVICE_NAME: usize = 512;
 /// Longest group name (Nacos `ParamCheckRule`).
@@ -27,7 +28,7 @@ pub const GROUP: usize = 128;
 /// Longest name of a config (Nacos `ParamCheckRule`).
 pub const CONFIG: usize = 256;
 /// Characters of the description, the application and the author of a config (Nacos `ParamUtils`).
-pub(crate) const CONFIG_WORDS: usize = 128;
+pub const CONFIG_WORDS: usize = 128;
 /// Characters of the message of a change, of all tags of a config, and of its encrypted key.
 pub(crate) const CONFIG_MESSAGE: usize = 1_024;
 /// Characters of the attribute `schema` (Nacos `ParamUtils`).
@@ -37,153 +38,153 @@ pub(crate) const CONFIG_TAGS: usize = 5;
 /// Characters of all addresses of a beta.
 pub(crate) const BETA_ADDRESSES: usize = 4_096;
 /// Gray releases of one config, as in Nacos.
-pub(crate) const GRAY_RELEASES: usize = 10;
+pub const GRAY_RELEASES: usize = 10;
 /// Former versions that are kept of each config, and of all its gray releases.
-pub(crate) const FORMER_CONFIGS: usize = 30;
+pub const FORMER_CONFIGS: usize = 30;
 /// Bytes of all former versions of configs. The oldest are removed first.
-pub(crate) const FORMER_CONFIG_BYTES: usize = 64 * 1024 * 1024;
+pub const FORMER_CONFIG_BYTES: usize = 64 * 1024 * 1024;
 /// Longest text that a config can be allowed to have. It is one entry of the log, and the next entry waits for it.
-pub(crate) const CONFIG_BYTES: usize = 1024 * 1024;
+pub const CONFIG_BYTES: usize = 1024 * 1024;
 /// Longest cluster name (Nacos `ParamCheckRule`).
 pub const CLUSTER: usize = 64;
 /// Longest list of clusters in a subscription, in bytes: a hundred of the longest names.
-pub(crate) const CLUSTERS: usize = 8 * 1024;
+pub const CLUSTERS: usize = 8 * 1024;
 /// Most bytes that are kept of each text in which a client describes itself.
-pub(crate) const CLIENT_WORDS: usize = 256;
+pub const CLIENT_WORDS: usize = 256;
 /// Most instances of one client for one service. Messages are too short for more real ones, but empty ones would take twenty
 /// times the memory of their message.
-pub(crate) const BATCH: usize = 100_000;
+pub const BATCH: usize = 100_000;
 /// Most bytes of labels that one change sets on all its instances. They are one log entry, and the next entry waits for it.
-pub(crate) const LABELS_TOGETHER: usize = 1024 * 1024;
+pub const LABELS_TOGETHER: usize = 1024 * 1024;
 /// Longest address of an instance, which may be a host name (Nacos `ParamCheckRule`).
 pub const IP: usize = 128;
 
 /// Largest gRPC message that this server accepts, as in Nacos.
-pub(crate) const MESSAGE_BYTES: usize = 10 * 1024 * 1024;
+pub const MESSAGE_BYTES: usize = 10 * 1024 * 1024;
 /// Largest message on the stream of a gRPC client, which has only setups and acks.
-pub(crate) const STREAM_MESSAGE_BYTES: usize = 32 * 1024;
+pub const STREAM_MESSAGE_BYTES: usize = 32 * 1024;
 /// Largest gRPC message that most clients accept: the default of the gRPC libraries.
-pub(crate) const CLIENT_MESSAGE_BYTES: usize = 4 * 1024 * 1024;
+pub const CLIENT_MESSAGE_BYTES: usize = 4 * 1024 * 1024;
 /// Largest gRPC message that Java and Go SDKs accept.
-pub(crate) const LARGE_CLIENT_MESSAGE_BYTES: usize = 10 * 1024 * 1024;
+pub const LARGE_CLIENT_MESSAGE_BYTES: usize = 10 * 1024 * 1024;
 /// Pause before an operator is warned again of a list that is too long for its subscribers.
-pub(crate) const LARGE_LIST_REMINDER_MILLIS: u64 = 3_600_000;
+pub const LARGE_LIST_REMINDER_MILLIS: u64 = 3_600_000;
 /// Changes of services that a node remembers for watchers: about 3 MB.
-pub(crate) const WATCH_HISTORY: usize = 32_768;
+pub const WATCH_HISTORY: usize = 32_768;
 /// Events that wait for the flight recorder, with their instances. It takes them ten times a second.
-pub(crate) const TRACE: usize = 65_536;
+pub const TRACE: usize = 65_536;
 /// Most changes that one watcher reads at once. If one change has more instances, the whole service is read.
-pub(crate) const WATCHED_AT_ONCE: usize = 1_000;
+pub const WATCHED_AT_ONCE: usize = 1_000;
 /// Longest datagram over IPv4.
-pub(crate) const DATAGRAM_BYTES: usize = 65_507;
+pub const DATAGRAM_BYTES: usize = 65_507;
 /// Longest list that is compressed for a UDP push. A longer one would hardly fit, and each try takes tens of milliseconds.
-pub(crate) const UDP_LIST_BYTES: usize = 1024 * 1024;
+pub const UDP_LIST_BYTES: usize = 1024 * 1024;
 /// Timeout for the ack of a UDP push (Nacos `Constants.ACK_TIMEOUT_NANOS`).
-pub(crate) const UDP_ACK_MILLIS: u64 = 10_000;
+pub const UDP_ACK_MILLIS: u64 = 10_000;
 /// How long a subscription by polling lasts after a poll. Clients poll every 10 s.
-pub(crate) const POLLED_MILLIS: u64 = 30_000;
+pub const POLLED_MILLIS: u64 = 30_000;
 /// Parallel calls on one gRPC connection. SDKs share one among all threads.
-pub(crate) const STREAMS_PER_CONNECTION: u32 = 1024;
+pub const STREAMS_PER_CONNECTION: u32 = 1024;
 /// Encoded lists that are kept of one service. Clients may ask for any selection of clusters.
-pub(crate) const ENCODINGS_PER_SERVICE: usize = 8;
+pub const ENCODINGS_PER_SERVICE: usize = 8;
 /// Pushes that are made under the node's lock at once, so that requests wait for microseconds only. Encoding a list counts too.
-pub(crate) const PUSHES_PER_POLL: usize = 512;
+pub const PUSHES_PER_POLL: usize = 512;
 /// Silent instances and subscribers that are checked under the node's lock at once.
-pub(crate) const SILENT_PER_POLL: usize = 256;
+pub const SILENT_PER_POLL: usize = 256;
 /// Services, publications and the like that are removed under the node's lock at once.
-pub(crate) const EXPIRED_PER_POLL: usize = 256;
+pub const EXPIRED_PER_POLL: usize = 256;
 /// Publications and subscriptions of a disconnected client that are removed under the node's lock at once. Fewer than above: if
 /// hundreds of clients disconnect together, each of them waits for the lock, and requests wait for all of them.
-pub(crate) const REMOVED_AT_ONCE: usize = 8;
+pub const REMOVED_AT_ONCE: usize = 8;
 /// Endpoints of one service in xDS. They take about 3 MB, and clients read 4 MiB.
-pub(crate) const XDS_ENDPOINTS: usize = 60_000;
+pub const XDS_ENDPOINTS: usize = 60_000;
 /// Names that one xDS stream may have.
-pub(crate) const XDS_NAMES: usize = 100_000;
+pub const XDS_NAMES: usize = 100_000;
 /// Open xDS streams of a node. Most clients have one for each service that they call.
-pub(crate) const XDS_STREAMS: usize = 50_000;
+pub const XDS_STREAMS: usize = 50_000;
 /// Open watches of a node over HTTP and gRPC, without xDS.
-pub(crate) const WATCHES: usize = 10_000;
+pub const WATCHES: usize = 10_000;
 /// Most instances in one event of a watch: about 40 KB. A watcher that does not read costs little more than that.
-pub(crate) const WATCHED_INSTANCES: usize = 100;
+pub const WATCHED_INSTANCES: usize = 100;
 /// Services on one page of a search.
-pub(crate) const FOUND: usize = 1_000;
+pub const FOUND: usize = 1_000;
 /// Entries of the index that one request for a page looks at.
-pub(crate) const SEARCHED: usize = 10_000;
+pub const SEARCHED: usize = 10_000;
 /// Services whose encoded endpoints are kept for xDS.
-pub(crate) const XDS_ENCODED: usize = 10_000;
+pub const XDS_ENCODED: usize = 10_000;
 /// Configs that a client begins to listen to under the node's lock at once.
-pub(crate) const LISTENED_AT_ONCE: usize = 256;
+pub const LISTENED_AT_ONCE: usize = 256;
 /// Patterns for names of services that one client may watch. Nacos allows 20 for all clients together.
-pub(crate) const PATTERNS_PER_CLIENT: usize = 100;
+pub const PATTERNS_PER_CLIENT: usize = 100;
 /// Different patterns that the clients of a node may watch. Each service that appears is compared with all of them.
-pub(crate) const PATTERNS: usize = 10_000;
+pub const PATTERNS: usize = 10_000;
 /// Longest pattern, in bytes: the longest names with separators.
 pub const PATTERN: usize = 1_024;
 /// Changed names that are kept for all watchers together. A client that is further behind has to ask again.
-pub(crate) const NAME_CHANGES: usize = 16_384;
+pub const NAME_CHANGES: usize = 16_384;
 /// Services that a client hears of for one pattern. Nacos allows 500.
-pub(crate) const MATCHES: usize = 10_000;
+pub const MATCHES: usize = 10_000;
 /// Committed changes of different services that are applied under the node's lock at once.
-pub(crate) const COMMITTED_AT_ONCE: usize = 512;
+pub const COMMITTED_AT_ONCE: usize = 512;
 /// Weights of instances over HTTP. gRPC clients may send any finite weight, as in Nacos.
-pub(crate) const WEIGHTS: std::ops::RangeInclusive<f64> = 0.0..=10_000.0;
+pub const WEIGHTS: std::ops::RangeInclusive<f64> = 0.0..=10_000.0;
 /// Shortest timeout after which an instance is removed. People write seconds instead of milliseconds, and Nacos checks only
 /// every 5 s.
-pub(crate) const LEAST_SILENCE_MILLIS: u64 = 5_000;
+pub const LEAST_SILENCE_MILLIS: u64 = 5_000;
 /// If a node is later than this, its process or machine was paused. Then it may have missed heartbeats, and nobody counts as
 /// silent.
-pub(crate) const OVERSLEPT_MILLIS: u64 = 1_000;
+pub const OVERSLEPT_MILLIS: u64 = 1_000;
 /// How long SDKs wait for a response before they try another node.
 pub const CLIENT_TIMEOUT_MILLIS: u64 = 3_000;
 /// If a node is later than this, clients may have left it. Its pause began a little before it was due to run.
-pub(crate) const ABANDONED_MILLIS: u64 = CLIENT_TIMEOUT_MILLIS - OVERSLEPT_MILLIS;
+pub const ABANDONED_MILLIS: u64 = CLIENT_TIMEOUT_MILLIS - OVERSLEPT_MILLIS;
 /// By how much the steady clocks of two nodes may differ: the delay of a message between distant nodes.
-pub(crate) const STEADY_SKEW_MILLIS: u64 = 500;
+pub const STEADY_SKEW_MILLIS: u64 = 500;
 /// How long an encoded list without subscribers is kept after it was read.
-pub(crate) const ENCODING_IDLE_MILLIS: u64 = 10_000;
+pub const ENCODING_IDLE_MILLIS: u64 = 10_000;
 /// Timeout for the ack of publications (Nacos `nacos.core.protocol.distro.data.sync.timeoutMs`).
-pub(crate) const SYNC_ACK_MILLIS: u64 = 3_000;
+pub const SYNC_ACK_MILLIS: u64 = 3_000;
 /// First pause after such a timeout. It doubles up to `SYNC_RETRY_MAX_MILLIS`.
-pub(crate) const SYNC_RETRY_MILLIS: u64 = 1_000;
+pub const SYNC_RETRY_MILLIS: u64 = 1_000;
 /// Longest pause after such a timeout.
-pub(crate) const SYNC_RETRY_MAX_MILLIS: u64 = 30_000;
+pub const SYNC_RETRY_MAX_MILLIS: u64 = 30_000;
 /// Messages with publications that may wait for acks of one member. Enough for a distant one.
-pub(crate) const SYNCS_IN_FLIGHT: usize = 16;
+pub const SYNCS_IN_FLIGHT: usize = 16;
 /// Publications in one message between nodes. It has a megabyte at most, so that heartbeats do not wait for long.
-pub(crate) const SYNC_STATES: usize = 512;
+pub const SYNC_STATES: usize = 512;
 /// Instances, or KiB of them, in one message between nodes. What a client publishes for one service is never split.
-pub(crate) const SYNC_INSTANCES: usize = 1_024;
+pub const SYNC_INSTANCES: usize = 1_024;
 /// Publications that are compared for one message. A bucket is never split.
-pub(crate) const CONTENTS: usize = 4_096;
+pub const CONTENTS: usize = 4_096;
 /// Pause between digests to a member (Nacos `nacos.core.protocol.distro.data.verify.intervalMs`).
-pub(crate) const VERIFY_MILLIS: u64 = 5_000;
+pub const VERIFY_MILLIS: u64 = 5_000;
 /// Pause between digests while something differs.
-pub(crate) const REPAIR_MILLIS: u64 = 1_000;
+pub const REPAIR_MILLIS: u64 = 1_000;
 /// How long a removed publication is remembered: longer than any message about it takes. Longer if a member does not know of it
 /// yet, and shorter if all members hear each other.
 pub const TOMBSTONE_MILLIS: u64 = 600_000;
 /// Removed publications that are remembered. The oldest are forgotten first.
-pub(crate) const TOMBSTONES: usize = 262_144;
+pub const TOMBSTONES: usize = 262_144;
 /// Publishers of one address that a change looks at. A client that moves has two or three, and a misconfigured fleet thousands.
-pub(crate) const OVERLAPPING: usize = 16;
+pub const OVERLAPPING: usize = 16;
 /// Removed publications that are followed to find the living successor of one: one for each time that its client moved.
-pub(crate) const SUCCESSORS: usize = 64;
+pub const SUCCESSORS: usize = 64;
 /// How long a node waits for the responsible node to take over a client of a dead node. Then it sends its copy.
-pub(crate) const TAKE_OVER_MILLIS: u64 = 10_000;
+pub const TAKE_OVER_MILLIS: u64 = 10_000;
 /// Publications of other nodes that are checked under the node's lock at once after members changed.
-pub(crate) const REVIEWS_PER_POLL: u32 = 1_024;
+pub const REVIEWS_PER_POLL: u32 = 1_024;
 /// Window in which self-preservation counts the removed instances of a service.
-pub(crate) const SELF_PRESERVATION_WINDOW_MILLIS: u64 = 10_000;
+pub const SELF_PRESERVATION_WINDOW_MILLIS: u64 = 10_000;
 /// Longest time for which self-preservation delays a removal: as long as Nacos keeps the clients of a dead node.
-pub(crate) const SELF_PRESERVATION_MILLIS: u64 = 180_000;
+pub const SELF_PRESERVATION_MILLIS: u64 = 180_000;
 /// Pause before a delayed removal is tried again.
-pub(crate) const SELF_PRESERVATION_RETRY_MILLIS: u64 = 5_000;
+pub const SELF_PRESERVATION_RETRY_MILLIS: u64 = 5_000;
 /// Changes that a node sent less than this before another one lost it may not have arrived.
-pub(crate) const RECENT_MILLIS: u64 = 10_000;
+pub const RECENT_MILLIS: u64 = 10_000;
 /// Time between two health checks of an instance, if nothing else is set. Nacos has the same maximum.
 pub const PROBE_MILLIS: u64 = 5_000;
 /// How long a new instance is not checked, as in Nacos. Some programs register before they accept connections.
-pub(crate) const PROBE_FIRST_MILLIS: u64 = 2_000;
+pub const PROBE_FIRST_MILLIS: u64 = 2_000;
 /// Times between two health checks that can be set.
 pub(crate) const PROBE_INTERVALS: std::ops::RangeInclusive<u64> = 1_000..=3_600_000;
 /// How long a health check may take, if nothing else is set. The 500 ms of Nacos are too short for a machine under load.
@@ -193,32 +194,41 @@ pub(crate) const LEAST_PROBE_TIMEOUT_MILLIS: u64 = 10;
 /// Numbers of equal results in a row that can be set.
 pub(crate) const PROBE_RESULTS: std::ops::RangeInclusive<u32> = 1..=100;
 /// Instances whose next health check is looked at under the node's lock at once.
-pub(crate) const PROBES_PER_POLL: usize = 256;
+pub const PROBES_PER_POLL: usize = 256;
 /// After this time at the latest, a node looks again at how an instance is to be checked.
-pub(crate) const PROBE_REVIEW_MILLIS: u64 = 10_000;
+pub const PROBE_REVIEW_MILLIS: u64 = 10_000;
 /// Health statuses of health checks in one message between nodes.
-pub(crate) const HEALTH_STATUSES: usize = 512;
+pub const HEALTH_STATUSES: usize = 512;
 /// How far ahead the clock of another node may be to be followed. Clocks may be wrong by a day, but one that is wrong by years
 /// must not spoil all others.
 pub const FOLLOWED_MILLIS: u64 = 50 * 3_600_000;
 /// How far the stored ceiling is ahead of the hybrid clock, which jumps there with a restart.
-pub(crate) const CEILING_AHEAD_MILLIS: u64 = 10_000;
+pub const CEILING_AHEAD_MILLIS: u64 = 10_000;
 /// By how much the time since the last write to disk may be overestimated. The disk is written every 5 s.
-pub(crate) const JOURNAL_SLACK_MILLIS: u64 = CEILING_AHEAD_MILLIS + 5_000;
+pub const JOURNAL_SLACK_MILLIS: u64 = CEILING_AHEAD_MILLIS + 5_000;
 /// How long a node that starts with publications on its disk waits for members that it cannot reach: they may be starting too.
-pub(crate) const TOGETHER_MILLIS: u64 = 1_000;
+pub const TOGETHER_MILLIS: u64 = 1_000;
 /// Members that one message may name: far more than any cluster has.
-pub(crate) const MEMBERS: usize = 1_024;
+pub const MEMBERS: usize = 1_024;
 /// Publications that one message may ask for.
-pub(crate) const WANTED: usize = 4_096;
+pub const WANTED: usize = 4_096;
 /// How long all nodes keep a new publication on disk, until its owner surely did.
-pub(crate) const JOURNAL_OF_ALL_MILLIS: u64 = 10_000;
+pub const JOURNAL_OF_ALL_MILLIS: u64 = 10_000;
 /// Publications that are read for the disk under the node's lock at once.
-pub(crate) const JOURNAL_BATCH: usize = 256;
+pub const JOURNAL_BATCH: usize = 256;
 
 /// Origins that run at once.
-pub(crate) const ORIGINS: usize = 32;
+pub const ORIGINS: usize = 32;
 /// Instances from Nacos or Kubernetes. One counts once for each KiB that it needs.
-pub(crate) const IMPORTS: usize = 2_000_000;
+pub const IMPORTS: usize = 2_000_000;
 
 const _: () = assert!(CLUSTER < GROUP && GROUP < SERVICE_NAME);
+
+/// The largest body of an HTTP request with a config in a form, where each byte may take three, or with a zip of configs.
+pub const CONFIG_BODY_BYTES: usize = 16 * 1024 * 1024;
+/// Timeout for an HTTP request with thousands of configs.
+pub const BATCH_TIMEOUT: Duration = Duration::from_secs(300);
+/// The longest that a caller waits for a change of the members or for a backup.
+pub const OPERATION_TIMEOUT: Duration = Duration::from_secs(60);
+/// Timeout for the HTTP request of such an operation. It is longer, so that the caller gets the error of the operation.
+pub const OPERATION_REQUEST_TIMEOUT: Duration = OPERATION_TIMEOUT.saturating_add(Duration::from_secs(5));

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use compact_str::CompactString;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::model::ParamError;
+use crate::ParamError;
 
 /// Pairs of key and value, sorted by key, because the old Python client compares instances as text.
 ///
@@ -46,7 +46,7 @@ impl Metadata {
 
     /// The value of `key` if it is a decimal number, as Nacos reads the `preserved.*` keys. Clients read it as a signed 64-bit
     /// number, so that is the maximum.
-    pub fn number(&self, key: &str) -> Option<u64> {
+    pub(crate) fn number(&self, key: &str) -> Option<u64> {
         let text = self.get(key)?;
         let digits = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
         digits.then(|| text.parse().unwrap_or(i64::MAX) as u64)
@@ -63,7 +63,7 @@ impl Metadata {
     }
 
     /// Refuses metadata of more than `most` bytes.
-    pub(crate) fn check_length(&self, most: usize) -> Result<(), ParamError> {
+    pub fn check_length(&self, most: usize) -> Result<(), ParamError> {
         if self.bytes() > most { Err(ParamError::Length("Metadata", most)) } else { Ok(()) }
     }
 
@@ -84,7 +84,7 @@ impl Metadata {
     }
 
     /// These pairs without the keys of `others`.
-    pub fn without(&self, others: &Self) -> Self {
+    pub(crate) fn without(&self, others: &Self) -> Self {
         Self::from_pairs(self.iter().filter(|(key, _)| others.get(key).is_none()).collect())
     }
 
@@ -94,7 +94,7 @@ impl Metadata {
     }
 
     /// These pairs, in any order.
-    pub(crate) fn from_pairs(mut pairs: Vec<(&str, &str)>) -> Self {
+    pub fn from_pairs(mut pairs: Vec<(&str, &str)>) -> Self {
         // The last value of a key wins, as in JSON. The sort is stable.
         pairs.sort_by_key(|(key, _)| *key);
         let mut text = String::with_capacity(pairs.iter().map(|(key, value)| 2 + key.len() + value.len()).sum());

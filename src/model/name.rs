@@ -6,14 +6,14 @@ use compact_str::CompactString;
 use serde::{Deserialize, Serialize, Serializer};
 use thiserror::Error;
 
-use crate::model::limits;
+use crate::limits;
 
 /// The namespace if a client sends none, or an empty one.
-pub(crate) const DEFAULT_NAMESPACE: &str = "public";
+pub const DEFAULT_NAMESPACE: &str = "public";
 /// The group if a client sends none.
-pub(crate) const DEFAULT_GROUP: &str = "DEFAULT_GROUP";
+pub const DEFAULT_GROUP: &str = "DEFAULT_GROUP";
 /// The cluster if a client sends none.
-pub(crate) const DEFAULT_CLUSTER: &str = "DEFAULT";
+pub const DEFAULT_CLUSTER: &str = "DEFAULT";
 
 /// Identifies a service. All parts have only legal characters.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
@@ -76,7 +76,7 @@ pub(super) fn or_default<'a>(value: &'a str, default: &'a str) -> &'a str {
 
 /// A parameter with a rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ParamName {
+pub enum ParamName {
     /// Namespace id.
     Namespace,
     /// Name of a namespace for people.
@@ -125,7 +125,7 @@ impl ParamName {
 }
 
 /// Checks one parameter. Blank values are legal: callers check those that are required.
-pub(crate) fn check_param(param: ParamName, value: &str) -> Result<(), ParamError> {
+pub fn check_param(param: ParamName, value: &str) -> Result<(), ParamError> {
     if value.trim().is_empty() {
         return Ok(());
     }
@@ -137,7 +137,7 @@ pub(crate) fn check_param(param: ParamName, value: &str) -> Result<(), ParamErro
 }
 
 /// Checks a port.
-pub(crate) fn check_port(port: i64) -> Result<u16, ParamError> {
+pub fn check_port(port: i64) -> Result<u16, ParamError> {
     u16::try_from(port).map_err(|_| ParamError::Port)
 }
 

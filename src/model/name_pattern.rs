@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use compact_str::CompactString;
 
-use crate::model::{ConfigKey, ResourceKind, ServiceKey};
+use crate::{ConfigKey, ResourceKind, ServiceKey};
 
 /// What a pattern may match.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -76,7 +76,7 @@ impl NamePattern {
     }
 
     /// Whether it matches a group and a name in its namespace.
-    pub(crate) fn matches_parts(&self, group: &str, name: &str) -> bool {
+    pub fn matches_parts(&self, group: &str, name: &str) -> bool {
         self.group.matches(group) && self.name.matches(name)
     }
 

@@ -5,7 +5,7 @@ use std::{fmt, str::FromStr};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::model::{Millis, SteadyTime};
+use crate::{Millis, SteadyTime};
 
 /// 128 random bits that a node draws at its first start and keeps on disk. An address could not identify a node, because it can
 /// change and be reused.
@@ -56,17 +56,17 @@ impl Incarnation {
 
     /// The owner of what a node has given up after a pause that began at `paused`, because the client may have moved. No life is
     /// this one, so it is never alive.
-    pub(crate) fn detached(node: NodeId, paused: SteadyTime) -> Self {
+    pub fn detached(node: NodeId, paused: SteadyTime) -> Self {
         Self { node, since: Self::DETACHED | paused.0 }
     }
 
     /// Whether this is [`Incarnation::detached`].
-    pub(crate) fn is_detached(self) -> bool {
+    pub fn is_detached(self) -> bool {
         self.since & Self::DETACHED != 0
     }
 
     /// When the pause began, if this is [`Incarnation::detached`].
-    pub(crate) fn paused_at(self) -> Option<SteadyTime> {
+    pub fn paused_at(self) -> Option<SteadyTime> {
         self.is_detached().then_some(SteadyTime(self.since & !Self::DETACHED))
     }
 }

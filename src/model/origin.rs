@@ -5,7 +5,7 @@ use std::fmt;
 use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 
-use crate::model::{CommittedKey, FormerConfig, Metadata, Millis, Proposal};
+use crate::{CommittedKey, FormerConfig, Metadata, Millis, Proposal};
 
 /// Another registry.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -178,7 +178,7 @@ impl SitePolicy {
     }
 
     /// The policy of a service with these labels.
-    pub(crate) fn of(labels: Option<&Metadata>) -> Self {
+    pub fn of(labels: Option<&Metadata>) -> Self {
         labels.and_then(|labels| Self::parse(labels.get(Self::LABEL)?)).unwrap_or(Self::Reserve(1))
     }
 }

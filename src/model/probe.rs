@@ -4,9 +4,7 @@ use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::model::{
-    Address, ClusterMetadata, HealthChecker, HybridTime, Instance, Millis, NodeId, PublicationId, limits,
-};
+use crate::{Address, ClusterMetadata, HealthChecker, HybridTime, Instance, Millis, NodeId, PublicationId, limits};
 
 /// Metadata key with which an ephemeral instance asks for a probe, in addition to its heartbeats: `tcp`, or the path of a GET.
 const OWN_PROBE: &str = "roster.check";
@@ -26,7 +24,7 @@ pub struct ProbePace {
 
 /// Why a [`ProbePace`] is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-pub(crate) enum ProbePaceError {
+pub enum ProbePaceError {
     /// The interval is too short or too long.
     #[error("the interval of health checks must be between 1 second and 1 hour")]
     Interval,
@@ -56,13 +54,13 @@ impl ProbePace {
     }
 
     /// How long a probe may take. It always ends before the next one begins.
-    pub fn timeout(&self) -> Millis {
+    pub(crate) fn timeout(&self) -> Millis {
         let interval = self.interval();
         self.timeout.unwrap_or_else(|| limits::PROBE_TIMEOUT_MILLIS.min(interval / 2)).min(interval - 1)
     }
 
     /// Refuses values that make no sense.
-    pub(crate) fn check_legal(&self) -> Result<(), ProbePaceError> {
+    pub fn check_legal(&self) -> Result<(), ProbePaceError> {
         if !limits::PROBE_INTERVALS.contains(&self.interval()) {
             return Err(ProbePaceError::Interval);
         }
@@ -181,7 +179,7 @@ impl Instance {
 
     /// Whether this node would probe the instance if its cluster allows it. Persistent instances are always probed, because
     /// they send no heartbeats.
-    pub(crate) fn can_be_probed(&self, is_persistent: bool) -> bool {
+    pub fn can_be_probed(&self, is_persistent: bool) -> bool {
         is_persistent || self.own_probe().is_some()
     }
 }

@@ -6,7 +6,7 @@
 use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 
-use crate::model::{
+use crate::{
     AccessOperation, Address, Amendment, ClusterMetadata, ClusterVersion, CommittedKey, ConfigOperation, HybridTime,
     Instance, NamespaceOperation, OriginOperation, RegistryError, Requester, ServiceKey, ServiceMetadata, Switch,
 };

@@ -2,9 +2,7 @@
 
 use std::{fmt, sync::Arc};
 
-use crate::model::{
-    Attributes, Cause, ClientId, HybridTime, Incarnation, Millis, NodeId, Published, ServiceKey, SteadyTime,
-};
+use crate::{Attributes, Cause, ClientId, HybridTime, Incarnation, Millis, NodeId, Published, ServiceKey, SteadyTime};
 
 /// Says which state of a publication is newer, the same on all nodes. The owner makes it. A write of the client counts more
 /// than a heartbeat, which says nothing new about the instances. Two different states never have the same version.
@@ -78,7 +76,7 @@ pub struct PublicationState {
 
 impl PublicationState {
     /// Whether it is gone because its client has moved. The successor may have ended as well.
-    pub(crate) fn is_replaced(&self) -> bool {
+    pub fn is_replaced(&self) -> bool {
         self.ended == Some(Cause::Replaced) || self.successor.is_some()
     }
 }
@@ -104,14 +102,14 @@ impl Publication {
     }
 
     /// Whether the client registered the same instances again after `before`. A [`Publication::rerank`] is no registration.
-    pub(crate) fn is_restart_of(&self, before: &Self) -> bool {
+    pub fn is_restart_of(&self, before: &Self) -> bool {
         let is_rerank = self.rank != before.rank && self.published == before.published.next();
         self.published != before.published && !is_rerank && self.content.instances() == before.content.instances()
     }
 
     /// Content that does not live by heartbeats, published later than all that this returned before.
-    #[cfg(test)]
-    pub(crate) fn newest(content: Published) -> Self {
+    #[cfg(feature = "test-support")]
+    pub fn newest(content: Published) -> Self {
         use std::sync::atomic::{AtomicU64, Ordering};
         static LAST: AtomicU64 = AtomicU64::new(0);
         Self {

@@ -4,7 +4,7 @@
 use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 
-use crate::model::{HostPort, Metadata, ProbePace, SteadyTime};
+use crate::{HostPort, Metadata, ProbePace, SteadyTime};
 
 /// Settings of a service.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -86,8 +86,13 @@ pub struct Address {
 }
 
 impl Address {
+    /// Its parts, as [`Instance::address`](crate::Instance::address) returns them.
+    pub fn parts(&self) -> (&str, u16, &str) {
+        (&self.ip, self.port, &self.cluster)
+    }
+
     /// Host and port as in a URL: an IPv6 address is in brackets.
-    pub(crate) fn host_port(&self) -> String {
+    pub fn host_port(&self) -> String {
         HostPort { host: self.ip.clone(), port: self.port }.to_string()
     }
 }

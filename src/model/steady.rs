@@ -8,7 +8,7 @@ use std::ops::Add;
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::{HybridTime, Millis, Tick};
+use crate::{HybridTime, Millis, Tick};
 
 /// A time of the `SteadyClock`, in 1/1024 milliseconds since an arbitrary start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -28,7 +28,7 @@ impl SteadyTime {
     }
 
     /// The milliseconds since `earlier`. `None` if that is later.
-    pub(crate) fn since(self, earlier: Self) -> Option<Millis> {
+    pub fn since(self, earlier: Self) -> Option<Millis> {
         Some(self.0.checked_sub(earlier.0)? / Self::PER_MILLI)
     }
 
@@ -47,7 +47,7 @@ impl Add<Millis> for SteadyTime {
 
 /// A monotonic clock that all serving nodes share.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct SteadyClock {
+pub struct SteadyClock {
     /// The time at `Tick(0)`.
     origin: SteadyTime,
     /// Whether a serving node uses this time. Until then it is only a proposal.
@@ -57,22 +57,22 @@ pub(crate) struct SteadyClock {
 impl SteadyClock {
     /// The clock of a starting node, in case no other node serves. Hybrid times count a thousand times faster, so after a
     /// restart of all nodes the clock begins far above all that they have stored.
-    pub(crate) fn proposed(hybrid: Millis) -> Self {
+    pub fn proposed(hybrid: Millis) -> Self {
         Self { origin: SteadyTime(HybridTime::at(hybrid).0), in_use: false }
     }
 
     /// The time at a tick, which may be in the past.
-    pub(crate) fn at(&self, tick: Tick) -> SteadyTime {
+    pub fn at(&self, tick: Tick) -> SteadyTime {
         self.origin + tick.0
     }
 
     /// This node serves, so it keeps its time.
-    pub(crate) fn start_serving(&mut self) {
+    pub fn start_serving(&mut self) {
         self.in_use = true;
     }
 
     /// Follows the time of another node. A time in use wins over a proposal. Otherwise the later one wins.
-    pub(crate) fn merge(&mut self, now: Tick, told: SteadyTime, in_use: bool) {
+    pub fn merge(&mut self, now: Tick, told: SteadyTime, in_use: bool) {
         // Ticks are rounded. Without the extra millisecond, nodes would push each other ahead.
         let origin = told.before((now + 1).0);
         (self.in_use, self.origin) = (self.in_use, self.origin).max((in_use, origin));

@@ -8,11 +8,11 @@ use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::model::Millis;
+use crate::Millis;
 
 /// A switch in the table.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct SwitchRow {
+pub struct SwitchRow {
     /// Its name in responses and in the Raft log.
     pub name: &'static str,
     /// Its name in requests.
@@ -27,7 +27,7 @@ pub(crate) struct SwitchRow {
 
 /// The type of the values of a switch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum SwitchKind {
+pub enum SwitchKind {
     /// On or off.
     Flag,
     /// Milliseconds.
@@ -49,7 +49,7 @@ pub(crate) enum SwitchKind {
 }
 
 /// All switches.
-pub(crate) const SWITCHES: [SwitchRow; 28] = {
+pub const SWITCHES: [SwitchRow; 28] = {
     use SwitchKind::{Addresses, Count, Flag, LimitedUrls, Millis, ProbePace, Share, Status, Version};
     const fn row(name: &'static str, entry: &'static str, kind: SwitchKind, default: &'static str) -> SwitchRow {
         SwitchRow { name, entry, kind, default, acts: true }
@@ -154,22 +154,22 @@ impl Switches {
     }
 
     /// Whether heartbeats may come without a description of the instance.
-    pub(crate) fn takes_light_beats(&self) -> bool {
+    pub fn takes_light_beats(&self) -> bool {
         self.flag(LIGHT_BEAT)
     }
 
     /// Whether the v1 API registers ephemeral instances if a request does not say.
-    pub(crate) fn ephemeral_by_default(&self) -> bool {
+    pub fn ephemeral_by_default(&self) -> bool {
         self.flag(DEFAULT_EPHEMERAL)
     }
 
     /// The pause between heartbeats of clients that have no own setting.
-    pub(crate) fn client_beat(&self) -> Millis {
+    pub fn client_beat(&self) -> Millis {
         self.0[CLIENT_BEAT].as_u64().unwrap_or_default()
     }
 
     /// How long clients may use a list without asking again.
-    pub(crate) fn push_cache(&self) -> Millis {
+    pub fn push_cache(&self) -> Millis {
         self.0[PUSH_CACHE].as_u64().unwrap_or_default()
     }
 
@@ -179,35 +179,41 @@ impl Switches {
     }
 
     /// How many equal results of health checks in a row change the health of an instance, if its cluster does not say.
-    pub(crate) fn check_times(&self) -> u32 {
+    pub fn check_times(&self) -> u32 {
         self.0[CHECK_TIMES].as_u64().map_or(1, |times| times.clamp(1, u64::from(u32::MAX)) as u32)
     }
 
     /// The first version of a client that gets UDP pushes, by the name of the switch.
-    pub(crate) fn push_version(&self, name: &str) -> &str {
+    pub fn push_version(&self, name: &str) -> &str {
         self.0.get(name).and_then(Value::as_str).unwrap_or_default()
     }
 
     /// Prefixes of paths with queries, each with the HTTP status that callers get.
-    pub(crate) fn limited_urls(&self) -> impl Iterator<Item = (&str, u16)> {
+    pub fn limited_urls(&self) -> impl Iterator<Item = (&str, u16)> {
         let urls = self.0[LIMITED_URLS].as_object().into_iter().flatten();
         urls.filter_map(|(beginning, status)| Some((beginning.as_str(), u16::try_from(status.as_u64()?).ok()?)))
     }
 
     /// The status that operators set, or else [`ServerStatus::Up`].
-    pub(crate) fn server_status(&self) -> ServerStatus {
+    pub fn server_status(&self) -> ServerStatus {
         self.0[STATUS].as_str().and_then(ServerStatus::named).unwrap_or(ServerStatus::Up)
     }
 }
 
 /// Whether a server handles requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ServerStatus {
+pub enum ServerStatus {
+    /// The node serves all requests.
     Up,
+    /// The node is out of service.
     Down,
+    /// The node is still loading its data.
     Starting,
+    /// An operator has paused the node.
     Paused,
+    /// The node serves only writes.
     WriteOnly,
+    /// The node serves only reads.
     ReadOnly,
 }
 
@@ -223,17 +229,17 @@ impl ServerStatus {
     ];
 
     /// The status with this name.
-    pub(crate) fn named(name: &str) -> Option<Self> {
+    pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|row| row.1 == name).map(|row| row.0)
     }
 
     /// Its name.
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         Self::ALL[self as usize].1
     }
 
     /// Whether the server handles reads, or writes.
-    pub(crate) fn serves(self, reads: bool) -> bool {
+    pub fn serves(self, reads: bool) -> bool {
         match self {
             ServerStatus::Up => true,
             ServerStatus::ReadOnly => reads,

@@ -1,12 +1,17 @@
 //! The two clocks. Timeouts use a monotonic clock, which no change of the wall clock disturbs. Stamps of lists use a hybrid
 //! clock that follows the wall clock, because clients compare stamps of different nodes, also after restarts.
 
-use std::{fmt, ops::Add, sync::Arc};
+use std::{
+    fmt,
+    ops::Add,
+    sync::Arc,
+    time::{Duration, UNIX_EPOCH},
+};
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use crate::model::limits;
+use crate::limits;
 
 /// A duration, or a time since 1970, in milliseconds.
 pub type Millis = u64;
@@ -77,7 +82,7 @@ impl fmt::Debug for HybridTime {
 /// The clock follows the fastest clock of the cluster, whose time comes with messages. While it is ahead of the wall clock, it
 /// runs a thousandth slower, until both agree again.
 #[derive(Clone, Debug)]
-pub(crate) struct HybridClock {
+pub struct HybridClock {
     last: Millis,
     /// The last time that did not come from ticks, and when that was.
     base: (Millis, Tick),
@@ -86,11 +91,11 @@ pub(crate) struct HybridClock {
 }
 
 /// The clock of the node and its readers.
-pub(crate) type SharedClock = Arc<Mutex<HybridClock>>;
+pub type SharedClock = Arc<Mutex<HybridClock>>;
 
 /// What a clock does with the time of another node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ClockMerge {
+pub enum ClockMerge {
     /// The clock is not behind it any more.
     Followed,
     /// The clock follows as far as its ceiling allows, and is near it. It needs a ceiling above this time.
@@ -104,13 +109,13 @@ impl HybridClock {
     const ROOM: Millis = 2_000;
 
     /// A clock that starts at `tick` above `stored`, the ceiling on disk.
-    pub(crate) fn above(stored: Millis, tick: Tick) -> Self {
+    pub fn above(stored: Millis, tick: Tick) -> Self {
         let first = stored.saturating_add(1);
         Self { last: first, base: (first, tick), ceiling: first, given: HybridTime::default() }
     }
 
     /// The hybrid time, in milliseconds.
-    pub(crate) fn now(&mut self, now: Now) -> Millis {
+    pub fn now(&mut self, now: Now) -> Millis {
         let run_on = self.run_on(now);
         self.last = self.last.max(run_on.min(self.reach())).max(now.wall);
         // The wall clock may overtake a clock that waits at its ceiling. That one keeps its lead.
@@ -121,7 +126,7 @@ impl HybridClock {
     }
 
     /// The time that follows from the ticks, without the ceiling.
-    pub(crate) fn run_on(&self, now: Now) -> Millis {
+    pub fn run_on(&self, now: Now) -> Millis {
         let (from, since) = self.base;
         let elapsed = now.tick.since(since);
         from + elapsed - elapsed / 1_000
@@ -133,7 +138,7 @@ impl HybridClock {
     }
 
     /// Follows the time of another node, unless that is more than `most` ahead of the wall clock.
-    pub(crate) fn merge(&mut self, now: Now, told: Millis, most: Millis) -> ClockMerge {
+    pub fn merge(&mut self, now: Now, told: Millis, most: Millis) -> ClockMerge {
         let here = self.now(now);
         // Not `here`, which stands at the ceiling after a pause. A message that waited meanwhile must not set the base back.
         if told > here.max(self.run_on(now)) {
@@ -149,7 +154,7 @@ impl HybridClock {
 
     /// A stamp that is not below `floor`, unless that is above the ceiling. Only a service that changes and is read thousands
     /// of times a second gets so far. It then repeats a stamp, because a restart could repeat a greater one.
-    pub(crate) fn stamp(&mut self, now: Now, floor: Millis) -> Millis {
+    pub fn stamp(&mut self, now: Now, floor: Millis) -> Millis {
         let here = self.now(now);
         // After a pause the wall clock may be above the ceiling, which soon follows.
         let most = if here > self.ceiling { here + Self::ROOM } else { self.ceiling };
@@ -157,12 +162,12 @@ impl HybridClock {
     }
 
     /// Whether a time comes from a clock that is too far ahead to be followed.
-    pub(crate) fn is_skewed(&mut self, now: Now, time: HybridTime) -> bool {
+    pub fn is_skewed(&mut self, now: Now, time: HybridTime) -> bool {
         time.millis() > self.now(now).saturating_add(limits::FOLLOWED_MILLIS)
     }
 
     /// A new time that is later than `above`. If that is skewed, it has no effect on other times.
-    pub(crate) fn give(&mut self, now: Now, above: HybridTime) -> HybridTime {
+    pub fn give(&mut self, now: Now, above: HybridTime) -> HybridTime {
         if self.is_skewed(now, above) {
             return above.next();
         }
@@ -171,9 +176,14 @@ impl HybridClock {
     }
 
     /// A greater ceiling is on disk.
-    pub(crate) fn raise_ceiling(&mut self, ceiling: Millis) {
+    pub fn raise_ceiling(&mut self, ceiling: Millis) {
         self.ceiling = self.ceiling.max(ceiling);
     }
+}
+
+/// A time in milliseconds since 1970 as text in UTC. The script of the console shows it in the time zone of the browser.
+pub fn moment(at: Millis) -> String {
+    humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(at)).to_string()
 }
 
 #[cfg(test)]

@@ -1,14 +1,13 @@
 //! Reads the audit trails of all nodes. Each node has the changes that were requested from it.
 
-use crate::{
-    auth::audit::{AuditEntry, AuditFilter},
-    ops::{Gathered, Ops, OpsError},
-    proto::operator::{AuditAnswer, AuditRequest},
-};
+use roster_auth::audit::{AuditEntry, AuditFilter};
+use roster_wire::proto::operator::{AuditAnswer, AuditRequest};
+
+use crate::{Gathered, Ops, OpsError};
 
 impl Ops {
     /// The entries of all nodes, the newest first.
-    pub(crate) async fn audit_trail(&self, filter: AuditFilter) -> Result<Gathered<AuditEntry>, OpsError> {
+    pub async fn audit_trail(&self, filter: AuditFilter) -> Result<Gathered<AuditEntry>, OpsError> {
         let AuditFilter { target, user, operation, within, limit } = filter.clone();
         let (target, user, operation) = (target.into(), user.into(), operation.into());
         let others = self.other_nodes();

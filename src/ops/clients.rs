@@ -2,22 +2,19 @@
 
 use std::sync::Arc;
 
+use roster_auth::Principal;
+use roster_engine::{
+    acl::Visibility,
+    registry::{Client, ClientDetail},
+};
+use roster_model::{Attributes, ServiceKey};
+use roster_wire::{peer::decode_service, proto::operator as proto};
 use tokio::task::spawn_blocking;
 
-use crate::{
-    auth::Principal,
-    engine::{
-        acl::Visibility,
-        registry::{Client, ClientDetail},
-    },
-    model::{Attributes, ServiceKey},
-    ops::{Gathered, Ops, OpsError},
-    proto::operator as proto,
-    wire::peer::decode_service,
-};
+use crate::{Gathered, Ops, OpsError};
 
 /// The most clients that a node finds, and that a response has.
-pub(crate) const MAX_CLIENTS: usize = 50;
+pub const MAX_CLIENTS: usize = 50;
 /// The most services that are named for each client.
 const MAX_SERVICES: usize = 20;
 
@@ -34,17 +31,17 @@ pub(super) struct ClientQuery {
 
 /// A client that subscribes to services.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct ClientMatch {
+pub struct ClientMatch {
     /// Its id, which contains its address.
-    pub(crate) client: String,
+    pub client: String,
     /// The SDK with its version.
-    pub(crate) agent: String,
+    pub agent: String,
     /// The application. May be empty.
-    pub(crate) app: String,
+    pub app: String,
     /// [`MAX_SERVICES`] of the services at most.
-    pub(crate) services: Vec<ServiceKey>,
+    pub services: Vec<ServiceKey>,
     /// How many services there are.
-    pub(crate) count: usize,
+    pub count: usize,
 }
 
 impl ClientQuery {
@@ -57,7 +54,7 @@ impl ClientQuery {
 
 impl Ops {
     /// The clients of all nodes, sorted by application. [`ClientQuery`] describes `text` and `ip`.
-    pub(crate) async fn find_clients(
+    pub async fn find_clients(
         self: &Arc<Self>,
         principal: &Principal,
         text: String,

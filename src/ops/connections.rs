@@ -1,14 +1,12 @@
 //! Counts the connected clients of all nodes, and balances them.
 
 use compact_str::CompactString;
+use roster_runtime::metrics::MachineUsage;
+use roster_wire::proto::operator::{ConnectionsAnswer, ConnectionsRequest};
 
 use crate::{
-    ops::{
-        Ops,
-        scatter_gather::{NodeResponses, OtherNodes},
-    },
-    proto::operator::{ConnectionsAnswer, ConnectionsRequest},
-    runtime::metrics::MachineUsage,
+    Ops,
+    scatter_gather::{NodeResponses, OtherNodes},
 };
 
 impl Ops {
@@ -19,7 +17,7 @@ impl Ops {
     }
 
     /// The same of all nodes that respond, sorted by address.
-    pub(crate) async fn connection_counts(&self) -> Vec<(CompactString, ConnectionsAnswer)> {
+    pub async fn connection_counts(&self) -> Vec<(CompactString, ConnectionsAnswer)> {
         let own = (self.cluster().address.clone(), self.local_connections());
         let mut nodes = remote_connections(&self.other_nodes(), None).await;
         nodes.push(own);
@@ -30,7 +28,7 @@ impl Ops {
     /// Nodes that are more than `factor` above the average ask their surplus clients to connect to another node.
     ///
     /// Returns false and moves nothing if a node does not respond, because its clients may be connecting to this node right now.
-    pub(crate) async fn balance_connections(&self, factor: f64) -> bool {
+    pub async fn balance_connections(&self, factor: f64) -> bool {
         let (own, others) = (self.connections.len() as u64, self.other_nodes());
         let counts = remote_connections(&others, None).await;
         if counts.len() < others.alive().count() {

@@ -5,37 +5,40 @@
 use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 
 use compact_str::CompactString;
+use roster_auth::{Authorized, Principal};
+use roster_engine::registry::Views;
+use roster_model::ServiceKey;
+use roster_wire::{
+    peer::{decode_service, encode_service},
+    proto::operator as proto,
+};
 use tokio::task::spawn_blocking;
 
-use crate::{
-    auth::{Authorized, Principal},
-    engine::registry::Views,
-    model::ServiceKey,
-    ops::{Ops, OpsError},
-    proto::operator as proto,
-    wire::peer::{decode_service, encode_service},
-};
+use crate::{Ops, OpsError};
 
 /// The most callers, and the most callees, that a node names for a service.
 const MAX_NAMED: usize = 200;
 
 /// A caller or a callee.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Dependency {
+pub struct Dependency {
     /// None for callers that register no service.
-    pub(crate) service: Option<ServiceKey>,
+    pub service: Option<ServiceKey>,
     /// For these: their application, or else their IP address.
-    pub(crate) app: CompactString,
+    pub app: CompactString,
     /// The number of connections.
-    pub(crate) clients: u64,
+    pub clients: u64,
 }
 
 /// The callers and the callees of a service, those with the most connections first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Dependencies {
-    pub(crate) subscribers: u64,
-    pub(crate) callers: Vec<Dependency>,
-    pub(crate) callees: Vec<Dependency>,
+pub struct Dependencies {
+    /// The number of subscribers of the service.
+    pub subscribers: u64,
+    /// Who subscribes to the service.
+    pub callers: Vec<Dependency>,
+    /// What the providers of the service subscribe to.
+    pub callees: Vec<Dependency>,
 }
 
 /// Connections by service, or by application.
@@ -96,7 +99,7 @@ fn of_service(views: &Views, key: &ServiceKey, with_callees: bool) -> proto::Ser
 
 impl Ops {
     /// The dependencies of a service on all nodes, and the nodes that did not respond.
-    pub(crate) async fn dependencies(
+    pub async fn dependencies(
         self: &Arc<Self>,
         principal: &Principal,
         service: Authorized<ServiceKey>,
@@ -117,7 +120,7 @@ impl Ops {
         }
         let request = proto::DependenciesRequest { services: services.iter().map(encode_service).collect(), callees };
         let others = self.other_nodes();
-        let call = |mut node: proto::operator_client::OperatorClient<_>, request| async move {
+        let call = |mut node: roster_net::grpc::operator_client::OperatorClient<_>, request| async move {
             node.dependencies(request).await
         };
         let remote = others.gather(request.clone(), call, |answer| Some(vec![answer]));

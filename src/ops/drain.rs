@@ -7,19 +7,19 @@ use std::{sync::Arc, time::Duration};
 
 use compact_str::CompactString;
 use futures_util::future::BoxFuture;
+use roster_auth::{AuthError, Authorized};
+use roster_engine::{
+    node::{NodeError, Reply},
+    registry::address,
+};
+use roster_model::{Address, HybridTime, MetadataOperation, Millis, Proposal, ServiceKey};
+use roster_wire::{
+    peer::{MemberState, encode_service},
+    proto::operator::{DrainAnswer, DrainRequest, Waiting},
+};
 use tokio::time::Instant;
 
-use crate::{
-    auth::{AuthError, Authorized},
-    engine::{
-        node::{NodeError, Reply},
-        registry::address,
-    },
-    model::{Address, HybridTime, MetadataOperation, Millis, Proposal, ServiceKey},
-    ops::{Ops, OpsError},
-    proto::operator::{DrainAnswer, DrainRequest, Waiting},
-    wire::peer::{MemberState, encode_service},
-};
+use crate::{Ops, OpsError};
 
 /// How long a node waits for its subscribers before it answers what is left. Shorter than the timeout between nodes.
 const ROUND: Duration = Duration::from_secs(1);
@@ -35,10 +35,13 @@ const MAX_LISTED: usize = 100;
 pub(crate) type Proposer<'a> = &'a (dyn Fn(Proposal) -> BoxFuture<'a, Result<Reply, AuthError>> + Sync);
 
 /// The instances to drain. There may be one with this IP and port in each cluster of the service.
-pub(crate) struct DrainTarget<'a> {
-    pub(crate) service: Authorized<ServiceKey>,
-    pub(crate) ip: &'a str,
-    pub(crate) port: u16,
+pub struct DrainTarget<'a> {
+    /// The service, with the proof that the caller may change it.
+    pub service: Authorized<ServiceKey>,
+    /// The IP address of the instance.
+    pub ip: &'a str,
+    /// The port of the instance.
+    pub port: u16,
 }
 
 /// An instance that is being drained.
@@ -51,21 +54,23 @@ pub(super) struct ActiveDrain {
 
 /// The result of a drain.
 #[derive(Debug, Default)]
-pub(crate) struct DrainReport {
+pub struct DrainReport {
     /// Whether no client uses the instances any more.
-    pub(crate) drained: bool,
+    pub drained: bool,
     /// Number of instances with this address.
-    pub(crate) instances: usize,
-    pub(crate) elapsed: Duration,
+    pub instances: usize,
+    /// How long the operation waited.
+    pub elapsed: Duration,
     /// Some of the clients that have not acknowledged a list without the instance, with their nodes.
-    pub(crate) waiting: Vec<(CompactString, Waiting)>,
-    pub(crate) waiting_count: u64,
+    pub waiting: Vec<(CompactString, Waiting)>,
+    /// The number of all readers that may still use the instance, including those that are not named.
+    pub waiting_count: u64,
     /// Milliseconds until programs that read lists over HTTP or DNS have read again.
-    pub(crate) readers_millis: Millis,
+    pub readers_millis: Millis,
     /// Nodes that do not respond, or do not hide the instance yet. Their subscribers may use the instance.
-    pub(crate) silent_nodes: Vec<CompactString>,
+    pub silent_nodes: Vec<CompactString>,
     /// Nodes that were down for a while. Their clients get new lists from other nodes.
-    pub(crate) down_nodes: Vec<CompactString>,
+    pub down_nodes: Vec<CompactString>,
 }
 
 /// Whether a node knows of the drain, and none of its clients uses the instance.
@@ -81,7 +86,7 @@ fn proposal(service: &ServiceKey, address: &Address, at: Option<HybridTime>) -> 
 impl Ops {
     /// Drains instances. After the last acknowledgement it waits for `grace`, because a client may have chosen the instance just
     /// before, and its call must still arrive.
-    pub(crate) async fn drain(
+    pub async fn drain(
         &self,
         DrainTarget { service, ip, port }: &DrainTarget<'_>,
         timeout: Duration,
@@ -104,7 +109,7 @@ impl Ops {
     }
 
     /// Puts drained instances back into the lists. Returns their number.
-    pub(crate) async fn undrain(&self, target: &DrainTarget<'_>, propose: Proposer<'_>) -> Result<usize, OpsError> {
+    pub async fn undrain(&self, target: &DrainTarget<'_>, propose: Proposer<'_>) -> Result<usize, OpsError> {
         let all = self.addresses_at(&target.service, target.ip, target.port)?;
         for (address, _) in &all {
             propose(proposal(&target.service, address, None)).await?;
@@ -113,7 +118,7 @@ impl Ops {
     }
 
     /// The instances with this IP and port that lists show, and when each was published.
-    pub(crate) fn addresses_at(
+    pub fn addresses_at(
         &self,
         service: &Authorized<ServiceKey>,
         ip: &str,

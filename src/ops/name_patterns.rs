@@ -5,28 +5,29 @@
 
 use std::sync::Arc;
 
-use crate::{
-    auth::Authorized,
-    engine::{
-        node::NodeError,
-        registry::{Service, ServiceView},
-    },
-    model::ServiceKey,
-    ops::{Ops, reads::AllServices},
+use roster_auth::Authorized;
+use roster_engine::{
+    node::NodeError,
+    registry::{Service, ServiceView},
 };
+use roster_model::ServiceKey;
+
+use crate::{Ops, reads::AllServices};
 
 /// Selects services by their names.
-pub(crate) struct NamePatterns<'a> {
-    pub(crate) within: Authorized<AllServices>,
-    pub(crate) wanted: fn(&ServiceView) -> bool,
+pub struct NamePatterns<'a> {
+    /// The namespace to search, with the proof that the caller may list it.
+    pub within: Authorized<AllServices>,
+    /// A further condition that each service must meet.
+    pub wanted: fn(&ServiceView) -> bool,
     /// Pattern for the group.
-    pub(crate) group: &'a str,
+    pub group: &'a str,
     /// Pattern for the name.
-    pub(crate) name: &'a str,
+    pub name: &'a str,
 }
 
 /// Whether the text contains the parts of the pattern in their order.
-pub(crate) fn matches(pattern: &str, text: &str) -> bool {
+pub fn matches(pattern: &str, text: &str) -> bool {
     let mut rest = text;
     pattern.split('*').all(|part| match rest.find(part) {
         Some(at) => {
@@ -45,7 +46,7 @@ impl NamePatterns<'_> {
 
 impl Ops {
     /// All services that match, sorted by namespace, group and name.
-    pub(crate) fn matching_services<'a>(
+    pub fn matching_services<'a>(
         &'a self,
         search: &'a NamePatterns<'_>,
     ) -> Result<impl Iterator<Item = (Arc<Service>, ServiceView)>, NodeError> {

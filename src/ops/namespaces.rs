@@ -3,16 +3,14 @@
 use std::collections::BTreeMap;
 
 use compact_str::CompactString;
+use roster_auth::Principal;
+use roster_model::{DEFAULT_NAMESPACE, Namespace, ResourceKind};
 
-use crate::{
-    auth::Principal,
-    model::{DEFAULT_NAMESPACE, Namespace, ResourceKind},
-    ops::{Ops, OpsError},
-};
+use crate::{Ops, OpsError};
 
 impl Ops {
     /// The namespaces in which the principal may read something, by id. Each has its details if somebody created it.
-    pub(crate) fn visible_namespaces(
+    pub fn visible_namespaces(
         &self,
         principal: &Principal,
     ) -> Result<BTreeMap<CompactString, Option<Namespace>>, OpsError> {

@@ -3,33 +3,29 @@
 use std::{fmt::Display, sync::Arc};
 
 use bytes::Bytes;
-use tonic::{Request, Response, Status};
+use roster_auth::{Authorized, audit::AuditFilter};
+use roster_cluster::peer::{MESSAGE_BYTES, invalid_message};
+use roster_engine::{
+    acl::{OperationId, Visibility},
+    registry::StateHash,
+};
+use roster_model::{Address, HybridTime, Language, ServiceKey};
+use roster_net::grpc::operator_server::{Operator, OperatorServer};
+use roster_wire::{
+    peer::{MessageError, decode_service, encode_node, encode_service},
+    proto::operator as proto,
+    raft::encode,
+};
+use tonic::{Request, Response, Status, service::Routes};
 
 use crate::{
-    auth::{Authorized, audit::AuditFilter},
-    cluster::peer::MESSAGE_BYTES,
-    engine::{
-        acl::{OperationId, Visibility},
-        registry::StateHash,
-    },
-    model::{Address, HybridTime, Language, ServiceKey},
-    ops::{
-        Ops,
-        clients::{ClientMatch, ClientQuery},
-        doctor::Finding,
-        drain::ActiveDrain,
-        explain::report::MAX_EVENTS,
-        recorder::EventFilter,
-        subscribers::{SubscriberQuery, SubscriberSummary},
-    },
-    proto::{
-        operator as proto,
-        operator::operator_server::{Operator, OperatorServer},
-    },
-    wire::{
-        peer::{MessageError, decode_service, encode_node, encode_service},
-        raft::encode,
-    },
+    Ops,
+    clients::{ClientMatch, ClientQuery},
+    doctor::Finding,
+    drain::ActiveDrain,
+    explain::MAX_EVENTS,
+    recorder::EventFilter,
+    subscribers::{SubscriberQuery, SubscriberSummary},
 };
 
 /// Limit for a list in one response to another node, in bytes. More than 100,000 subscribers fit.
@@ -46,26 +42,22 @@ fn fitting<T>(all: impl Iterator<Item = T>, bytes: impl Fn(&T) -> usize) -> Vec<
     all.take_while(fits).collect()
 }
 
-fn illegal(error: impl Display) -> Status {
-    Status::invalid_argument(error.to_string())
-}
-
 fn unavailable(error: impl Display) -> Status {
     Status::unavailable(error.to_string())
 }
 
 /// Answers the requests of other nodes.
-pub(crate) struct OperatorService(Arc<Ops>);
+struct OperatorService(Arc<Ops>);
 
-/// The gRPC service for the cluster port.
-pub(crate) fn operator_service(ops: Arc<Ops>) -> OperatorServer<OperatorService> {
-    OperatorServer::new(OperatorService(ops))
+/// Adds the gRPC service to the routes of the cluster port.
+pub fn add_operator_service(routes: Routes, ops: Arc<Ops>) -> Routes {
+    routes.add_service(OperatorServer::new(OperatorService(ops)))
 }
 
 impl OperatorService {
     /// The service that another node asks about.
-    fn service(&self, named: Option<&crate::proto::peer::Service>) -> Result<Authorized<ServiceKey>, Status> {
-        let service = decode_service(named).map_err(illegal)?;
+    fn service(&self, named: Option<&roster_wire::proto::peer::Service>) -> Result<Authorized<ServiceKey>, Status> {
+        let service = decode_service(named).map_err(invalid_message)?;
         let service = self.0.authorizer.node().authorize(OperationId::GetService, service);
         service.map_err(|why| Status::permission_denied(why.to_string()))
     }
@@ -78,7 +70,7 @@ impl Operator for OperatorService {
         request: Request<proto::SubscribersRequest>,
     ) -> Result<Response<proto::SubscribersAnswer>, Status> {
         let proto::SubscribersRequest { service, patterns } = request.into_inner();
-        let service = decode_service(service.as_ref()).map_err(illegal)?;
+        let service = decode_service(service.as_ref()).map_err(invalid_message)?;
         let found = self.0.local_subscribers(&self.0.authorizer.node(), &SubscriberQuery { service, patterns });
         let found = found.map_err(unavailable)?;
         let total = found.len();
@@ -90,7 +82,7 @@ impl Operator for OperatorService {
     async fn drain(&self, request: Request<proto::DrainRequest>) -> Result<Response<proto::DrainAnswer>, Status> {
         let proto::DrainRequest { service, ip, port, cluster, at } = request.into_inner();
         let service = self.service(service.as_ref())?;
-        let port = u16::try_from(port).map_err(|_| illegal(MessageError::Range("a port")))?;
+        let port = u16::try_from(port).map_err(|_| invalid_message(MessageError::Range("a port")))?;
         let address = Address { ip: ip.into(), port, cluster: cluster.into() };
         let progress = self.0.local_drain_progress(&ActiveDrain { service, address, at: HybridTime(at) }).await;
         progress.map(Response::new).map_err(unavailable)
@@ -98,8 +90,8 @@ impl Operator for OperatorService {
 
     async fn explain(&self, request: Request<proto::ExplainRequest>) -> Result<Response<proto::ExplainAnswer>, Status> {
         let proto::ExplainRequest { service, ip, port, since, most } = request.into_inner();
-        let service = service.map(|service| decode_service(Some(&service))).transpose().map_err(illegal)?;
-        let port = port.map(u16::try_from).transpose().map_err(|_| illegal(MessageError::Range("a port")))?;
+        let service = service.map(|service| decode_service(Some(&service))).transpose().map_err(invalid_message)?;
+        let port = port.map(u16::try_from).transpose().map_err(|_| invalid_message(MessageError::Range("a port")))?;
         let most = usize::try_from(most).unwrap_or(usize::MAX).min(MAX_EVENTS);
         let found = self.0.local_events(EventFilter { service, ip, port, since, most }).await;
         let found = found.map_err(unavailable)?;

@@ -3,21 +3,18 @@
 use std::collections::BTreeSet;
 
 use compact_str::CompactString;
+use roster_bridge::{
+    nacos::check::{self, SourceInventory},
+    remote::{BridgeError, ServerUrl},
+    site,
+    task::{BridgeReport, BridgeTask, Direction, NAMED},
+};
+use roster_model::{Migration, Millis, Origin, OriginOperation, OriginSettings, Remote, SiteLink, limits};
+use roster_wire::{proto::operator::BridgesRequest, raft::decode};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use crate::{
-    bridge::{
-        nacos::check::{self, SourceInventory},
-        remote::{BridgeError, ServerUrl},
-        site,
-        task::{BridgeReport, BridgeTask, Direction, NAMED},
-    },
-    model::{Migration, Millis, Origin, OriginOperation, OriginSettings, Remote, SiteLink, limits},
-    ops::Ops,
-    proto::operator::BridgesRequest,
-    wire::raft::decode,
-};
+use crate::Ops;
 
 /// How long a status waits for Nacos to name its clients.
 const CLIENTS_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
@@ -25,43 +22,59 @@ const CLIENTS_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
 /// An origin, for operators. Times are in milliseconds.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct OriginStatus {
-    pub(crate) name: CompactString,
-    pub(crate) urls: Vec<String>,
-    pub(crate) state: OriginState,
+pub struct OriginStatus {
+    /// The name of the origin.
+    pub name: CompactString,
+    /// The addresses of the origin's servers.
+    pub urls: Vec<String>,
+    /// How current the imported data is.
+    pub state: OriginState,
     /// The node that follows it. Empty while none does.
-    pub(crate) node: CompactString,
-    pub(crate) age: Option<Millis>,
-    pub(crate) delay: Option<Millis>,
-    pub(crate) error: Option<String>,
+    pub node: CompactString,
+    /// Milliseconds since the last message of the origin.
+    pub age: Option<Millis>,
+    /// Milliseconds that the last change took from its announcement into the registry.
+    pub delay: Option<Millis>,
+    /// Why the bridge does not work at the moment.
+    pub error: Option<String>,
     /// Only for Nacos: services and configs that are read, and all.
-    pub(crate) progress: (usize, usize),
+    pub progress: (usize, usize),
     /// Those of them whose copy fails again and again.
-    pub(crate) failing: usize,
-    pub(crate) services: usize,
-    pub(crate) imported: usize,
+    pub failing: usize,
+    /// The number of imported services.
+    pub services: usize,
+    /// The number of imported instances.
+    pub imported: usize,
     /// Instances that stay for a while, although the origin does not list them.
-    pub(crate) held: usize,
-    pub(crate) exported: usize,
+    pub held: usize,
+    /// The number of Roster's instances that are registered in the origin.
+    pub exported: usize,
     /// The nodes whose connections keep Roster's instances in Nacos.
-    pub(crate) exporters: Vec<CompactString>,
-    pub(crate) read_only: bool,
-    pub(crate) configs_switched: bool,
-    pub(crate) differences: Vec<String>,
-    pub(crate) difference_count: usize,
+    pub exporters: Vec<CompactString>,
+    /// Whether a migration writes nothing to Nacos.
+    pub read_only: bool,
+    /// Whether `roster migrate switch-config` has made Roster the source of configs.
+    pub configs_switched: bool,
+    /// The first differences between Roster and the origin, as sentences.
+    pub differences: Vec<String>,
+    /// The number of all differences, including those that are not named.
+    pub difference_count: usize,
     /// The first clients that are still on Nacos, or why they are unknown.
-    pub(crate) clients: Vec<String>,
-    pub(crate) client_count: Option<usize>,
+    pub clients: Vec<String>,
+    /// The number of all clients that are still on Nacos, if it is known.
+    pub client_count: Option<usize>,
     #[serde(skip)]
     connections: BTreeSet<String>,
 }
 
+/// How current the data from an origin is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) enum OriginState {
+pub enum OriginState {
     /// Not everything was read yet.
     #[default]
     Copying,
+    /// Everything was read, and changes arrive.
     Following,
     /// It is not heard. Its last list stays.
     Stale,
@@ -129,7 +142,7 @@ fn require_none(count: usize, what: &str, examples: &[String]) -> Result<(), Bri
 
 impl Ops {
     /// All origins. With `clients`, Nacos is asked who still uses it.
-    pub(crate) async fn origin_statuses(&self, clients: bool) -> Vec<OriginStatus> {
+    pub async fn origin_statuses(&self, clients: bool) -> Vec<OriginStatus> {
         let (origins, others, mut all) = (self.bridges.origins(), self.other_nodes(), Vec::new());
         if origins.is_empty() {
             return all;
@@ -172,16 +185,13 @@ impl Ops {
     }
 
     /// Reads everything that a migration would copy.
-    pub(crate) async fn check_migration(&self, migration: &Migration) -> Result<SourceInventory, BridgeError> {
+    pub async fn check_migration(&self, migration: &Migration) -> Result<SourceInventory, BridgeError> {
         let origin = self.new_origin(Origin::NACOS, &migration.remote, OriginSettings::Nacos(migration.clone()))?;
         check::inventory(&BridgeTask::new(&self.bridges, origin, Direction::Import), migration).await
     }
 
     /// Also returns product and version of the source.
-    pub(crate) async fn start_migration(
-        &self,
-        migration: &Migration,
-    ) -> Result<(OriginOperation, String), BridgeError> {
+    pub async fn start_migration(&self, migration: &Migration) -> Result<(OriginOperation, String), BridgeError> {
         let origin = self.new_origin(Origin::NACOS, &migration.remote, OriginSettings::Nacos(migration.clone()))?;
         let servers = |of: &Migration| {
             of.remote.urls.iter().flat_map(|url| ServerUrl::parse(url)).map(|url| (url.host, url.port)).collect()
@@ -221,7 +231,7 @@ impl Ops {
     }
 
     /// Both sides must have the same texts when the direction changes.
-    pub(crate) async fn switch_configs(&self, to_roster: bool, force: bool) -> Result<OriginOperation, BridgeError> {
+    pub async fn switch_configs(&self, to_roster: bool, force: bool) -> Result<OriginOperation, BridgeError> {
         let (origin, migration) = self.migration().await?;
         if !force && origin.configs_switched != to_roster {
             self.require_equal_configs(origin, &migration).await?;
@@ -230,7 +240,7 @@ impl Ops {
     }
 
     /// Nobody may need Nacos any more.
-    pub(crate) async fn finish_migration(&self, force: bool) -> Result<OriginOperation, BridgeError> {
+    pub async fn finish_migration(&self, force: bool) -> Result<OriginOperation, BridgeError> {
         let (origin, migration) = self.migration().await?;
         if !force {
             let status = self.migration_status(true).await;
@@ -254,7 +264,7 @@ impl Ops {
     }
 
     /// Nacos must not lose anything.
-    pub(crate) async fn abort_migration(&self, force: bool) -> Result<OriginOperation, BridgeError> {
+    pub async fn abort_migration(&self, force: bool) -> Result<OriginOperation, BridgeError> {
         let (origin, migration) = self.migration().await?;
         if !force {
             let exported = self.migration_status(false).await.exported;
@@ -271,12 +281,7 @@ impl Ops {
     }
 
     /// With `force` the site need not answer now.
-    pub(crate) async fn link_site(
-        &self,
-        name: &str,
-        link: &SiteLink,
-        force: bool,
-    ) -> Result<OriginOperation, BridgeError> {
+    pub async fn link_site(&self, name: &str, link: &SiteLink, force: bool) -> Result<OriginOperation, BridgeError> {
         let origin = self.new_origin(name, &link.remote, OriginSettings::Site(link.clone()))?;
         match site::verify(link).await {
             Err(BridgeError::Unreachable(why)) if !force => {
@@ -287,7 +292,8 @@ impl Ops {
         }
     }
 
-    pub(crate) async fn unlink_site(&self, name: &str) -> Result<OriginOperation, BridgeError> {
+    /// The operation that ends the link to a site, for the caller to propose. Fails if no such site is linked.
+    pub async fn unlink_site(&self, name: &str) -> Result<OriginOperation, BridgeError> {
         self.group.catch_up().await?;
         let linked = self.bridges.origin(name).filter(|origin| origin.link().is_some());
         linked

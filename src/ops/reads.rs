@@ -3,23 +3,21 @@
 use std::{borrow::Borrow, sync::Arc};
 
 use compact_str::CompactString;
-
-use crate::{
-    auth::Authorized,
-    engine::{
-        acl::{AccessTarget, Protected, ResourcePath},
-        configs::Configs,
-        node::{Input, NodeError, Poll, Reader, Reply},
-        registry::{Selection, Service, ServiceView, StateHash, Views},
-    },
-    model::{ClientId, Namespace, ServiceKey, Switches},
-    ops::Ops,
-    runtime::Runtime,
-    wire::EncodedList,
+use roster_auth::Authorized;
+use roster_engine::{
+    acl::{AccessTarget, Protected, ResourcePath},
+    configs::Configs,
+    node::{Input, NodeError, Poll, Reader, Reply},
+    registry::{Selection, Service, ServiceView, StateHash, Views},
 };
+use roster_model::{ClientId, Namespace, ServiceKey, Switches};
+use roster_runtime::Runtime;
+use roster_wire::EncodedList;
+
+use crate::Ops;
 
 /// All services of a namespace, or of all namespaces.
-pub(crate) struct AllServices(pub(crate) Option<CompactString>);
+pub struct AllServices(pub Option<CompactString>);
 
 impl Protected for AllServices {
     fn target(&self) -> AccessTarget {
@@ -38,7 +36,7 @@ impl Ops {
     }
 
     /// For reads that only one operation has. It must keep to what the proof is for.
-    pub(crate) fn reader<T>(&self, _proof: &Authorized<T>) -> &Reader {
+    pub fn reader<T>(&self, _proof: &Authorized<T>) -> &Reader {
         self.unchecked()
     }
 
@@ -48,7 +46,7 @@ impl Ops {
     }
 
     /// The current switches.
-    pub(crate) fn switches(&self) -> Arc<Switches> {
+    pub fn switches(&self) -> Arc<Switches> {
         self.unchecked().switches()
     }
 
@@ -58,7 +56,7 @@ impl Ops {
     }
 
     /// A service, also if lists do not show it.
-    pub(crate) fn service(
+    pub fn service(
         &self,
         key: &Authorized<impl Borrow<ServiceKey>>,
     ) -> Result<Option<(Arc<Service>, ServiceView)>, NodeError> {
@@ -66,7 +64,7 @@ impl Ops {
     }
 
     /// The services, sorted by namespace, group and name.
-    pub(crate) fn services<'a>(
+    pub fn services<'a>(
         &'a self,
         all: &'a Authorized<AllServices>,
     ) -> Result<impl Iterator<Item = Arc<Service>>, NodeError> {
@@ -74,7 +72,7 @@ impl Ops {
     }
 
     /// The list of a service. With a consumer, the selector of the service applies.
-    pub(crate) fn query(
+    pub fn query(
         &self,
         service: &Authorized<ServiceKey>,
         consumer: Option<&ClientId>,
@@ -85,7 +83,7 @@ impl Ops {
     }
 
     /// The list of a service, and its changes over UDP.
-    pub(crate) fn poll(&self, poll: Authorized<Poll>) -> Result<EncodedList, NodeError> {
+    pub fn poll(&self, poll: Authorized<Poll>) -> Result<EncodedList, NodeError> {
         let runtime = self.connections.runtime();
         let Reply::Snapshot(polled) = runtime.handle(Input::Poll(poll.into_inner()))? else {
             unreachable!("a poll is answered with a list")

@@ -8,16 +8,14 @@ use std::{any::Any, sync::Arc};
 
 use compact_str::CompactString;
 use futures_util::future::BoxFuture;
+use roster_cluster::peer::{FORWARD_DEADLINE, MESSAGE_BYTES, PeerDialer, Peers};
+use roster_engine::membership::{Cluster, Peer};
+use roster_net::grpc::operator_client::OperatorClient;
+use roster_wire::peer::MemberState;
 use tokio::{task::JoinSet, time::timeout};
 use tonic::{Response, Status, transport::Channel};
 
-use crate::{
-    cluster::peer::{FORWARD_DEADLINE, MESSAGE_BYTES, PeerDialer, Peers},
-    engine::membership::{Cluster, Peer},
-    ops::{Gathered, Ops},
-    proto::operator::operator_client::OperatorClient,
-    wire::peer::MemberState,
-};
+use crate::{Gathered, Ops};
 
 /// The other nodes of the cluster, as this node saw them when the operation began.
 pub(super) struct OtherNodes {

@@ -1,56 +1,60 @@
 //! Lists the subscribers of services on all nodes, and which of them have acknowledged the newest list.
 
 use compact_str::CompactString;
-
-use crate::{
-    auth::{AuthError, Authorized, Principal},
-    engine::{
-        acl::OperationId,
-        node::{Input, NodeError, Reply},
-        registry::{ServiceView, Subscription},
-    },
-    model::{HybridTime, Millis, ServiceKey},
-    ops::{Gathered, Ops, name_patterns::NamePatterns, reads::AllServices},
+use roster_auth::{AuthError, Authorized, Principal};
+use roster_engine::{
+    acl::OperationId,
+    node::{Input, NodeError, Reply},
+    registry::{ServiceView, Subscription},
+};
+use roster_model::{HybridTime, Millis, ServiceKey};
+use roster_wire::{
+    peer::{MessageError, decode_service, encode_service},
     proto::{
         operator as proto,
         operator::{ReadersAnswer, ServiceReader},
     },
-    wire::peer::{MessageError, decode_service, encode_service},
 };
+
+use crate::{Gathered, Ops, name_patterns::NamePatterns, reads::AllServices};
 
 /// Limit for the subscribers in a [`PushStatus`].
 const MAX_LISTED: usize = 200;
 
 /// Which subscribers of a service have its newest list.
-pub(crate) struct PushStatus {
+pub struct PushStatus {
     /// Those without the newest list come first.
-    pub(crate) listed: Gathered<ServiceReader>,
+    pub listed: Gathered<ServiceReader>,
     /// Number of all subscribers.
-    pub(crate) count: u64,
+    pub count: u64,
     /// Number of those without the newest list.
-    pub(crate) late: u64,
+    pub late: u64,
 }
 
 /// Which subscribers are requested.
 #[derive(Clone, Debug)]
-pub(crate) struct SubscriberQuery {
+pub struct SubscriberQuery {
     /// The subscribers of this service.
-    pub(crate) service: ServiceKey,
+    pub service: ServiceKey,
     /// If true, the subscribers of all services in the namespace whose group and name match the patterns in `service`.
-    pub(crate) patterns: bool,
+    pub patterns: bool,
 }
 
 /// A subscriber, as operators see it. Clients over gRPC have no port here, so several of them may look alike.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct SubscriberSummary {
-    pub(crate) service: ServiceKey,
-    pub(crate) ip: CompactString,
+pub struct SubscriberSummary {
+    /// The service that the client subscribes to.
+    pub service: ServiceKey,
+    /// The IP address of the client.
+    pub ip: CompactString,
     /// 0 for clients over gRPC.
-    pub(crate) port: u16,
-    pub(crate) agent: CompactString,
-    pub(crate) app: CompactString,
+    pub port: u16,
+    /// The SDK with its version.
+    pub agent: CompactString,
+    /// The application. May be empty.
+    pub app: CompactString,
     /// The cluster filter of the subscription.
-    pub(crate) clusters: CompactString,
+    pub clusters: CompactString,
 }
 
 impl SubscriberSummary {
@@ -105,7 +109,7 @@ fn reader(subscription: &Subscription, late: Option<Millis>) -> ServiceReader {
 
 impl Ops {
     /// The subscribers that are connected to this node.
-    pub(crate) fn local_subscribers(
+    pub fn local_subscribers(
         &self,
         principal: &Principal,
         wanted: &SubscriberQuery,
@@ -130,7 +134,7 @@ impl Ops {
     }
 
     /// The subscribers that are connected to the other nodes.
-    pub(crate) async fn remote_subscribers(&self, wanted: &SubscriberQuery) -> Vec<SubscriberSummary> {
+    pub async fn remote_subscribers(&self, wanted: &SubscriberQuery) -> Vec<SubscriberSummary> {
         let request =
             proto::SubscribersRequest { service: Some(encode_service(&wanted.service)), patterns: wanted.patterns };
         let (others, mut all) = (self.other_nodes(), Vec::new());
@@ -147,7 +151,7 @@ impl Ops {
     }
 
     /// The subscribers of a service on all nodes.
-    pub(crate) async fn push_status(&self, service: &Authorized<ServiceKey>) -> Result<PushStatus, NodeError> {
+    pub async fn push_status(&self, service: &Authorized<ServiceKey>) -> Result<PushStatus, NodeError> {
         let others = self.other_nodes();
         let ReadersAnswer { readers, mut count, mut late } = self.local_push_status(service)?;
         let request = proto::ReadersRequest { service: Some(encode_service(service)) };

@@ -6,23 +6,23 @@
 use std::{collections::VecDeque, str::FromStr, sync::Arc, time::Duration, vec};
 
 use ::metrics::{Gauge, gauge};
+use roster_auth::{Authorizer, Principal};
+use roster_cluster::raft::Consensus;
+use roster_engine::{
+    acl::{AccessRules, Visibility},
+    registry::{self, RevisionError, Service, ServiceView, StateHash, WatchEvent, WatchScope, WatchUpdate, Watcher},
+};
+use roster_model::{Address, HealthStatus, Instance, ServiceKey, ServiceMetadata, limits};
+use roster_runtime::{
+    Quota, Runtime, Share,
+    connection::{self, Connections},
+    metrics::names,
+};
+use roster_wire::peer::Phase;
 use thiserror::Error;
 use tokio::{
     task::yield_now,
     time::{Instant, sleep_until, timeout_at},
-};
-
-use crate::{
-    auth::{Authorizer, Principal},
-    cluster::raft::Consensus,
-    engine::{
-        acl::{AccessRules, Visibility},
-        registry,
-        registry::{RevisionError, Service, ServiceView, StateHash, WatchEvent, WatchScope, WatchUpdate, Watcher},
-    },
-    model::{Address, HealthStatus, Instance, ServiceKey, ServiceMetadata, limits},
-    runtime::{Quota, Runtime, Share, connection, connection::Connections, metrics::names},
-    wire::peer::Phase,
 };
 
 /// Pause between two reads, so that many changes are sent together. The first change after a pause is sent at once.
@@ -148,7 +148,7 @@ pub struct Watch {
 }
 
 /// Held as long as a watch or an xDS stream is open.
-pub(crate) struct StreamGuard {
+pub struct StreamGuard {
     _permit: Share,
     /// While this exists, the node says which services change.
     _changes: Arc<()>,
@@ -157,7 +157,7 @@ pub(crate) struct StreamGuard {
 
 impl StreamGuard {
     /// Counts the stream in the gauge with this name.
-    pub(crate) fn new(name: &'static str, permit: Share, runtime: &Runtime) -> Self {
+    pub fn new(name: &'static str, permit: Share, runtime: &Runtime) -> Self {
         let open = gauge!(name);
         open.increment(1.0);
         Self { _permit: permit, _changes: runtime.reader().watch_services(), open }

@@ -2,9 +2,8 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use roster_model::{Now, Tick};
 use tokio::time::Instant;
-
-use crate::model::{Now, Tick};
 
 /// Reads the monotonic time and the time of day, and sleeps until a tick. When a test pauses Tokio's time, the ticks pause too.
 pub struct Clock {
@@ -20,13 +19,13 @@ impl Default for Clock {
 
 impl Clock {
     /// The clock of this machine.
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         #[expect(clippy::disallowed_methods, reason = "this is the clock the rule points to")]
         Self::with_wall(SystemTime::now)
     }
 
     /// A clock with another source for the time of day.
-    pub(crate) fn with_wall(wall: impl Fn() -> SystemTime + Send + Sync + 'static) -> Self {
+    pub fn with_wall(wall: impl Fn() -> SystemTime + Send + Sync + 'static) -> Self {
         Self { start: Instant::now(), wall: Box::new(wall) }
     }
 
@@ -42,12 +41,12 @@ impl Clock {
     }
 
     /// The monotonic time since the start, in full precision, for measurements.
-    pub fn elapsed(&self) -> Duration {
+    pub(crate) fn elapsed(&self) -> Duration {
         self.start.elapsed()
     }
 
     /// Completes at `tick`. Without one it never completes.
-    pub(crate) async fn sleep_until(&self, tick: Option<Tick>) {
+    pub async fn sleep_until(&self, tick: Option<Tick>) {
         match tick {
             Some(tick) => tokio::time::sleep_until(self.start + Duration::from_millis(tick.0)).await,
             None => std::future::pending().await,

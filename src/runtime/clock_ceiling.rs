@@ -9,9 +9,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use roster_model::Millis;
 use thiserror::Error;
 
-use crate::{model::Millis, runtime::durable};
+use crate::durable;
 
 const NAME: &str = "clock";
 

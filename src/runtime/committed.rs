@@ -1,10 +1,9 @@
 //! Applies the changes of the Raft group to the node.
 
-use crate::{
-    engine::node::Input,
-    model::{CommittedChange, CommittedKey, SteadyTime, limits},
-    runtime::Runtime,
-};
+use roster_engine::node::Input;
+use roster_model::{CommittedChange, CommittedKey, SteadyTime, limits};
+
+use crate::Runtime;
 
 impl Runtime {
     /// Applies these changes in their order. A snapshot can contain very many, so they are applied in parts, and the lock is
@@ -17,7 +16,7 @@ impl Runtime {
     }
 
     /// Waits for overrides that have ended here but are still in the Raft group. Returns `most` of them, with their times.
-    pub(crate) async fn ended_overrides(&self, most: usize) -> Vec<(CommittedKey, SteadyTime)> {
+    pub async fn ended_overrides(&self, most: usize) -> Vec<(CommittedKey, SteadyTime)> {
         self.override_ended.notified().await;
         let locked = self.locked.hold(&self.clock);
         locked.node.ended_overrides().iter().take(most).map(|(key, at)| (key.clone(), *at)).collect()
@@ -48,8 +47,9 @@ fn parts(mut changes: Vec<CommittedChange>) -> Vec<Vec<CommittedChange>> {
 
 #[cfg(test)]
 mod tests {
+    use roster_model::{ConfigKey, ServiceKey};
+
     use super::*;
-    use crate::model::{ConfigKey, ServiceKey};
 
     #[test]
     fn a_snapshot_is_applied_in_parts_that_contain_whole_services() {

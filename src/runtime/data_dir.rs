@@ -7,12 +7,13 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use roster_model::NodeId;
 use rustix::{fs::Mode, process::umask};
 use thiserror::Error;
 
 use crate::{
-    model::NodeId,
-    runtime::{journal::PublicationsFile, node_id, node_id::NodeIdFileError},
+    journal::PublicationsFile,
+    node_id::{self, NodeIdFileError},
 };
 
 /// The permissions of the group and of others.

@@ -7,29 +7,29 @@ use std::{
 };
 
 /// Suffix of files that are not complete yet.
-pub(crate) const UNFINISHED: &str = ".new";
+pub const UNFINISHED: &str = ".new";
 
 /// The temporary name for writing the file or directory `path`.
-pub(crate) fn beside(path: &Path) -> PathBuf {
+pub fn beside(path: &Path) -> PathBuf {
     let mut beside = path.as_os_str().to_owned();
     beside.push(UNFINISHED);
     beside.into()
 }
 
 /// Renames a complete directory. This survives a power cut if the content was synced before.
-pub(crate) fn move_to(from: &Path, to: &Path) -> io::Result<()> {
+pub fn move_to(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to)?;
     sync_parent(to)
 }
 
 /// Syncs the parent directory, so that the name of a new file or directory survives a power cut.
-pub(crate) fn sync_parent(path: &Path) -> io::Result<()> {
+pub fn sync_parent(path: &Path) -> io::Result<()> {
     let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
     File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
 }
 
 /// Replaces a file by the content that `write` writes. It is on disk when this returns.
-pub(crate) fn replace(dir: &Path, name: &str, write: impl FnOnce(&mut File) -> io::Result<()>) -> io::Result<()> {
+pub fn replace(dir: &Path, name: &str, write: impl FnOnce(&mut File) -> io::Result<()>) -> io::Result<()> {
     let beside = dir.join(format!("{name}{UNFINISHED}"));
     let mut file = File::create(&beside)?;
     write(&mut file)?;
@@ -48,12 +48,12 @@ pub fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
 }
 
 /// The text with its CRC-32, as a line.
-pub(crate) fn seal(head: &str) -> String {
+pub fn seal(head: &str) -> String {
     format!("{head} {:08x}\n", crc32fast::hash(head.as_bytes()))
 }
 
 /// The text of a line that [`seal`] wrote. `None` if it is damaged.
-pub(crate) fn unseal(line: &[u8]) -> Option<&str> {
+pub fn unseal(line: &[u8]) -> Option<&str> {
     let (head, crc) = std::str::from_utf8(line).ok()?.trim_end().rsplit_once(' ')?;
     (u32::from_str_radix(crc, 16) == Ok(crc32fast::hash(head.as_bytes()))).then_some(head)
 }

@@ -3,27 +3,25 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
+use roster_engine::{
+    node::{Input, ListSnapshot, NodeError, Reader},
+    push::EncodeTask,
+};
+use roster_model::Tick;
+use roster_wire::EncodedList;
 use tokio::{
     runtime::{Handle, RuntimeFlavor},
     task::{JoinHandle, block_in_place, spawn_blocking},
 };
 
-use crate::{
-    engine::{
-        node::{Input, ListSnapshot, NodeError, Reader},
-        push::EncodeTask,
-    },
-    model::Tick,
-    runtime::Runtime,
-    wire::EncodedList,
-};
+use crate::Runtime;
 
 /// A service with no more instances is encoded in less than a millisecond.
 const SMALL: usize = 256;
 
 impl Runtime {
     /// Encodes a list, for a reader that takes `most` bytes. If that takes long, another thread runs the other tasks meanwhile.
-    pub(crate) fn list(&self, snapshot: &ListSnapshot, most: usize) -> Result<EncodedList, NodeError> {
+    pub fn list(&self, snapshot: &ListSnapshot, most: usize) -> Result<EncodedList, NodeError> {
         let list = || self.reader().list(self.clock().tick(), snapshot, most);
         let has_workers = || Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread;
         if snapshot.must_encode(SMALL) && has_workers() { block_in_place(list) } else { list() }

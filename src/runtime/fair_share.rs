@@ -6,11 +6,11 @@ use compact_str::CompactString;
 use parking_lot::Mutex;
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 
-use crate::runtime::Source;
+use crate::Source;
 
 /// Who is charged for a resource.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Party {
+pub enum Party {
     /// A caller at this address that has not logged in, although the node needs logins.
     Anonymous(Source),
     /// A caller at this address, where no login is needed.
@@ -22,7 +22,7 @@ pub(crate) enum Party {
 /// An amount that parties share. Each may hold three quarters of what the others leave, so there is room for the next one
 /// (dynamic thresholds, Choudhury and Hahne 1998).
 #[derive(Debug)]
-pub(crate) struct Quota {
+pub struct Quota {
     capacity: usize,
     usage: Mutex<QuotaUsage>,
 }
@@ -35,7 +35,7 @@ struct QuotaUsage {
 
 /// A part of a [`Quota`]. Dropping it gives it back.
 #[derive(Debug)]
-pub(crate) struct Share {
+pub struct Share {
     quota: Arc<Quota>,
     party: Party,
     amount: usize,
@@ -43,7 +43,7 @@ pub(crate) struct Share {
 
 impl Quota {
     /// A quota of which nothing is taken.
-    pub(crate) fn new(capacity: usize) -> Arc<Self> {
+    pub fn new(capacity: usize) -> Arc<Self> {
         Arc::new(Self { capacity, usage: Mutex::default() })
     }
 
@@ -54,7 +54,7 @@ impl Quota {
     }
 
     /// Takes an amount. `None` if the party would hold too much.
-    pub(crate) fn take(self: &Arc<Self>, party: Party, amount: usize) -> Option<Share> {
+    pub fn take(self: &Arc<Self>, party: Party, amount: usize) -> Option<Share> {
         let mut share = Share { quota: self.clone(), party, amount: 0 };
         share.resize(amount).then_some(share)
     }
@@ -85,13 +85,13 @@ impl Drop for Share {
 }
 
 /// A lock for each key. It takes memory only while somebody holds it or waits for it.
-pub(crate) struct KeyedLock<K>(Mutex<HashMap<K, CountedLock>>);
+pub struct KeyedLock<K>(Mutex<HashMap<K, CountedLock>>);
 
 /// A lock, and the number of its guards.
 type CountedLock = (Arc<AsyncMutex<()>>, usize);
 
 /// Holds the lock of a key, or waits for it.
-pub(crate) struct KeyGuard<'a, K: Eq + Hash> {
+pub struct KeyGuard<'a, K: Eq + Hash> {
     locks: &'a KeyedLock<K>,
     key: K,
     held: Option<OwnedMutexGuard<()>>,
@@ -105,7 +105,7 @@ impl<K> Default for KeyedLock<K> {
 
 impl<K: Clone + Eq + Hash> KeyedLock<K> {
     /// Waits until those who came before with this key are done.
-    pub(crate) async fn lock(&self, key: K) -> KeyGuard<'_, K> {
+    pub async fn lock(&self, key: K) -> KeyGuard<'_, K> {
         let lock = {
             let mut all = self.0.lock();
             let (lock, guards) = all.entry(key.clone()).or_default();
@@ -130,17 +130,17 @@ impl<K: Eq + Hash> Drop for KeyGuard<'_, K> {
 
 /// A queue for work that is done one at a time. Parties take turns, however many requests each has.
 #[derive(Default)]
-pub(crate) struct FairQueue {
+pub struct FairQueue {
     parties: KeyedLock<Party>,
     turn: Arc<AsyncMutex<()>>,
 }
 
 /// The turn of a party in a [`FairQueue`]. Dropping it ends the turn.
-pub(crate) type Turn = OwnedMutexGuard<()>;
+pub type Turn = OwnedMutexGuard<()>;
 
 impl FairQueue {
     /// Waits for a turn.
-    pub(crate) async fn turn(&self, party: Party) -> Turn {
+    pub async fn turn(&self, party: Party) -> Turn {
         let _first_of_its_party = self.parties.lock(party).await;
         self.turn.clone().lock_owned().await
     }

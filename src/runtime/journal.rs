@@ -19,18 +19,16 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use roster_engine::{
+    distro::JournalBatch,
+    node::{Input, Reply},
+};
+use roster_model::PublicationState;
+use roster_wire::peer::{JournalTime, Phase, StatesError, append_state, begin_states, decode_states};
 use thiserror::Error;
 use tokio::time::Instant;
 
-use crate::{
-    engine::{
-        distro::JournalBatch,
-        node::{Input, Reply},
-    },
-    model::PublicationState,
-    runtime::{DataDir, Runtime, durable},
-    wire::peer::{JournalTime, Phase, StatesError, append_state, begin_states, decode_states},
-};
+use crate::{DataDir, Runtime, durable};
 
 /// Interval for writing changes.
 const PERIOD: Duration = Duration::from_secs(5);
@@ -44,7 +42,7 @@ const HEAD: usize = 8;
 
 /// Why the file cannot be read or written. The node can run without it.
 #[derive(Debug, Error)]
-pub(crate) enum PublicationsFileError {
+pub enum PublicationsFileError {
     /// The disk reports an error.
     #[error("cannot access the publications file {path}: {cause}")]
     Io {
@@ -216,7 +214,7 @@ fn read_record(file: &mut impl BufRead) -> io::Result<Option<Vec<u8>>> {
 
 impl DataDir {
     /// Reads the publications that an earlier run stored, and the time of its last write. Empty if there is no file.
-    pub(crate) fn load_publications(&self) -> Result<(JournalTime, Vec<PublicationState>), PublicationsFileError> {
+    pub fn load_publications(&self) -> Result<(JournalTime, Vec<PublicationState>), PublicationsFileError> {
         self.entries.load()
     }
 }
@@ -224,7 +222,7 @@ impl DataDir {
 impl Runtime {
     /// Stores the publications when the node has loaded, and then writes the changes every few seconds. Call it after the
     /// publications of the last run were restored, because it overwrites them. Never completes.
-    pub(crate) async fn write_journal(self: Arc<Self>, data: Arc<DataDir>) {
+    pub async fn write_journal(self: Arc<Self>, data: Arc<DataDir>) {
         // A loading node has nothing to store. `self` holds the sender, so this cannot fail.
         let _ = self.cluster_changes().wait_for(|cluster| cluster.phase != Phase::Loading).await;
         loop {
@@ -239,10 +237,7 @@ impl Runtime {
     }
 
     /// Writes all changes of the publications. They are on disk when this completes.
-    pub(crate) async fn store_publications_now(
-        self: &Arc<Self>,
-        data: &Arc<DataDir>,
-    ) -> Result<(), PublicationsFileError> {
+    pub async fn store_publications_now(self: &Arc<Self>, data: &Arc<DataDir>) -> Result<(), PublicationsFileError> {
         let (runtime, data) = (self.clone(), data.clone());
         let read = move |all| match runtime.handle(Input::ReadJournal { all }) {
             Ok(Reply::JournalBatch(some)) => Some(some),
@@ -256,14 +251,13 @@ impl Runtime {
 mod tests {
     use std::cell::Cell;
 
-    use super::*;
-    use crate::{
-        engine::node::WriteOperation,
-        model::{
-            Attributes, ClientId, HybridTime, Incarnation, Instance, NodeId, PublicationId, Published, ServiceKey,
-            SteadyTime, Version,
-        },
+    use roster_engine::node::WriteOperation;
+    use roster_model::{
+        Attributes, ClientId, HybridTime, Incarnation, Instance, NodeId, PublicationId, Published, ServiceKey,
+        SteadyTime, Version,
     };
+
+    use super::*;
 
     fn state(port: u16) -> PublicationState {
         let (node, service) = (NodeId(7), ServiceKey::new("", "", "orders").expect("legal"));
@@ -392,7 +386,7 @@ mod tests {
         fn start() -> Self {
             let dir = tempfile::tempdir().expect("a directory");
             let data = Arc::new(DataDir::open(dir.path()).expect("usable"));
-            Self { _dir: dir, runtime: crate::runtime::tests::start(&data), data }
+            Self { _dir: dir, runtime: crate::tests::start(&data), data }
         }
 
         fn register(&self, number: u16) {

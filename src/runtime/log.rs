@@ -16,12 +16,12 @@ const LOGGERS: [(&str, &str); 10] = [
     ("roster", "roster"),
     ("core", "roster"),
     ("naming-main", "roster"),
-    ("naming-push", "roster::runtime::connection"),
-    ("remote", "roster::runtime::connection"),
-    ("roster::runtime::connection", "roster::runtime::connection"),
-    ("roster::api::nacos::grpc", "roster::api::nacos::grpc"),
-    ("roster::api::http", "roster::api::http"),
-    ("roster::runtime", "roster::runtime"),
+    ("naming-push", "roster_runtime::connection"),
+    ("remote", "roster_runtime::connection"),
+    ("roster::runtime::connection", "roster_runtime::connection"),
+    ("roster::api::nacos::grpc", "roster_api::nacos::grpc"),
+    ("roster::api::http", "roster_api::http"),
+    ("roster::runtime", "roster_runtime"),
     ("roster::server", "roster::server"),
 ];
 
@@ -61,7 +61,7 @@ impl Log {
 
     /// Sets the level of a logger until the process ends. Unknown loggers and levels are ignored.
     pub fn set(&self, logger: &str, level: &str) {
-        let part = LOGGERS.iter().find(|(name, _)| *name == logger).map(|(_, part)| *part);
+        let part = LOGGERS.iter().find(|(name, part)| *name == logger || *part == logger).map(|(_, part)| *part);
         let (Some(part), Ok(level)) = (part, level.parse::<LevelFilter>()) else { return };
         let mut levels = self.levels.lock();
         levels.insert(part, level);
@@ -79,6 +79,9 @@ fn parse(filter: &str, levels: &BTreeMap<&'static str, LevelFilter>) -> Result<T
     // An empty part would enable everything.
     let given: Vec<&str> = filter.split(',').map(str::trim).filter(|directive| !directive.is_empty()).collect();
     let parsed: Targets = given.join(",").parse().map_err(|fault| LogError::Filter(filter.to_owned(), fault))?;
+    // `roster::api` also names the crate `roster_api`, so a filter need not know how the code is divided into crates.
+    let crates = parsed.iter().map(|(target, level)| (target.replacen("roster::", "roster_", 1), level));
+    let parsed = parsed.clone().with_targets(crates);
     // The important messages of these crates reach the operator as errors of Roster. A filter that names the crate shows all
     // messages.
     let quiet = CHATTERERS.iter().filter(|chatterer| !filter.contains(**chatterer));
@@ -106,6 +109,18 @@ mod tests {
         assert_eq!(shown("info,openraft=debug,sled=info", &[]), ["info", "kube=off", "openraft=debug", "sled=info"]);
         assert!(shown("info", &[("roster", LevelFilter::DEBUG)]).contains(&"roster=debug".to_owned()));
         assert!(shown("warn,roster=info", &[("roster", LevelFilter::OFF)]).contains(&"roster=off".to_owned()));
+    }
+
+    #[test]
+    fn a_filter_by_module_applies_to_the_crate_of_that_module() {
+        let enables = |filter, target| {
+            parse(filter, &BTreeMap::new()).expect("a filter").would_enable(target, &tracing::Level::DEBUG)
+        };
+        for filter in ["info,roster=debug", "info,roster::runtime::log=debug", "info,roster_runtime=debug"] {
+            assert!(enables(filter, module_path!()), "{filter}");
+        }
+        assert!(enables("info,roster::server=debug", "roster::server::transport"));
+        assert!(!enables("info,roster::api=debug", module_path!()));
     }
 
     #[test]

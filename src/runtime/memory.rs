@@ -13,7 +13,7 @@ thread_local! {
 }
 
 /// Returns the free memory of this thread, unless it did so lately. For threads that are about to wait.
-pub(crate) fn release_memory() {
+pub fn release_memory() {
     let now = Instant::now();
     if LAST.get().is_none_or(|last| now - last >= PERIOD) {
         LAST.set(Some(now));

@@ -7,9 +7,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use roster_model::NodeId;
 use thiserror::Error;
 
-use crate::{model::NodeId, runtime::durable};
+use crate::durable;
 
 const NAME: &str = "node-id";
 
@@ -51,7 +52,7 @@ pub(super) fn load_or_draw(dir: &Path) -> Result<NodeId, NodeIdFileError> {
 }
 
 /// 128 random bits.
-pub(crate) fn draw_bits() -> Result<u128, getrandom::Error> {
+pub fn draw_bits() -> Result<u128, getrandom::Error> {
     let mut bits = [0; size_of::<u128>()];
     getrandom::fill(&mut bits)?;
     Ok(u128::from_be_bytes(bits))

@@ -7,8 +7,10 @@ use std::{
 };
 
 use parking_lot::{Mutex, MutexGuard};
+use roster_engine::node::Node;
+use roster_model::Tick;
 
-use crate::{engine::node::Node, model::Tick, runtime::Clock};
+use crate::Clock;
 
 pub(super) struct NodeLock {
     locked: Mutex<LockedNode>,

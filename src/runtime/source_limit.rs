@@ -14,7 +14,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// An IPv4 address or an IPv6 /64 network, because one machine can have all addresses of that. The default is an unknown one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct Source(Option<IpAddr>);
+pub struct Source(Option<IpAddr>);
 
 impl From<IpAddr> for Source {
     fn from(ip: IpAddr) -> Self {
@@ -26,7 +26,7 @@ impl From<IpAddr> for Source {
 }
 
 /// Limits work in progress. New work never waits: the source that has most loses its oldest.
-pub(crate) struct FairLimit {
+pub struct FairLimit {
     most: usize,
     running: Mutex<RunningWork>,
 }
@@ -75,12 +75,12 @@ impl Drop for Permit<'_> {
 
 impl FairLimit {
     /// Allows `most` at the same time.
-    pub(crate) fn new(most: usize) -> Self {
+    pub fn new(most: usize) -> Self {
         Self { most, running: Mutex::default() }
     }
 
     /// Does work for a source. None if it had to make room for other work.
-    pub(crate) async fn run<T>(&self, source: Source, work: impl Future<Output = T>) -> Option<T> {
+    pub async fn run<T>(&self, source: Source, work: impl Future<Output = T>) -> Option<T> {
         let evicted = CancellationToken::new();
         let _permit = self.acquire(source, evicted.clone().drop_guard());
         evicted.run_until_cancelled(work).await
@@ -109,7 +109,7 @@ const LOGGED_PROBLEMS: usize = 16;
 
 /// Limits how often problems of callers are logged.
 #[derive(Default)]
-pub(crate) struct LogLimit(Mutex<LoggedProblems>);
+pub struct LogLimit(Mutex<LoggedProblems>);
 
 #[derive(Default)]
 struct LoggedProblems {
@@ -119,7 +119,7 @@ struct LoggedProblems {
 
 impl LogLimit {
     /// Whether to log a problem now.
-    pub(crate) fn allows(&self, source: Source, problem: impl Hash) -> bool {
+    pub fn allows(&self, source: Source, problem: impl Hash) -> bool {
         let LoggedProblems { since, problems } = &mut *self.0.lock();
         if since.is_none_or(|since| since.elapsed() >= REPEAT) {
             problems.clear();

@@ -3,27 +3,28 @@
 use std::sync::Arc;
 
 use compact_str::{CompactString, ToCompactString};
+use roster_api::nacos::udp::UdpPusher;
+use roster_cluster::{
+    peer::{self, Peers},
+    raft::Bootstrap,
+};
+use roster_engine::node::{Input, Output};
+use roster_model::{Address, HostPort, InstanceHealth, PEER_OFFSET, limits};
+use roster_runtime::{
+    DataDir, Runtime,
+    connection::Connections,
+    probe::{ProbeTargets, Prober},
+};
+use roster_wire::peer::Phase;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
-use crate::{
-    api::nacos::udp::UdpPusher,
-    cluster::{peer, peer::Peers, raft::Bootstrap},
-    engine::node::{Input, Output},
-    model::{Address, HostPort, InstanceHealth, limits},
-    runtime::{
-        DataDir, Runtime,
-        connection::Connections,
-        probe::{ProbeTargets, Prober},
-    },
-    server::{
-        StartError,
-        own_entry::OwnEntry,
-        settings::{ClusterSettings, PEER_OFFSET, RoutedMember, ServerSettings},
-        tls::{CertificateWatch, load_for_nodes},
-    },
-    wire::peer::Phase,
+use crate::server::{
+    StartError,
+    own_entry::OwnEntry,
+    settings::{ClusterSettings, RoutedMember, ServerSettings},
+    tls::{CertificateWatch, load_for_nodes},
 };
 
 /// Creates the connections to other nodes. Also returns the watch over the certificate for them, if there is one.
@@ -87,7 +88,7 @@ pub(super) fn raft_bootstrap(cluster: &ClusterSettings, data: &DataDir, place: &
 
 /// Serves the cluster port until `stop`.
 pub(super) async fn serve(peers: Arc<Peers>, listener: TcpListener, others: Routes, stop: CancellationToken) {
-    if let Err(error) = peer::serve(peers, listener, others, stop.cancelled_owned()).await {
+    if let Err(error) = peer::serve(peers, listener, others, Box::pin(stop.cancelled_owned())).await {
         tracing::error!(%error, "the cluster port is closed");
     }
 }

@@ -5,15 +5,12 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use compact_str::CompactString;
+use roster_engine::membership::{Cluster, Peer};
+use roster_model::{EventKind, MemberEvent, limits};
+use roster_ops::recorder::FlightRecorder;
+use roster_runtime::Runtime;
+use roster_wire::peer::MemberState;
 use tokio::time::{MissedTickBehavior, interval};
-
-use crate::{
-    engine::membership::{Cluster, Peer},
-    model::{EventKind, MemberEvent, limits},
-    ops::recorder::FlightRecorder,
-    runtime::Runtime,
-    wire::peer::MemberState,
-};
 
 /// Interval for checking whether expiries are delayed. The node retries them more often, so each check sees all that are still
 /// delayed.
@@ -169,11 +166,10 @@ pub(super) async fn log_changes(runtime: Arc<Runtime>, recorder: Option<Arc<Flig
 
 #[cfg(test)]
 mod tests {
+    use roster_model::{Incarnation, NodeId};
+    use roster_wire::peer::Phase;
+
     use super::*;
-    use crate::{
-        model::{Incarnation, NodeId},
-        wire::peer::Phase,
-    };
 
     fn cluster(life: Option<u64>, state: MemberState, skewed: bool) -> Arc<Cluster> {
         let incarnation = life.map(|since| Incarnation { node: NodeId(2), since });

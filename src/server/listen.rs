@@ -6,15 +6,13 @@ use std::{
     time::Duration,
 };
 
+use roster_runtime::{Party, connection};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::{
-    runtime::{Party, connection},
-    server::{
-        StartError,
-        tls::{ClientStream, ClientTls},
-        transport::App,
-    },
+use crate::server::{
+    StartError,
+    tls::{ClientStream, ClientTls},
+    transport::App,
 };
 
 /// Connections that may wait until they are accepted. After a restart all clients reconnect within a second.

@@ -9,6 +9,7 @@
 mod cluster;
 mod cluster_log;
 mod coalesce;
+pub mod command;
 mod executor;
 mod listen;
 mod own_entry;
@@ -30,36 +31,33 @@ use std::{
 
 use futures_util::{FutureExt, future::BoxFuture};
 pub use own_entry::OwnEntryError;
+use roster_api::{
+    dns::Dns,
+    http::{self, Api, Process},
+    nacos::{grpc::Grpc, udp::UdpPusher},
+};
+use roster_auth::{Authorizer, FirstAdmin};
+use roster_cluster::{
+    peer::AddressError,
+    raft::{Group, MemberIdentityError, VersionFileError, check_version},
+};
+use roster_console as console;
+use roster_engine::node::{Input, Membership};
+use roster_model::{BinaryTooOld, EventKind, GRPC_OFFSET, PEER_OFFSET};
+use roster_net::tls::TlsError;
+use roster_ops::{Ops, add_operator_service, recorder::FlightRecorder, trend::SAMPLE_INTERVAL};
+use roster_runtime::{
+    CeilingError, DataDir, DataDirError, Log, NodeIdFileError, Runtime, connection::Connections, metrics::Metrics,
+};
 use thiserror::Error;
 use tokio::{net::TcpListener, task::JoinSet, time::timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::{
-    api::{
-        console,
-        dns::Dns,
-        http,
-        http::{Api, Process},
-        nacos::{grpc::Grpc, udp::UdpPusher},
-    },
-    auth::{Authorizer, FirstAdmin},
-    cluster::{
-        peer::AddressError,
-        raft::{Group, MemberIdentityError, VersionFileError, check_version},
-    },
-    engine::node::{Input, Membership},
-    model::{BinaryTooOld, EventKind},
-    ops::{Ops, operator_service, recorder::FlightRecorder, trend::SAMPLE_INTERVAL},
-    runtime::{
-        CeilingError, DataDir, DataDirError, Log, NodeIdFileError, Runtime, connection::Connections, metrics::Metrics,
-        tls::TlsError,
-    },
-    server::{
-        cluster::{OutputDelivery, raft_bootstrap, restore},
-        settings::{GRPC_OFFSET, PEER_OFFSET, ServerSettings},
-        tls::ClientTls,
-        transport::App,
-    },
+use crate::server::{
+    cluster::{OutputDelivery, raft_bootstrap, restore},
+    settings::ServerSettings,
+    tls::ClientTls,
+    transport::App,
 };
 
 /// Why a node could not start.
@@ -162,8 +160,8 @@ const LEAVING: Duration = Duration::from_secs(2);
 
 impl Server {
     /// Starts a node. When this returns, the node answers requests.
-    pub async fn start(settings: &ServerSettings) -> Result<Self, StartError> {
-        Self::start_with_log(settings, None).await
+    pub fn start(settings: &ServerSettings) -> BoxFuture<'_, Result<Self, StartError>> {
+        Box::pin(Self::start_with_log(settings, None))
     }
 
     /// Like [`Server::start`]. Operators can change the log level of `log` over HTTP.
@@ -196,7 +194,7 @@ impl Server {
         let (of, http) = (metrics.clone(), settings.http.clone());
         let auth = Arc::new(Authorizer::new(settings.auth, runtime.clone(), group.clone(), &settings.data)?);
         let api = Api::new(connections.clone(), of, peers.clone(), group.clone(), process, http, auth.clone());
-        let member_services = group.routes().add_service(operator_service(api.ops.clone()));
+        let member_services = add_operator_service(group.routes(), api.ops.clone());
         let grpc = Grpc::new(connections.clone(), metrics.clone(), group.clone(), auth.clone(), api.watches().clone());
         let router = console::router(http::router(&api), auth.clone(), &settings.http);
         let app = Arc::new(App::new(connections.clone(), grpc, router, settings));

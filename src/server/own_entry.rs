@@ -10,10 +10,11 @@ use std::{
 };
 
 use compact_str::{CompactString, ToCompactString};
+use roster_model::HostPort;
 use thiserror::Error;
 use tokio::task::JoinSet;
 
-use crate::{model::HostPort, server::settings::ClusterSettings};
+use crate::server::settings::ClusterSettings;
 
 /// Time limit for resolving the host names of all peers.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -24,25 +24,22 @@ use hyper_util::{
     server::conn::auto,
 };
 use ipnet::IpNet;
+use roster_api::{
+    http::{self, ClientAddress, in_time},
+    nacos::grpc::Grpc,
+};
+use roster_model::{CloseReason, Tick, limits};
+use roster_runtime::{
+    Party, Quota,
+    connection::{Connection, Connections, Reservation},
+};
 use rustix::process::{Resource, getrlimit};
 use tower::{Layer, ServiceExt, service_fn as tower_fn};
 use tower_http::cors::CorsLayer;
 
-use crate::{
-    api::{
-        http,
-        http::{ClientAddress, in_time},
-        nacos::grpc::Grpc,
-    },
-    model::{CloseReason, Tick, limits},
-    runtime::{
-        Party, Quota,
-        connection::{Connection, Connections, Reservation},
-    },
-    server::{
-        coalesce::CoalescingStream, executor::EagerExecutor, settings::ServerSettings, tls::ClientStream,
-        unread_body::ReadToEnd,
-    },
+use crate::server::{
+    coalesce::CoalescingStream, executor::EagerExecutor, settings::ServerSettings, tls::ClientStream,
+    unread_body::ReadToEnd,
 };
 
 /// How long a connection stays open after its streams were ended, so that the client receives the end.

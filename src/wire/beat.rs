@@ -1,16 +1,16 @@
 //! The body of a full beat of the HTTP API (Nacos `RsInfo`).
 
 use compact_str::CompactString;
+use roster_model::{
+    DEFAULT_CLUSTER, Instance, InstanceId, Metadata, ParamError, ParamName, check_param, check_port, limits,
+};
 use serde::Deserialize;
 
-use crate::{
-    model::{DEFAULT_CLUSTER, Instance, InstanceId, Metadata, ParamError, ParamName, check_param, check_port, limits},
-    wire::json,
-};
+use crate::json;
 
 /// A full beat. Of an instance that is known only the address counts; the rest is for one that is not.
 #[derive(Debug)]
-pub(crate) struct FullBeat {
+pub struct FullBeat {
     /// Address of the instance: an IP or a host name, never blank.
     pub ip: CompactString,
     /// Its port.
@@ -46,7 +46,7 @@ struct BeatInstanceForm {
 
 /// Reads a full beat; none when it is the JSON `null`. Fails when it names no address. The instance may have `most` bytes of
 /// metadata.
-pub(crate) fn decode_beat(body: &[u8], most: usize) -> Result<Option<FullBeat>, String> {
+pub fn decode_beat(body: &[u8], most: usize) -> Result<Option<FullBeat>, String> {
     let unreadable = |fault: serde_json::Error| format!("the beat does not read: {fault}");
     let Some(AddressForm { ip, port }) = json::read(body).map_err(unreadable)? else { return Ok(None) };
     if ip.trim().is_empty() {

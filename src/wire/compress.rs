@@ -5,12 +5,12 @@
 use lz4_flex::block;
 
 /// Compresses bytes into a block.
-pub(crate) fn compress(bytes: &[u8]) -> Vec<u8> {
+pub fn compress(bytes: &[u8]) -> Vec<u8> {
     block::compress_prepend_size(bytes)
 }
 
 /// The original bytes of a block. None if it is invalid, or longer than `most` bytes. Only a checksum finds all damage.
-pub(crate) fn decompress(block: &[u8], most: usize) -> Option<Vec<u8>> {
+pub fn decompress(block: &[u8], most: usize) -> Option<Vec<u8>> {
     let (length, compressed) = block::uncompressed_size(block).ok().filter(|(length, _)| *length <= most)?;
     block::decompress(compressed, length).ok().filter(|bytes| bytes.len() == length)
 }

@@ -1,16 +1,16 @@
 //! The requests, responses and change notifications of the Nacos config module.
 
 use compact_str::CompactString;
+use roster_model::{
+    Audience, ChangedBy, Config, ConfigAttributes, ConfigFormat, ConfigKey, ConfigOperation, Precondition,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    model::{Audience, ChangedBy, Config, ConfigAttributes, ConfigFormat, ConfigKey, ConfigOperation, Precondition},
-    wire::{
-        Body, RequestError, RequestType,
-        json::{self, Object},
-        push::Headers,
-        response,
-    },
+    Body, RequestError, RequestType,
+    json::{self, Object},
+    push::Headers,
+    response,
 };
 
 /// A request about configs.
@@ -166,7 +166,7 @@ fn absent() -> RequestError {
 }
 
 /// The answer to a query. None if the config does not exist.
-pub(crate) fn config(config: Option<&Config>) -> Result<Body, RequestError> {
+pub fn config(config: Option<&Config>) -> Result<Body, RequestError> {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
     struct ConfigQueryBody<'a> {
@@ -207,7 +207,7 @@ struct ConfigKeyJson<'a> {
 }
 
 /// The answer to a request to listen: the configs that differ from what the client has.
-pub(crate) fn changed_configs<'a>(changed: impl Iterator<Item = &'a ListenContext>) -> Body {
+pub fn changed_configs<'a>(changed: impl Iterator<Item = &'a ListenContext>) -> Body {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
     struct ChangedConfigsBody<'a> {
@@ -223,7 +223,7 @@ pub(crate) fn changed_configs<'a>(changed: impl Iterator<Item = &'a ListenContex
 }
 
 /// Tells a listener that a config changed: `ConfigChangeNotifyRequest`. `namespace` is as the listener wrote it.
-pub(crate) fn notify_listener(request_id: u64, key: &ConfigKey, namespace: &str) -> Body {
+pub fn notify_listener(request_id: u64, key: &ConfigKey, namespace: &str) -> Body {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
     struct ConfigNotifyBody<'a> {

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use serde::Serialize;
 
-use crate::wire::Body;
+use crate::Body;
 
 /// Which response class carries the refusal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,7 +46,7 @@ impl RequestError {
     }
 
     /// What the real server throws: both codes are `code`.
-    pub(crate) fn thrown(code: i32, message: impl Into<Cow<'static, str>>) -> Self {
+    pub fn thrown(code: i32, message: impl Into<Cow<'static, str>>) -> Self {
         Self { shape: ResponseShape::Error, result: code, code, message: Some(message.into()) }
     }
 
@@ -56,12 +56,12 @@ impl RequestError {
     }
 
     /// A parameter that breaks the rules of `check_param`.
-    pub fn param(fault: impl std::fmt::Display) -> Self {
+    pub(crate) fn param(fault: impl std::fmt::Display) -> Self {
         Self::typed(400, format!("Param check invalid:{fault}"))
     }
 
     /// A body that does not read.
-    pub fn malformed() -> Self {
+    pub(crate) fn malformed() -> Self {
         Self::state(502, "errCode: 101, errMsg: Nacos deserialize failed.  ")
     }
 

@@ -3,12 +3,10 @@
 use std::sync::Arc;
 
 use compact_str::CompactString;
+use roster_model::{ConfigKey, NamePattern, ResourceKind, ServiceKey, WatchedName, limits};
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    model::{ConfigKey, NamePattern, ResourceKind, ServiceKey, WatchedName, limits},
-    wire::{Body, RequestError, json, push::Headers, request::unsupported, response},
-};
+use crate::{Body, RequestError, json, push::Headers, request::unsupported, response};
 
 /// A request about a pattern.
 #[derive(Debug)]
@@ -111,7 +109,7 @@ impl NameChangeJson {
 
 /// Tells of names that exist. Without names it says that the client has heard of all. `batch` is the number of this message, and
 /// how many there are. Returns the type of the message, and its body.
-pub(crate) fn notify_names(
+pub fn notify_names(
     request_id: u64,
     pattern: &NamePattern,
     names: &[WatchedName],
@@ -153,7 +151,7 @@ pub(crate) fn notify_names(
 }
 
 /// Tells that a service or a config appeared or disappeared. Returns the type of the message, and its body.
-pub(crate) fn notify_name_changed(request_id: u64, name: &WatchedName, exists: bool) -> (&'static str, Body) {
+pub fn notify_name_changed(request_id: u64, name: &WatchedName, exists: bool) -> (&'static str, Body) {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
     struct FuzzyChangeBody<'a> {

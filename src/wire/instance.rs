@@ -1,12 +1,10 @@
 //! The instance object of requests.
 
 use compact_str::{CompactString, format_compact};
+use roster_model::{DEFAULT_CLUSTER, Instance, InstanceId, Metadata, ParamName, ServiceKey, check_param, check_port};
 use serde::Deserialize;
 
-use crate::{
-    model::{DEFAULT_CLUSTER, Instance, InstanceId, Metadata, ParamName, ServiceKey, check_param, check_port},
-    wire::{RequestError, json},
-};
+use crate::{RequestError, json};
 
 /// An instance as clients write it. Unknown fields, among them `ephemeral` and the heart beat times, are ignored: the
 /// first follows from the request, the others from the metadata.
@@ -50,7 +48,7 @@ impl Default for InstanceForm {
 }
 
 /// Reads an instance in a list of another server.
-pub(crate) fn decode_listed_instance(json: &serde_json::Value, service: &ServiceKey) -> Option<Instance> {
+pub fn decode_listed_instance(json: &serde_json::Value, service: &ServiceKey) -> Option<Instance> {
     let form = InstanceForm { service_name: CompactString::default(), ..InstanceForm::deserialize(json).ok()? };
     form.check_params().ok()?;
     let instance = form.into_lenient_instance(service).ok().filter(|instance| instance.weight.is_finite())?;

@@ -6,12 +6,11 @@
 use std::{borrow::Cow, fmt, marker::PhantomData};
 
 use compact_str::CompactString;
+use roster_model::{Metadata, limits};
 use serde::{
     Deserialize, Deserializer,
     de::{self, MapAccess, SeqAccess, Visitor, value::MapAccessDeserializer},
 };
-
-use crate::model::{Metadata, limits};
 
 /// A JSON value that is neither an object nor an array.
 enum Scalar<'a> {

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 
-use crate::wire::{Body, ServiceInfo, json, response};
+use crate::{Body, ServiceInfo, json, response};
 
 /// A list for a subscriber: `NotifySubscriberRequest` with that `requestId`. It has three parts. The second one is the hosts,
 /// which all subscribers share.
@@ -25,7 +25,7 @@ pub fn client_detection(request_id: u64) -> Body {
 
 /// Tells a client to connect elsewhere: `ConnectResetRequest`, to `target` (host and main port) or to wherever it likes.
 /// `connection` is the receiving connection's own id and goes along with a target only, as in Nacos.
-pub(crate) fn connect_reset(request_id: u64, target: Option<(&str, &str)>, connection: &str) -> Body {
+pub fn connect_reset(request_id: u64, target: Option<(&str, &str)>, connection: &str) -> Body {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
     struct ResetBody<'a> {
@@ -53,7 +53,7 @@ pub(super) struct Headers {}
 
 /// The answer to a set-up that negotiates: `SetupAckRequest` with our abilities (Nacos `ServerAbilities`). An ability is announced
 /// only when it works: a client that reads `false` falls back or refuses by itself, one that reads a wrong `true` fails.
-pub(crate) fn setup_ack() -> Body {
+pub fn setup_ack() -> Body {
     Body::from(concat!(
         r#"{"headers":{},"module":"internal","abilityTable":"#,
         r#"{"supportPersistentInstanceByGrpc":true,"fuzzyWatch":true,"lock":false,"mcp":false}}"#,

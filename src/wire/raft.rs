@@ -5,10 +5,9 @@
 //! grow. A new field needs `#[serde(default, skip_serializing_if = "…")]`. Decision 34 says when it may be used.
 
 use bytes::Bytes;
+use roster_model::{Proposal, ProposalId};
 use serde::{Serialize, de::DeserializeOwned};
 use thiserror::Error;
-
-use crate::model::{Proposal, ProposalId};
 
 /// Why bytes are not a valid Raft value.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -24,7 +23,7 @@ pub fn encode(value: &impl Serialize) -> Bytes {
 }
 
 /// Appends what [`encode`] returns.
-pub(crate) fn append(value: &impl Serialize, to: &mut Vec<u8>) {
+pub fn append(value: &impl Serialize, to: &mut Vec<u8>) {
     rmp_serde::encode::write_named(to, value).expect("these types have no values that cannot be encoded");
 }
 

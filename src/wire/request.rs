@@ -1,14 +1,13 @@
 //! The bodies of unary naming requests.
 
 use compact_str::CompactString;
+use roster_model::{ClusterFilter, Instance, ParamName, Published, ResourceKind, ServiceKey, check_param};
 use serde::Deserialize;
 
 use crate::{
-    model::{ClusterFilter, Instance, ParamName, Published, ResourceKind, ServiceKey, check_param},
-    wire::{
-        ConfigRequest, FuzzyWatchRequest, RequestError, RequestType, config, fuzzy_watch, instance::InstanceForm, json,
-        json::Object,
-    },
+    ConfigRequest, FuzzyWatchRequest, RequestError, RequestType, config, fuzzy_watch,
+    instance::InstanceForm,
+    json::{self, Object},
 };
 
 /// A request that reads and whose parameters are legal.
@@ -59,7 +58,7 @@ pub enum Request {
 
 impl Request {
     /// Refuses instances that are to be published with more than `most` bytes of metadata each.
-    pub(crate) fn check_metadata(&self, most: usize) -> Result<(), RequestError> {
+    pub fn check_metadata(&self, most: usize) -> Result<(), RequestError> {
         let instances = match self {
             Request::Instance(_, InstanceOperation::Register(instance))
             | Request::PersistentInstance(_, PersistentInstanceOperation::Register(instance)) => {
@@ -79,16 +78,6 @@ pub enum InstanceOperation {
     Register(Box<Instance>),
     /// Publish nothing for the service any more.
     Deregister,
-}
-
-impl InstanceOperation {
-    /// The `type` that is echoed.
-    pub fn name(&self) -> &'static str {
-        match self {
-            InstanceOperation::Register(_) => "registerInstance",
-            InstanceOperation::Deregister => "deregisterInstance",
-        }
-    }
 }
 
 /// What is to be done with a persistent instance.
@@ -283,8 +272,10 @@ fn check_clusters(list: &str) -> Result<(), RequestError> {
 
 #[cfg(test)]
 mod tests {
+    use roster_model::limits;
+
     use super::*;
-    use crate::{model::limits, wire::ResponseShape};
+    use crate::ResponseShape;
 
     fn refusal(request: RequestType, body: &str) -> (ResponseShape, i32, i32, String) {
         let refusal = decode(request, body.as_bytes()).expect_err("refused");
@@ -344,7 +335,7 @@ mod tests {
         let Ok(Request::Instance(_, InstanceOperation::Register(instance))) = read else {
             panic!("not a registration")
         };
-        assert_eq!(instance.id, crate::model::InstanceId::Derived);
+        assert_eq!(instance.id, roster_model::InstanceId::Derived);
     }
 
     #[test]

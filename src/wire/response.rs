@@ -2,12 +2,10 @@
 //! Go SDKs need the keys, the Python SDK refuses nulls.
 
 use bytes::Bytes;
+use roster_model::ClientId;
 use serde::Serialize;
 
-use crate::{
-    model::ClientId,
-    wire::{ServiceInfo, service_info::ENVELOPE},
-};
+use crate::{ServiceInfo, service_info::ENVELOPE};
 
 /// The JSON of a message, ready to be sent and shared.
 pub type Body = Bytes;
@@ -28,17 +26,17 @@ pub fn registered() -> Body {
 }
 
 /// The answer to a deregistration.
-pub(crate) fn deregistered() -> Body {
+pub fn deregistered() -> Body {
     Bytes::from_static(br#"{"resultCode":200,"errorCode":0,"success":true,"type":"deregisterInstance"}"#)
 }
 
 /// The answer to a batch.
-pub(crate) fn batch_registered() -> Body {
+pub fn batch_registered() -> Body {
     Bytes::from_static(br#"{"resultCode":200,"errorCode":0,"success":true,"type":"batchRegisterInstance"}"#)
 }
 
 /// The answer to a server check: the id of the transport it came on.
-pub(crate) fn server_check(connection: &ClientId) -> Body {
+pub fn server_check(connection: &ClientId) -> Body {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
     struct ServerCheck<'a> {
@@ -58,7 +56,7 @@ pub(crate) fn server_check(connection: &ClientId) -> Body {
 }
 
 /// A page of service names with the count of all, or its length when it does not fit into a message of `limit` bytes.
-pub(crate) fn service_list(count: usize, names: &[impl AsRef<str>], limit: usize) -> Result<Body, usize> {
+pub fn service_list(count: usize, names: &[impl AsRef<str>], limit: usize) -> Result<Body, usize> {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
     struct ServiceList<'a> {

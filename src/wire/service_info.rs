@@ -5,12 +5,10 @@
 
 use bytes::Bytes;
 use compact_str::CompactString;
+use roster_model::{Instance, Millis, ServiceKey};
 use serde::{Serialize, Serializer};
 
-use crate::{
-    model::{Instance, Millis, ServiceKey},
-    wire::MetadataJson,
-};
+use crate::MetadataJson;
 
 /// The instances of a service, encoded for readers.
 #[derive(Clone, Debug)]
@@ -88,7 +86,7 @@ pub(super) const ENVELOPE: usize = 256;
 const HEAD_BYTES: usize = 194;
 
 /// How many bytes of hosts fit into a gRPC message of `limit` bytes for a reader that asked for these clusters.
-pub(crate) fn room_for_hosts(service: &ServiceKey, clusters: &str, limit: usize) -> usize {
+pub fn room_for_hosts(service: &ServiceKey, clusters: &str, limit: usize) -> usize {
     let escaped = |byte| match byte {
         ..b' ' => "\\u0000".len(),
         b'"' | b'\\' => 2,
@@ -161,14 +159,14 @@ impl ServiceInfo<'_> {
     }
 
     /// The object alone.
-    pub(crate) fn to_json(&self) -> Bytes {
+    pub fn to_json(&self) -> Bytes {
         let mut out = Vec::with_capacity(self.size_hint());
         self.write(&self.service.name, &mut out);
         out.into()
     }
 
     /// The object alone with the grouped name, as clients of the HTTP API key it.
-    pub(crate) fn to_grouped_json(&self) -> Bytes {
+    pub fn to_grouped_json(&self) -> Bytes {
         let mut out = Vec::with_capacity(self.size_hint());
         self.write(format_args!("{}", self.service.grouped()), &mut out);
         out.into()
@@ -178,7 +176,7 @@ impl ServiceInfo<'_> {
 /// One instance as lists show it.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct HostJson<'a> {
+pub struct HostJson<'a> {
     #[serde(serialize_with = "display")]
     instance_id: DisplayId<'a>,
     ip: &'a str,
@@ -210,7 +208,7 @@ fn grouped<S: Serializer>(service: &&ServiceKey, to: S) -> Result<S::Ok, S::Erro
 
 impl<'a> HostJson<'a> {
     /// An instance of `service`. `healthy` is what readers are told.
-    pub(crate) fn new(service: &'a ServiceKey, instance: &'a Instance, healthy: bool, ephemeral: bool) -> Self {
+    pub fn new(service: &'a ServiceKey, instance: &'a Instance, healthy: bool, ephemeral: bool) -> Self {
         let beat = instance.heart_beat();
         Self {
             instance_id: DisplayId(instance, service),
@@ -238,7 +236,7 @@ pub fn encode_host(out: &mut Vec<u8>, service: &ServiceKey, instance: &Instance,
 }
 
 /// Appends an instance that [`encode_host`] encoded as unhealthy, but says that it is healthy.
-pub(crate) fn append_as_healthy(out: &mut Vec<u8>, host: &[u8]) {
+pub fn append_as_healthy(out: &mut Vec<u8>, host: &[u8]) {
     // Quotes in texts are escaped, so the first match is the member.
     const UNHEALTHY: &[u8] = br#","healthy":false"#;
     let at = host.windows(UNHEALTHY.len()).position(|part| part == UNHEALTHY).expect("it is unhealthy");
@@ -252,7 +250,7 @@ mod tests {
     use prost::Message;
 
     use super::*;
-    use crate::{runtime::connection::payload, wire};
+    use crate::{envelope::payload, notify_subscriber, service_view};
 
     #[test]
     fn a_list_that_has_room_makes_no_larger_message() {
@@ -263,12 +261,9 @@ mod tests {
         let list = EncodedList { hosts, count: 0, stamp: Millis::MAX, protected: true, cache: Millis::MAX };
         let info = ServiceInfo { service: &service, clusters, list: &list };
         let longest = "1234:1234:1234:1234:1234:1234:123.123.123.123";
-        let push = payload(
-            "NotifySubscriberRequest",
-            longest.into(),
-            wire::notify_subscriber(u64::MAX, &info).concat().into(),
-        );
-        let answer = payload("SubscribeServiceResponse", String::new(), wire::service_view(&info, Some("success")));
+        let mut push = payload("NotifySubscriberRequest", notify_subscriber(u64::MAX, &info).concat());
+        push.metadata.get_or_insert_default().client_ip = longest.into();
+        let answer = payload("SubscribeServiceResponse", service_view(&info, Some("success")));
         for message in [push, answer] {
             assert!((limit - ENVELOPE..=limit).contains(&message.encoded_len()), "{}", message.encoded_len());
         }

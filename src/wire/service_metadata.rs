@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use compact_str::CompactString;
+use roster_model::{HealthChecker, HttpProbeError, Metadata, Millis, ProbePace, ProbePaceError, Selector};
 use serde::{
     Deserialize, Deserializer, Serialize, Serializer,
     de::{self, DeserializeOwned},
@@ -10,14 +11,11 @@ use serde::{
 };
 use thiserror::Error;
 
-use crate::{
-    model::{HealthChecker, HttpProbeError, Metadata, Millis, ProbePace, ProbePaceError, Selector},
-    wire::json,
-};
+use crate::json;
 
 /// Why a selector is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-pub(crate) enum SelectorError {
+pub enum SelectorError {
     /// It is no JSON object.
     #[error("the selector is not a JSON object")]
     Unreadable,
@@ -31,7 +29,7 @@ pub(crate) enum SelectorError {
 
 /// Why a health checker is refused.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub(crate) enum HealthCheckerError {
+pub enum HealthCheckerError {
     /// It is no JSON object of a checker.
     #[error("healthChecker is not a JSON object: {0}")]
     Unreadable(String),
@@ -44,10 +42,10 @@ pub(crate) enum HealthCheckerError {
 }
 
 /// Types of selectors there are.
-pub(crate) const SELECTOR_TYPES: [&str; 2] = ["label", "none"];
+pub const SELECTOR_TYPES: [&str; 2] = ["label", "none"];
 
 /// Reads a selector.
-pub(crate) fn decode_selector(text: &str) -> Result<Selector, SelectorError> {
+pub fn decode_selector(text: &str) -> Result<Selector, SelectorError> {
     #[derive(Default, Deserialize)]
     #[serde(default)]
     struct SelectorForm {
@@ -82,7 +80,7 @@ fn labels(expression: &str) -> Result<Vec<CompactString>, SelectorError> {
 }
 
 /// A selector as it is written.
-pub(crate) struct SelectorJson<'a>(pub &'a Selector);
+pub struct SelectorJson<'a>(pub &'a Selector);
 
 impl Serialize for SelectorJson<'_> {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
@@ -106,7 +104,7 @@ impl Serialize for SelectorJson<'_> {
 }
 
 /// Reads a health checker. A type that there is not means none, as in Nacos. The pace is not part of the Nacos protocol.
-pub(crate) fn decode_checker(text: &str) -> Result<(HealthChecker, ProbePace), HealthCheckerError> {
+pub fn decode_checker(text: &str) -> Result<(HealthChecker, ProbePace), HealthCheckerError> {
     #[derive(Default, Deserialize)]
     #[serde(default, rename_all = "camelCase")]
     struct CheckerForm {
@@ -189,23 +187,23 @@ impl From<ProbePace> for PaceForm {
 
 /// A health checker as it is written. The pace is shown only where it is set.
 /// Its password and its headers are masked.
-pub(crate) struct CheckerJson<'a> {
+pub struct CheckerJson<'a> {
     checker: &'a HealthChecker,
     pace: ProbePace,
     shows_secrets: bool,
 }
 
 /// What is shown in place of a secret.
-pub(crate) const MASK: &str = "******";
+pub const MASK: &str = "******";
 
 impl<'a> CheckerJson<'a> {
     /// Shows a health check without its secrets.
-    pub(crate) fn new(checker: &'a HealthChecker, pace: ProbePace) -> Self {
+    pub fn new(checker: &'a HealthChecker, pace: ProbePace) -> Self {
         Self { checker, pace, shows_secrets: false }
     }
 
     /// Shows the secrets to an admin, whose tools write back what they read.
-    pub(crate) fn with_secrets(self, is_admin: bool) -> Self {
+    pub fn with_secrets(self, is_admin: bool) -> Self {
         Self { shows_secrets: is_admin, ..self }
     }
 
@@ -250,7 +248,7 @@ impl Serialize for CheckerJson<'_> {
 }
 
 /// Labels as they are written.
-pub(crate) struct MetadataJson<'a>(pub &'a Metadata);
+pub struct MetadataJson<'a>(pub &'a Metadata);
 
 impl Serialize for MetadataJson<'_> {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {

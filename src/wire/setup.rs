@@ -1,12 +1,10 @@
 //! The first message of a client on its stream.
 
 use compact_str::CompactString;
+use roster_model::{Attributes, Metadata, limits};
 use serde::Deserialize;
 
-use crate::{
-    model::{Attributes, Metadata, limits},
-    wire::json::{self, Object},
-};
+use crate::json::{self, Object};
 
 /// What a client says of itself (Nacos `ConnectionSetupRequest`). Nothing of it is validated, by Nacos neither.
 #[derive(Debug)]
@@ -27,7 +25,7 @@ impl Setup {
     }
 
     /// The tag that chooses gray releases of configs. May be empty.
-    pub(crate) fn tag(&self) -> &str {
+    pub fn tag(&self) -> &str {
         let mut tags = ["app_Vipserver-Tag", "Vipserver-Tag"].into_iter().filter_map(|label| self.labels.get(label));
         tags.find(|tag| (1..=limits::GROUP).contains(&tag.len())).unwrap_or_default()
     }

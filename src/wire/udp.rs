@@ -7,13 +7,11 @@ use std::io::Write;
 use bytes::Bytes;
 use compact_str::CompactString;
 use flate2::{Compression, write::GzEncoder};
+use roster_model::limits;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::{
-    model::limits,
-    wire::{ServiceInfo, json},
-};
+use crate::{ServiceInfo, json};
 
 /// From this length on datagrams are compressed; receivers tell by the first two bytes.
 const COMPRESSED_FROM: usize = 1_024;
@@ -21,7 +19,7 @@ const COMPRESSED_FROM: usize = 1_024;
 /// A list that no datagram holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("a datagram of {bytes} bytes cannot be sent")]
-pub(crate) struct DatagramTooLargeError {
+pub struct DatagramTooLargeError {
     /// How long it is, compressed if it was worth the try.
     pub bytes: usize,
 }
@@ -29,7 +27,7 @@ pub(crate) struct DatagramTooLargeError {
 /// The datagram that pushes a list; its ack will name `number`.
 ///
 /// `number` must stay below 2^53: some clients read it as a floating-point number.
-pub(crate) fn udp_push(number: u64, info: &ServiceInfo<'_>) -> Result<Bytes, DatagramTooLargeError> {
+pub fn udp_push(number: u64, info: &ServiceInfo<'_>) -> Result<Bytes, DatagramTooLargeError> {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
     struct Packet<'a> {
@@ -82,13 +80,11 @@ mod tests {
 
     use flate2::read::GzDecoder;
     use proptest::prelude::*;
+    use roster_model::{Instance, ServiceKey};
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::{
-        model::{Instance, ServiceKey},
-        wire::{EncodedList, encode_host},
-    };
+    use crate::{EncodedList, encode_host};
 
     fn hosts(ports: std::ops::Range<u16>, label: impl Fn(u16) -> String) -> Bytes {
         let service = ServiceKey::new("", "", "order").expect("legal");

@@ -3,10 +3,8 @@
 //! Unlike CPU time they do not depend on the machine. Their bytes also show futures and buffers that have grown. If a change is
 //! worth its cost, or makes a call cheaper, write the new figures into [`BUDGETS`].
 
-use roster::server::{
-    Server,
-    settings::{GRPC_OFFSET, RawSettings},
-};
+use roster::server::{Server, settings::RawSettings};
+use roster_model::GRPC_OFFSET;
 
 /// The workload, and the allocations and their bytes for one operation.
 const BUDGETS: [(&str, f64, f64); 3] = [

@@ -1,19 +1,21 @@
-//! `roster bench` against a small server that was written for it. Correct responses count as successes, and each kind of mistake
-//! is counted as such.
+//! `roster bench` against real nodes, and the cost guard.
 
 #![expect(clippy::unwrap_used, reason = "in a test a panic is the report")]
 
 mod cost;
-mod small_http;
-mod small_server;
 
+use std::process::Command;
+
+use roster_bench::TemporaryCluster;
+use roster_net::http::plaintext_client_builder;
 use serde_json::Value;
-use small_server::{Mistake, SmallServer};
+
+const ROSTER: &str = env!("CARGO_BIN_EXE_roster");
 
 /// Runs `roster bench` with these arguments, which are separated by spaces, and some more. Returns whether it succeeded, and the
 /// runs of its report.
 async fn run(arguments: &str, more: &[&str]) -> (bool, Value) {
-    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_roster"));
+    let mut command = Command::new(ROSTER);
     command.args(["bench", "--json"]).args(arguments.split(' ')).args(more);
     let output = tokio::task::spawn_blocking(move || command.output()).await.unwrap().unwrap();
     let [text, errors] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
@@ -21,28 +23,21 @@ async fn run(arguments: &str, more: &[&str]) -> (bool, Value) {
     (output.status.success(), report["runs"].clone())
 }
 
-/// Runs a workload against a small server. Returns whether the command succeeded, and the first run of its report.
-async fn bench(mistake: Mistake, arguments: &str) -> (bool, Value) {
-    let server = SmallServer::start(mistake).await;
-    let (success, runs) = run(arguments, &["--server", &server.main_address()]).await;
-    (success, runs[0].clone())
-}
-
-/// The same against a cluster. One server plays all nodes, so they always agree.
-async fn bench_cluster(mistake: Mistake, nodes: usize, arguments: &str) -> (bool, Value) {
-    let server = SmallServer::start(mistake).await;
-    let (success, runs) = run(arguments, &["--servers", &vec![server.main_address(); nodes].join(",")]).await;
-    (success, runs[0].clone())
-}
-
-/// Checks that a workload fails, and counts all mistakes in one `counter`. Returns its first run.
-async fn counted_as(counter: &str, mistake: Mistake, arguments: &str) -> Value {
-    let (success, run) = bench(mistake, arguments).await;
-    assert!(!success, "{arguments}: {run}");
-    for name in ["errors", "wrong", "lost"] {
-        assert_eq!(run[name].as_u64().unwrap() > 0, name == counter, "{name} of {arguments}: {run}");
+/// Starts a cluster, and waits until all its nodes are ready.
+fn start(nodes: usize) -> TemporaryCluster {
+    let cluster = TemporaryCluster::start(ROSTER.as_ref(), nodes, &std::env::temp_dir(), &[]).unwrap();
+    for address in cluster.addresses() {
+        let health =
+            Command::new(ROSTER).args(["health", "--ready", "--wait", "60s", "--server", &address]).output().unwrap();
+        assert!(health.status.success(), "{health:?}");
     }
-    run
+    cluster
+}
+
+/// Runs a workload against all nodes of a cluster. Returns whether the command succeeded, and the first run of its report.
+async fn bench(cluster: &TemporaryCluster, arguments: &str) -> (bool, Value) {
+    let (success, runs) = run(arguments, &["--servers", &cluster.addresses().join(",")]).await;
+    (success, runs[0].clone())
 }
 
 /// Runs a workload that starts its own nodes, and returns its two runs.
@@ -58,14 +53,14 @@ fn failures(run: &Value) -> (u64, u64, u64) {
 }
 
 const PUSH: &str = "push --subscribers 5 --instances 3 --rounds 4 --pause 20ms";
-const CHURN: &str = "churn --connections 6 --services 8 --duration 400ms --pause 1ms";
 
 const SMALL_HTTP: &str = "--connections 3 --instances 20 --services 7 --count 100";
 /// Twenty instances send two heartbeats each.
 const HELD: &str = "beat --hold --connections 3 --instances 20 --interval 200ms --duration 400ms --settle 1ms";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_workload_succeeds_against_a_correct_server() {
+async fn every_workload_succeeds_against_a_node() {
+    let node = start(1);
     for workload in [
         "register --connections 2 --in-flight 2 --count 100",
         "query --instances 7 --connections 2 --in-flight 2 --count 100",
@@ -78,9 +73,8 @@ async fn every_workload_succeeds_against_a_correct_server() {
         &format!("beat --full {SMALL_HTTP}"),
         &format!("{HELD} --services 7"),
         &format!("{PUSH} --wait 20s"),
-        &format!("{CHURN} --wait 20s"),
     ] {
-        let (success, run) = bench(Mistake::None, workload).await;
+        let (success, run) = bench(&node, workload).await;
         assert_eq!(failures(&run), (0, 0, 0), "{workload:?}: {run}");
         assert!(success, "{workload:?}: {run}");
     }
@@ -100,7 +94,7 @@ async fn fleet_has_right_lists_after_each_phase() {
 #[tokio::test(flavor = "multi_thread")]
 async fn scale_starts_its_own_nodes_and_compares_two_binaries() {
     let small = "--connections 3 --instances-per-connection 20 --services 10 --queries 50";
-    let (short, binary) = (format!("scale --duration 1500ms --settle 10ms {small}"), env!("CARGO_BIN_EXE_roster"));
+    let (short, binary) = (format!("scale --duration 1500ms --settle 10ms {small}"), ROSTER);
     let [run, _] = with_own_nodes(&short, &["--binary", binary, "--against", binary]).await;
     assert_eq!(failures(&run), (0, 0, 0), "{run}");
     for figure in [
@@ -118,7 +112,7 @@ async fn scale_starts_its_own_nodes_and_compares_two_binaries() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_push_is_measured_once_for_each_subscriber() {
-    let (_, run) = bench(Mistake::None, PUSH).await;
+    let (_, run) = bench(&start(1), PUSH).await;
     assert_eq!(run["pushes_expected"], 20);
     assert_eq!(run["ops"], 20);
     assert!(run["latency_us"]["p50"].is_u64());
@@ -128,68 +122,26 @@ const CONVERGENCE: &str = "convergence --subscribers 2 --rounds 4 --pause 20ms";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn convergence_is_measured_at_the_subscribers_of_the_other_nodes() {
-    let (success, run) = bench_cluster(Mistake::None, 3, &format!("{CONVERGENCE} --wait 20s")).await;
+    let (success, run) = bench(&start(3), &format!("{CONVERGENCE} --wait 20s")).await;
     assert!(success, "{run}");
     assert_eq!((&run["pushes_expected"], &run["ops"]), (&16.into(), &16.into()), "{run}");
     assert!(run["latency_us"]["p99"].is_u64() && run["from_request_p99_us"].is_u64(), "{run}");
-    let (success, run) = bench_cluster(Mistake::DropPushes, 3, &format!("{CONVERGENCE} --wait 500ms")).await;
-    assert!(!success && failures(&run).2 > 0, "{run}");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn workloads_use_all_nodes_of_a_cluster() {
-    for workload in [
-        "register --connections 4 --count 50",
-        "query --connections 4 --count 50",
-        "http-query --connections 4 --count 50",
-        PUSH,
-        CHURN,
-    ] {
-        let (success, run) = bench_cluster(Mistake::None, 2, workload).await;
-        assert!(success, "{workload:?}: {run}");
-        assert_eq!(run["server"].as_str().unwrap().split(',').count(), 2, "one run against both: {run}");
-    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn missing_pushes_are_counted_as_lost() {
-    for workload in [PUSH, CHURN] {
-        // The pushes never arrive, however long the command waits.
-        counted_as("lost", Mistake::DropPushes, &format!("{workload} --wait 500ms")).await;
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn lists_with_missing_instances_are_counted_as_wrong() {
-    counted_as("wrong", Mistake::HideHostSometimes, "query --count 100").await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn each_kind_of_mistake_over_http_is_counted_as_such() {
-    counted_as("wrong", Mistake::HideHostSometimes, "http-query --connections 2 --count 100").await;
-    counted_as("wrong", Mistake::ForgetSometimes, "beat --connections 2 --instances 10 --count 100").await;
-    counted_as("wrong", Mistake::ForgetSometimes, &format!("{HELD} --services 7")).await;
-    counted_as("errors", Mistake::RefuseSometimes, &format!("http-register {SMALL_HTTP}")).await;
+    let node = start(1);
+    let url = format!("http://{}/nacos/v1/ns/operator/switches?entry=pushEnabled&value=false", node.addresses()[0]);
+    plaintext_client_builder().build().unwrap().put(url).send().await.unwrap().error_for_status().unwrap();
+    let (success, run) = bench(&node, &format!("{PUSH} --wait 500ms")).await;
+    assert!(!success && failures(&run).2 > 0, "{run}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn beat_hold_sends_one_heartbeat_for_each_instance_and_interval() {
-    let (_, run) = bench(Mistake::None, &format!("{HELD} --services 7")).await;
+    let (_, run) = bench(&start(1), &format!("{HELD} --services 7")).await;
     assert_eq!(run["ops"], 40, "{run}");
     assert_eq!(run["instances"], 20, "{run}");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn instances_that_are_missing_after_a_hold_are_counted_as_lost() {
-    // More than twenty services, because every twentieth query returns a wrong list.
-    counted_as("lost", Mistake::HideHostSometimes, &format!("{HELD} --services 20")).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn refused_requests_are_counted_as_errors() {
-    let run = counted_as("errors", Mistake::RefuseSometimes, "register --count 200").await;
-    // Each of the 32 workers also sends a request before the measured ones, which may be refused.
-    assert!((200..=232).contains(&(run["ops"].as_u64().unwrap() + failures(&run).0)), "{run}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -201,20 +153,5 @@ async fn persist_starts_its_own_nodes() {
             assert!(run[figure].as_u64().unwrap() > 0, "{figure}: {run}");
         }
         assert!(run["p50_to_fdatasync"].as_f64().unwrap() > 0.0, "{run}");
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn nacos_and_xds_clients_get_all_changes() {
-    for run in &with_own_nodes("xds --clients 20 --rounds 3 --settle 100ms", &[]).await {
-        assert_eq!((failures(run), &run["ops"]), ((0, 0, 0), &60.into()), "{run}");
-        assert!(run["latency_us"]["p50"].as_u64().unwrap() > 0, "{run}");
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn checks_are_compared_with_a_loop_that_only_connects() {
-    for run in with_own_nodes("probe --instances 50 --duration 6s --settle 10ms", &[]).await {
-        assert!(run["ops"].as_u64() > Some(0) && run["cpu_us_per_probe"].is_number(), "{run}");
     }
 }

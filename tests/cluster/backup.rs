@@ -8,7 +8,7 @@ use std::{
     process::Stdio,
 };
 
-use roster::chaos::free_ports;
+use roster_process::free_ports;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::support::{

@@ -6,7 +6,7 @@ use std::sync::{
     atomic::{AtomicBool, Ordering::Relaxed},
 };
 
-use roster::chaos::shim::{self, ShimFault};
+use roster_chaos::shim::{self, ShimFault};
 use tokio::task::JoinSet;
 
 use crate::support::{
@@ -86,7 +86,7 @@ async fn check_serves_everything_else(node: &Node, others: &[&Node], port: u16) 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "half a minute; run by .ci/run"]
+#[ignore = "half a minute; run by make verify-all"]
 async fn a_broken_disk_only_stops_persistent_writes_on_its_own_node() {
     let dir = tempfile::tempdir().expect("a directory");
     let shim = shim::install(dir.path()).expect("a library");

@@ -3,11 +3,9 @@
 use std::{fs, net::SocketAddr, path::Path, sync::Arc};
 
 use prost::Message;
-use roster::{
-    proto::peer::{Handshake, handshake::Step},
-    runtime::tls::{self, NODE_NAME, TlsFiles},
-    server::settings::PEER_OFFSET,
-};
+use roster_model::PEER_OFFSET;
+use roster_net::tls::{self, NODE_NAME, TlsFiles};
+use roster_wire::proto::peer::{Handshake, handshake::Step};
 use tokio::{io::AsyncWriteExt, net::TcpStream};
 use tokio_rustls::{TlsConnector, rustls::pki_types::ServerName};
 

@@ -1,6 +1,6 @@
 //! The clock of a node is wrong by up to a day, and jumps. Every node still takes persistent writes.
 
-use roster::chaos::shim::{self, ShimFault};
+use roster_chaos::shim::{self, ShimFault};
 
 use crate::support::{Cluster, DEADLINE, PATIENT, WriteOutcome, all_show, leader, put, same_state};
 

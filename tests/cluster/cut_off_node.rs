@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use nacos_sdk::api::naming::NamingService;
-use roster::chaos::proxy::LinkCondition;
+use roster_chaos::proxy::LinkCondition;
 use tokio::time::timeout;
 
 use crate::support::{
@@ -57,7 +57,7 @@ async fn wait_for_links(node: &Node, count: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "half a minute; run by .ci/run"]
+#[ignore = "half a minute; run by make verify-all"]
 async fn a_subscriber_at_a_cut_off_node_loses_no_living_instance() {
     let _shared = MACHINE.read().await;
     let (mut cluster, links) = Cluster::start_linked().await;

@@ -1,6 +1,6 @@
 //! Checks the files in `deploy/` and `docs/deploying.md` against the program: metrics, labels, settings, ports and probes.
 //!
-//! This needs only the program. `deploy/check` checks the same files with other tools, and `deploy/namespaces` runs the
+//! This needs only the program. `tests/deploy/check` checks the same files with other tools, and `tests/deploy/namespaces` runs the
 //! documented commands.
 
 use std::{
@@ -9,10 +9,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use roster::{
-    runtime::metrics::names,
-    server::settings::{GRPC_OFFSET, PEER_OFFSET, RawSettings},
-};
+use roster::server::settings::RawSettings;
+use roster_model::{GRPC_OFFSET, PEER_OFFSET};
+use roster_runtime::metrics::names;
 use serde_json::Value;
 
 use crate::support::{RunningNode, roster};
@@ -176,7 +175,7 @@ fn a_node_has_the_labels_and_values_that_alerts_use() {
     let data = tempfile::tempdir().expect("a directory");
     let node = RunningNode::start(data.path(), &[]);
     let write = "/nacos/v2/ns/instance?serviceName=ledger&ip=10.0.0.9&port=5432&ephemeral=false";
-    assert_eq!(node.ask("POST", write).0, "200");
+    assert_eq!(node.ask("POST", write).0, 200);
     let shown = node.ask("GET", "/metrics").1;
     let lines: Vec<Used> = shown.lines().filter(|line| !line.starts_with('#')).flat_map(metrics_of).collect();
     let known = labels();
@@ -250,7 +249,7 @@ fn a_node_accepts_the_settings_files() {
         // With the data of the first node, the second would connect to the address that the sample advertises.
         let own = tempfile::tempdir().expect("a directory");
         let node = RunningNode::start(own.path(), &["--config", file]);
-        assert_eq!(node.ask("GET", "/nacos/v3/admin/core/state/readiness").0, "200");
+        assert_eq!(node.ask("GET", "/nacos/v3/admin/core/state/readiness").0, 200);
     }
     let of_machines = format!("{}peer_secret = 'hush'", text("deploy/systemd/roster.toml"));
     assert!(loaded(&of_machines).contains("192.0.2.13"));
@@ -297,7 +296,7 @@ fn a_node_serves_every_path_that_the_files_use() {
     }
     assert_eq!(paths.len(), 3, "{paths:?}");
     for path in paths {
-        assert_eq!(node.ask("GET", &path).0, "200", "{path}");
+        assert_eq!(node.ask("GET", &path).0, 200, "{path}");
     }
 }
 

@@ -11,7 +11,7 @@ use std::{
 };
 
 use parking_lot::{Mutex, MutexGuard};
-use roster::chaos::{ChildProcess, free_ports, is_free_port};
+use roster_process::{ChildProcess, free_ports, is_free_port};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::support::{roster, send_lines};

@@ -13,7 +13,7 @@ use crate::support::{
 const AFTERWARDS: Duration = Duration::from_secs(35);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "a minute; run by .ci/run"]
+#[ignore = "a minute; run by make verify-all"]
 async fn no_list_is_empty_after_all_nodes_were_killed_and_restarted() {
     let _shared = MACHINE.read().await;
     let mut cluster = Cluster::start().await;

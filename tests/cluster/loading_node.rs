@@ -1,5 +1,6 @@
 //! A node that has not loaded the data of the others yet refuses clients and queries.
 
+use roster_net::nacos::NacosClientError;
 use rustix::process::Signal;
 use tonic::Code;
 
@@ -31,7 +32,7 @@ async fn a_loading_node_refuses_clients_and_queries() {
         assert_eq!(status, 503, "{target}: {body}");
     }
     let refused = RawClient::connect(loading.launch.port, "Nacos-Rust-Client:0.8.3").await.err().expect("refused");
-    assert_eq!(refused.code(), Code::Unavailable, "{refused}");
+    assert!(matches!(&refused, NacosClientError::Transport(status) if status.code() == Code::Unavailable), "{refused}");
     cluster.nodes[..2].iter().for_each(|node| node.signal(Signal::CONT));
     let first = until("the node returns a list", DEADLINE, async || loading.ports("orders").await).await;
     assert_eq!(first, both, "the first list is complete");

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use roster::model::limits::CLIENT_TIMEOUT_MILLIS;
+use roster_model::limits::CLIENT_TIMEOUT_MILLIS;
 use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
 
@@ -33,7 +33,7 @@ async fn check_no_member_is_down(node: &Node, resumed: Instant) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "two minutes; run by .ci/run"]
+#[ignore = "two minutes; run by make verify-all"]
 async fn a_node_that_hangs_loses_no_instance_of_a_living_client() {
     let _shared = MACHINE.read().await;
     let cluster = Cluster::start().await;
@@ -72,7 +72,7 @@ async fn a_node_that_hangs_loses_no_instance_of_a_living_client() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "as long as a lease; run by .ci/run"]
+#[ignore = "as long as a lease; run by make verify-all"]
 async fn only_a_connection_that_ended_during_a_pause_leaves_a_lease() {
     const MOVING_PORT: u16 = 1;
     let _shared = MACHINE.read().await;

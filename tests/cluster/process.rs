@@ -9,7 +9,7 @@ use std::{
     sync::mpsc::sync_channel,
 };
 
-use roster::chaos::{ChildProcess, free_ports};
+use roster_process::{ChildProcess, free_ports};
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -54,6 +54,8 @@ fn a_signal_stops_a_node_with_exit_code_0() {
     for signal in [Signal::INT, Signal::TERM] {
         let mut node = start(data.path());
         node.wait_for_log("only this machine can connect; --host 0.0.0.0 allows all machines");
+        // `wait` would close standard input, which also stops the node.
+        let _input = node.child.0.stdin.take();
         node.child.signal(signal).expect("a process");
         let status = node.child.0.wait().expect("ends");
         assert_eq!(status.code(), Some(0), "{signal:?}");
@@ -315,7 +317,7 @@ fn operators_can_change_the_log_level() {
     let node = start(data.path());
     let level = |level: &str| {
         let target = format!("/nacos/v1/ns/operator/log?logName=naming-main&logLevel={level}");
-        assert_eq!(node.ask("PUT", &target).0, "200");
+        assert_eq!(node.ask("PUT", &target).0, 200);
     };
     // The first change is not logged, because the new level hides it.
     level("WARN");
@@ -393,7 +395,7 @@ fn an_override_that_ended_is_not_back_after_a_kill() {
     let (data, instance) = (data(), "/nacos/v1/ns/instance?serviceName=orders&ip=10.0.0.5&port=80");
     let node = start(data.path());
     for (method, more) in [("POST", ""), ("PUT", "&enabled=false"), ("DELETE", "")] {
-        assert_eq!(node.ask(method, &format!("{instance}{more}")).0, "200");
+        assert_eq!(node.ask(method, &format!("{instance}{more}")).0, 200);
     }
     // These follow the removal in the log.
     for port in ["1", "2"] {
@@ -402,7 +404,7 @@ fn an_override_that_ended_is_not_back_after_a_kill() {
     drop(node);
     let node = start(data.path());
     node.cli_text(&["instance", "register", "other", "--ip", "10.0.0.6", "--port", "3", "--persistent"]);
-    assert_eq!(node.ask("POST", instance).0, "200");
+    assert_eq!(node.ask("POST", instance).0, 200);
     assert!(node.cli_text(&["instance", "list", "orders"]).contains("10.0.0.5"));
 }
 

@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use roster::model::ClusterVersion;
+use roster_model::ClusterVersion;
 use serde_json::json;
 use zip::{ZipArchive, ZipWriter, write::SimpleFileOptions};
 

@@ -81,7 +81,7 @@ async fn restart_each(cluster: &mut Cluster, pause: Duration) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "a minute; run by .ci/run"]
+#[ignore = "a minute; run by make verify-all"]
 async fn a_rolling_restart_loses_no_instance() {
     let _shared = MACHINE.read().await;
     let mut cluster = Cluster::start().await;

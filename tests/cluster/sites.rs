@@ -13,13 +13,9 @@ use domain::{
     rdata::{A, Srv},
 };
 use prost::Message as _;
-use roster::{
-    chaos::free_ports,
-    proto::xds::{
-        ClusterLoadAssignment, DiscoveryRequest, DiscoveryResponse,
-        aggregated_discovery_service_client::AggregatedDiscoveryServiceClient,
-    },
-};
+use roster_net::grpc::aggregated_discovery_service_client::AggregatedDiscoveryServiceClient;
+use roster_process::free_ports;
+use roster_wire::proto::xds::{ClusterLoadAssignment, DiscoveryRequest, DiscoveryResponse};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use tempfile::{TempDir, tempdir};
@@ -403,7 +399,7 @@ async fn each_site_restarts_without_the_other() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "half a minute; run by .ci/run"]
+#[ignore = "half a minute; run by make verify-all"]
 async fn a_quiet_site_is_heard_and_a_hanging_one_is_left() {
     let (_machine, data) = (MACHINE.read().await, tempdir().expect("a directory"));
     let (east, west) = (start(&data, "").await, start(&data, "").await);

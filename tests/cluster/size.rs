@@ -3,7 +3,7 @@
 
 use std::{process::Stdio, time::Duration};
 
-use roster::chaos::{ChildProcess, ProcessStats};
+use roster_process::{ChildProcess, ProcessStats};
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
@@ -92,7 +92,7 @@ async fn measure_start(node: &mut Node) -> Duration {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "a minute, and alone; run by .ci/run"]
+#[ignore = "a minute, and alone; run by make verify-all"]
 async fn an_idle_cluster_with_100_000_instances_costs_little_and_a_restarted_node_loads_them_quickly() {
     let _alone = MACHINE.write().await;
     let mut cluster = Cluster::start().await;
@@ -114,7 +114,7 @@ async fn an_idle_cluster_with_100_000_instances_costs_little_and_a_restarted_nod
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "alone; run by .ci/run"]
+#[ignore = "alone; run by make verify-all"]
 async fn a_change_reaches_subscribers_of_other_nodes_quickly() {
     let _alone = MACHINE.write().await;
     let cluster = Cluster::start().await;

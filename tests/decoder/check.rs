@@ -6,14 +6,12 @@
 use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
 use prost::Message;
 use ring::hmac;
-use roster::{
-    auth::verify,
-    model::{ConfigKey, ConfigOperation, Instance, ServiceKey, TokenKeys, WatchedName, limits},
+use roster_auth::verify;
+use roster_model::{ConfigKey, ConfigOperation, Instance, ServiceKey, TokenKeys, WatchedName, limits};
+use roster_wire as wire;
+use roster_wire::{
+    ConfigRequest, InstanceOperation, PersistentInstanceOperation, Request, RequestError, RequestType, ServiceInfo,
     proto::Payload,
-    wire::{
-        self, ConfigRequest, InstanceOperation, PersistentInstanceOperation, Request, RequestError, RequestType,
-        ServiceInfo,
-    },
 };
 use serde_json::Value;
 

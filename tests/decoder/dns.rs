@@ -9,13 +9,11 @@ use domain::{
     base::{Message, MessageBuilder, Name, ParsedName, Rtype, iana::Rcode},
     rdata::{A, Aaaa, Soa, Srv},
 };
-use roster::{
-    api::dns::{DnsSettings, DnsTransport, ResolveContext, Resolver, ZoneName},
-    engine::node::{Input, Membership, NodeSettings, WriteOperation},
-    model::{Attributes, Instance, NodeId, Published, ServiceKey},
-    runtime::{DataDir, Runtime},
-    wire::peer::Phase,
-};
+use roster_api::dns::{DnsSettings, DnsTransport, ResolveContext, Resolver, ZoneName};
+use roster_engine::node::{Input, Membership, NodeSettings, WriteOperation};
+use roster_model::{Attributes, Instance, NodeId, Published, ServiceKey};
+use roster_runtime::{DataDir, Runtime};
+use roster_wire::peer::Phase;
 use tempfile::TempDir;
 
 /// Names of all forms, and the types that clients ask for.

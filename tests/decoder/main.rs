@@ -14,7 +14,8 @@ mod xds;
 use check::Outcome;
 use proptest::{prelude::*, sample::Index};
 use prost::Message;
-use roster::{api::xds::ResourceType, proto::xds::DiscoveryRequest, wire::envelope::payload};
+use roster_api::xds::ResourceType;
+use roster_wire::{envelope::payload, proto::xds::DiscoveryRequest};
 use samples::SAMPLES;
 use serde_json::{Value, json};
 

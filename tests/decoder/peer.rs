@@ -4,20 +4,20 @@
 use std::{cell::RefCell, sync::Arc};
 
 use prost::Message as _;
-use roster::{
-    engine::{
-        node::{Input, Membership, Node, NodeSettings, Output, WriteOperation},
-        registry::Selection,
-    },
-    model::{
-        Address, Attributes, ClientId, HealthStatus, HybridTime, Incarnation, Instance, InstanceHealth, NodeId, Now,
-        Publication, PublicationId, PublicationState, Published, ServiceKey, SteadyTime, Tick, Version,
-    },
-    proto::{peer as proto, peer::Frame},
-    wire::peer::{
+use roster_engine::{
+    node::{Input, Membership, Node, NodeSettings, Output, WriteOperation},
+    registry::Selection,
+};
+use roster_model::{
+    Address, Attributes, ClientId, HealthStatus, HybridTime, Incarnation, Instance, InstanceHealth, NodeId, Now,
+    Publication, PublicationId, PublicationState, Published, ServiceKey, SteadyTime, Tick, Version,
+};
+use roster_wire::{
+    peer::{
         Bucket, BucketContents, DIGEST_BUCKETS, Digest, Heartbeat, MemberGossip, MemberState, Message, Phase, decode,
         encode,
     },
+    proto::{peer as proto, peer::Frame},
 };
 
 const EPOCH: u64 = 1_700_000_000_000;

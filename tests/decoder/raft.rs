@@ -4,15 +4,15 @@
 use std::fs;
 
 use prost::Message;
-use roster::{
-    cluster::raft::{decode_entry, encode_entry, store::read_snapshot},
-    engine::{
-        node::{Input, Membership, Node, NodeSettings},
-        state_machine::State,
-    },
-    model::{CommittedChange, NodeId, Now, Tick},
+use roster_cluster::raft::{decode_entry, encode_entry, store::read_snapshot};
+use roster_engine::{
+    node::{Input, Membership, Node, NodeSettings},
+    state_machine::State,
+};
+use roster_model::{CommittedChange, NodeId, Now, Tick};
+use roster_wire::{
     proto::raft::{AppendRequest, Entry, LogId, entry::Payload},
-    wire::raft::decode_command,
+    raft::decode_command,
 };
 
 const NOW: Now = Now { tick: Tick(1_000), wall: 1_700_000_000_000 };

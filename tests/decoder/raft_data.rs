@@ -3,18 +3,16 @@
 use std::{fmt::Debug, sync::Arc};
 
 use proptest::prelude::*;
-use roster::{
-    model::{
-        AccessOperation, Action, Address, Amended, AmendedMetadata, Amendment, Audience, Cause, ChangedBy,
-        ClusterMetadata, ClusterVersion, CommittedKey, CommittedValue, Config, ConfigAttributes, ConfigFormat,
-        ConfigKey, ConfigOperation, Event, EventKind, ExpiredValue, FormerConfig, HealthChecker, HybridTime, Instance,
-        InstanceDiff, InstanceId, Metadata, MetadataOperation, Migration, Namespace, NamespaceOperation, Origin,
-        OriginOperation, OriginSettings, Outcome, Override, Permission, PersistentOperation, Precondition, ProbePace,
-        Proposal, ProposalId, RegistryError, Remote, Requester, RoleMember, Selector, ServiceKey, ServiceMetadata,
-        SiteLink, Switch, TokenKeys, User, ValueCopy, VersionEnd,
-    },
-    wire::raft::{decode, decode_command, encode, encode_command},
+use roster_model::{
+    AccessOperation, Action, Address, Amended, AmendedMetadata, Amendment, Audience, Cause, ChangedBy, ClusterMetadata,
+    ClusterVersion, CommittedKey, CommittedValue, Config, ConfigAttributes, ConfigFormat, ConfigKey, ConfigOperation,
+    Event, EventKind, ExpiredValue, FormerConfig, HealthChecker, HybridTime, Instance, InstanceDiff, InstanceId,
+    Metadata, MetadataOperation, Migration, Namespace, NamespaceOperation, Origin, OriginOperation, OriginSettings,
+    Outcome, Override, Permission, PersistentOperation, Precondition, ProbePace, Proposal, ProposalId, RegistryError,
+    Remote, Requester, RoleMember, Selector, ServiceKey, ServiceMetadata, SiteLink, Switch, TokenKeys, User, ValueCopy,
+    VersionEnd,
 };
+use roster_wire::raft::{decode, decode_command, encode, encode_command};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 

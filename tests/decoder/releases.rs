@@ -6,10 +6,10 @@ use std::{fs, path::Path};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use prost::Message;
-use roster::{
-    cluster::raft::{decode_entry, encode_entry},
-    proto::peer::Node,
-    proto::raft::{
+use roster_cluster::raft::{decode_entry, encode_entry};
+use roster_wire::proto::{
+    peer::Node,
+    raft::{
         AppendRequest, Ballot, Entry, Identity, LogId, Member, Membership, ProposeRequest, StatusAnswer, VoteRequest,
         Voters, entry::Payload,
     },

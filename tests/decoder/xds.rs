@@ -1,10 +1,8 @@
 //! Checks for any bytes that a client may send as a request for xDS. The property test and the fuzz target share them.
 
 use prost::Message;
-use roster::{
-    api::xds::{ResourceType, XdsSubscription, assignment, cluster, listener},
-    proto::xds::{Cluster, ClusterLoadAssignment, DiscoveryRequest, Listener},
-};
+use roster_api::xds::{ResourceType, XdsSubscription, assignment, cluster, listener};
+use roster_wire::proto::xds::{Cluster, ClusterLoadAssignment, DiscoveryRequest, Listener};
 
 use crate::check::Outcome;
 

@@ -2,7 +2,8 @@
 
 use std::os::unix::fs::PermissionsExt;
 
-use roster::{auth::PASSWORD_FILE, server::settings::RawSettings};
+use roster::server::settings::RawSettings;
+use roster_auth::PASSWORD_FILE;
 use serde_json::{Value, json};
 
 use crate::{
@@ -51,7 +52,7 @@ pub async fn ask(node: &Node, method: &str, target: &str, token: &str, body: Opt
 }
 
 /// A gRPC request with a token.
-pub fn signed(kind: &str, body: &dyn std::fmt::Display, token: &str) -> roster::proto::Payload {
+pub fn signed(kind: &str, body: &dyn std::fmt::Display, token: &str) -> roster_wire::proto::Payload {
     let mut request = payload(kind, body.to_string());
     request.metadata.as_mut().expect("metadata").headers.insert("accessToken".into(), token.into());
     request

@@ -6,10 +6,8 @@ use domain::{
     base::{Message, MessageBuilder, Name, Rtype, iana::Rcode},
     rdata::A,
 };
-use roster::{
-    engine::node::{Input, WriteOperation},
-    model::{Attributes, Instance, Published, ServiceKey},
-};
+use roster_engine::node::{Input, WriteOperation};
+use roster_model::{Attributes, Instance, Published, ServiceKey};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpStream, UdpSocket},

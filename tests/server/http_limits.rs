@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use roster::server::settings::PEER_OFFSET;
+use roster_model::PEER_OFFSET;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream},

@@ -1,9 +1,7 @@
 //! Lists that are larger than the message limit of some clients.
 
-use roster::{
-    engine::node::{Input, WriteOperation},
-    model::{ClientId, Published, ServiceKey},
-};
+use roster_engine::node::{Input, WriteOperation};
+use roster_model::{ClientId, Published, ServiceKey};
 use serde_json::{Value, json};
 
 use crate::support::{Message, Node, Session, named};

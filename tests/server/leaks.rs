@@ -2,7 +2,7 @@
 //!
 //! The operations come from the tables of the node, so a new one is covered without an edit.
 
-use roster::wire::RequestType;
+use roster_wire::RequestType;
 use serde_json::{Value, json};
 
 use crate::{

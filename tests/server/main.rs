@@ -1,6 +1,8 @@
 //! A node in the process of the test, with real sockets. The official Rust client uses it, and so do clients that send any data.
 //! Recorded traffic with Nacos is replayed.
 
+#![allow(clippy::print_stdout, reason = "it prints reports for developers")]
+
 mod auth;
 mod budget;
 mod config_tools;

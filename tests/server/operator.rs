@@ -7,7 +7,7 @@ use crate::support::{HttpConnection, HttpRequest, Node, Session, parsed};
 #[tokio::test]
 async fn a_stopping_node_is_alive_but_not_ready() {
     let node = Node::start().await;
-    let mut kept = HttpConnection::open(node.http_port()).await;
+    let kept = HttpConnection::new(node.http_port());
     let probes = ["/nacos/v1/console/health/", "/nacos/v2/console/health/", "/nacos/v3/admin/core/state/"];
     for probe in probes {
         assert_eq!(kept.ask("GET", &format!("{probe}readiness")).await.0, 200);

@@ -2,12 +2,13 @@
 
 use std::{fmt::Debug, sync::Arc, time::Duration};
 
-use crate::support::Node;
 use nacos_sdk::api::{
     naming::{NamingChangeEvent, NamingEventListener, NamingService, NamingServiceBuilder, ServiceInstance},
     props::ClientProps,
 };
 use tokio::sync::watch;
+
+use crate::support::Node;
 
 /// How long anything may take that depends on the SDK. It needs up to 15 s to register again after a lost connection.
 const DEADLINE: Duration = Duration::from_secs(60);

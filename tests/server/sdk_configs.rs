@@ -2,12 +2,13 @@
 
 use std::{sync::Arc, time::Duration};
 
-use crate::{sdk::Listener, support::Node};
 use nacos_sdk::api::{
     config::{ConfigChangeListener, ConfigResponse, ConfigService, ConfigServiceBuilder},
     error::Error,
     props::ClientProps,
 };
+
+use crate::{sdk::Listener, support::Node};
 
 /// How long a listener may take. Usually it gets a change at once. If it misses one, the SDK only looks again after 60 s.
 const DEADLINE: Duration = Duration::from_secs(20);

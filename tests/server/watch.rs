@@ -1,8 +1,7 @@
 //! Watches of services over HTTP and gRPC.
 
-use roster::proto::watch::{
-    WatchEvent, WatchRequest, service_watch_client::ServiceWatchClient, watch_event::Event as GrpcEvent,
-};
+use roster_net::grpc::service_watch_client::ServiceWatchClient;
+use roster_wire::proto::watch::{WatchEvent, WatchRequest, watch_event::Event as GrpcEvent};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 use tonic::{Streaming, metadata::MetadataValue};

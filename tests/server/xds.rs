@@ -1,9 +1,10 @@
 //! xDS, as gRPC clients and Envoy use it. `tests/discovery` has the real ones.
 
 use prost::Message;
-use roster::proto::xds::{
+use roster_net::grpc::aggregated_discovery_service_client::AggregatedDiscoveryServiceClient;
+use roster_wire::proto::xds::{
     ClusterLoadAssignment, DeltaDiscoveryRequest, DeltaDiscoveryResponse, DiscoveryRequest, DiscoveryResponse,
-    Node as Client, aggregated_discovery_service_client::AggregatedDiscoveryServiceClient, lb_endpoint::HostIdentifier,
+    Node as Client, lb_endpoint::HostIdentifier,
 };
 use tokio::sync::mpsc::{Sender, channel};
 use tokio_stream::wrappers::ReceiverStream;
@@ -92,8 +93,8 @@ fn ports(assignment: &[u8]) -> Vec<u32> {
     let endpoints = assignment.endpoints.into_iter().flat_map(|locality| locality.lb_endpoints);
     let port = |endpoint: HostIdentifier| {
         let HostIdentifier::Endpoint(endpoint) = endpoint;
-        let roster::proto::xds::address::Address::SocketAddress(address) = endpoint.address?.address?;
-        let roster::proto::xds::socket_address::PortSpecifier::PortValue(port) = address.port_specifier?;
+        let roster_wire::proto::xds::address::Address::SocketAddress(address) = endpoint.address?.address?;
+        let roster_wire::proto::xds::socket_address::PortSpecifier::PortValue(port) = address.port_specifier?;
         Some(port)
     };
     endpoints.filter_map(|endpoint| port(endpoint.host_identifier?)).collect()
@@ -139,7 +140,7 @@ async fn a_refusal_can_ask_for_another_name() {
         resource_names: vec!["bills".into(), "orders".into()],
         type_url: ENDPOINTS.into(),
         response_nonce: first.nonce,
-        error_detail: Some(roster::proto::xds::ErrorDetail { code: 3, message: "no".into() }),
+        error_detail: Some(roster_wire::proto::xds::ErrorDetail { code: 3, message: "no".into() }),
         ..DiscoveryRequest::default()
     };
     stream.requests.try_send(request).expect("open");
@@ -170,7 +171,7 @@ async fn changes(responses: &mut Streaming<DeltaDiscoveryResponse>) -> (String, 
     let next = tokio::time::timeout(DEADLINE, responses.message()).await;
     let response = next.expect("in time").expect("no error").expect("open");
     let is_endpoints = response.type_url == ENDPOINTS;
-    let content = |resource: &roster::proto::xds::Resource| match &resource.resource {
+    let content = |resource: &roster_wire::proto::xds::Resource| match &resource.resource {
         Some(any) if is_endpoints => ports(&any.value),
         _ => Vec::new(),
     };

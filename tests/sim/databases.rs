@@ -1,13 +1,11 @@
 //! Databases: persistent instances, which the nodes probe. Each works for a while, and then does not. After the last fault they
 //! stay as they are.
 
-use roster::{
-    engine::{
-        health::ScheduledProbe,
-        node::{Input, Output},
-    },
-    model::{CommittedChange, CommittedValue, Instance, ProbeResult, ServiceKey, limits},
+use roster_engine::{
+    health::ScheduledProbe,
+    node::{Input, Output},
 };
+use roster_model::{CommittedChange, CommittedValue, Instance, ProbeResult, ServiceKey, limits};
 
 use crate::{
     chance::Chance,

@@ -2,11 +2,9 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use roster::{
-    engine::node::Input,
-    model::{HybridTime, PublicationId, PublicationState, SteadyTime, Tick},
-    wire::peer::{Heartbeat, Message},
-};
+use roster_engine::node::Input;
+use roster_model::{HybridTime, PublicationId, PublicationState, SteadyTime, Tick};
+use roster_wire::peer::{Heartbeat, Message};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DeliberateBug {

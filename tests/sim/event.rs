@@ -1,12 +1,11 @@
 //! All events of the simulation.
 
-use bytes::Bytes;
-use roster::{
-    engine::{health::ProbeId, node::Input, push::PushNo},
-    model::{Incarnation, Millis, ProbeResult, PublicationState, SteadyTime, Tick},
-    wire::peer::Message,
-};
 use std::{ops::Range, sync::Arc};
+
+use bytes::Bytes;
+use roster_engine::{health::ProbeId, node::Input, push::PushNo};
+use roster_model::{Incarnation, Millis, ProbeResult, PublicationState, SteadyTime, Tick};
+use roster_wire::peer::Message;
 
 /// Simulated time since the start, in microseconds.
 pub type Micros = u64;

@@ -3,10 +3,8 @@
 
 use std::{ops::Range, sync::Arc};
 
-use roster::{
-    engine::node::{Beat, Input, NodeError, Reply, Write, WriteOperation},
-    model::{ClientId, PublicationState, Published, SteadyTime, limits},
-};
+use roster_engine::node::{Beat, Input, NodeError, Reply, Write, WriteOperation};
+use roster_model::{ClientId, PublicationState, Published, SteadyTime, limits};
 
 use crate::{
     client_ip,

@@ -7,14 +7,14 @@ use std::{
 
 use bytes::Bytes;
 use compact_str::CompactString;
-use roster::{
-    engine::node::{Input, Membership, Node, NodeError, NodeSettings, Output, Reader, Reply},
-    model::{
-        ClientId, Event, EventKind, HybridTime, Instance, Millis, NodeId, Now, PublicationState, Tick, WatchedName,
-    },
-    ops::explain::NodeEvents,
-    wire::peer::{JournalTime, Phase},
+use roster_engine::{
+    node::{Input, Membership, Node, NodeError, NodeSettings, Output, Reader, Reply},
+    timeline::NodeEvents,
 };
+use roster_model::{
+    ClientId, Event, EventKind, HybridTime, Instance, Millis, NodeId, Now, PublicationState, Tick, WatchedName,
+};
+use roster_wire::peer::{JournalTime, Phase};
 
 use crate::{
     databases,

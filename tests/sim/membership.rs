@@ -1,7 +1,7 @@
 //! The list of members. Each host that can be reached gets a new list after a while.
 
 use compact_str::CompactString;
-use roster::engine::node::Input;
+use roster_engine::node::Input;
 
 use crate::{
     event::{AtHost, MILLI, Micros, SECOND},

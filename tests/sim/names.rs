@@ -2,14 +2,12 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use roster::{
-    engine::{
-        acl::Visibility,
-        node::Input,
-        push::{FuzzyUpdate, PushNo},
-    },
-    model::{ClientId, NamePattern, ResourceKind, WatchedName},
+use roster_engine::{
+    acl::Visibility,
+    node::Input,
+    push::{FuzzyUpdate, PushNo},
 };
+use roster_model::{ClientId, NamePattern, ResourceKind, WatchedName};
 
 use crate::{event::AtHost, host::Host, world::World};
 

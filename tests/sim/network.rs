@@ -4,10 +4,8 @@
 //! delivered. If a host notices the cut first, the stream ends and they are lost. A wild network also loses, repeats and reorders
 //! single messages. TCP never does this, but nodes must tolerate it.
 
-use roster::{
-    model::{Incarnation, NodeId},
-    wire::peer::Message,
-};
+use roster_model::{Incarnation, NodeId};
+use roster_wire::peer::Message;
 
 use crate::{
     chance::Chance,

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use roster::model::{ClientId, Incarnation};
+use roster_model::{ClientId, Incarnation};
 
 use crate::event::{Micros, SECOND};
 

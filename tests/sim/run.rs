@@ -108,7 +108,7 @@ pub fn explain(plan: &Plan) -> String {
     let (seed, origins) = (plan.seed, if plan.origins.is_some() { " SIM_ORIGINS=1" } else { "" });
     let Some(failure) = quietly(|| run(plan).failure) else { return format!("seed {seed} does not fail") };
     let (plan, failure) = quietly(|| shrink(plan, &failure));
-    format!("{plan}\n{failure}\nagain: SIM_SEED={seed}{origins} cargo test --test sim replay -- --nocapture\n")
+    format!("{plan}\n{failure}\nagain: SIM_SEED={seed}{origins} cargo test -p roster-sim replay -- --nocapture\n")
 }
 
 /// Hides the messages of panics, because they are reported as failures.

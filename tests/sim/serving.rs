@@ -5,13 +5,11 @@ use std::{
     net::SocketAddr,
 };
 
-use roster::{
-    engine::{
-        node::{Input, NodeError, Reply, WriteOperation},
-        push::PushNo,
-    },
-    model::{Attributes, ClientId, CloseReason, Instance, Published},
+use roster_engine::{
+    node::{Input, NodeError, Reply, WriteOperation},
+    push::PushNo,
 };
+use roster_model::{Attributes, ClientId, CloseReason, Instance, Published};
 
 use crate::{
     SHARED_IP, client_ip,

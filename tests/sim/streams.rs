@@ -1,10 +1,8 @@
 //! Streams between hosts: they are opened, carry messages, end, and are opened again.
 
-use roster::{
-    engine::node::{Input, WriteOperation},
-    model::{ClientId, NodeId, ServiceKey},
-    wire::peer::Message,
-};
+use roster_engine::node::{Input, WriteOperation};
+use roster_model::{ClientId, NodeId, ServiceKey};
+use roster_wire::peer::Message;
 
 use crate::{
     deliberate_bug::DeliberateBug,

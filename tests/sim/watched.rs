@@ -4,10 +4,8 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use roster::{
-    engine::registry::{ServiceView, StateHash, Views, WatchEvent, WatchScope, Watcher},
-    model::{Address, Instance, ServiceKey, ServiceMetadata},
-};
+use roster_engine::registry::{ServiceView, StateHash, Views, WatchEvent, WatchScope, Watcher};
+use roster_model::{Address, Instance, ServiceKey, ServiceMetadata};
 
 /// A service as a watcher knows it.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -3,7 +3,7 @@
 
 use std::{cmp::Reverse, collections::BinaryHeap, fmt::Display};
 
-use roster::engine::{
+use roster_engine::{
     node::{Input, NodeError, Output, Reply},
     push::{Push, PushContent},
 };

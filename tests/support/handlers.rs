@@ -4,24 +4,19 @@ use std::{sync::Arc, time::Duration};
 
 use axum::Router;
 use parking_lot::Mutex;
-use roster::{
-    api::{
-        http,
-        http::{Api, Process},
-    },
-    auth::Authorizer,
-    cluster::{
-        peer::{PeerSettings, Peers},
-        raft::{Consensus, GroupError},
-    },
-    engine::{
-        node::{Input, Membership, Reply},
-        state_machine::State,
-    },
-    model::{ExpiredValue, NodeId, Proposal, ProposalId},
-    runtime::{DataDir, Runtime, connection::Connections, metrics::Metrics},
-    server::settings::RawSettings,
+use roster::server::settings::RawSettings;
+use roster_api::http::{self, Api, Process};
+use roster_auth::Authorizer;
+use roster_cluster::{
+    peer::{PeerSettings, Peers},
+    raft::{Consensus, GroupError},
 };
+use roster_engine::{
+    node::{Input, Membership, Reply},
+    state_machine::State,
+};
+use roster_model::{ExpiredValue, NodeId, Proposal, ProposalId};
+use roster_runtime::{DataDir, Runtime, connection::Connections, metrics::Metrics};
 use tempfile::TempDir;
 
 /// The handlers of a node, and what must live as long as they do.

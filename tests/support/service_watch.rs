@@ -2,19 +2,16 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use bytes::Bytes;
-use http_body_util::{BodyExt, Empty};
-use hyper::{Request, body::Incoming, client::conn::http1};
-use hyper_util::rt::TokioIo;
+use roster_net::http::plaintext_client_builder;
 use serde_json::Value;
-use tokio::{net::TcpStream, time::timeout};
+use tokio::time::timeout;
 
 /// How long the next event may take. The node sends something every 10 s.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// A watch over HTTP, and what its client knows: the ports of all instances by service.
 pub struct Watch {
-    body: Incoming,
+    response: reqwest::Response,
     text: String,
     pub known: BTreeMap<String, Vec<u64>>,
     pub revision: String,
@@ -31,18 +28,15 @@ impl Watch {
 
     /// The error is the status of a refusal.
     pub async fn at(port: u16, target: &str, token: &str) -> Result<Self, u16> {
-        let socket = TcpStream::connect(("127.0.0.1", port)).await.expect("the node accepts");
-        let (mut send, connection) = http1::handshake(TokioIo::new(socket)).await.expect("the node speaks HTTP/1.1");
-        tokio::spawn(connection);
-        let request = Request::get(target).header("host", "127.0.0.1");
-        let request = request.header("accessToken", token).body(Empty::<Bytes>::new()).expect("a request");
-        let answer = send.send_request(request).await.expect("answered");
+        let client = plaintext_client_builder().build().expect("a client");
+        let request = client.get(format!("http://127.0.0.1:{port}{target}")).header("accessToken", token);
+        let answer = request.send().await.expect("answered");
         if answer.status() != 200 {
             return Err(answer.status().as_u16());
         }
         assert_eq!(answer.headers()["content-type"], "text/event-stream");
         let (known, resets) = (BTreeMap::new(), Vec::new());
-        Ok(Self { body: answer.into_body(), text: String::new(), known, revision: String::new(), resets, bytes: 0 })
+        Ok(Self { response: answer, text: String::new(), known, revision: String::new(), resets, bytes: 0 })
     }
 
     /// The next event with its data. None at the end, also if the node died.
@@ -56,8 +50,8 @@ impl Watch {
                 let Some(kind) = kind else { continue };
                 return Some((kind, serde_json::from_str(&data.expect("data")).expect("JSON")));
             }
-            let frame = timeout(PATIENCE, self.body.frame()).await.expect("in time")?.ok()?;
-            self.text += std::str::from_utf8(&frame.into_data().expect("data")).expect("text");
+            let chunk = timeout(PATIENCE, self.response.chunk()).await.expect("in time").ok()??;
+            self.text += std::str::from_utf8(&chunk).expect("text");
         }
     }
 

@@ -1,4 +1,4 @@
-# ../../kubernetes.yaml is generated from these defaults. After a change, run `deploy/check --write`.
+# ../../kubernetes.yaml is generated from these defaults. After a change, run `tests/deploy/check --write`.
 
 # Number of nodes. Use an odd number. Additional nodes join by themselves. Before you reduce the number, let the last nodes
 # leave (docs/deploying.md).

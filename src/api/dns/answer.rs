@@ -13,7 +13,7 @@ use domain::{
 };
 use fastrand::Rng;
 
-use crate::api::dns::{
+use crate::dns::{
     endpoint::{DnsEndpoint, EndpointHost},
     name::{INSTANCE, instance_label},
     query::{DnsQuery, Edns, HEADER, OPT, TCP_BYTES, UDP_BYTES},

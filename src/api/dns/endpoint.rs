@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use crate::engine::registry::ServiceView;
+use roster_engine::registry::ServiceView;
 
 /// The weight of an instance is multiplied by this. HAProxy divides it by the same number, so with less it would not see any
 /// difference between small weights.

@@ -29,19 +29,16 @@ use compact_str::CompactString;
 use domain::base::Name;
 use fastrand::Rng;
 use metrics::{Counter, counter};
+pub use query::DnsTransport;
+pub use resolver::{QueryOutcome, ResolveContext, Resolver};
+use roster_runtime::{Runtime, metrics::names};
+use roster_wire::peer::Phase;
 use serde::{Deserialize, Deserializer, de};
 use thiserror::Error;
 use tokio::{net::TcpListener, task::JoinSet};
 use tokio_util::sync::CancellationToken;
 
-pub use query::DnsTransport;
-pub use resolver::{QueryOutcome, ResolveContext, Resolver};
-
-use crate::{
-    api::dns::{rate_limit::SourceRateLimit, udp::UdpSocket},
-    runtime::{Runtime, metrics::names},
-    wire::peer::Phase,
-};
+use crate::dns::{rate_limit::SourceRateLimit, udp::UdpSocket};
 
 /// Settings of the DNS server.
 #[derive(Clone, Debug)]
@@ -99,14 +96,14 @@ impl<'de> Deserialize<'de> for ZoneName {
 }
 
 /// The DNS server of a node.
-pub(crate) struct Dns {
+pub struct Dns {
     address: SocketAddr,
     responder: Arc<Responder>,
 }
 
 impl Dns {
     /// Opens the sockets. The second value answers queries until `stop` completes, first with SERVFAIL.
-    pub(crate) fn open<S: Future<Output = ()>>(
+    pub fn open<S: Future<Output = ()>>(
         host: IpAddr,
         settings: &DnsSettings,
         runtime: Arc<Runtime>,
@@ -119,7 +116,7 @@ impl Dns {
     }
 
     /// The node knows its services, so queries get real answers from now on. Returns the address of both sockets.
-    pub(crate) fn begin(&self) -> SocketAddr {
+    pub fn begin(&self) -> SocketAddr {
         self.responder.has_begun.store(true, Ordering::Release);
         tracing::info!(address = %self.address, "answers DNS queries");
         self.address

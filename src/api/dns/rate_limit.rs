@@ -9,7 +9,8 @@ use std::{
     sync::atomic::{AtomicU64, Ordering},
 };
 
-use crate::{model::Tick, runtime::Source};
+use roster_model::Tick;
+use roster_runtime::Source;
 
 /// Slots in the table. It takes 512 KiB.
 const PLACES: usize = 64 * 1024;

@@ -15,22 +15,20 @@ use compact_str::CompactString;
 use domain::base::{Rtype, iana::Rcode};
 use fastrand::Rng;
 use parking_lot::Mutex;
+use roster_engine::{
+    node::{NodeError, Reader},
+    registry::{CaseInsensitiveMatch, Service, ServiceView},
+};
+use roster_model::{DEFAULT_GROUP, HybridTime, ServiceKey, Tick};
+use roster_wire::peer::Phase;
 
-use crate::{
-    api::dns::{
-        DnsSettings,
-        answer::{EncodedAnswer, Zone},
-        cache::NameCache,
-        endpoint::{DnsEndpoint, EndpointHost, endpoints},
-        name::{QueryTarget, ServiceLookup},
-        query::{DnsQuery, DnsTransport, Edns, LowercaseName},
-    },
-    engine::{
-        node::{NodeError, Reader},
-        registry::{CaseInsensitiveMatch, Service, ServiceView},
-    },
-    model::{DEFAULT_GROUP, HybridTime, ServiceKey, Tick},
-    wire::peer::Phase,
+use crate::dns::{
+    DnsSettings,
+    answer::{EncodedAnswer, Zone},
+    cache::NameCache,
+    endpoint::{DnsEndpoint, EndpointHost, endpoints},
+    name::{QueryTarget, ServiceLookup},
+    query::{DnsQuery, DnsTransport, Edns, LowercaseName},
 };
 
 /// Memory of the cached answers.

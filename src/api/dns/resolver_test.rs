@@ -10,19 +10,17 @@ use domain::{
     rdata::{A, Aaaa, Soa, Srv},
 };
 use fastrand::Rng;
+use roster_engine::{
+    node::{Input, Membership, Node, NodeSettings, WriteOperation},
+    state_machine::StandaloneMachine,
+    task::steps,
+};
+use roster_model::{
+    Attributes, Instance, MetadataOperation, NodeId, Now, Proposal, Published, ServiceKey, ServiceMetadata, Tick,
+};
+use roster_wire::peer::Phase;
 
 use super::{DnsSettings, DnsTransport, QueryOutcome, ResolveContext, Resolver, ZoneName};
-use crate::{
-    engine::{
-        node::{Input, Membership, Node, NodeSettings, WriteOperation},
-        state_machine::StandaloneMachine,
-        task::steps,
-    },
-    model::{
-        Attributes, Instance, MetadataOperation, NodeId, Now, Proposal, Published, ServiceKey, ServiceMetadata, Tick,
-    },
-    wire::peer::Phase,
-};
 
 const EPOCH: u64 = 1_700_000_000_000;
 

@@ -3,6 +3,7 @@
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
 use fastrand::Rng;
+use roster_runtime::{FairLimit, connection, draw_bits};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader},
     net::{TcpListener, TcpStream},
@@ -10,10 +11,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use crate::{
-    api::dns::{DnsTransport, Responder},
-    runtime::{FairLimit, connection, draw_bits},
-};
+use crate::dns::{DnsTransport, Responder};
 
 /// Connections at the same time. Each needs up to 128 KiB.
 const CONNECTIONS: usize = 1_000;

@@ -11,6 +11,7 @@ use std::{
 
 use fastrand::Rng;
 use quinn_udp::{RecvMeta, Transmit, UdpSocketState};
+use roster_runtime::draw_bits;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::{
     io::Interest,
@@ -19,10 +20,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::{
-    api::dns::{DnsTransport, ResolveContext, Responder},
-    runtime::draw_bits,
-};
+use crate::dns::{DnsTransport, ResolveContext, Responder};
 
 /// The most sockets. More do not make the node faster, because each answer takes microseconds.
 const SOCKETS: usize = 4;

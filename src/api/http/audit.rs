@@ -1,19 +1,17 @@
 //! Writes changes by people and tools to the audit trail.
 
 use axum::http::StatusCode;
+use roster_auth::audit::{AuditEntry, differences};
+use roster_engine::acl::{AccessTarget, ResourcePath};
+use roster_model::{
+    Address, Audience, ConfigKey, HostPort, MetadataOperation, NamespaceOperation, OriginOperation,
+    PersistentOperation, Proposal, ServiceKey, limits,
+};
 use serde_json::{Value, json};
 
 use crate::{
-    api::{
-        http::{context::Context, params::Params, router::routes},
-        nacos::http::read_as_node,
-    },
-    auth::audit::{AuditEntry, differences},
-    engine::acl::{AccessTarget, ResourcePath},
-    model::{
-        Address, Audience, ConfigKey, HostPort, MetadataOperation, NamespaceOperation, OriginOperation,
-        PersistentOperation, Proposal, ServiceKey, limits,
-    },
+    http::{context::Context, params::Params, router::routes},
+    nacos::http::read_as_node,
 };
 
 /// Of a request with more parameters, only those of its operation are recorded. The others could push them out of the entry.

@@ -8,9 +8,10 @@
 use std::net::IpAddr;
 
 use axum::http::{HeaderMap, HeaderName, Uri, header, uri::Authority};
+use roster_engine::acl::Need;
 use thiserror::Error;
 
-use crate::{api::http::WebOrigin, engine::acl::Need};
+use crate::http::WebOrigin;
 
 /// Says whether a page of the same site sent the request. Not all browsers send it.
 const SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
@@ -75,7 +76,7 @@ fn host<'a>(uri: &'a Uri, headers: &'a HeaderMap) -> &'a str {
 
 /// Whether a page of this node sent the request. Browsers say this in one of three headers, and pages cannot change them. The
 /// first one is missing without TLS.
-pub(crate) fn is_from_own_page(uri: &Uri, headers: &HeaderMap) -> bool {
+pub fn is_from_own_page(uri: &Uri, headers: &HeaderMap) -> bool {
     let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
     let host = host(uri, headers);
     let is_own = |page: &str| page.split_once("://").is_some_and(|(_, rest)| rest.split('/').next() == Some(host));
@@ -95,8 +96,9 @@ fn is_private(host: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use roster_engine::acl::Scope;
+
     use super::*;
-    use crate::engine::acl::Scope;
 
     const WRITE: Need = Need::Write(Scope::Service);
     const READ: Need = Need::Read(Scope::Service);

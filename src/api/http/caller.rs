@@ -9,17 +9,18 @@ use axum::http::{Extensions, HeaderMap, Uri, header::COOKIE};
 use base64::{Engine, prelude::BASE64_STANDARD};
 use compact_str::CompactString;
 use ipnet::IpNet;
+use roster_auth::Credentials;
 
-use crate::{api::http::is_from_own_page, auth::Credentials};
+use crate::http::is_from_own_page;
 
 /// Address of the client. The server adds it to the extensions of each request.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct ClientAddress(pub IpAddr);
+pub struct ClientAddress(pub IpAddr);
 
 impl ClientAddress {
     /// Follows `X-Forwarded-For`, or else `X-Real-IP`, back from the other end of the connection while it is a trusted proxy. Each
     /// proxy appends the address that it sees. Clients can write anything before that.
-    pub(crate) fn resolve(peer: IpAddr, headers: &HeaderMap, proxies: &[IpNet]) -> Self {
+    pub fn resolve(peer: IpAddr, headers: &HeaderMap, proxies: &[IpNet]) -> Self {
         let is_proxy = |ip: IpAddr| proxies.iter().any(|proxy| proxy.contains(&ip));
         let mut client = peer.to_canonical();
         if is_proxy(client) {
@@ -36,13 +37,13 @@ impl ClientAddress {
     }
 
     /// The address in the extensions of a request. Unspecified for a request that came over no socket.
-    pub(crate) fn of(extensions: &Extensions) -> IpAddr {
+    pub fn of(extensions: &Extensions) -> IpAddr {
         extensions.get::<Self>().map_or(Ipv4Addr::UNSPECIFIED.into(), |address| address.0)
     }
 }
 
 /// Name and version of the client software, from `User-Agent` or, for the C++ SDK, from `Client-Version`.
-pub(crate) fn agent(headers: &HeaderMap) -> &str {
+pub fn agent(headers: &HeaderMap) -> &str {
     first_of(headers, ["User-Agent", "Client-Version"])
 }
 
@@ -55,10 +56,10 @@ fn first_of<'a>(headers: &'a HeaderMap, names: [&str; 2]) -> &'a str {
 }
 
 /// The cookie with the token of somebody who logged in to the console.
-pub(crate) const SESSION_COOKIE: &str = "roster-session";
+pub const SESSION_COOKIE: &str = "roster-session";
 
 /// The token in the cookie of the console. Only requests for pages and requests of these pages may use it.
-pub(crate) fn session_token(headers: &HeaderMap) -> Option<&str> {
+pub fn session_token(headers: &HeaderMap) -> Option<&str> {
     let all = headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok()).flat_map(|all| all.split(';'));
     let mut pairs = all.filter_map(|pair| pair.trim().split_once('='));
     pairs.find(|(name, token)| *name == SESSION_COOKIE && !token.is_empty()).map(|(_, token)| token)

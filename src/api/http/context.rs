@@ -14,27 +14,24 @@ use axum::{
 use bytes::BytesMut;
 use http_body_util::BodyExt;
 use parking_lot::Mutex;
+use roster_auth::{AuthError, AuthMode, Authorized, Credentials, Principal};
+use roster_engine::{
+    acl::{AccessTarget, Need, OperationId, Protected},
+    node::{Reader, Reply},
+};
+use roster_model::Proposal;
+use roster_runtime::connection::{Connection, Reservation};
 
 use crate::{
-    api::{
-        http::{
-            Api,
-            audit::AuditedChange,
-            caller,
-            caller::{CallerHeaders, ClientAddress},
-            params::{BodyFormat, Params, ParamsError},
-            route::Route,
-            status_of,
-        },
-        nacos::http,
+    http::{
+        Api,
+        audit::AuditedChange,
+        caller::{self, CallerHeaders, ClientAddress},
+        params::{BodyFormat, Params, ParamsError},
+        route::Route,
+        status_of,
     },
-    auth::{AuthError, AuthMode, Authorized, Credentials, Principal},
-    engine::{
-        acl::{AccessTarget, Need, OperationId, Protected},
-        node::{Reader, Reply},
-    },
-    model::Proposal,
-    runtime::connection::{Connection, Reservation},
+    nacos::http,
 };
 
 /// A request whose sender is known, and whose parameters are read.

@@ -74,7 +74,7 @@ impl fmt::Display for WebOrigin {
 }
 
 /// Allows pages of these origins to call the node. `None` if there are no origins.
-pub(crate) fn cors(origins: &[WebOrigin]) -> Option<CorsLayer> {
+pub fn cors(origins: &[WebOrigin]) -> Option<CorsLayer> {
     if origins.is_empty() {
         return None;
     }

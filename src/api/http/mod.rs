@@ -7,13 +7,12 @@ mod audit;
 pub(crate) mod browser;
 pub(crate) mod caller;
 pub(crate) mod context;
-pub(crate) mod context_path;
 pub(crate) mod cors;
 pub(crate) mod openapi;
 mod pages;
 pub(crate) mod params;
 pub(crate) mod process;
-pub(crate) mod route;
+pub mod route;
 mod router;
 
 use std::{
@@ -27,45 +26,33 @@ use axum::{
     http::{HeaderValue, StatusCode, header::CONTENT_TYPE},
     response::{IntoResponse, Response},
 };
+pub use browser::{BrowserRules, is_from_own_page};
+pub use caller::{ClientAddress, SESSION_COOKIE, agent, session_token};
 use compact_str::CompactString;
-use serde_json::{Value, json};
-
-pub use browser::BrowserRules;
-pub(crate) use browser::is_from_own_page;
-pub(crate) use caller::{ClientAddress, SESSION_COOKIE, agent, session_token};
-pub use context_path::{ContextPath, ContextPathError};
-pub(crate) use cors::cors;
-pub use cors::{WebOrigin, WebOriginError};
+pub use cors::{WebOrigin, WebOriginError, cors};
 pub use process::Process;
-pub(crate) use router::BoxHandler;
-pub use router::router;
-
-use crate::{
-    auth::{AuthError, Authorized, Authorizer, PasswordError},
-    cluster::{
-        peer::{FORWARD_DEADLINE, ForwardedReply, Peers},
-        raft::{Consensus, GroupError, OPERATION_TIMEOUT},
-    },
-    engine::node::{Input, NodeError, Reply},
-    model::{Consistency, limits},
-    ops::{Ops, OpsError, watch::Watches},
-    runtime::{
-        FairQueue,
-        connection::{BudgetError, Connections},
-        metrics::Metrics,
-    },
-    wire::peer::Phase,
+use roster_auth::{AuthError, Authorized, Authorizer, PasswordError};
+use roster_cluster::{
+    peer::{FORWARD_DEADLINE, ForwardedReply, Peers},
+    raft::{Consensus, GroupError},
 };
+use roster_engine::node::{Input, NodeError, Reply};
+use roster_model::{
+    Consistency, ContextPath,
+    limits::{self},
+};
+use roster_ops::{Ops, OpsError, watch::Watches};
+use roster_runtime::{
+    FairQueue,
+    connection::{BudgetError, Connections},
+    metrics::Metrics,
+};
+use roster_wire::peer::Phase;
+pub use router::{BoxHandler, router};
+use serde_json::{Value, json};
 
 /// Largest body of an HTTP request, in bytes. A batch of thousands of instances fits.
 pub(crate) const BODY_BYTES: usize = 1024 * 1024;
-/// The same for a config in a form, where each byte may take three, and for a zip of configs.
-pub(crate) const CONFIG_BODY_BYTES: usize = 16 * 1024 * 1024;
-/// Timeout for thousands of configs in one request.
-pub(crate) const BATCH_TIMEOUT: Duration = Duration::from_secs(300);
-/// Timeout for operations on the cluster. It is longer than [`OPERATION_TIMEOUT`], so that the caller gets the error of the
-/// operation.
-pub(crate) const OPERATION: Duration = OPERATION_TIMEOUT.saturating_add(Duration::from_secs(5));
 
 /// The error while the node is loading, in the words of Nacos.
 pub(super) const STARTING: &str = "server is STARTING now, please try again later!";
@@ -85,7 +72,8 @@ pub struct HttpSettings {
 
 /// The state of the HTTP API. Handlers reach the node through it, because it dereferences to [`Ops`].
 pub struct Api {
-    pub(crate) ops: Arc<Ops>,
+    /// The operations of this node.
+    pub ops: Arc<Ops>,
     pub(super) process: Process,
     pub(super) settings: HttpSettings,
     pub(super) watches: Watches,
@@ -190,7 +178,7 @@ impl Api {
 }
 
 /// The response, or status 408 if it takes longer than `limit`.
-pub(crate) fn in_time(limit: Duration, answer: impl Future<Output = Response>) -> impl Future<Output = Response> {
+pub fn in_time(limit: Duration, answer: impl Future<Output = Response>) -> impl Future<Output = Response> {
     // An `async fn` would have room for `answer` twice.
     futures_util::FutureExt::map(tokio::time::timeout(limit, answer), |answer| answer.unwrap_or_else(|_| timed_out()))
 }
@@ -267,7 +255,7 @@ impl From<OpsError> for ApiError {
 }
 
 /// The response when a memory limit is reached. The client can try another node or try again.
-pub(crate) fn overloaded(full: BudgetError) -> Response {
+pub fn overloaded(full: BudgetError) -> Response {
     ApiError(StatusCode::SERVICE_UNAVAILABLE, full.to_string()).into_response()
 }
 

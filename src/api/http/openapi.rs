@@ -6,21 +6,19 @@
 
 use std::{collections::BTreeMap, sync::LazyLock};
 
+use roster_engine::acl::OperationId;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use crate::{
-    api::{
-        http::{
-            ApiResult,
-            context::Context,
-            json_bytes,
-            route::{Method, Param, ParamKind, Route, RouteHandler},
-            router::routes,
-        },
-        nacos::http::ApiVersion,
+    http::{
+        ApiResult,
+        context::Context,
+        json_bytes,
+        route::{Method, Param, ParamKind, Route, RouteHandler},
+        router::routes,
     },
-    engine::acl::OperationId,
+    nacos::http::ApiVersion,
 };
 
 /// The response to the example request of an operation.

@@ -8,16 +8,14 @@ use axum::{
     },
     response::{IntoResponse, Response},
 };
+use roster_cluster::raft;
+use roster_engine::{acl::OperationId, membership::Cluster, node::Stats};
+use roster_runtime::metrics::render_as_nacos;
 use serde_json::{Value, json};
 
-use crate::{
-    api::http::{
-        Api,
-        route::{Method::Get, Route, RouteHandler::Public},
-    },
-    cluster::raft,
-    engine::{acl::OperationId, membership::Cluster, node::Stats},
-    runtime::metrics::render_as_nacos,
+use crate::http::{
+    Api,
+    route::{Method::Get, Route, RouteHandler::Public},
 };
 
 /// This page is only served at the root. The others are also served below the context path.
@@ -93,12 +91,11 @@ fn as_actuator(body: &Value) -> Response {
 
 #[cfg(test)]
 mod tests {
+    use roster_engine::membership::Peer;
+    use roster_model::{Incarnation, NodeId};
+    use roster_wire::peer::{MemberState, Phase};
+
     use super::*;
-    use crate::{
-        engine::membership::Peer,
-        model::{Incarnation, NodeId},
-        wire::peer::{MemberState, Phase},
-    };
 
     #[test]
     fn a_node_with_a_wrong_clock_is_listed_and_the_status_stays_up() {

@@ -10,13 +10,11 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use compact_str::CompactString;
+use roster_runtime::connection::BudgetError;
 use serde_json::Value;
 use thiserror::Error;
 
-use crate::{
-    api::http::{ApiError, bad_request, overloaded},
-    runtime::connection::BudgetError,
-};
+use crate::http::{ApiError, bad_request, overloaded};
 
 /// Limit for the number of parameters. No operation has more than twenty.
 const MOST: usize = 1_000;

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use roster_ops::recorder::FlightRecorder;
+use roster_runtime::Log;
 use tokio_util::sync::CancellationToken;
-
-use crate::{ops::recorder::FlightRecorder, runtime::Log};
 
 /// The process that the node runs in.
 pub struct Process {

@@ -5,13 +5,11 @@ use std::time::Duration;
 
 use axum::{extract::Request, response::Response, routing::MethodFilter};
 use futures_util::future::BoxFuture;
+use roster_engine::acl::OperationId;
 
 use crate::{
-    api::{
-        http::{Api, ApiResult, BODY_BYTES, context::Context},
-        nacos::http::{ApiVersion, Operation},
-    },
-    engine::acl::OperationId,
+    http::{Api, ApiResult, BODY_BYTES, context::Context},
+    nacos::http::{ApiVersion, Operation},
 };
 
 /// An operation at its path.
@@ -77,11 +75,16 @@ impl Route {
 
 /// The HTTP methods of the API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Method {
+pub enum Method {
+    /// `GET`.
     Get,
+    /// `POST`.
     Post,
+    /// `PUT`.
     Put,
+    /// `PATCH`.
     Patch,
+    /// `DELETE`.
     Delete,
     /// Any method. The OpenAPI description says GET.
     Any,
@@ -169,8 +172,9 @@ impl Param {
 
 /// Parameters that several operations share.
 pub(crate) mod param {
+    use roster_model::CONSISTENCY;
+
     use super::Param;
-    use crate::model::CONSISTENCY;
 
     pub(crate) const NAMESPACE: Param = Param::text("namespaceId", "public", "Namespace. Default: `public`.");
     pub(crate) const GROUP: Param = Param::text("groupName", "DEFAULT_GROUP", "Group. Default: `DEFAULT_GROUP`.");

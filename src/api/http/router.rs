@@ -11,23 +11,21 @@ use axum::{
     routing::on,
 };
 use futures_util::future::BoxFuture;
+use roster_engine::acl::{Need, Scope};
+use roster_runtime::metrics::UNKNOWN;
 use tokio::time::timeout;
 
 use crate::{
-    api::{
-        http::{
-            Api,
-            context::Context,
-            pages,
-            params::BodyFormat,
-            route::{Method, Route, RouteHandler},
-            timed_out,
-        },
-        nacos::{http as nacos, http::ApiVersion},
-        native,
+    http::{
+        Api,
+        context::Context,
+        pages,
+        params::BodyFormat,
+        route::{Method, Route, RouteHandler},
+        timed_out,
     },
-    engine::acl::{Need, Scope},
-    runtime::metrics::UNKNOWN,
+    nacos::{http as nacos, http::ApiVersion},
+    native,
 };
 
 /// Metrics label for paths that do not belong to a version of the Nacos API.
@@ -35,15 +33,16 @@ const NO_GENERATION: &str = "none";
 
 /// The only handler type that axum gets. Its generic machinery would be compiled again for each other one.
 #[derive(Clone)]
-pub(crate) struct BoxHandler(Arc<dyn Fn(Request) -> BoxFuture<'static, Response> + Send + Sync>);
+pub struct BoxHandler(Arc<dyn Fn(Request) -> BoxFuture<'static, Response> + Send + Sync>);
 
 impl BoxHandler {
-    pub(crate) fn new(handler: impl Fn(Request) -> BoxFuture<'static, Response> + Send + Sync + 'static) -> Self {
+    /// Wraps a function that answers requests.
+    pub fn new(handler: impl Fn(Request) -> BoxFuture<'static, Response> + Send + Sync + 'static) -> Self {
         Self(Arc::new(handler))
     }
 
     /// Adds the handler to a router.
-    pub(crate) fn mount(&self, router: Router, method: Method, path: &str) -> Router {
+    pub fn mount(&self, router: Router, method: Method, path: &str) -> Router {
         router.route(path, on(method.filter(), self.clone()))
     }
 }

@@ -13,21 +13,18 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use roster_engine::{
+    node::{Input, Reply},
+    push::{Backlog, Push, PushNo},
+};
+use roster_model::ServiceKey;
+use roster_runtime::{
+    Runtime,
+    metrics::{Metrics, names},
+};
+use roster_wire as wire;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::{net::UdpSocket, sync::Notify};
-
-use crate::{
-    engine::{
-        node::{Input, Reply},
-        push::{Backlog, Push, PushNo},
-    },
-    model::ServiceKey,
-    runtime::{
-        Runtime,
-        metrics::{Metrics, names},
-    },
-    wire,
-};
 
 /// Bytes of instance lists that may wait to be sent. A list that several pushes share counts for each of them.
 const WAITING_BYTES: usize = 64 * 1024 * 1024;
@@ -45,7 +42,7 @@ const READ_PAUSE: Duration = Duration::from_millis(100);
 const TOLD: usize = 1_024;
 
 /// The UDP socket with the pushes that wait to be sent.
-pub(crate) struct UdpPusher {
+pub struct UdpPusher {
     runtime: Arc<Runtime>,
     metrics: Arc<Metrics>,
     socket: UdpSocket,
@@ -58,7 +55,7 @@ pub(crate) struct UdpPusher {
 
 impl UdpPusher {
     /// Opens the socket on `host`. If `host` is 0.0.0.0 or ::, the socket uses IPv4 and IPv6, as far as the machine has both.
-    pub(crate) fn open(host: IpAddr, runtime: Arc<Runtime>, metrics: Arc<Metrics>) -> io::Result<Arc<Self>> {
+    pub fn open(host: IpAddr, runtime: Arc<Runtime>, metrics: Arc<Metrics>) -> io::Result<Arc<Self>> {
         let both = host.is_unspecified().then(|| bind(Ipv6Addr::UNSPECIFIED.into()));
         let socket = match both {
             Some(Ok(socket)) => socket,
@@ -71,7 +68,7 @@ impl UdpPusher {
     }
 
     /// Queues a push. It replaces the push that it supersedes, if that was not sent yet.
-    pub(crate) fn deliver(&self, push: Push) {
+    pub fn deliver(&self, push: Push) {
         let added = {
             let mut waiting = self.waiting.lock();
             waiting.len() < WAITING && waiting.add(push, WAITING_BYTES).is_ok()
@@ -84,7 +81,7 @@ impl UdpPusher {
     }
 
     /// Sends the queued pushes. Never completes.
-    pub(crate) async fn send(self: Arc<Self>) {
+    pub async fn send(self: Arc<Self>) {
         let mut told = BTreeSet::new();
         loop {
             let next = self.waiting.lock().take();
@@ -135,7 +132,7 @@ impl UdpPusher {
     }
 
     /// Reads acks. Never completes.
-    pub(crate) async fn read(self: Arc<Self>) {
+    pub async fn read(self: Arc<Self>) {
         let mut buffer = vec![0; READ_BYTES];
         loop {
             match self.socket.recv_from(&mut buffer).await {

@@ -2,15 +2,13 @@
 
 use axum::http::StatusCode;
 use base64::{Engine, prelude::BASE64_STANDARD};
+use roster_auth::{AuthError, Authorizer, KEY_BYTES, audit::AuditFilter, check_new_password};
+use roster_engine::acl::{AccessTarget, Session};
+use roster_model::{ADMIN_ROLE, AccessOperation, Permission, Proposal, RoleMember, ServiceKey, check_account_name};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::{
-    api::http::{ApiError, ApiResult, bad_request, context::Context, json_response},
-    auth::{AuthError, Authorizer, KEY_BYTES, audit::AuditFilter, check_new_password},
-    engine::acl::{AccessTarget, Session},
-    model::{ADMIN_ROLE, AccessOperation, Permission, Proposal, RoleMember, ServiceKey, check_account_name},
-};
+use crate::http::{ApiError, ApiResult, bad_request, context::Context, json_response};
 
 /// `GET /roster/v1/access/refusals`: lists which requests were refused lately, the newest first. With `auth = observe`, these are
 /// the requests that would have been refused.

@@ -5,14 +5,12 @@ use axum::{
     http::{StatusCode, header},
     response::IntoResponse,
 };
+use roster_cluster::raft::{GroupError, MemberChange};
+use roster_model::HostPort;
 use serde::Deserialize;
 use serde_json::json;
 
-use crate::{
-    api::http::{Api, ApiError, ApiResult, bad_request, context::Context, json_response},
-    cluster::raft::{GroupError, MemberChange},
-    model::HostPort,
-};
+use crate::http::{Api, ApiError, ApiResult, bad_request, context::Context, json_response};
 
 #[derive(Deserialize)]
 struct AddressBody {

@@ -1,17 +1,15 @@
 //! `GET /roster/v1/cluster`: the members of the cluster, as this node sees them.
 
+use roster_cluster::raft::{KnownMember, Status};
+use roster_engine::{
+    membership::{Cluster, Peer},
+    node::MemberDetail,
+};
+use roster_model::{ClusterVersion, Incarnation};
+use roster_wire::peer::{MemberState, Phase};
 use serde_json::{Value, json};
 
-use crate::{
-    api::http::{ApiResult, context::Context, json_response},
-    cluster::raft::{KnownMember, Status},
-    engine::{
-        membership::{Cluster, Peer},
-        node::MemberDetail,
-    },
-    model::{ClusterVersion, Incarnation},
-    wire::peer::{MemberState, Phase},
-};
+use crate::http::{ApiResult, context::Context, json_response};
 
 fn phase_name(phase: Phase) -> &'static str {
     match phase {
@@ -96,8 +94,9 @@ pub(crate) async fn show(context: &Context) -> ApiResult {
 
 #[cfg(test)]
 mod tests {
+    use roster_model::NodeId;
+
     use super::*;
-    use crate::model::NodeId;
 
     #[test]
     fn a_member_is_shown_with_all_details() {

@@ -1,19 +1,16 @@
 //! Configs in Roster's own API, which the console and the command line use.
 
 use compact_str::CompactString;
+use roster_auth::Authorized;
+use roster_model::{
+    Audience, ChangedBy, Config, ConfigAttributes, ConfigFormat, ConfigKey, ConfigOperation, Precondition, Proposal,
+};
+use roster_ops::configs::{compare::compare, search::ConfigFilter, syntax};
+use roster_wire::proto::operator::ConfigListener;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::{
-    api::http::{Api, ApiError, ApiResult, bad_request, context::Context, json_response},
-    auth::Authorized,
-    model::{
-        Audience, ChangedBy, Config, ConfigAttributes, ConfigFormat, ConfigKey, ConfigOperation, Precondition, Proposal,
-    },
-    ops::configs::{compare::compare, search::ConfigFilter},
-    proto::operator::ConfigListener,
-    wire::config_syntax,
-};
+use crate::http::{Api, ApiError, ApiResult, bad_request, context::Context, json_response};
 
 /// A version of a config, without its content.
 fn version(Config { key, audience, md5, revision, attributes, changed, content, .. }: &Config) -> Value {
@@ -167,7 +164,7 @@ pub(crate) async fn publish(context: &Context) -> ApiResult {
     let (attributes, named) =
         (ConfigAttributes { format, description, app, tags, data_key: None, ..known }, ConfigKey::clone(&key));
     let check = move || {
-        let checked = if skip_check { Ok(()) } else { config_syntax::check(format, &content) };
+        let checked = if skip_check { Ok(()) } else { syntax::check(format, &content) };
         checked.map(|()| Config { audience, ..Config::new(named, &content, attributes, by) })
     };
     let config = context.api.work_on_configs(&context.principal, check).await?.map_err(bad_request)?;

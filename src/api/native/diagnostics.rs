@@ -1,21 +1,17 @@
 //! Doctor, explain, and the searches for clients and subscribers. Responses name the nodes that did not respond.
 
+use roster_engine::timeline::{Timeline, TimelineEvent};
+use roster_model::{ClientId, EventKind, Millis};
+use roster_ops::{
+    clients::{ClientMatch, MAX_CLIENTS},
+    doctor::{Diagnosis, Finding},
+    explain::{ExplainQuery, MAX_EVENTS},
+    subscribers::PushStatus,
+};
+use roster_wire::proto::operator::ServiceReader;
 use serde_json::{Map, Value, json};
 
-use crate::{
-    api::http::{ApiResult, bad_request, context::Context, json_response},
-    model::{ClientId, EventKind, Millis},
-    ops::{
-        clients::{ClientMatch, MAX_CLIENTS},
-        doctor::{Diagnosis, Finding},
-        explain::{
-            Timeline, TimelineEvent,
-            report::{ExplainQuery, MAX_EVENTS},
-        },
-        subscribers::PushStatus,
-    },
-    proto::operator::ServiceReader,
-};
+use crate::http::{ApiResult, bad_request, context::Context, json_response};
 
 /// By default, `explain` covers this time until now.
 const DAY: Millis = 24 * 3_600_000;

@@ -4,15 +4,13 @@ use std::time::Duration;
 
 use compact_str::CompactString;
 use futures_util::FutureExt;
+use roster_model::{Millis, Proposal};
+use roster_ops::drain::DrainTarget;
+use roster_wire::proto::operator::Waiting;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::{
-    api::http::{ApiResult, bad_request, context::Context, json_response},
-    model::{Millis, Proposal},
-    ops::drain::DrainTarget,
-    proto::operator::Waiting,
-};
+use crate::http::{ApiResult, bad_request, context::Context, json_response};
 
 /// The longest time that a caller can ask a drain to take.
 pub(super) const LONGEST: Duration = MAX_TIMEOUT.saturating_add(MAX_GRACE);

@@ -1,16 +1,14 @@
 //! Losses, dependencies and trends: what broke, whom it hurts, and how it developed.
 
+use roster_model::Millis;
+use roster_ops::{
+    dependencies::{Dependencies, Dependency},
+    losses::{CommonCause, ServiceLoss},
+    trend::{LONGEST_PERIOD, ServiceTrend},
+};
 use serde_json::{Value, json};
 
-use crate::{
-    api::http::{ApiError, ApiResult, bad_request, context::Context, json_response},
-    model::Millis,
-    ops::{
-        dependencies::{Dependencies, Dependency},
-        losses::{CommonCause, ServiceLoss},
-        trend::{LONGEST_PERIOD, ServiceTrend},
-    },
-};
+use crate::http::{ApiError, ApiResult, bad_request, context::Context, json_response};
 
 /// By default, a trend covers this time until now.
 const HOUR: Millis = 3_600_000;

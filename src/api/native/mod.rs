@@ -23,19 +23,17 @@ mod watch_sse;
 use std::collections::BTreeSet;
 
 use axum::http::StatusCode;
+use roster_auth::Authorized;
+use roster_model::{ConfigKey, Language, ServiceKey};
+use roster_wire::peer::Phase;
 pub(super) use routes::ROUTES;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
-use crate::{
-    api::http::{
-        Api, ApiError, STARTING, bad_request,
-        context::Context,
-        route::{Method, Route},
-    },
-    auth::Authorized,
-    model::{ConfigKey, Language, ServiceKey},
-    wire::peer::Phase,
+use crate::http::{
+    Api, ApiError, STARTING, bad_request,
+    context::Context,
+    route::{Method, Route},
 };
 
 /// Refuses most routes while the lists of the node are incomplete.

@@ -5,24 +5,22 @@
 use std::collections::BTreeMap;
 
 use compact_str::CompactString;
+use roster_engine::{
+    node::{Input, Reply, WriteOperation},
+    registry::Selection,
+};
+use roster_model::{
+    CONSISTENCY, ClientId, ClusterFilter, DEFAULT_NAMESPACE, Instance, InstanceId, Metadata, MetadataOperation,
+    ParamName, PersistentOperation, Proposal, Published, ServiceKey, check_param, check_port, limits,
+};
+use roster_ops::reads::AllServices;
+use roster_wire::ServiceInfo;
 use serde::Deserialize;
 use serde_json::json;
 
 use crate::{
-    api::{
-        http::{ApiResult, bad_request, context::Context, json_bytes, json_response},
-        native::probes,
-    },
-    engine::{
-        node::{Input, Reply, WriteOperation},
-        registry::Selection,
-    },
-    model::{
-        CONSISTENCY, ClientId, ClusterFilter, DEFAULT_NAMESPACE, Instance, InstanceId, Metadata, MetadataOperation,
-        ParamName, PersistentOperation, Proposal, Published, ServiceKey, check_param, check_port, limits,
-    },
-    ops::reads::AllServices,
-    wire::ServiceInfo,
+    http::{ApiResult, bad_request, context::Context, json_bytes, json_response},
+    native::probes,
 };
 
 /// `GET /roster/v1/services?namespace=`: lists all services of a namespace.

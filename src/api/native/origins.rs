@@ -3,16 +3,14 @@
 use std::time::Duration;
 
 use axum::http::StatusCode;
+use roster_bridge::remote::BridgeError;
+use roster_model::{
+    MetadataOperation, Migration, Millis, Origin, OriginOperation, Proposal, Remote, SiteLink, SitePolicy, limits,
+};
 use serde::Deserialize;
 use serde_json::json;
 
-use crate::{
-    api::http::{ApiError, ApiResult, bad_request, context::Context, json_response, route::Param},
-    bridge::remote::BridgeError,
-    model::{
-        MetadataOperation, Migration, Millis, Origin, OriginOperation, Proposal, Remote, SiteLink, SitePolicy, limits,
-    },
-};
+use crate::http::{ApiError, ApiResult, bad_request, context::Context, json_response, route::Param};
 
 /// A check reads all of Nacos.
 pub(super) const CHECK_TIMEOUT: Duration = Duration::from_secs(3_600);

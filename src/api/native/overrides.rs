@@ -1,16 +1,14 @@
 //! `POST /roster/v1/instances/override`: sets the weight of an instance, or enables or disables it.
 
 use compact_str::CompactString;
+use roster_engine::registry::address;
+use roster_model::{Address, Amended, Amendment, Instance, MetadataOperation, Proposal, limits};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::{
-    api::{
-        http::{ApiError, ApiResult, bad_request, context::Context, json_response},
-        native::probes,
-    },
-    engine::registry::address,
-    model::{Address, Amended, Amendment, Instance, MetadataOperation, Proposal, limits},
+    http::{ApiError, ApiResult, bad_request, context::Context, json_response},
+    native::probes,
 };
 
 #[derive(Deserialize)]

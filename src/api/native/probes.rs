@@ -2,20 +2,18 @@
 
 use axum::body::Bytes;
 use compact_str::CompactString;
+use roster_engine::registry::ServiceView;
+use roster_model::{
+    Address, ClusterMetadata, DEFAULT_CLUSTER, HealthChecker, MetadataOperation, ParamName, Proposal, check_param,
+    check_port,
+};
+use roster_runtime::probe::parse_header;
+use roster_wire as wire;
+use roster_wire::CheckerJson;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::{
-    api::http::{ApiError, ApiResult, bad_request, context::Context, json_response},
-    engine::registry::ServiceView,
-    model::{
-        Address, ClusterMetadata, DEFAULT_CLUSTER, HealthChecker, MetadataOperation, ParamName, Proposal, check_param,
-        check_port,
-    },
-    runtime::probe::parse_header,
-    wire,
-    wire::CheckerJson,
-};
+use crate::http::{ApiError, ApiResult, bad_request, context::Context, json_response};
 
 /// A change of the check of a cluster.
 #[derive(Deserialize)]

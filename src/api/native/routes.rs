@@ -1,21 +1,20 @@
 //! The operations of Roster's own API, with their parameters.
 
+use roster_engine::acl::OperationId;
+use roster_model::limits::{CONFIG_BODY_BYTES, OPERATION_REQUEST_TIMEOUT, OPERATION_TIMEOUT};
+
 use crate::{
-    api::{
-        http::{
-            CONFIG_BODY_BYTES, OPERATION, openapi,
-            route::{
-                Method, Param, Route, RouteHandler, param,
-                param::{ENABLED, EPHEMERAL, HEALTHY, HEALTHY_ONLY, IP, PAGE, PAGE_SIZE, PORT, STRONG, WEIGHT},
-            },
-        },
-        native::{
-            auth, cluster_admin, cluster_status, configs, diagnostics, drain, insight, naming, origins, overrides,
-            probes, search, service_instances, watch_sse,
+    http::{
+        openapi,
+        route::{
+            Method, Param, Route, RouteHandler,
+            param::{self, ENABLED, EPHEMERAL, HEALTHY, HEALTHY_ONLY, IP, PAGE, PAGE_SIZE, PORT, STRONG, WEIGHT},
         },
     },
-    cluster::raft::OPERATION_TIMEOUT,
-    engine::acl::OperationId,
+    native::{
+        auth, cluster_admin, cluster_status, configs, diagnostics, drain, insight, naming, origins, overrides, probes,
+        search, service_instances, watch_sse,
+    },
 };
 
 const NAMESPACE: Param = Param { name: "namespace", ..param::NAMESPACE };
@@ -138,19 +137,19 @@ routes! {
 
     Get "/cluster" GetCluster cluster_status::show, [], while_loading: true;
     Get "/cluster/trend" GetClusterTrend insight::cluster_trend, [WITHIN], while_loading: true;
-    Post "/cluster/members" JoinCluster cluster_admin::join, [NODE.required()], while_loading: true, timeout: OPERATION;
-    Delete "/cluster/members" RemoveNode cluster_admin::remove, [NODE.required()], while_loading: true, timeout: OPERATION;
-    Post "/cluster/leader" TransferLeadership cluster_admin::transfer, [NODE], while_loading: true, timeout: OPERATION;
-    Post "/cluster/snapshot" WriteSnapshot cluster_admin::snapshot, [], while_loading: true, timeout: OPERATION;
-    Get "/cluster/backup" DownloadBackup cluster_admin::backup, [], while_loading: true, timeout: OPERATION,
+    Post "/cluster/members" JoinCluster cluster_admin::join, [NODE.required()], while_loading: true, timeout: OPERATION_REQUEST_TIMEOUT;
+    Delete "/cluster/members" RemoveNode cluster_admin::remove, [NODE.required()], while_loading: true, timeout: OPERATION_REQUEST_TIMEOUT;
+    Post "/cluster/leader" TransferLeadership cluster_admin::transfer, [NODE], while_loading: true, timeout: OPERATION_REQUEST_TIMEOUT;
+    Post "/cluster/snapshot" WriteSnapshot cluster_admin::snapshot, [], while_loading: true, timeout: OPERATION_REQUEST_TIMEOUT;
+    Get "/cluster/backup" DownloadBackup cluster_admin::backup, [], while_loading: true, timeout: OPERATION_REQUEST_TIMEOUT,
         content_type: "application/octet-stream";
     Get "/origins" ListOrigins origins::list, [origins::CLIENTS];
     Post "/migration/check" CheckMigration origins::check, origins::MIGRATION, timeout: origins::CHECK_TIMEOUT;
-    Post "/migration/start" StartMigration origins::start, origins::MIGRATION, timeout: OPERATION;
-    Post "/migration/switch-config" SwitchConfigs origins::switch_configs, [origins::BACK, origins::FORCE], timeout: OPERATION;
-    Post "/migration/finish" FinishMigration origins::finish, [origins::FORCE], timeout: OPERATION;
-    Post "/migration/abort" AbortMigration origins::abort, [origins::FORCE], timeout: OPERATION;
-    Post "/sites" LinkSite origins::link, origins::LINK, timeout: OPERATION;
+    Post "/migration/start" StartMigration origins::start, origins::MIGRATION, timeout: OPERATION_REQUEST_TIMEOUT;
+    Post "/migration/switch-config" SwitchConfigs origins::switch_configs, [origins::BACK, origins::FORCE], timeout: OPERATION_REQUEST_TIMEOUT;
+    Post "/migration/finish" FinishMigration origins::finish, [origins::FORCE], timeout: OPERATION_REQUEST_TIMEOUT;
+    Post "/migration/abort" AbortMigration origins::abort, [origins::FORCE], timeout: OPERATION_REQUEST_TIMEOUT;
+    Post "/sites" LinkSite origins::link, origins::LINK, timeout: OPERATION_REQUEST_TIMEOUT;
     Delete "/sites" UnlinkSite origins::unlink, [origins::SITE];
     Post "/services/sites" SetSitePolicy origins::set_policy, [NAMESPACE, GROUP, SERVICE, origins::POLICY];
     Get "/doctor" Examine diagnostics::doctor, [HERE, RECORDED], while_loading: true;

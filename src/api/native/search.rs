@@ -1,16 +1,14 @@
 //! `GET /roster/v1/services/search`: finds services for people, page by page.
 
+use roster_engine::acl::OperationId;
+use roster_model::{ResourceKind, ServiceKey, limits};
+use roster_ops::{
+    reads::AllServices,
+    search::{CursorError, SearchHit, SearchPage, SearchQuery, ServiceTotals},
+};
 use serde_json::{Value, json};
 
-use crate::{
-    api::http::{ApiResult, bad_request, context::Context, json_response},
-    engine::acl::OperationId,
-    model::{ResourceKind, ServiceKey, limits},
-    ops::{
-        reads::AllServices,
-        search::{CursorError, SearchHit, SearchPage, SearchQuery, ServiceTotals},
-    },
-};
+use crate::http::{ApiResult, bad_request, context::Context, json_response};
 
 /// Services on a page, unless the request says otherwise.
 const PAGE: usize = 50;

@@ -4,20 +4,18 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use compact_str::CompactString;
+use roster_engine::{
+    membership::Cluster,
+    node::{Input, NodeError, Reply},
+    registry::{ServiceView, address},
+};
+use roster_model::{Address, ClientId, Incarnation, Instance, Millis, PublicationId, ServiceKey, numeric_order};
+use roster_ops::losses::Departure;
+use roster_wire::{HostJson, MetadataJson, SelectorJson};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::{
-    api::http::{Api, ApiError, ApiResult, bad_request, context::Context, json_response, params::Params},
-    engine::{
-        membership::Cluster,
-        node::{Input, NodeError, Reply},
-        registry::{ServiceView, address},
-    },
-    model::{Address, ClientId, Incarnation, Instance, Millis, PublicationId, ServiceKey, numeric_order},
-    ops::losses::Departure,
-    wire::{HostJson, MetadataJson, SelectorJson},
-};
+use crate::http::{Api, ApiError, ApiResult, bad_request, context::Context, json_response, params::Params};
 
 /// The most instances on a page, and the default.
 const MOST: usize = 1_000;
@@ -161,7 +159,7 @@ fn main_address(cluster: &Cluster, owner: Incarnation) -> Option<&str> {
         return Some(&cluster.address);
     }
     let is_owner =
-        |peer: &&crate::engine::membership::Peer| peer.incarnation.is_some_and(|life| life.node == owner.node);
+        |peer: &&roster_engine::membership::Peer| peer.incarnation.is_some_and(|life| life.node == owner.node);
     cluster.peers.iter().find(is_owner).map(|peer| peer.address.as_str())
 }
 

@@ -3,21 +3,18 @@
 use std::{pin::Pin, sync::Arc};
 
 use compact_str::CompactString;
-use futures_core::Stream;
-use futures_util::stream;
-use tonic::{Request, Response, Status, async_trait};
-
-use crate::{
-    auth::Principal,
-    engine::registry::{RevisionError, WatchScope},
-    model::{Address, Metadata, ServiceKey, ServiceMetadata},
-    ops::watch::{ServiceUpdate, WatchError, WatchMessage, WatchStart, WatchedInstance, Watches},
-    proto::{
-        watch as proto,
-        watch::{WatchEvent, WatchRequest, service_watch_server, watch_event::Event},
-    },
-    runtime::connection::Connection,
+use futures_util::{Stream, stream};
+use roster_auth::Principal;
+use roster_engine::registry::{RevisionError, WatchScope};
+use roster_model::{Address, Metadata, ServiceKey, ServiceMetadata};
+use roster_net::grpc::service_watch_server;
+use roster_ops::watch::{ServiceUpdate, WatchError, WatchMessage, WatchStart, WatchedInstance, Watches};
+use roster_runtime::connection::Connection;
+use roster_wire::proto::{
+    watch as proto,
+    watch::{WatchEvent, WatchRequest, watch_event::Event},
 };
+use tonic::{Request, Response, Status, async_trait};
 
 /// Serves watches on the gRPC port.
 pub(crate) struct ServiceWatch {

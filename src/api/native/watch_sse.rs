@@ -7,16 +7,14 @@ use axum::{
     response::{IntoResponse, Sse, sse::Event},
 };
 use futures_util::stream;
+use roster_engine::registry::WatchScope;
+use roster_model::{Address, Millis, ServiceKey};
+use roster_ops::watch::{ServiceUpdate, WatchError, WatchMessage, WatchStart, WatchedInstance};
+use roster_wire::{HostJson, MetadataJson};
 use serde::Serialize;
 use serde_json::json;
 
-use crate::{
-    api::http::{ApiError, ApiResult, bad_request, context::Context},
-    engine::registry::WatchScope,
-    model::{Address, Millis, ServiceKey},
-    ops::watch::{ServiceUpdate, WatchError, WatchMessage, WatchStart, WatchedInstance},
-    wire::{HostJson, MetadataJson},
-};
+use crate::http::{ApiError, ApiResult, bad_request, context::Context};
 
 /// The header in which a client that was disconnected repeats the last revision.
 const LAST_EVENT: &str = "Last-Event-ID";

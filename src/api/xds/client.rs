@@ -7,19 +7,17 @@ use std::{
 };
 
 use compact_str::CompactString;
+use roster_auth::Principal;
+use roster_model::{HybridTime, ServiceKey};
+use roster_runtime::connection::{DiscoveryReader, KeyWatch};
+use roster_wire::proto::{google::protobuf::Any, xds::ErrorDetail};
 use tokio::time::{Instant, sleep_until};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::{
-    api::xds::{
-        ResourceSource, name, resource,
-        resource::ResourceType,
-        subscription::{TooManyNamesError, XdsSubscription},
-    },
-    auth::Principal,
-    model::{HybridTime, ServiceKey},
-    proto::{google::protobuf::Any, xds::ErrorDetail},
-    runtime::connection::{DiscoveryReader, KeyWatch},
+use crate::xds::{
+    ResourceSource, name,
+    resource::{self, ResourceType},
+    subscription::{TooManyNamesError, XdsSubscription},
 };
 
 /// Pause between two responses with changes, so that many changes are sent together.

@@ -1,12 +1,8 @@
 //! The "delta" variant, which Envoy uses. A request adds and removes names, and a response has what changed.
 
-use crate::{
-    api::xds::{client::XdsClient, resource::ResourceType, stream::XdsVariant, subscription::TooManyNamesError},
-    proto::{
-        xds,
-        xds::{DeltaDiscoveryRequest, DeltaDiscoveryResponse},
-    },
-};
+use roster_wire::proto::xds::{self, DeltaDiscoveryRequest, DeltaDiscoveryResponse};
+
+use crate::xds::{client::XdsClient, resource::ResourceType, stream::XdsVariant, subscription::TooManyNamesError};
 
 pub(super) struct DeltaState(pub(super) XdsClient);
 

@@ -19,37 +19,36 @@ mod subscription;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-pub use resource::{ResourceType, assignment, cluster, listener};
-pub use subscription::{TooManyNamesError, XdsSubscription};
-
 use bytes::Bytes;
 use parking_lot::Mutex;
+pub use resource::{ResourceType, assignment, cluster, listener};
+use roster_auth::Authorizer;
+use roster_cluster::raft::Consensus;
+use roster_model::{HybridTime, ServiceKey, limits};
+use roster_net::grpc::aggregated_discovery_service_server::{
+    AggregatedDiscoveryService, AggregatedDiscoveryServiceServer,
+};
+use roster_ops::watch::StreamGuard;
+use roster_runtime::{
+    Quota,
+    connection::{Connection, Connections},
+    metrics::names,
+};
+use roster_wire::{
+    peer::Phase,
+    proto::xds::{DeltaDiscoveryRequest, DeltaDiscoveryResponse, DiscoveryRequest, DiscoveryResponse},
+};
+pub use subscription::{TooManyNamesError, XdsSubscription};
 use tonic::{Request, Response, Status, Streaming, async_trait};
 
 use crate::{
-    api::{
-        nacos::grpc::authorization,
-        xds::{
-            client::XdsClient,
-            delta::DeltaState,
-            sotw::SotwState,
-            stream::{ResponseStream, respond},
-        },
+    nacos::grpc::authorization,
+    xds::{
+        client::XdsClient,
+        delta::DeltaState,
+        sotw::SotwState,
+        stream::{ResponseStream, respond},
     },
-    auth::Authorizer,
-    cluster::raft::Consensus,
-    model::{HybridTime, ServiceKey, limits},
-    ops::watch::StreamGuard,
-    proto::xds::{
-        DeltaDiscoveryRequest, DeltaDiscoveryResponse, DiscoveryRequest, DiscoveryResponse,
-        aggregated_discovery_service_server::{AggregatedDiscoveryService, AggregatedDiscoveryServiceServer},
-    },
-    runtime::{
-        Quota,
-        connection::{Connection, Connections},
-        metrics::names,
-    },
-    wire::peer::Phase,
 };
 
 /// The path of the methods.

@@ -3,7 +3,7 @@
 //! The canonical name is `NAMESPACE~GROUP~SERVICE`. Names with `/` break calls to Rust servers, and those with `@@` break the Java
 //! client, but some people write them.
 
-use crate::model::{ParamError, ServiceKey};
+use roster_model::{ParamError, ServiceKey};
 
 /// The beginning of names with an authority. The authority stands for the namespace.
 const WITH_AUTHORITY: &str = "xdstp://";

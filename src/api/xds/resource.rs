@@ -10,21 +10,19 @@ use std::{
 
 use bytes::Bytes;
 use prost::Message;
-
-use crate::{
-    api::xds::name,
-    model::{Instance, limits},
-    proto::{
-        google::protobuf::{Any, UInt32Value},
-        xds::{
-            Address, AggregatedConfigSource, ApiListener, Cluster, ClusterLoadAssignment, CommonLbConfig, ConfigSource,
-            EdsClusterConfig, Endpoint, Http2ProtocolOptions, HttpConnectionManager, HttpFilter, HttpProtocolOptions,
-            LbEndpoint, Listener, Locality, LocalityLbEndpoints, Percent, Route, RouteAction, RouteConfiguration,
-            RouteMatch, SocketAddress, VirtualHost, address, cluster, config_source,
-            http_protocol_options::ExplicitHttpConfig, lb_endpoint, route_action, route_match, socket_address,
-        },
+use roster_model::{Instance, limits};
+use roster_wire::proto::{
+    google::protobuf::{Any, UInt32Value},
+    xds::{
+        Address, AggregatedConfigSource, ApiListener, Cluster, ClusterLoadAssignment, CommonLbConfig, ConfigSource,
+        EdsClusterConfig, Endpoint, Http2ProtocolOptions, HttpConnectionManager, HttpFilter, HttpProtocolOptions,
+        LbEndpoint, Listener, Locality, LocalityLbEndpoints, Percent, Route, RouteAction, RouteConfiguration,
+        RouteMatch, SocketAddress, VirtualHost, address, cluster, config_source,
+        http_protocol_options::ExplicitHttpConfig, lb_endpoint, route_action, route_match, socket_address,
     },
 };
+
+use crate::xds::name;
 
 /// The types of resources.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

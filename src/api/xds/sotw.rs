@@ -4,15 +4,13 @@
 use std::collections::BTreeSet;
 
 use compact_str::CompactString;
+use roster_wire::proto::xds::{DiscoveryRequest, DiscoveryResponse};
 
-use crate::{
-    api::xds::{
-        client::{VersionedResource, XdsClient},
-        resource::ResourceType,
-        stream::XdsVariant,
-        subscription::TooManyNamesError,
-    },
-    proto::xds::{DiscoveryRequest, DiscoveryResponse},
+use crate::xds::{
+    client::{VersionedResource, XdsClient},
+    resource::ResourceType,
+    stream::XdsVariant,
+    subscription::TooManyNamesError,
 };
 
 pub(super) struct SotwState {

@@ -2,14 +2,11 @@
 
 use std::pin::Pin;
 
-use futures_core::Stream;
-use futures_util::stream;
+use futures_util::{Stream, stream};
+use roster_ops::watch::StreamGuard;
 use tonic::{Status, Streaming};
 
-use crate::{
-    api::xds::{client::XdsClient, subscription::TooManyNamesError},
-    ops::watch::StreamGuard,
-};
+use crate::xds::{client::XdsClient, subscription::TooManyNamesError};
 
 /// A variant of the protocol, with the subscriptions of its client.
 pub(super) trait XdsVariant: Send + 'static {

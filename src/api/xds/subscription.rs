@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use compact_str::CompactString;
+use roster_model::limits;
 
-use crate::{api::xds::resource::ResourceType, model::limits};
+use crate::xds::resource::ResourceType;
 
 /// The subscription to resources of one type.
 #[derive(Debug, Default)]

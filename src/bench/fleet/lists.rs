@@ -7,8 +7,7 @@ use std::{
 
 use compact_str::CompactString;
 use parking_lot::{Mutex, RwLock};
-
-use crate::chaos::client::{CallCounters, ListedService};
+use roster_chaos::client::{CallCounters, ListedService};
 
 /// The numbers of the running clients, by the service that they publish. An instance has the number of its client as its version.
 #[derive(Default)]
@@ -54,8 +53,9 @@ impl HeldLists {
 
 #[cfg(test)]
 mod tests {
+    use roster_chaos::client::ClientInstance;
+
     use super::*;
-    use crate::chaos::client::ClientInstance;
 
     fn list(last_ref_time: i64, numbers: &[u64]) -> ListedService {
         let hosts = numbers.iter().map(|number| ClientInstance::new(0, 80, *number).host()).collect();

@@ -11,6 +11,8 @@ use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 
 use anyhow::{Context, Result, ensure};
 use futures_util::{StreamExt, stream};
+use roster_chaos::client::{CallCounters, CallError, ClientInstance, NacosClient, PushCallback};
+use roster_process::{ProcessStats, ResourceMeter, terminal::say, this_program};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::time::{self, Instant};
 
@@ -20,16 +22,9 @@ use self::{
     supervisor::Supervisor,
 };
 use super::{
-    persist::{TemporaryCluster, raft_status, this_program},
+    persist::{TemporaryCluster, raft_status},
     report::RunResult,
     session::{BenchSession, BenchTarget},
-};
-use crate::{
-    chaos::{
-        client::{CallCounters, CallError, ClientInstance, NacosClient, PushCallback},
-        process_stats::{ProcessStats, ResourceMeter},
-    },
-    runtime::terminal::say,
 };
 
 const NODES: usize = 3;

@@ -11,7 +11,7 @@ use std::{
 
 use tokio::task::JoinSet;
 
-use crate::bench::{http::HttpCaller, persist::raft_status::RaftStatus, session::BenchSession};
+use crate::{http::HttpCaller, persist::raft_status::RaftStatus, session::BenchSession};
 
 /// A suspicion that is shorter may be missed.
 const PERIOD: Duration = Duration::from_millis(100);

@@ -3,7 +3,9 @@
 
 use std::sync::Arc;
 
-use crate::{bench::http::message::HttpInstance, chaos::client::ClientInstance};
+use roster_chaos::client::ClientInstance;
+
+use crate::http::message::HttpInstance;
 
 const PORT: u16 = 8080;
 

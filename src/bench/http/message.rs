@@ -3,15 +3,12 @@
 use bytes::Bytes;
 use form_urlencoded::Serializer;
 use hyper::Method;
-use serde::{Deserialize, Serialize};
-
-use crate::{
-    api::http::ContextPath,
-    chaos::client::{
-        CallError, ClientInstance,
-        message::{GROUP, InstanceMetadata, NAMESPACE},
-    },
+use roster_chaos::client::{
+    CallError, ClientInstance,
+    message::{GROUP, InstanceMetadata, NAMESPACE},
 };
+use roster_model::ContextPath;
+use serde::{Deserialize, Serialize};
 
 /// The interval that each beat announces, in milliseconds.
 const PERIOD_MILLIS: u32 = 5_000;

@@ -17,14 +17,12 @@ use hyper::{
     header::{CONTENT_TYPE, HOST},
 };
 use hyper_util::rt::TokioIo;
+use message::{HttpInstance, HttpRequest};
+use roster_chaos::client::{CallCounters, CallError, chain};
+use roster_model::ContextPath;
 use tokio::{net::TcpStream, task::JoinSet, time};
 
 use super::{closed_loop::RunLength, session::BenchSession};
-use crate::{
-    api::http::ContextPath,
-    chaos::client::{CallCounters, CallError, chain},
-};
-use message::{HttpInstance, HttpRequest};
 
 /// The number of callers, and when the measurement ends.
 #[derive(clap::Args)]

@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::{Context, Result};
 
-use crate::bench::report::{Latencies, RunResult, latencies, per, record};
+use crate::report::{Latencies, RunResult, latencies, per, record};
 
 /// About the size of a log entry.
 const BYTES: [u8; 200] = [b'x'; 200];
@@ -48,11 +48,6 @@ impl DiskSpeed {
     /// The median in microseconds.
     pub fn p50(&self) -> f64 {
         self.each.value_at_quantile(0.5) as f64
-    }
-
-    /// The 99th percentile in microseconds.
-    pub fn p99(&self) -> u64 {
-        self.each.value_at_quantile(0.99)
     }
 
     pub(crate) fn report(&self, run: &mut RunResult) {

@@ -11,6 +11,14 @@ mod temporary_cluster;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use fdatasync::DiskSpeed;
+use load::{PersistLoad, WriteTarget};
+use raft_status::RaftStatus;
+use roster_chaos::client::CallError;
+use roster_model::ContextPath;
+use roster_process::{ProcessStats, this_program};
+pub use temporary_cluster::TemporaryCluster;
+use tokio_util::sync::CancellationToken;
 
 use super::{
     closed_loop::{self, LoopWorker, RunLength},
@@ -18,16 +26,6 @@ use super::{
     report::{RunResult, per},
     session::BenchSession,
 };
-use crate::{
-    api::http::ContextPath,
-    chaos::{client::CallError, process_stats::ProcessStats},
-};
-pub use fdatasync::DiskSpeed;
-pub use load::{PersistLoad, WriteTarget};
-use raft_status::RaftStatus;
-pub use temporary_cluster::TemporaryCluster;
-pub(crate) use temporary_cluster::this_program;
-use tokio_util::sync::CancellationToken;
 
 /// Pause before memory is measured.
 const SETTLE: Duration = Duration::from_secs(1);

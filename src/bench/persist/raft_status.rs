@@ -3,16 +3,14 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
+use roster_chaos::client::CallError;
 use serde_json::Value;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    bench::{
-        http::{HttpCaller, message},
-        session::BenchSession,
-    },
-    chaos::client::CallError,
+    http::{HttpCaller, message},
+    session::BenchSession,
 };
 
 /// Longest wait for a cluster to have a leader that all nodes know.

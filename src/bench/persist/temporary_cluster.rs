@@ -5,34 +5,20 @@ use std::{
     fs,
     net::Ipv4Addr,
     path::{Path, PathBuf},
-    process::{Command, Stdio},
+    process::Command,
 };
 
 use anyhow::{Context, Result};
-
-use crate::{
-    chaos::{ChildProcess, free_ports},
-    runtime::terminal::say,
-};
+use roster_process::{ChildProcess, NodeLauncher, free_ports, terminal::say};
 
 /// The running nodes.
 pub struct TemporaryCluster {
     dir: PathBuf,
-    commands: Vec<(u16, Command)>,
+    launchers: Vec<(u16, NodeLauncher)>,
     nodes: Vec<ChildProcess>,
 }
 
-/// The file of this program.
-pub(crate) fn this_program() -> Result<PathBuf> {
-    std::env::current_exe().context("cannot find the file of this program")
-}
-
 impl TemporaryCluster {
-    /// Starts one node of this program.
-    pub(crate) fn single(more: &[String]) -> Result<Self> {
-        Self::start(&this_program()?, 1, &std::env::temp_dir(), more)
-    }
-
     /// Starts the nodes. `more` are additional arguments of each node. Settings can also be given as ROSTER_NAME in the
     /// environment.
     pub fn start(binary: &Path, count: usize, below: &Path, more: &[String]) -> Result<Self> {
@@ -40,16 +26,13 @@ impl TemporaryCluster {
         let dir = below.join(format!("roster-bench-{}-{}", std::process::id(), ports[0]));
         fs::create_dir(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
         let peers = ports.iter().copied().map(address).collect::<Vec<_>>().join(",");
-        let command = |port: u16| {
-            let mut command = Command::new(binary);
-            command.args(["server", "--exit-with-parent", "--host", "127.0.0.1", "--port", &port.to_string()]);
-            command.args(["--peers", &peers, "--advertise", &address(port), "--log", "error"]);
-            command.arg("--data").arg(dir.join(port.to_string())).args(more);
-            // A node with --exit-with-parent stops when its standard input closes, so when this process ends.
-            command.stdin(Stdio::piped()).stdout(Stdio::null());
-            (port, command)
+        let launcher = |port: u16| {
+            let mut launcher = NodeLauncher::new(Command::new(binary), port, &dir.join(port.to_string()))
+                .member_of(&peers, &address(port));
+            launcher.command.args(["--log", "error"]).args(more);
+            (port, launcher)
         };
-        let mut own = Self { commands: ports.into_iter().map(command).collect(), dir, nodes: Vec::new() };
+        let mut own = Self { launchers: ports.into_iter().map(launcher).collect(), dir, nodes: Vec::new() };
         own.restart()?;
         Ok(own)
     }
@@ -57,9 +40,8 @@ impl TemporaryCluster {
     /// Kills all nodes with SIGKILL, and starts them with their data.
     pub fn restart(&mut self) -> Result<()> {
         self.nodes.clear();
-        for (port, command) in &mut self.commands {
-            let child = command.spawn().with_context(|| format!("cannot start a node on port {port}"))?;
-            self.nodes.push(ChildProcess(child));
+        for (_, launcher) in &mut self.launchers {
+            self.nodes.push(launcher.start()?);
         }
         Ok(())
     }
@@ -76,7 +58,7 @@ impl TemporaryCluster {
 
     /// The main address of each node.
     pub fn addresses(&self) -> Vec<String> {
-        self.commands.iter().map(|(port, _)| address(*port)).collect()
+        self.launchers.iter().map(|(port, _)| address(*port)).collect()
     }
 
     /// The process of each node.

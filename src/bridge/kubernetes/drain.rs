@@ -8,16 +8,14 @@ use std::{
 };
 
 use futures_util::{StreamExt, stream};
+use roster_engine::registry::{ServiceView, Views, WatchEvent, WatchScope, Watcher, address};
+use roster_model::{Address, HybridTime, MetadataOperation, Origin, Proposal, ServiceKey};
 use tokio::{task::yield_now, time::timeout};
 
 use crate::{
-    bridge::{
-        kubernetes::{KubernetesSession, objects::parse_ip},
-        remote::BridgeError,
-        task::BEAT,
-    },
-    engine::registry::{ServiceView, Views, WatchEvent, WatchScope, Watcher, address},
-    model::{Address, HybridTime, MetadataOperation, Origin, Proposal, ServiceKey},
+    kubernetes::{KubernetesSession, objects::parse_ip},
+    remote::BridgeError,
+    task::BEAT,
 };
 
 /// Drains that are proposed at once.

@@ -15,21 +15,19 @@ use kube::{
     Api, ResourceExt,
     api::{DeleteParams, ObjectMeta, Patch, PatchParams, Preconditions},
 };
+use roster_engine::{import::may_export, registry::address, task::DelayedTasks};
+use roster_model::{Instance, Millis, Origin};
+use roster_wire::peer::MemberState;
 use tokio::time::{sleep, timeout};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
-    bridge::{
-        kubernetes::{
-            API_SERVER, KubernetesSession, brief,
-            objects::{LABEL, MANAGED_BY, ObjectName, SERVICE_NAME, ServiceBinding, parse_ip},
-        },
-        remote::{BridgeError, TIMEOUT, reaching},
-        task::BEAT,
+    kubernetes::{
+        API_SERVER, KubernetesSession, brief,
+        objects::{LABEL, MANAGED_BY, ObjectName, SERVICE_NAME, ServiceBinding, parse_ip},
     },
-    engine::{import::may_export, registry::address, task::DelayedTasks},
-    model::{Instance, Millis, Origin},
-    wire::peer::MemberState,
+    remote::{BridgeError, TIMEOUT, reaching},
+    task::BEAT,
 };
 
 /// The most endpoints of a slice.

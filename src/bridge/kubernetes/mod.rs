@@ -32,7 +32,7 @@ use tokio::{
 };
 
 use self::objects::{KubernetesObjects, LABEL, ObjectChange};
-use crate::bridge::{
+use crate::{
     KubernetesScope,
     remote::{BridgeError, TIMEOUT, reaching},
     task::{BEAT, BridgeTask},
@@ -59,7 +59,7 @@ type ObjectChanges = BoxStream<'static, Result<Option<ObjectChange>, BridgeError
 /// Runs the bridge. Never completes.
 pub(super) async fn run(task: &BridgeTask, scope: &KubernetesScope) {
     // kube takes the provider of the process. An error says that it is installed already.
-    let _ = std::sync::Arc::unwrap_or_clone(crate::runtime::tls::provider()).install_default();
+    let _ = std::sync::Arc::unwrap_or_clone(roster_net::tls::provider()).install_default();
     let mut drains = drain::PodDrains::default();
     loop {
         if let Ok(Err(error)) = timeout(RELIST, follow(task, scope, &mut drains)).await {

@@ -15,11 +15,8 @@ use k8s_openapi::{
     apimachinery::pkg::util::intstr::IntOrString,
 };
 use kube::ResourceExt;
-
-use crate::{
-    engine::import::ImportedService,
-    model::{Instance, Metadata, ServiceKey},
-};
+use roster_engine::import::ImportedService;
+use roster_model::{Instance, Metadata, ServiceKey};
 
 /// A Service is bridged if this label is `true`. Its slices get its labels.
 pub(super) const LABEL: &str = "roster/bridge";

@@ -2,14 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use roster_model::{CommittedValue, Permission, RoleMember, User, check_account_name};
 use serde_json::Value;
 
 use crate::{
-    bridge::{
-        nacos::{Dialect, NacosServer, text},
-        remote::BridgeError,
-    },
-    model::{CommittedValue, Permission, RoleMember, User, check_account_name},
+    nacos::{Dialect, NacosServer, text},
+    remote::BridgeError,
 };
 
 fn user(json: &Value) -> Result<CommittedValue, String> {

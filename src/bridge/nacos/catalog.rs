@@ -6,15 +6,15 @@ use std::{
 };
 
 use compact_str::CompactString;
+use roster_model::{
+    ClusterMetadata, DEFAULT_CLUSTER, DEFAULT_NAMESPACE, Instance, Namespace, ServiceKey, ServiceMetadata,
+};
+use roster_wire::{decode_checker, decode_listed_instance, decode_selector};
 use serde_json::Value;
 
 use crate::{
-    bridge::{
-        nacos::{Dialect, LISTED, NacosServer, items, labels, required, text},
-        remote::{AGENT, BridgeError},
-    },
-    model::{ClusterMetadata, DEFAULT_CLUSTER, DEFAULT_NAMESPACE, Instance, Namespace, ServiceKey, ServiceMetadata},
-    wire::{decode_checker, decode_listed_instance, decode_selector},
+    nacos::{Dialect, LISTED, NacosServer, items, labels, required, text},
+    remote::{AGENT, BridgeError},
 };
 
 /// The numbers of all and of healthy instances.

@@ -3,18 +3,16 @@
 use std::{collections::BTreeMap, time::UNIX_EPOCH};
 
 use compact_str::CompactString;
-use hyper::Method;
+use reqwest::Method;
+use roster_model::{
+    Audience, ChangedBy, Config, ConfigAttributes, ConfigFormat, ConfigKey, DEFAULT_NAMESPACE, FormerConfig, Millis,
+    VersionEnd, limits, md5_of,
+};
 use serde_json::{Value, json};
 
 use crate::{
-    bridge::{
-        nacos::{Dialect, NacosServer, connection::NacosConnection, items, required, text},
-        remote::BridgeError,
-    },
-    model::{
-        Audience, ChangedBy, Config, ConfigAttributes, ConfigFormat, ConfigKey, DEFAULT_NAMESPACE, FormerConfig,
-        Millis, VersionEnd, limits, md5_of,
-    },
+    nacos::{Dialect, NacosServer, connection::NacosConnection, items, required, text},
+    remote::BridgeError,
 };
 
 /// The default namespace has an empty name for configs.

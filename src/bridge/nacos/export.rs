@@ -7,17 +7,15 @@ use std::{
 };
 
 use futures_util::{FutureExt, future::join_all};
+use roster_engine::{import::mirrored, registry::address, task::DelayedTasks};
+use roster_model::{Address, Instance, Migration, Millis, ServiceKey};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use crate::{
-    bridge::{
-        nacos::{NacosServer, connection::NacosConnection, queue::SourceItem, session::PARALLEL},
-        remote::BridgeError,
-        task::{BEAT, BridgeTask},
-    },
-    engine::{import::mirrored, registry::address, task::DelayedTasks},
-    model::{Address, Instance, Migration, Millis, ServiceKey},
+    nacos::{NacosServer, connection::NacosConnection, queue::SourceItem, session::PARALLEL},
+    remote::BridgeError,
+    task::{BEAT, BridgeTask},
 };
 
 /// The longest backoff after Nacos has refused a batch. The first retries come soon, because some errors are transient.
@@ -38,7 +36,7 @@ struct ExportedService {
 }
 
 /// Keeps Roster's instances registered. Never completes.
-pub(in crate::bridge) async fn run(task: &BridgeTask) {
+pub(crate) async fn run(task: &BridgeTask) {
     // The last connection stays until the next one has registered everything. Nacos may still have it.
     let mut last = None;
     // The two exporting nodes begin at different servers.
@@ -50,7 +48,7 @@ pub(in crate::bridge) async fn run(task: &BridgeTask) {
             server.require_writable()?;
             let nacos = NacosConnection::open(server, Box::new(|_| {})).await?;
             task.reset();
-            task.status.lock().connection.clone_from(&nacos.id);
+            task.status.lock().connection.clone_from(&nacos.stream.connection_id);
             let end = tokio::select! {
                 end = keep_alive(task, &migration, &nacos) => end,
                 never = export(task, &nacos, &mut last) => match never {},

@@ -14,6 +14,7 @@ use std::{
 use compact_str::CompactString;
 use futures_util::{FutureExt, StreamExt, future::select_all, stream::FuturesUnordered};
 use parking_lot::Mutex;
+use roster_model::{CommittedKey, ConfigKey, Migration, Tick};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::{
@@ -22,18 +23,15 @@ use tokio::{
 };
 
 use crate::{
-    bridge::{
-        nacos::{
-            Dialect, NacosServer,
-            catalog::PushDigest,
-            connection::NacosConnection,
-            queue::{ItemState, ReadQueue, SourceItem},
-            session::{MigrationSession, PARALLEL},
-        },
-        remote::BridgeError,
-        task::{BEAT, BridgeTask},
+    nacos::{
+        Dialect, NacosServer,
+        catalog::PushDigest,
+        connection::NacosConnection,
+        queue::{ItemState, ReadQueue, SourceItem},
+        session::{MigrationSession, PARALLEL},
     },
-    model::{CommittedKey, ConfigKey, Migration, Tick},
+    remote::BridgeError,
+    task::{BEAT, BridgeTask},
 };
 
 /// The pause after reading the lists is so many times as long as the read.
@@ -103,7 +101,7 @@ fn list_pause(took: Duration, before: &mut Duration, share: u32) -> Duration {
 }
 
 /// Follows Nacos, at one server after the other. Never completes.
-pub(in crate::bridge) async fn run(task: &BridgeTask, migration: &Migration) {
+pub(crate) async fn run(task: &BridgeTask, migration: &Migration) {
     for url in migration.remote.urls.iter().cycle() {
         let Err(error) = follow(task, migration, url).await;
         task.back_off(error).await;
@@ -118,7 +116,7 @@ async fn follow(task: &BridgeTask, migration: &Migration, url: &str) -> SessionE
     let receive = move |body: &[u8]| queue.receive(runtime.clock().tick(), body).unwrap_or_default();
     let nacos = NacosConnection::open(server, Box::new(receive)).await?;
     task.reset();
-    task.status.lock().connection.clone_from(&nacos.id);
+    task.status.lock().connection.clone_from(&nacos.stream.connection_id);
     let (session, is_listed, lists_work) =
         (MigrationSession::new(task, migration, nacos, false), false.into(), false.into());
     let this = NacosMirror { session, shared, is_scanned, is_listed, lists_work };

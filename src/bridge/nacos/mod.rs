@@ -7,7 +7,7 @@
 
 mod accounts;
 mod catalog;
-pub(crate) mod check;
+pub mod check;
 mod configs;
 pub(crate) mod connection;
 pub(super) mod export;
@@ -15,13 +15,11 @@ pub(super) mod follow;
 mod queue;
 mod session;
 
-use hyper::Method;
+use reqwest::Method;
+use roster_model::{Metadata, Migration};
 use serde_json::Value;
 
-use crate::{
-    bridge::remote::{BridgeError, RemoteServer},
-    model::{Metadata, Migration},
-};
+use crate::remote::{BridgeError, RemoteServer};
 
 /// The most entries of one list.
 const LISTED: usize = 1_000_000;

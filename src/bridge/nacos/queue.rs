@@ -7,11 +7,9 @@ use std::{
 };
 
 use compact_str::CompactString;
+use roster_model::{ConfigKey, ServiceKey, Tick};
 
-use crate::{
-    bridge::nacos::catalog::{InstanceCounts, PushDigest},
-    model::{ConfigKey, ServiceKey, Tick},
-};
+use crate::nacos::catalog::{InstanceCounts, PushDigest};
 
 /// Failed reads after which an item no longer holds up the end of the first copy.
 const ATTEMPTS: u32 = 4;

@@ -9,32 +9,30 @@ use std::{
 use compact_str::CompactString;
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
+use roster_cluster::raft::GroupError;
+use roster_engine::{
+    import::{
+        ImportedService,
+        copy::{digest, plan_copy},
+    },
+    node::{Input, NodeError},
+    registry::address,
+    state_machine::State,
+};
+use roster_model::{
+    Audience, CommittedKey, CommittedValue, Config, ConfigKey, DEFAULT_NAMESPACE, Instance, Migration, Millis, Origin,
+    OriginOperation, ParamName, Proposal, ServiceKey, Tick, ValueCopy, check_param,
+};
 
 use crate::{
-    bridge::{
-        nacos::{
-            catalog::{InstanceCounts, PushDigest, SourceService},
-            configs::copied_at,
-            connection::NacosConnection,
-            queue::{ItemSummary, SourceItem, SourceListing},
-        },
-        remote::BridgeError,
-        task::BridgeTask,
+    nacos::{
+        catalog::{InstanceCounts, PushDigest, SourceService},
+        configs::copied_at,
+        connection::NacosConnection,
+        queue::{ItemSummary, SourceItem, SourceListing},
     },
-    cluster::raft::GroupError,
-    engine::{
-        import::{
-            ImportedService,
-            copy::{digest, plan_copy},
-        },
-        node::{Input, NodeError},
-        registry::address,
-        state_machine::State,
-    },
-    model::{
-        Audience, CommittedKey, CommittedValue, Config, ConfigKey, DEFAULT_NAMESPACE, Instance, Migration, Millis,
-        Origin, OriginOperation, ParamName, Proposal, ServiceKey, Tick, ValueCopy, check_param,
-    },
+    remote::BridgeError,
+    task::BridgeTask,
 };
 
 /// Items that are read at once, and values of one item that are proposed at once.

@@ -1,35 +1,37 @@
 //! The JSON messages of the load generator: requests that every Nacos server understands, and the parts of responses that the
 //! workloads check.
 
-use std::net::Ipv4Addr;
-
-use compact_str::{CompactString, ToCompactString};
+use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 
+/// The namespace of all services of a workload.
 pub const NAMESPACE: &str = "public";
+/// The group of all services of a workload.
 pub const GROUP: &str = "DEFAULT_GROUP";
 
 /// An instance to publish. Workloads change the `version` in its metadata.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ClientInstance {
+    /// A loopback address.
     pub ip: CompactString,
+    /// The port of the instance.
     pub port: u16,
     weight: f64,
     healthy: bool,
     enabled: bool,
     ephemeral: bool,
     cluster_name: &'static str,
+    /// The metadata, with the version.
     pub metadata: InstanceMetadata,
 }
 
+/// The metadata that a workload registers.
 #[derive(Clone, Debug, Serialize)]
 pub struct InstanceMetadata {
     zone: &'static str,
+    /// A decimal number that the workload changes with each update.
     pub version: CompactString,
-    /// The health check that Roster makes.
-    #[serde(rename = "roster.check", skip_serializing_if = "Option::is_none")]
-    check: Option<&'static str>,
     #[serde(skip_serializing_if = "String::is_empty")]
     padding: String,
 }
@@ -50,17 +52,10 @@ impl ClientInstance {
             metadata: InstanceMetadata {
                 zone: "a",
                 version: compact_str::format_compact!("{version}"),
-                check: None,
+
                 padding: String::new(),
             },
         }
-    }
-
-    /// Creates an instance on this machine that Roster checks by TCP.
-    pub fn checked(ip: Ipv4Addr, port: u16) -> Self {
-        let mut instance = Self { ip: ip.to_compact_string(), ..Self::new(0, port, 0) };
-        instance.metadata.check = Some("tcp");
-        instance
     }
 
     /// Adds about so many bytes of metadata.
@@ -69,6 +64,7 @@ impl ClientInstance {
         self
     }
 
+    /// The entry that lists must have for this instance.
     pub fn host(&self) -> ListedInstance {
         ListedInstance {
             ip: self.ip.clone(),
@@ -86,7 +82,7 @@ pub(crate) enum ClientAction<'a> {
     Batch(&'a [ClientInstance]),
     Query,
     /// With the clusters.
-    Subscribe(bool, &'a str),
+    Subscribe(&'a str),
 }
 
 #[derive(Serialize)]
@@ -131,7 +127,7 @@ impl ClientAction<'_> {
             ClientAction::Deregister(instance) => ClientRequestFields::One { r#type: "deregisterInstance", instance },
             ClientAction::Batch(instances) => ClientRequestFields::Batch { r#type: "batchRegisterInstance", instances },
             ClientAction::Query => ClientRequestFields::Query { cluster: "", healthy_only: false, udp_port: 0 },
-            ClientAction::Subscribe(subscribe, clusters) => ClientRequestFields::Subscribe { subscribe, clusters },
+            ClientAction::Subscribe(clusters) => ClientRequestFields::Subscribe { subscribe: true, clusters },
         };
         serde_json::to_vec(&ClientRequestBody {
             headers: EmptyHeaders {},
@@ -164,22 +160,16 @@ pub(crate) struct PushBody {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ListedService {
+    /// The name of the service.
     pub name: CompactString,
+    /// The timestamp of the list, in milliseconds since 1970.
     #[serde(default)]
     pub last_ref_time: i64,
+    /// The instances, in the order of the server.
     pub hosts: Vec<ListedInstance>,
 }
 
 impl ListedService {
-    /// Takes the offered data if it is newer, and returns whether it was. The Go and Python clients do the same.
-    pub fn accept(&mut self, offered: ListedService) -> bool {
-        let newer = offered.last_ref_time > self.last_ref_time;
-        if newer {
-            *self = offered;
-        }
-        newer
-    }
-
     pub(crate) fn sorted_hosts(&self) -> Vec<ListedInstance> {
         let mut hosts = self.hosts.clone();
         hosts.sort_unstable();
@@ -191,14 +181,19 @@ impl ListedService {
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq, PartialOrd, Ord)]
 #[serde(default)]
 pub struct ListedInstance {
+    /// The IP address of the instance.
     pub ip: CompactString,
+    /// The port of the instance.
     pub port: u16,
+    /// The metadata, with the version.
     pub metadata: ListedMetadata,
 }
 
+/// The part of an instance's metadata that workloads check.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq, PartialOrd, Ord)]
 #[serde(default)]
 pub struct ListedMetadata {
+    /// A decimal number that the workload changes with each update.
     pub version: CompactString,
 }
 
@@ -223,21 +218,7 @@ mod tests {
     fn each_action_fills_its_own_fields() {
         let text = |action: ClientAction<'_>| String::from_utf8(action.body("s").unwrap()).unwrap();
         assert!(text(ClientAction::Query).contains(r#""healthyOnly":false"#));
-        assert!(text(ClientAction::Subscribe(true, "")).contains(r#""subscribe":true,"clusters":"""#));
+        assert!(text(ClientAction::Subscribe("")).contains(r#""subscribe":true,"clusters":"""#));
         assert!(text(ClientAction::Batch(&[])).contains(r#""type":"batchRegisterInstance","instances":[]"#));
-    }
-
-    #[test]
-    fn a_view_takes_only_newer_data() {
-        let parse = |time: i64| -> ListedService {
-            let text =
-                format!(r#"{{"name":"s","lastRefTime":{time},"hosts":[{{"ip":"1.1.1.1","port":1,"weight":1.0}}]}}"#);
-            serde_json::from_str(&text).unwrap()
-        };
-        let mut view = ListedService::default();
-        assert!(view.accept(parse(5)));
-        assert!(!view.accept(parse(5)));
-        assert!(!view.accept(parse(4)));
-        assert_eq!(view.hosts.len(), 1);
     }
 }

@@ -4,7 +4,7 @@
 //! The client acknowledges every push and sends the same health checks as the SDKs. It never reconnects, because a new
 //! connection is another client for the server. It never retries, because that would hide errors.
 
-pub(crate) mod message;
+pub mod message;
 mod stream;
 mod tally;
 
@@ -17,20 +17,20 @@ use std::{
 };
 
 use bytes::Bytes;
-use serde_json::json;
+use roster_model::limits;
+use roster_net::{
+    grpc::request_client::RequestClient,
+    nacos::{HandshakeOptions, NacosChannel, PushStream, ServerRequest},
+};
+use roster_wire::envelope::{open, payload};
 use tokio::{task::JoinHandle, time};
 use tonic::transport::{Channel, Endpoint};
 
-use self::message::{ClientAction, GROUP, ServerResponse};
-pub(crate) use self::{
+use self::message::{ClientAction, ServerResponse};
+pub use self::{
     message::{ClientInstance, ListedInstance, ListedService},
     stream::{PushCallback, ReceivedPush, ignore_pushes},
     tally::{CallCounters, CallError},
-};
-use crate::{
-    model::limits,
-    proto::request_client::RequestClient,
-    wire::envelope::{open, payload},
 };
 
 const HEALTH_CHECK_PERIOD: Duration = Duration::from_secs(5);
@@ -40,7 +40,9 @@ const COMMON_BODY: &[u8] = br#"{"headers":{},"module":"internal"}"#;
 /// The address of a server, and the longest wait for a connection or a response.
 #[derive(Clone, Debug)]
 pub struct ServerEndpoint {
+    /// The URL of the gRPC port, such as `http://127.0.0.1:9848`.
     pub uri: String,
+    /// The longest wait for a connection or a response.
     pub timeout: Duration,
     /// The token of a login, which all requests carry.
     pub token: Option<String>,
@@ -49,7 +51,8 @@ pub struct ServerEndpoint {
 /// A client that is connected and set up. The server removes its instances and subscriptions when it is dropped.
 pub struct NacosClient {
     calls: Arc<UnaryCalls>,
-    tasks: [JoinHandle<()>; 2],
+    stream: PushStream,
+    health_checks: JoinHandle<()>,
 }
 
 struct UnaryCalls {
@@ -63,6 +66,7 @@ struct UnaryCalls {
 }
 
 impl NacosClient {
+    /// Connects and does the handshake. `tally` counts the traffic and the errors of the stream.
     pub async fn connect(
         address: &ServerEndpoint,
         tally: Arc<CallCounters>,
@@ -73,7 +77,6 @@ impl NacosClient {
         let channel = endpoint.connect_timeout(address.timeout).connect().await;
         let channel =
             channel.map_err(|error| CallError::Failed(format!("connect to {}: {}", address.uri, chain(error))))?;
-        let deadline = time::Instant::now() + address.timeout;
         let calls = Arc::new(UnaryCalls {
             grpc: RequestClient::new(channel.clone()).max_decoding_message_size(limits::LARGE_CLIENT_MESSAGE_BYTES),
             timeout: address.timeout,
@@ -82,38 +85,41 @@ impl NacosClient {
             born: Instant::now(),
             last_call: AtomicU64::new(0),
         });
-        calls.call("ServerCheckRequest", "ServerCheckResponse", COMMON_BODY).await?;
-        let listener = tokio::spawn(stream::listen(channel, tally, on_push));
-        let keeper = tokio::spawn(Arc::clone(&calls).keep_alive());
-        let client = Self { calls, tasks: [listener, keeper] };
-        client.registered(deadline).await?;
-        Ok(client)
+        let channel =
+            NacosChannel { channel, timeout: address.timeout, max_message_bytes: limits::LARGE_CLIENT_MESSAGE_BYTES };
+        let options = HandshakeOptions {
+            client_version: format!("Roster-Bench:v{}", env!("CARGO_PKG_VERSION")),
+            token: address.token.clone(),
+            poll_interval: REGISTRATION_POLL,
+        };
+        let push_tally = Arc::clone(&tally);
+        let on_request = move |request: ServerRequest| {
+            if request.kind == "NotifySubscriberRequest" {
+                push_tally.push(request.size);
+                on_push(ReceivedPush { arrived: request.arrived.into_std(), body: request.body });
+            }
+        };
+        let stream = channel.handshake(options, on_request, move |error| tally.error(&error.to_string())).await;
+        let stream = stream.map_err(|error| CallError::Failed(format!("handshake with {}: {error}", address.uri)))?;
+        let health_checks = tokio::spawn(Arc::clone(&calls).keep_alive());
+        Ok(Self { calls, stream, health_checks })
     }
 
     /// Whether the push stream is open. If the network is cut, this stays true until a call fails.
     pub(crate) fn is_connected(&self) -> bool {
-        !self.tasks[0].is_finished()
+        self.stream.is_open()
     }
 
-    /// Waits until the server has processed the set-up message of the stream. Until then it refuses calls with code 301.
-    async fn registered(&self, deadline: time::Instant) -> Result<(), CallError> {
-        loop {
-            match self.calls.health_check().await {
-                Ok(_) => return Ok(()),
-                Err(error) if time::Instant::now() >= deadline => return Err(error),
-                Err(_) => time::sleep(REGISTRATION_POLL).await,
-            }
-        }
-    }
-
+    /// Registers an ephemeral instance, which replaces this client's earlier instances of the service.
     pub async fn register(&self, service: &str, instance: &ClientInstance) -> Result<(), CallError> {
         self.send(service, ClientAction::Register(instance)).await.map(drop)
     }
 
-    pub async fn deregister(&self, service: &str, instance: &ClientInstance) -> Result<(), CallError> {
+    pub(crate) async fn deregister(&self, service: &str, instance: &ClientInstance) -> Result<(), CallError> {
         self.send(service, ClientAction::Deregister(instance)).await.map(drop)
     }
 
+    /// Registers several ephemeral instances of a service in one request.
     pub async fn batch(&self, service: &str, instances: &[ClientInstance]) -> Result<(), CallError> {
         self.send(service, ClientAction::Batch(instances)).await.map(drop)
     }
@@ -126,37 +132,21 @@ impl NacosClient {
         }
     }
 
+    /// Reads all instances of a service once.
     pub async fn query(&self, service: &str) -> Result<ListedService, CallError> {
         let reply = self.send(service, ClientAction::Query).await?;
         view(reply, service)
     }
 
+    /// Subscribes to a service, and returns its current instances.
     pub async fn subscribe(&self, service: &str) -> Result<ListedService, CallError> {
         self.subscribe_to_clusters(service, "").await
     }
 
+    /// Like [`Self::subscribe`], for these clusters, which are separated by commas.
     pub async fn subscribe_to_clusters(&self, service: &str, clusters: &str) -> Result<ListedService, CallError> {
-        let reply = self.send(service, ClientAction::Subscribe(true, clusters)).await?;
+        let reply = self.send(service, ClientAction::Subscribe(clusters)).await?;
         view(reply, service)
-    }
-
-    pub async fn unsubscribe(&self, service: &str) -> Result<(), CallError> {
-        self.send(service, ClientAction::Subscribe(false, "")).await.map(drop)
-    }
-
-    /// Publishes a config.
-    pub async fn publish_config(&self, id: &str, text: &str) -> Result<(), CallError> {
-        let body =
-            json!({"headers": {}, "dataId": id, "group": GROUP, "tenant": "", "content": text, "module": "config"});
-        self.calls.call("ConfigPublishRequest", "ConfigPublishResponse", body.to_string()).await.map(drop)
-    }
-
-    /// Listens to configs.
-    pub async fn listen(&self, ids: &[String]) -> Result<(), CallError> {
-        let one = |id: &String| json!({"dataId": id, "group": GROUP, "tenant": "", "md5": ""});
-        let all: Vec<_> = ids.iter().map(one).collect();
-        let body = json!({"headers": {}, "listen": true, "configListenContexts": all, "module": "config"});
-        self.calls.call("ConfigBatchListenRequest", "ConfigChangeBatchListenResponse", body.to_string()).await.map(drop)
     }
 
     async fn send(&self, service: &str, action: ClientAction<'_>) -> Result<ServerResponse, CallError> {
@@ -169,10 +159,7 @@ impl NacosClient {
 
 impl Drop for NacosClient {
     fn drop(&mut self) {
-        // Abort the listener first, or it counts the end of the stream as an error.
-        for task in &self.tasks {
-            task.abort();
-        }
+        self.health_checks.abort();
     }
 }
 
@@ -249,7 +236,7 @@ fn elapsed_ms(since: Instant) -> u64 {
 }
 
 /// The error with all its causes. tonic itself says only "transport error".
-pub(crate) fn chain(error: impl Into<anyhow::Error>) -> String {
+pub fn chain(error: impl Into<anyhow::Error>) -> String {
     format!("{:#}", error.into())
 }
 

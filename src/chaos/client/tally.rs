@@ -18,12 +18,18 @@ pub enum CallError {
     Failed(String),
     /// An HTTP response with another status than 200.
     #[error("{status}: {text}")]
-    Refused { status: u16, text: String },
+    Refused {
+        /// The HTTP status.
+        status: u16,
+        /// The body of the response.
+        text: String,
+    },
     /// A response that claims success but is not right.
     #[error("{0}")]
     Wrong(String),
 }
 
+/// The traffic and the failures of all clients of a run.
 #[derive(Debug, Default)]
 pub struct CallCounters {
     errors: AtomicU64,
@@ -59,6 +65,7 @@ impl TrafficCounts {
 }
 
 impl CallCounters {
+    /// Counts a failed call or a wrong answer, depending on the error.
     pub fn failure(&self, error: &CallError) {
         match error {
             CallError::Failed(text) => self.error(text),
@@ -70,31 +77,36 @@ impl CallCounters {
         }
     }
 
+    /// Counts a call that failed or was refused.
     pub fn error(&self, text: &str) {
         self.errors.fetch_add(1, Relaxed);
         self.note(text);
     }
 
+    /// Counts a response that claims success but has wrong content.
     pub fn wrong(&self, text: &str) {
         self.wrong.fetch_add(1, Relaxed);
         self.note(text);
     }
 
+    /// Counts a push or an instance that never arrived.
     pub fn lost(&self, text: &str) {
         self.lost.fetch_add(1, Relaxed);
         self.note(text);
     }
 
+    /// Counts a response of this length.
     pub fn reply(&self, bytes: usize) {
         self.replies.fetch_add(1, Relaxed);
         self.reply_bytes.fetch_add(bytes as u64, Relaxed);
     }
 
-    pub fn push(&self, bytes: usize) {
+    pub(crate) fn push(&self, bytes: usize) {
         self.pushes.fetch_add(1, Relaxed);
         self.push_bytes.fetch_add(bytes as u64, Relaxed);
     }
 
+    /// The traffic so far.
     pub fn counts(&self) -> TrafficCounts {
         TrafficCounts {
             replies: self.replies.load(Relaxed),
@@ -114,6 +126,7 @@ impl CallCounters {
         self.refused.lock().clone()
     }
 
+    /// The first few different texts of failures.
     pub fn notes(&self) -> Vec<String> {
         self.notes.lock().clone()
     }

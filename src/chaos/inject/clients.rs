@@ -3,6 +3,9 @@
 use std::{future::pending, io, sync::Arc, time::Duration};
 
 use anyhow::{Context, Result};
+use roster_model::{GRPC_OFFSET, PEER_OFFSET};
+use roster_net::grpc::request_client::RequestClient;
+use roster_wire::envelope::payload;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, copy},
     net::{TcpListener, TcpStream},
@@ -13,12 +16,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::Endpoint;
 
 use super::{Injection, Injector, name};
-use crate::{
-    chaos::client::{ClientInstance, NacosClient, ServerEndpoint, ignore_pushes},
-    proto::request_client::RequestClient,
-    server::settings::{GRPC_OFFSET, PEER_OFFSET},
-    wire::envelope::payload,
-};
+use crate::client::{ClientInstance, NacosClient, ServerEndpoint, ignore_pushes};
 
 const STORM: usize = 300;
 /// How long the clients of a storm stay connected.

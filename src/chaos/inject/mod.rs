@@ -18,7 +18,7 @@ use super::{
     nodes::{ChaosCluster, Release},
     shim::ShimFault,
 };
-use crate::chaos::{client::ServerEndpoint, random::SeededRng};
+use crate::{client::ServerEndpoint, random::SeededRng};
 
 /// Injects one fault after the other.
 pub(crate) struct Injector {

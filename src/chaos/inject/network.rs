@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::{Injection, Injector, name};
-use crate::chaos::proxy::LinkCondition;
+use crate::proxy::LinkCondition;
 
 /// How long a cut lasts: longer than an election, and shorter than a lease.
 const LENGTH: Duration = Duration::from_secs(8);

@@ -7,7 +7,7 @@ use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
 
 use super::{Injection, Injector, name};
-use crate::chaos::{
+use crate::{
     nodes::READY,
     shim::{Shim, ShimFault},
 };

@@ -3,13 +3,11 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use roster_model::ClusterVersion;
 use tokio::time::{Instant, sleep};
 
 use super::{Injection, Injector, name};
-use crate::{
-    chaos::nodes::{READY, Release},
-    model::ClusterVersion,
-};
+use crate::nodes::{READY, Release};
 
 /// How long a node leads after it got another release. Only a leader sends its log and its snapshots to the others.
 const LEADS: Duration = Duration::from_secs(2);

@@ -88,7 +88,7 @@ impl Shim {
     }
 
     /// How often a fault has happened so far.
-    pub fn times(&self) -> Result<u64> {
+    pub(crate) fn times(&self) -> Result<u64> {
         let mut bytes = [0; 8];
         self.file.read_exact_at(&mut bytes, 16)?;
         Ok(u64::from_ne_bytes(bytes))

@@ -4,21 +4,17 @@ use std::{path::PathBuf, process::ExitCode};
 
 use anyhow::{Context, ensure};
 use clap::{Args, ValueEnum};
+use roster_model::{DEFAULT_NAMESPACE, limits::CONFIG_BODY_BYTES};
 use serde_json::json;
 
 use crate::{
-    api::http::CONFIG_BODY_BYTES,
-    bridge::remote::form,
-    cli::{
-        ApiArgs,
-        client::{download, upload},
-        items, text,
-    },
-    model::DEFAULT_NAMESPACE,
+    ApiArgs,
+    client::{download, upload},
+    items, text,
 };
 
 #[derive(Args)]
-pub(in crate::cli) struct ExportArgs {
+pub(crate) struct ExportArgs {
     /// The zip file. It must not exist.
     file: PathBuf,
     /// Namespace of the configs.
@@ -32,7 +28,7 @@ pub(in crate::cli) struct ExportArgs {
 }
 
 #[derive(Args)]
-pub(in crate::cli) struct ImportArgs {
+pub(crate) struct ImportArgs {
     /// The zip file.
     file: PathBuf,
     /// Namespace that gets the configs. It must exist.
@@ -54,11 +50,10 @@ enum ExistingConfigs {
 impl ExportArgs {
     pub(super) async fn run(&self) -> anyhow::Result<ExitCode> {
         let group = self.group.as_deref().unwrap_or_default();
-        let all = self.target.get("/configs", &[("namespace", &self.namespace), ("group", group)]).await?;
+        let all = self.target.get("/configs", &[("namespace", self.namespace.as_str()), ("group", group)]).await?;
         ensure!(!items(&all).is_empty(), "there are no configs to export; check the namespace and the group");
-        let query = form(&[("namespaceId", &self.namespace), ("groupName", group)]);
-        let bytes =
-            download(&self.target.server, &format!("/v3/console/cs/config/export2?{query}"), &self.file).await?;
+        let query = [("namespaceId", self.namespace.as_str()), ("groupName", group)];
+        let bytes = download(&self.target.server, "/v3/console/cs/config/export2", &query, &self.file).await?;
         self.target.report(
             &json!({"file": self.file, "bytes": bytes}),
             &format!("wrote {} configs to {}", items(&all).len(), self.file.display()),
@@ -75,8 +70,8 @@ impl ImportArgs {
             "the zip has more than {mib} MiB; export and import one group at a time"
         );
         let policy = if matches!(self.existing, ExistingConfigs::Skip) { "SKIP" } else { "OVERWRITE" };
-        let query = form(&[("namespaceId", &self.namespace), ("policy", policy)]);
-        let report = upload(&self.target.server, &format!("/v3/console/cs/config/import?{query}"), &zip).await?;
+        let query = [("namespaceId", self.namespace.as_str()), ("policy", policy)];
+        let report = upload(&self.target.server, "/v3/console/cs/config/import", &query, &zip).await?;
         let mut lines = vec![format!("imported {} configs", report["succCount"])];
         let skipped = |one| format!("skipped {}/{}: it exists", text(one, "group"), text(one, "dataId"));
         lines.extend(items(&report["skipData"]).iter().map(skipped));

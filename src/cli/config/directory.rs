@@ -12,19 +12,16 @@ use std::{
 
 use anyhow::{Context, bail, ensure};
 use clap::Args;
+use roster_model::{ConfigFormat, ConfigKey, DEFAULT_NAMESPACE, md5_of};
+use roster_ops::configs::{compare::compare, syntax};
+use roster_process::terminal::say;
 use serde_json::{Value, json};
 
 use super::{ChangeOptions, ConfigNames, comparison, content, read};
-use crate::{
-    cli::{ApiArgs, items, text},
-    model::{ConfigFormat, ConfigKey, DEFAULT_NAMESPACE, md5_of},
-    ops::configs::compare::compare,
-    runtime::terminal::say,
-    wire::config_syntax,
-};
+use crate::{ApiArgs, items, text};
 
 #[derive(Args)]
-pub(in crate::cli) struct DirectoryArgs {
+pub(crate) struct DirectoryArgs {
     /// Directory with the files GROUP/dataId. Hidden files, and files outside of a group, are ignored.
     dir: PathBuf,
     /// Namespace of the configs.
@@ -70,9 +67,9 @@ impl PlannedChange {
     /// Refuses a file that no node would accept.
     fn check(&self, skip_syntax: bool) -> anyhow::Result<()> {
         let Some(content) = &self.content else { return Ok(()) };
-        let sizes = 1..=crate::model::limits::CONFIG_BYTES;
+        let sizes = 1..=roster_model::limits::CONFIG_BYTES;
         ensure!(sizes.contains(&content.len()), "a config has 1 to {} bytes", sizes.end());
-        if skip_syntax { Ok(()) } else { Ok(config_syntax::check(self.format, content)?) }
+        if skip_syntax { Ok(()) } else { Ok(syntax::check(self.format, content)?) }
     }
 }
 

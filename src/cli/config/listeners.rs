@@ -3,14 +3,12 @@
 use std::{collections::BTreeMap, process::ExitCode, time::Duration};
 
 use clap::Args;
+use roster_process::terminal::say;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use super::{ConfigArgs, ConfigNames};
-use crate::{
-    cli::{ApiArgs, items, say_missing, table, text},
-    runtime::terminal::say,
-};
+use crate::{ApiArgs, items, say_missing, table, text};
 
 /// Pause between two questions to the node.
 const PAUSE: Duration = Duration::from_millis(100);

@@ -13,15 +13,13 @@ use std::{
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
+use listeners::WaitOption;
+use roster_model::{Audience, DEFAULT_GROUP, DEFAULT_NAMESPACE};
+use roster_ops::configs::compare::compare;
+use roster_process::terminal::print;
 use serde_json::{Value, json};
 
-use crate::{
-    cli::{ApiArgs, items, moment, printable, table, text},
-    model::{Audience, DEFAULT_GROUP, DEFAULT_NAMESPACE},
-    ops::configs::compare::compare,
-    runtime::terminal::print,
-};
-use listeners::WaitOption;
+use crate::{ApiArgs, items, moment, printable, table, text};
 
 #[derive(Subcommand)]
 pub(super) enum ConfigCommand {

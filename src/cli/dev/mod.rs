@@ -15,17 +15,15 @@ use std::{
 
 use anyhow::{Context, bail};
 use clap::Args;
+use node::{DevNode, DevNodeState};
+use roster_model::{GRPC_OFFSET, PEER_OFFSET};
+use roster_process::terminal::{print, say};
 use tokio::{
     signal::unix::{SignalKind, signal},
     task::JoinSet,
 };
 
-use crate::{
-    cli::table,
-    runtime::terminal::{print, say},
-    server::settings::{GRPC_OFFSET, PEER_OFFSET},
-};
-use node::{DevNode, DevNodeState};
+use crate::table;
 
 /// Distance between the main ports of two nodes.
 const PORT_STEP: u16 = 10;

@@ -8,16 +8,14 @@ use std::{
 };
 
 use anyhow::Context;
+use roster_process::{NodeLauncher, terminal::say, this_program};
 use tokio::{
     io::{AsyncBufReadExt, AsyncRead, BufReader},
     process::{ChildStdin, Command},
     time::Instant,
 };
 
-use crate::{
-    cli::{client, dev::PORT_STEP, node_address::NodeAddress},
-    runtime::terminal::say,
-};
+use crate::{client, dev::PORT_STEP, node_address::NodeAddress};
 
 /// How long to wait for a node to become ready. It is longer than `loading_limit`.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -67,15 +65,14 @@ impl DevNode {
         peers: &str,
         data: PathBuf,
     ) -> anyhow::Result<(Self, impl Future<Output = io::Result<ExitStatus>> + use<>)> {
-        let program = std::env::current_exe().context("cannot find the program file of this process")?;
-        let mut command = Command::new(program);
-        command.args(["server", "--exit-with-parent", "--host", "127.0.0.1", "--port", &port.to_string()]);
-        command.args(["--peers", peers, "--advertise", address, "--data"]).arg(&data);
+        let launcher =
+            NodeLauncher::new(std::process::Command::new(this_program()?), port, &data).member_of(peers, address);
+        let mut command = Command::from(launcher.command);
         if let Some(port) = dns_port(number) {
             command.args(["--dns", &port.to_string()]);
         }
         // An own process group, so that Ctrl-C reaches only this process. It then stops all nodes.
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0).kill_on_drop(true);
+        command.stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0).kill_on_drop(true);
         let mut child = command.spawn().with_context(|| format!("node {number} cannot be started"))?;
         let (input, pid) = (child.stdin.take(), child.id());
         let words = [

@@ -10,18 +10,15 @@ use std::{
     task::{Context, Poll},
 };
 
-use futures_core::Stream;
-use futures_util::StreamExt;
+use futures_util::{Stream, StreamExt};
+use roster_runtime::{FairLimit, Source};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     time::timeout,
 };
 use tonic::transport::server::Connected;
 
-use crate::{
-    cluster::peer::{HandshakeError, Peers, handshake::RemoteNode, link::PATIENCE, tls::PeerStream},
-    runtime::{FairLimit, Source},
-};
+use crate::peer::{HandshakeError, Peers, handshake::RemoteNode, link::PATIENCE, tls::PeerStream};
 
 /// The most handshakes at the same time.
 const HANDSHAKES: usize = 1_024;

@@ -9,7 +9,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tonic::transport::Channel;
 use tower::{BoxError, Service, ServiceExt, service_fn};
 
-use crate::cluster::peer::{
+use crate::peer::{
     AddressError, Peers,
     handshake::{NodeCredentials, RemoteNode},
     link::PATIENCE,

@@ -5,20 +5,19 @@
 
 use std::{ops::Range, time::Duration};
 
-use thiserror::Error;
-
-use crate::{
-    engine::node::{Beat, NodeError, Reply, Write, WriteOperation},
-    model::{NodeId, PublicationState, RegistryError, Requester, SteadyTime},
+use roster_engine::node::{Beat, NodeError, Reply, Write, WriteOperation};
+use roster_model::{NodeId, PublicationState, RegistryError, Requester, SteadyTime};
+use roster_wire::{
+    peer::{
+        MessageError, decode_client, decode_content, decode_instance, decode_service, decode_state, encode_content,
+        encode_instance, encode_service, encode_state,
+    },
     proto::{
         peer as proto,
         peer::{forward_answer::Result as Outcome, forward_request::Write as Kind},
     },
-    wire::peer::{
-        MessageError, decode_client, decode_content, decode_instance, decode_service, decode_state, encode_content,
-        encode_instance, encode_service, encode_state,
-    },
 };
+use thiserror::Error;
 
 /// The answer to a forwarded write.
 #[derive(Debug)]
@@ -133,8 +132,9 @@ pub(super) fn decode_answer(answer: proto::ForwardAnswer) -> Result<ForwardedRep
 
 #[cfg(test)]
 mod tests {
+    use roster_model::{ClientId, Instance, InstanceId, Published, ServiceKey};
+
     use super::*;
-    use crate::model::{ClientId, Instance, InstanceId, Published, ServiceKey};
 
     fn service() -> ServiceKey {
         ServiceKey::new("dev", "g", "orders").expect("legal")

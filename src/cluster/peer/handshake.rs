@@ -13,22 +13,22 @@ use bytes::Bytes;
 use compact_str::CompactString;
 use prost::Message;
 use ring::hmac;
+use roster_engine::membership::Cluster;
+use roster_model::{Incarnation, NodeId};
+use roster_runtime::draw_bits;
+use roster_wire::{
+    peer::{MessageError, PROTOCOL_VERSION, decode_life, encode_life},
+    proto::{peer as proto, peer::handshake::Step},
+};
 use thiserror::Error;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio_rustls::rustls;
 use tokio_util::either::Either;
 use tonic::{Code, Status};
 
-use crate::{
-    cluster::peer::{
-        PeerSecret, PeerSettings,
-        tls::{PeerStream, PeerTls, PeerTlsError, check_caller},
-    },
-    engine::membership::Cluster,
-    model::{Incarnation, NodeId},
-    proto::{peer as proto, peer::handshake::Step},
-    runtime::draw_bits,
-    wire::peer::{MessageError, PROTOCOL_VERSION, decode_life, encode_life},
+use crate::peer::{
+    PeerSecret, PeerSettings,
+    tls::{PeerStream, PeerTls, PeerTlsError, check_caller},
 };
 
 /// The most bytes of a step. HTTP and TLS begin with bytes that would be a greater length, so they are refused at once.

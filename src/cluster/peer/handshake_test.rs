@@ -1,9 +1,9 @@
 //! Handshakes of nodes that match, and of those that do not.
 
+use roster_wire::peer::Phase;
 use tokio::io::duplex;
 
 use super::*;
-use crate::wire::peer::Phase;
 
 fn credentials(id: u128, cluster: &str, secret: &str) -> NodeCredentials {
     let settings = PeerSettings { cluster: cluster.into(), secret: secret.into(), ..PeerSettings::default() };

@@ -4,6 +4,10 @@ use std::{error::Error, iter, time::Duration};
 
 use compact_str::CompactString;
 use parking_lot::Mutex;
+use roster_engine::node::Input;
+use roster_model::{Incarnation, NodeId};
+use roster_net::{grpc::peer_client::PeerClient, is_refused};
+use roster_runtime::metrics::names;
 use thiserror::Error;
 use tokio::{
     sync::Notify,
@@ -16,16 +20,10 @@ use tonic::{
 };
 use tower::BoxError;
 
-use crate::{
-    cluster::peer::{
-        Core, HandshakeError, KEEPALIVE, KEEPALIVE_PATIENCE, STREAM_WINDOW, TRANSPORT_WINDOW, is_refused,
-        logged_once::LoggedOnce,
-        outgoing::{Queue, queue},
-    },
-    engine::node::Input,
-    model::{Incarnation, NodeId},
-    proto::peer::peer_client::PeerClient,
-    runtime::metrics::names,
+use crate::peer::{
+    Core, HandshakeError, KEEPALIVE, KEEPALIVE_PATIENCE, STREAM_WINDOW, TRANSPORT_WINDOW,
+    logged_once::LoggedOnce,
+    outgoing::{Queue, queue},
 };
 
 /// How long connecting and checking the other node may take.

@@ -19,37 +19,31 @@ mod link;
 mod logged_once;
 mod outgoing;
 mod peers;
-mod refused;
 mod service;
 mod tls;
 
 use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 
-use compact_str::CompactString;
-
 pub use authentication::{Authenticated, authenticate};
 pub use calls::PeerDialer;
+use compact_str::CompactString;
 pub use forward::{ForwardError, ForwardedReply};
 pub(crate) use handshake::HandshakeError;
 pub use handshake::RemoteNode;
 pub use peers::{AddressError, Peers};
-pub(crate) use refused::is_refused;
-pub use service::serve;
+use roster_engine::{
+    membership::Cluster,
+    node::{Input, NodeError, Reply},
+};
+use roster_model::SteadyTime;
+use roster_runtime::Runtime;
 #[cfg(test)]
 pub(crate) use service::serve_on;
+pub use service::{invalid_message, serve};
 pub use tls::PeerTls;
 
-use crate::{
-    engine::{
-        membership::Cluster,
-        node::{Input, NodeError, Reply},
-    },
-    model::SteadyTime,
-    runtime::Runtime,
-};
-
 /// The most bytes of a message between nodes.
-pub(crate) const MESSAGE_BYTES: usize = 64 * 1024 * 1024;
+pub const MESSAGE_BYTES: usize = 64 * 1024 * 1024;
 /// How long a forwarded write may take, unless the caller sets another time.
 pub const FORWARD_DEADLINE: Duration = Duration::from_millis(1_500);
 

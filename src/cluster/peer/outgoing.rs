@@ -9,18 +9,18 @@ use std::{
     task::{Context, Poll, ready},
 };
 
-use futures_core::Stream;
+use futures_util::Stream;
 use prost::Message as _;
+use roster_model::PublicationState;
+use roster_runtime::metrics::names;
+use roster_wire::{
+    peer::{Message, encode},
+    proto::peer as proto,
+};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use crate::{
-    cluster::peer::MESSAGE_BYTES,
-    model::PublicationState,
-    proto::peer as proto,
-    runtime::metrics::names,
-    wire::peer::{Message, encode},
-};
+use crate::peer::MESSAGE_BYTES;
 
 /// The most messages in the queue.
 const MESSAGES: usize = 64;

@@ -9,7 +9,13 @@ use std::{
 };
 
 use compact_str::CompactString;
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use roster_engine::node::{Input, Write};
+use roster_model::{Incarnation, NodeId};
+use roster_net::grpc::peer_client::PeerClient;
+use roster_runtime::{LogLimit, metrics::names};
+use roster_wire::{peer::Message, proto::peer::AuthorizeRequest};
 use thiserror::Error;
 use tokio::{
     sync::watch,
@@ -19,20 +25,13 @@ use tokio::{
 use tonic::{Code, Request, transport::Endpoint};
 use tower::{BoxError, service_fn};
 
-use crate::{
-    cluster::peer::{
-        Core, ForwardError, ForwardedReply, HandshakeError, MESSAGE_BYTES, PeerSettings,
-        calls::{connect, tcp},
-        forward::{decode_answer, encode_write},
-        handshake::{NodeCredentials, RemoteNode},
-        link::{LinkError, PeerChannelClient, PeerLink, endpoint, feed_node},
-        outgoing::{DropReason, dropped},
-    },
-    engine::node::{Input, Write},
-    model::{Incarnation, NodeId},
-    proto::peer::{AuthorizeRequest, peer_client::PeerClient},
-    runtime::{LogLimit, metrics::names},
-    wire::peer::Message,
+use crate::peer::{
+    Core, ForwardError, ForwardedReply, HandshakeError, MESSAGE_BYTES, PeerSettings,
+    calls::{connect, tcp},
+    forward::{decode_answer, encode_write},
+    handshake::{NodeCredentials, RemoteNode},
+    link::{LinkError, PeerChannelClient, PeerLink, endpoint, feed_node},
+    outgoing::{DropReason, dropped},
 };
 
 /// The address of a member has the wrong form.
@@ -136,37 +135,39 @@ impl Peers {
     }
 
     /// Connects to all members and reconnects when a stream ends. Follows changes of the members. Never returns.
-    pub async fn dial(self: Arc<Self>) {
-        let mut changes = self.links.subscribe();
-        let mut tasks = JoinSet::new();
-        let mut kept: Vec<(Arc<PeerLink>, AbortHandle)> = Vec::new();
-        loop {
-            let links = changes.borrow_and_update().clone();
-            let among = |one: &Arc<PeerLink>| links.iter().any(|link| Arc::ptr_eq(link, one));
-            let gone: Vec<_> = kept.extract_if(.., |(link, _)| !among(link)).collect();
-            gone.iter().for_each(|(_, task)| task.abort());
-            // A new link to the same address may start only after the old one has ended. Otherwise the node would see their
-            // events mixed.
-            while gone.iter().any(|(_, task)| !task.is_finished()) {
-                let ended = tasks.join_next().await;
-                ended.into_iter().for_each(log_panic);
-            }
-            gone.iter().for_each(|(link, _)| link.forget());
-            for link in links.iter() {
-                if !kept.iter().any(|(one, _)| Arc::ptr_eq(one, link)) {
-                    let (peers, dialled) = (self.clone(), link.clone());
-                    let task = async move { dialled.run(&*peers.core, || peers.open(&dialled)).await };
-                    kept.push((link.clone(), tasks.spawn(task)));
+    pub fn dial(self: Arc<Self>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let mut changes = self.links.subscribe();
+            let mut tasks = JoinSet::new();
+            let mut kept: Vec<(Arc<PeerLink>, AbortHandle)> = Vec::new();
+            loop {
+                let links = changes.borrow_and_update().clone();
+                let among = |one: &Arc<PeerLink>| links.iter().any(|link| Arc::ptr_eq(link, one));
+                let gone: Vec<_> = kept.extract_if(.., |(link, _)| !among(link)).collect();
+                gone.iter().for_each(|(_, task)| task.abort());
+                // A new link to the same address may start only after the old one has ended. Otherwise the node would see their
+                // events mixed.
+                while gone.iter().any(|(_, task)| !task.is_finished()) {
+                    let ended = tasks.join_next().await;
+                    ended.into_iter().for_each(log_panic);
+                }
+                gone.iter().for_each(|(link, _)| link.forget());
+                for link in links.iter() {
+                    if !kept.iter().any(|(one, _)| Arc::ptr_eq(one, link)) {
+                        let (peers, dialled) = (self.clone(), link.clone());
+                        let task = async move { dialled.run(&*peers.core, || peers.open(&dialled)).await };
+                        kept.push((link.clone(), tasks.spawn(task)));
+                    }
+                }
+                tokio::select! {
+                    changed = changes.changed() => {
+                        // This fails only without a sender, and `self` holds it.
+                        let Ok(()) = changed else { return };
+                    }
+                    Some(ended) = tasks.join_next() => log_panic(ended),
                 }
             }
-            tokio::select! {
-                changed = changes.changed() => {
-                    // This fails only without a sender, and `self` holds it.
-                    let Ok(()) = changed else { return };
-                }
-                Some(ended) = tasks.join_next() => log_panic(ended),
-            }
-        }
+        })
     }
 
     /// Queues a message for a node, or drops it if that is not possible. The node repeats important messages. Never blocks.

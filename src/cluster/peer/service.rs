@@ -1,10 +1,15 @@
 //! The server on the cluster port: receives the streams of the other members, and the writes that they forward.
 
-use std::{collections::BTreeMap, io, net::SocketAddr, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, fmt::Display, io, net::SocketAddr, sync::Arc, time::Duration};
 
-use futures_core::Stream;
+use futures_util::{Stream, future::BoxFuture};
 use parking_lot::Mutex;
 use prost::Message as _;
+use roster_engine::node::{Input, NodeError, Reply};
+use roster_model::{Incarnation, NodeId, PublicationId, SteadyTime};
+use roster_net::grpc::peer_server::{Peer, PeerServer};
+use roster_runtime::metrics::names;
+use roster_wire::{peer::decode, proto::peer as proto};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpListener, TcpStream},
@@ -18,23 +23,12 @@ use tonic::{
     transport::{Server, server::TcpIncoming},
 };
 
-use crate::{
-    cluster::peer::{
-        HandshakeError, KEEPALIVE, KEEPALIVE_PATIENCE, MESSAGE_BYTES, Peers, STREAM_WINDOW, TRANSPORT_WINDOW,
-        authenticate,
-        forward::{decode_write, encode_answer},
-        handshake::RemoteNode,
-        logged_once::LoggedOnce,
-        outgoing::dropped,
-    },
-    engine::node::{Input, NodeError, Reply},
-    model::{Incarnation, NodeId, PublicationId, SteadyTime},
-    proto::{
-        peer as proto,
-        peer::peer_server::{Peer, PeerServer},
-    },
-    runtime::metrics::names,
-    wire::peer::{MessageError, decode},
+use crate::peer::{
+    HandshakeError, KEEPALIVE, KEEPALIVE_PATIENCE, MESSAGE_BYTES, Peers, STREAM_WINDOW, TRANSPORT_WINDOW, authenticate,
+    forward::{decode_write, encode_answer},
+    handshake::RemoteNode,
+    logged_once::LoggedOnce,
+    outgoing::dropped,
 };
 
 /// The most calls at the same time on one connection: the stream and forwarded writes.
@@ -43,19 +37,19 @@ const CALLS: u32 = 1_024;
 const LINGER: Duration = Duration::from_secs(1);
 
 /// Serves the cluster port, including the services in `others`, until `stop` completes.
-pub async fn serve(
+pub fn serve(
     peers: Arc<Peers>,
     listener: TcpListener,
     others: Routes,
-    stop: impl Future<Output = ()>,
-) -> Result<(), tonic::transport::Error> {
+    stop: BoxFuture<'static, ()>,
+) -> BoxFuture<'static, Result<(), tonic::transport::Error>> {
     // The server's own `nodelay` setting applies only to listeners that the server creates.
     let accepted = TcpIncoming::from(listener).with_nodelay(Some(true));
     let with_address = |socket: TcpStream| {
         let from = socket.peer_addr().ok();
         (socket, from)
     };
-    serve_on(peers, accepted.map(|socket| socket.map(with_address)), others, stop).await
+    Box::pin(serve_on(peers, accepted.map(move |socket| socket.map(with_address)), others, stop))
 }
 
 /// Like [`serve`], on any kind of connections.
@@ -110,10 +104,9 @@ impl Interceptor for MemberGate {
     }
 }
 
-impl From<MessageError> for Status {
-    fn from(error: MessageError) -> Self {
-        Self::invalid_argument(error.to_string())
-    }
+/// The gRPC status for a request of another node that cannot be decoded.
+pub fn invalid_message(error: impl Display) -> Status {
+    Status::invalid_argument(error.to_string())
 }
 
 /// Implements the gRPC service.
@@ -160,7 +153,7 @@ impl Peer for PeerService {
     async fn forward(&self, request: Request<proto::ForwardRequest>) -> Result<Response<proto::ForwardAnswer>, Status> {
         let request = request.into_inner();
         let valid = SteadyTime(request.received)..SteadyTime(request.expires);
-        let write = decode_write(request)?;
+        let write = decode_write(request).map_err(invalid_message)?;
         let core = &self.peers.core;
         let id = PublicationId { client: write.client.clone(), service: Arc::new(write.service.clone()) };
         let result = core.handle(Input::Forwarded { valid, write });

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use parking_lot::RwLock;
+use roster_net::tls::{NODE_NAME, NodeCertificateError, TlsCredentials, is_node};
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncWrite, BufReader};
 use tokio_rustls::{
@@ -11,10 +12,7 @@ use tokio_rustls::{
 };
 use tokio_util::either::Either;
 
-use crate::{
-    cluster::peer::HandshakeError,
-    runtime::tls::{NODE_NAME, NodeCertificateError, TlsCredentials, is_node},
-};
+use crate::peer::HandshakeError;
 
 /// A connection between two nodes, with or without TLS.
 pub(super) type PeerStream<S> = Either<BufReader<S>, Box<TlsStream<BufReader<S>>>>;
@@ -94,7 +92,7 @@ impl PeerTls {
     }
 
     /// Uses a renewed certificate and CA for new connections. The others stay open.
-    pub(crate) fn renew(&self, credentials: &TlsCredentials) -> Result<(), NodeCertificateError> {
+    pub fn renew(&self, credentials: &TlsCredentials) -> Result<(), NodeCertificateError> {
         *self.0.write() = Sides::new(credentials)?;
         Ok(())
     }
@@ -134,16 +132,14 @@ mod tests {
     use rcgen::{
         BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, date_time_ymd,
     };
+    use roster_engine::membership::Cluster;
+    use roster_model::{Incarnation, NodeId};
+    use roster_net::tls::{RootCertStore, TlsFiles, client, roots};
+    use roster_wire::peer::Phase;
     use tokio::io::duplex;
 
     use super::*;
-    use crate::{
-        cluster::peer::{PeerSettings, handshake},
-        engine::membership::Cluster,
-        model::{Incarnation, NodeId},
-        runtime::tls::{RootCertStore, TlsFiles, client, roots},
-        wire::peer::Phase,
-    };
+    use crate::peer::{PeerSettings, handshake};
 
     struct Authority {
         pem: String,

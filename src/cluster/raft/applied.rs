@@ -8,14 +8,12 @@ use std::io;
 
 use openraft::EntryPayload;
 use parking_lot::RwLock;
+use roster_engine::state_machine::{Pair, State};
+use roster_model::{ClusterVersion, CommittedChange, Outcome, Proposal, ProposalId};
+use roster_wire::raft::decode_command;
 use tokio::sync::watch;
 
-use crate::{
-    cluster::raft::types::{Entry, LogId, RaftMembership, SnapshotMeta, StoredMembership},
-    engine::state_machine::{Pair, State},
-    model::{ClusterVersion, CommittedChange, Outcome, Proposal, ProposalId},
-    wire::raft::decode_command,
-};
+use crate::raft::types::{Entry, LogId, RaftMembership, SnapshotMeta, StoredMembership};
 
 /// The state after a certain log entry.
 #[derive(Clone, Debug, Default)]

@@ -11,27 +11,25 @@ use std::{collections::BTreeMap, time::Duration};
 
 use compact_str::CompactString;
 use openraft::errors::{InitializeError, RaftError};
+use roster_model::{ClusterVersion, NodeId, limits::OPERATION_TIMEOUT};
+use roster_net::is_refused;
+use roster_runtime::draw_bits;
+use roster_wire::{
+    peer::decode_node,
+    proto::{raft as proto, raft::change_answer},
+};
 use tokio::{
     task::JoinSet,
     time::{Instant, sleep, timeout, timeout_at},
 };
 
-use crate::{
-    cluster::{
-        peer::is_refused,
-        raft::{
-            blocking::off_thread,
-            group::{Group, Participation, RunningRaft, STARTING},
-            identity::MemberIdentity,
-            membership::{ANSWER_MARGIN, MemberChangeError, OPERATION_TIMEOUT},
-            network::MemberClient,
-            types::RaftMember,
-        },
-    },
-    model::{ClusterVersion, NodeId},
-    proto::{raft as proto, raft::change_answer},
-    runtime::draw_bits,
-    wire::peer::decode_node,
+use crate::raft::{
+    blocking::off_thread,
+    group::{Group, Participation, RunningRaft, STARTING},
+    identity::MemberIdentity,
+    membership::{ANSWER_MARGIN, MemberChangeError},
+    network::MemberClient,
+    types::RaftMember,
 };
 
 /// Timeout of a status request.

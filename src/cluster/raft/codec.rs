@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use openraft::{EntryPayload, vote::RaftLeaderId};
-
-use crate::{
-    cluster::raft::types::{
-        Entry, LeaderId, LogId, RaftCommand, RaftMember, RaftMembership, SnapshotMeta, StoredMembership, Vote,
-    },
+use roster_wire::{
+    peer::{MessageError, decode_node, encode_node},
     proto::{raft as proto, raft::entry::Payload},
-    wire::peer::{MessageError, decode_node, encode_node},
+};
+
+use crate::raft::types::{
+    Entry, LeaderId, LogId, RaftCommand, RaftMember, RaftMembership, SnapshotMeta, StoredMembership, Vote,
 };
 
 pub(super) fn encode_vote(vote: &Vote) -> proto::Ballot {

@@ -2,11 +2,10 @@
 
 use std::fs::File;
 
-use crate::{
-    cluster::raft::{GroupError, Status},
-    engine::{node::Reply, state_machine::State},
-    model::Proposal,
-};
+use roster_engine::{node::Reply, state_machine::State};
+use roster_model::Proposal;
+
+use crate::raft::{GroupError, Status};
 
 /// A change of the members. Each member is named by its main address (`host:port`).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,7 +18,7 @@ pub enum MemberChange {
     Transfer(Option<String>),
 }
 
-/// Proposes to and reads the replicated state machine. The server uses [`Group`](crate::cluster::raft::Group); tests use simpler ones.
+/// Proposes to and reads the replicated state machine. The server uses [`Group`](crate::raft::Group); tests use simpler ones.
 #[tonic::async_trait]
 pub trait Consensus: Send + Sync {
     /// Makes a change. When this returns `Ok`, the change is committed and this node has applied it.

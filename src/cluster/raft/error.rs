@@ -1,9 +1,8 @@
 //! The errors of the raft group.
 
 use hyper::StatusCode;
+use roster_engine::node::NodeError;
 use thiserror::Error;
-
-use crate::engine::node::NodeError;
 
 /// Why the raft group did not do what it was asked.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -25,7 +24,7 @@ pub enum GroupError {
 
 impl GroupError {
     /// The HTTP status, in responses and in the audit trail.
-    pub(crate) fn status(&self) -> StatusCode {
+    pub fn status(&self) -> StatusCode {
         match self {
             Self::Rejected(NodeError::Registry(_) | NodeError::TooLong(_)) => StatusCode::CONFLICT,
             Self::Rejected(NodeError::Recovering | NodeError::Late) | Self::Unavailable(_) | Self::Busy => {

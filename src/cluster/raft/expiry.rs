@@ -7,16 +7,15 @@
 
 use std::time::Duration;
 
-use crate::{
-    cluster::raft::{
-        Consensus,
-        group::{Group, RunningRaft},
-    },
-    engine::{
-        node::{Input, Reply},
-        registry::ServiceNo,
-    },
-    model::{CommittedKey, CommittedValue, ExpiredValue, Proposal},
+use roster_engine::{
+    node::{Input, Reply},
+    registry::ServiceNo,
+};
+use roster_model::{CommittedKey, CommittedValue, ExpiredValue, Proposal};
+
+use crate::raft::{
+    Consensus,
+    group::{Group, RunningRaft},
 };
 
 /// Pause between two searches. The same as that of Nacos (`ExpiredMetadataCleaner`).

@@ -13,6 +13,8 @@ use std::{
 use compact_str::CompactString;
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
+use roster_model::{BinaryTooOld, ClusterVersion, NodeId};
+use roster_runtime::{Runtime, draw_bits};
 use tokio::{
     sync::{Notify, Semaphore, SetOnce, watch},
     time::Instant,
@@ -21,28 +23,24 @@ use tonic::service::Routes;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
-    cluster::{
-        peer::{PeerDialer, Peers},
-        raft::{
-            applied::SharedAppliedState,
-            handle::RaftHandle,
-            identity::{IdentityFile, MemberIdentity, MemberIdentityError},
-            network::MemberClient,
-            outbox::Outbox,
-            proposal_ids::ProposalIds,
-            recovery::Recovery,
-            service,
-            state_machine::StateMachine,
-            store::{LogStore, Medium, OnDisk, Snapshots},
-            types::{RaftMember, RaftMetrics, TypeConfig},
-        },
+    peer::{PeerDialer, Peers},
+    raft::{
+        applied::SharedAppliedState,
+        handle::RaftHandle,
+        identity::{IdentityFile, MemberIdentity, MemberIdentityError},
+        network::MemberClient,
+        outbox::Outbox,
+        proposal_ids::ProposalIds,
+        recovery::Recovery,
+        service,
+        state_machine::StateMachine,
+        store::{LogStore, Medium, OnDisk, Snapshots},
+        types::{RaftMember, RaftMetrics, TypeConfig},
     },
-    model::{BinaryTooOld, ClusterVersion, NodeId},
-    runtime::{Runtime, draw_bits},
 };
 
 /// The most proposals of this node's callers under way at the same time. Beyond that callers get [`GroupError::Busy`].
-pub(crate) const PROPOSALS: usize = 4_096;
+pub const PROPOSALS: usize = 4_096;
 /// The same for proposals that this node handles as the leader, whichever node they come from.
 const LEADER_PROPOSALS: usize = 16_384;
 
@@ -266,7 +264,7 @@ impl Group {
     }
 
     /// Whether the group removed this node.
-    pub(crate) fn is_removed(&self) -> bool {
+    pub fn is_removed(&self) -> bool {
         matches!(self.part(), Participation::Removed)
     }
 

@@ -13,7 +13,7 @@ use openraft::{
 };
 use tokio::runtime::Handle;
 
-use crate::cluster::raft::{group::Raft, types::TypeConfig};
+use crate::raft::{group::Raft, types::TypeConfig};
 
 pub(super) struct RaftHandle(Raft);
 

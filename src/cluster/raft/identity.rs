@@ -15,14 +15,13 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use thiserror::Error;
-
-use crate::{
-    model::NodeId,
+use roster_model::NodeId;
+use roster_runtime::{draw_bits, durable};
+use roster_wire::{
+    peer::{MessageError, decode_node, encode_node},
     proto::raft as proto,
-    runtime::{draw_bits, durable},
-    wire::peer::{MessageError, decode_node, encode_node},
 };
+use thiserror::Error;
 
 const NAME: &str = "identity";
 const RETIRED: &str = "identity-retired";
@@ -147,7 +146,7 @@ impl IdentityFile {
     pub(super) fn store(&self, identity: MemberIdentity) -> Result<(), MemberIdentityError> {
         let written = self.write(identity, Stage::New);
         #[cfg(test)]
-        crate::cluster::raft::blocking::simulated::sync_takes_time();
+        crate::raft::blocking::simulated::sync_takes_time();
         written
     }
 

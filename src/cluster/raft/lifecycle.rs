@@ -10,22 +10,20 @@ use openraft::{Config, ServerState, SnapshotPolicy, async_runtime::WatchReceiver
 use openraft_rt::deterministic_rng::DeterministicRng;
 use openraft_rt_tokio::TokioRuntime;
 use parking_lot::Mutex;
+use roster_engine::node::Input;
+use roster_runtime::{Runtime, release_memory};
 use tokio::runtime::Builder;
 use tokio_util::sync::CancellationToken;
 
-use crate::{
-    cluster::raft::{
-        applied::SharedAppliedState,
-        blocking::off_thread,
-        group::{Group, Participation, Raft, RaftSettings, RunningRaft},
-        handle::RaftHandle,
-        identity::MemberIdentity,
-        network::Network,
-        store::Store,
-        types::RaftMember,
-    },
-    engine::node::Input,
-    runtime::{Runtime, release_memory},
+use crate::raft::{
+    applied::SharedAppliedState,
+    blocking::off_thread,
+    group::{Group, Participation, Raft, RaftSettings, RunningRaft},
+    handle::RaftHandle,
+    identity::MemberIdentity,
+    network::Network,
+    store::Store,
+    types::RaftMember,
 };
 
 /// How long the start of the server waits until the stored data is read.
@@ -82,7 +80,7 @@ impl Group {
     }
 
     /// Returns when the registry shows the stored state, or when there is none.
-    pub(crate) async fn loaded(&self) {
+    pub async fn loaded(&self) {
         let mut part = self.watch_part();
         let is_loaded = |part: &Participation| !matches!(part, Participation::Starting);
         // Only `is_err` is kept: the value itself would lock the part.

@@ -10,22 +10,20 @@ use openraft::{
     ChangeMembers,
     errors::{ClientWriteError, ForwardToLeader, RaftError},
 };
+use roster_model::{BinaryTooOld, limits::OPERATION_TIMEOUT};
+use roster_wire::{
+    peer::MemberState,
+    proto::{raft as proto, raft::change_request::Change},
+};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::{
-    cluster::raft::{
-        GroupError,
-        bootstrap::NodeStatus,
-        group::{Group, RunningRaft},
-        types::{RaftMember, RaftMetrics, TypeConfig},
-    },
-    model::BinaryTooOld,
-    proto::{raft as proto, raft::change_request::Change},
-    wire::peer::MemberState,
+use crate::raft::{
+    GroupError,
+    bootstrap::NodeStatus,
+    group::{Group, RunningRaft},
+    types::{RaftMember, RaftMetrics, TypeConfig},
 };
 
-/// The longest that a caller waits for a change of the members or for a backup.
-pub(crate) const OPERATION_TIMEOUT: Duration = Duration::from_secs(60);
 /// How much longer than the leader another node waits for the leader's answer.
 pub(super) const ANSWER_MARGIN: Duration = Duration::from_secs(1);
 /// How long a majority may take to commit a new membership.
@@ -74,7 +72,7 @@ impl Group {
 
     /// Makes another member the leader if this node leads. To be called before the node stops, so that the group need not wait
     /// for an election.
-    pub(crate) async fn hand_over(&self) {
+    pub async fn hand_over(&self) {
         if self.members_up().is_empty() {
             return;
         }

@@ -3,15 +3,13 @@
 use std::time::Duration;
 
 use metrics::{counter, gauge, histogram};
+use roster_engine::node::Reply;
+use roster_runtime::metrics::names;
 
-use crate::{
-    cluster::raft::{GroupError, Status},
-    engine::node::Reply,
-    runtime::metrics::names,
-};
+use crate::raft::{GroupError, Status};
 
 /// Sets the gauges that describe the state of the group.
-pub(crate) fn publish_metrics(status: &Status) {
+pub fn publish_metrics(status: &Status) {
     for part in ["waiting", "member", "broken", "removed"] {
         gauge!(names::RAFT_PART, "part" => part).set(f64::from(u8::from(status.part == part)));
     }

@@ -14,27 +14,28 @@ use openraft::{
         TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
+use roster_net::grpc::raft_client::RaftClient;
+use roster_wire::{
+    peer::{MessageError, encode_node},
+    proto::{
+        raft as proto,
+        raft::{append_answer, snapshot_piece::Piece, transfer_answer},
+    },
+};
 use tokio::{sync::mpsc, time::timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Status, transport::Channel};
 
 use crate::{
-    cluster::{
-        peer::{MESSAGE_BYTES, PeerDialer},
-        raft::{
-            blocking::off_thread,
-            codec::{decode_log_id, decode_vote, encode_entry, encode_log_id, encode_meta, encode_vote},
-            group::Group,
-            identity::MemberIdentity,
-            store::SnapshotData,
-            types::{LogId, RaftMember, Snapshot, TypeConfig, Vote},
-        },
+    peer::{MESSAGE_BYTES, PeerDialer},
+    raft::{
+        blocking::off_thread,
+        codec::{decode_log_id, decode_vote, encode_entry, encode_log_id, encode_meta, encode_vote},
+        group::Group,
+        identity::MemberIdentity,
+        store::SnapshotData,
+        types::{LogId, RaftMember, Snapshot, TypeConfig, Vote},
     },
-    proto::{
-        raft as proto,
-        raft::{append_answer, raft_client::RaftClient, snapshot_piece::Piece, transfer_answer},
-    },
-    wire::peer::{MessageError, encode_node},
 };
 
 /// A gRPC client of one member.

@@ -9,27 +9,26 @@ use std::{
 };
 
 use compact_str::CompactString;
+use futures_util::future::BoxFuture;
 use openraft::{
     EntryPayload, Membership, StoredMembership,
     storage::{IOFlushed, RaftLogReader, RaftLogStorage, RaftStateMachine},
     type_config::TypeConfigExt,
 };
+use roster_model::{ClusterVersion, NodeId};
+use roster_runtime::{DataDir, DataDirError, draw_bits, durable};
 use thiserror::Error;
 
-use crate::{
-    cluster::raft::{
-        identity::{IdentityFile, MemberIdentity, MemberIdentityError},
-        store::{Store, StoreError, read_snapshot},
-        types::{Entry, LeaderId, LogId, RaftMember, SnapshotMeta, TypeConfig, Vote},
-        version::{VersionFileError, check_version, note_version},
-    },
-    model::{ClusterVersion, NodeId},
-    runtime::{DataDir, DataDirError, draw_bits, durable},
+use crate::raft::{
+    identity::{IdentityFile, MemberIdentity, MemberIdentityError},
+    store::{Store, StoreError, read_snapshot},
+    types::{Entry, LeaderId, LogId, RaftMember, SnapshotMeta, TypeConfig, Vote},
+    version::{VersionFileError, check_version, note_version},
 };
 
 /// Why the command changed nothing.
 #[derive(Debug, Error)]
-pub(crate) enum OfflineError {
+pub enum OfflineError {
     /// The data directory cannot be used. A running node locks its directory.
     #[error(transparent)]
     DataDir(#[from] DataDirError),
@@ -64,26 +63,28 @@ pub(crate) enum OfflineError {
 ///
 /// Works in a directory beside the final one and renames it at the end. If it is interrupted, no node starts on the data
 /// directory until `restore` is run again.
-pub(crate) async fn restore(backup: &Path, data: &Path, address: &str) -> Result<usize, OfflineError> {
-    let directory = DataDir::open(data)?;
-    let dir = directory.raft();
-    if dir.exists() {
-        return Err(OfflineError::NotEmpty(dir));
-    }
-    let beside = durable::beside(&dir);
-    if beside.exists() {
-        std::fs::remove_dir_all(&beside)?;
-    }
-    std::fs::create_dir(&beside)?;
-    durable::sync_parent(&beside)?;
-    let filled = fill(&beside, backup, address).await;
-    if filled.is_err() {
-        // The caller gets the first error. The next restore removes what is left.
-        let _ = std::fs::remove_dir_all(&beside);
-    }
-    let things = filled?;
-    durable::move_to(&beside, &dir)?;
-    Ok(things)
+pub fn restore<'a>(backup: &'a Path, data: &'a Path, address: &'a str) -> BoxFuture<'a, Result<usize, OfflineError>> {
+    Box::pin(async move {
+        let directory = DataDir::open(data)?;
+        let dir = directory.raft();
+        if dir.exists() {
+            return Err(OfflineError::NotEmpty(dir));
+        }
+        let beside = durable::beside(&dir);
+        if beside.exists() {
+            std::fs::remove_dir_all(&beside)?;
+        }
+        std::fs::create_dir(&beside)?;
+        durable::sync_parent(&beside)?;
+        let filled = fill(&beside, backup, address).await;
+        if filled.is_err() {
+            // The caller gets the first error. The next restore removes what is left.
+            let _ = std::fs::remove_dir_all(&beside);
+        }
+        let things = filled?;
+        durable::move_to(&beside, &dir)?;
+        Ok(things)
+    })
 }
 
 /// Creates the store of a group with one member. The store is closed when this returns.
@@ -109,48 +110,50 @@ async fn fill(dir: &Path, backup: &Path, address: &str) -> Result<usize, Offline
 /// Makes a stopped node the only member of a new group, with all data that the node has. A dry run only describes the result.
 ///
 /// If it is interrupted, no node starts on the data directory until `recover` is run again.
-pub(crate) async fn recover(data: &Path, address: &str, dry_run: bool) -> Result<String, OfflineError> {
-    let directory = DataDir::open(data)?;
-    let dir = directory.raft();
-    check_version(&dir, ClusterVersion::NEWEST)?;
-    let file = IdentityFile::new(&dir);
-    let Some(identity) = file.load()? else { return Err(OfflineError::Empty(dir)) };
-    let store = Store::open(&dir.join("store"))?;
-    let mut log = store.log();
-    let end = log.get_log_state().await?.last_log_id;
-    let Some(end) = end else { return Err(OfflineError::Empty(dir)) };
-    let applied = store.shared().current();
-    let members: Vec<String> = applied.meta.last_membership.nodes().map(|(_, one)| one.to_string()).collect();
-    let summary = format!(
-        "member {} of the group of {}: its log ends with entry {} of term {}; it has applied entry {} and has {} things",
-        identity.id,
-        members.join(", "),
-        end.index,
-        end.leader_id.term,
-        applied.meta.last_log_id.map_or(0, |last| last.index),
-        applied.state.count(),
-    );
-    if dry_run {
-        return Ok(format!(
-            "{summary}\nrecover would make this node the only member of a new group. Changes that only other nodes have would be \
+pub fn recover<'a>(data: &'a Path, address: &'a str, dry_run: bool) -> BoxFuture<'a, Result<String, OfflineError>> {
+    Box::pin(async move {
+        let directory = DataDir::open(data)?;
+        let dir = directory.raft();
+        check_version(&dir, ClusterVersion::NEWEST)?;
+        let file = IdentityFile::new(&dir);
+        let Some(identity) = file.load()? else { return Err(OfflineError::Empty(dir)) };
+        let store = Store::open(&dir.join("store"))?;
+        let mut log = store.log();
+        let end = log.get_log_state().await?.last_log_id;
+        let Some(end) = end else { return Err(OfflineError::Empty(dir)) };
+        let applied = store.shared().current();
+        let members: Vec<String> = applied.meta.last_membership.nodes().map(|(_, one)| one.to_string()).collect();
+        let summary = format!(
+            "member {} of the group of {}: its log ends with entry {} of term {}; it has applied entry {} and has {} things",
+            identity.id,
+            members.join(", "),
+            end.index,
+            end.leader_id.term,
+            applied.meta.last_log_id.map_or(0, |last| last.index),
+            applied.state.count(),
+        );
+        if dry_run {
+            return Ok(format!(
+                "{summary}\nrecover would make this node the only member of a new group. Changes that only other nodes have would be \
              lost, and those nodes would have to be emptied before they join. Nothing was changed"
-        ));
-    }
-    let vote = log.read_vote().await?.map_or(0, |vote| vote.leader_id.term);
-    let leader = LeaderId { term: vote.max(end.leader_id.term) + 1, node_id: identity.id };
-    let members = alone(identity.id, address, file.disk_id()?)?;
-    // From here on the log has the new members but the old group id. The node must not start like that: it would go on alone in
-    // the old group, beside the other members.
-    file.begin_recovery(identity)?;
-    log.save_vote(&Vote::new(leader.term, identity.id)).await?;
-    let entry = Entry { log_id: LogId::new(leader, end.index + 1), payload: EntryPayload::Membership(members) };
-    let (flushed, durable) = TypeConfig::oneshot();
-    log.append([entry], IOFlushed::signal(flushed)).await?;
-    durable.await.map_err(std::io::Error::other)??;
-    file.store(MemberIdentity { group: draw_bits()?, ..identity })?;
-    Ok(format!(
-        "{summary}\nthis node is the only member of a new group now: start it, empty the others, and let them join"
-    ))
+            ));
+        }
+        let vote = log.read_vote().await?.map_or(0, |vote| vote.leader_id.term);
+        let leader = LeaderId { term: vote.max(end.leader_id.term) + 1, node_id: identity.id };
+        let members = alone(identity.id, address, file.disk_id()?)?;
+        // From here on the log has the new members but the old group id. The node must not start like that: it would go on alone in
+        // the old group, beside the other members.
+        file.begin_recovery(identity)?;
+        log.save_vote(&Vote::new(leader.term, identity.id)).await?;
+        let entry = Entry { log_id: LogId::new(leader, end.index + 1), payload: EntryPayload::Membership(members) };
+        let (flushed, durable) = TypeConfig::oneshot();
+        log.append([entry], IOFlushed::signal(flushed)).await?;
+        durable.await.map_err(std::io::Error::other)??;
+        file.store(MemberIdentity { group: draw_bits()?, ..identity })?;
+        Ok(format!(
+            "{summary}\nthis node is the only member of a new group now: start it, empty the others, and let them join"
+        ))
+    })
 }
 
 fn alone(id: u64, address: &str, node: NodeId) -> Result<Membership<u64, RaftMember>, OfflineError> {

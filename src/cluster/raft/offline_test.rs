@@ -11,16 +11,14 @@ use std::{
 };
 
 use openraft::storage::RaftLogStorage;
+use roster_engine::state_machine::State;
+use roster_model::{ClusterVersion, Proposal, ProposalId};
 
 use super::{
     identity::{IdentityFile, MemberIdentityError},
     offline::{OfflineError, recover, restore},
     store::Store,
     types::SnapshotMeta,
-};
-use crate::{
-    engine::state_machine::State,
-    model::{ClusterVersion, Proposal, ProposalId},
 };
 
 const ADDRESS: &str = "127.0.0.1:8848";

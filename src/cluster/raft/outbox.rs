@@ -12,6 +12,11 @@ use std::{collections::VecDeque, sync::Arc, time::Duration};
 use bytes::Bytes;
 use openraft::errors::ClientWriteError;
 use parking_lot::Mutex;
+use roster_net::is_refused;
+use roster_wire::{
+    proto::{raft as proto, raft::propose_result::Result as ProposeResult},
+    raft::{decode, decode_command, encode},
+};
 use tokio::{
     sync::oneshot,
     time::{Instant, sleep_until, timeout, timeout_at},
@@ -19,17 +24,10 @@ use tokio::{
 use tokio_stream::StreamExt;
 use tonic::{Code, Request};
 
-use crate::{
-    cluster::{
-        peer::is_refused,
-        raft::{
-            group::{Group, RunningRaft},
-            propose::Attempt,
-            types::{RaftCommand, RaftMember},
-        },
-    },
-    proto::{raft as proto, raft::propose_result::Result as ProposeResult},
-    wire::raft::{decode, decode_command, encode},
+use crate::raft::{
+    group::{Group, RunningRaft},
+    propose::Attempt,
+    types::{RaftCommand, RaftMember},
 };
 
 /// Requests to the leader under way at the same time.
@@ -281,10 +279,10 @@ impl Group {
         }
         let Ok(_counted) = self.leader_proposals.try_acquire_many(count as u32) else { return Err(Attempt::Busy) };
         #[cfg(feature = "failpoints")]
-        if crate::engine::failpoints::Bug::AcknowledgeBeforeCommit.is_planted() {
+        if roster_engine::failpoints::Bug::AcknowledgeBeforeCommit.is_planted() {
             let commands = commands.into_iter().map(RaftCommand);
             let _ = running.raft.call(|raft| async move { raft.client_write_many(commands).await.map(drop) }).await;
-            return Ok(vec![Attempt::Committed(crate::model::Outcome::Done, 0); count]);
+            return Ok(vec![Attempt::Committed(roster_model::Outcome::Done, 0); count]);
         }
         // The results so far also count after a timeout.
         let attempts = Arc::new(Mutex::new(Vec::with_capacity(count)));
@@ -350,8 +348,9 @@ fn decode_answer(answer: proto::ProposeAnswer, count: usize) -> Result<Vec<Attem
 
 #[cfg(test)]
 mod tests {
+    use roster_model::Outcome;
+
     use super::*;
-    use crate::model::Outcome;
 
     fn proposal(number: u64, length: usize) -> (QueuedProposal, oneshot::Receiver<Attempt>) {
         let (result, answer) = oneshot::channel();

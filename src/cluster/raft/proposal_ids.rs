@@ -7,8 +7,7 @@
 use std::collections::BTreeSet;
 
 use parking_lot::Mutex;
-
-use crate::model::ProposalId;
+use roster_model::ProposalId;
 
 /// The ids of one run of this process.
 pub(super) struct ProposalIds {

@@ -13,27 +13,26 @@ use openraft::{
     ReadPolicy,
     errors::{LinearizableReadError, RaftError},
 };
-use tokio::time::{Instant, sleep, timeout, timeout_at};
-
-use crate::{
-    cluster::raft::{
-        Consensus, GroupError, MemberChange, Status,
-        blocking::off_thread,
-        group::{Group, RunningRaft},
-        membership::OPERATION_TIMEOUT,
-        metrics,
-        types::RaftMember,
-    },
-    engine::{
-        node::{Input, Reply},
-        state_machine::State,
-    },
-    model::{CommittedKey, ExpiredValue, MetadataOperation, Outcome, Proposal},
+use roster_engine::{
+    node::{Input, Reply},
+    state_machine::State,
+};
+use roster_model::{CommittedKey, ExpiredValue, MetadataOperation, Outcome, Proposal, limits::OPERATION_TIMEOUT};
+use roster_wire::{
     proto::{
         raft as proto,
         raft::{change_request::Change, read_index_answer},
     },
-    wire::raft::encode_command,
+    raft::encode_command,
+};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use crate::raft::{
+    Consensus, GroupError, MemberChange, Status,
+    blocking::off_thread,
+    group::{Group, RunningRaft},
+    metrics,
+    types::RaftMember,
 };
 
 /// Pause before the first retry. It doubles up to the longest. An election takes about a second.

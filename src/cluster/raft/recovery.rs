@@ -6,15 +6,13 @@
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use roster_engine::node::Input;
 use tokio::{
     sync::watch,
     time::{Instant, timeout},
 };
 
-use crate::{
-    cluster::raft::{group::Group, lifecycle::feed_node},
-    engine::node::Input,
-};
+use crate::raft::{group::Group, lifecycle::feed_node};
 
 /// How often the leader is asked until this node has caught up.
 const PAUSE: Duration = Duration::from_millis(100);

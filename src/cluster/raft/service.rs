@@ -8,35 +8,30 @@ use std::{sync::Arc, time::Duration};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest, VoteRequest,
 };
+use roster_model::{NodeId, limits::OPERATION_TIMEOUT};
+use roster_net::grpc::raft_server::{Raft, RaftServer};
+use roster_wire::{
+    peer::{MessageError, decode_node, encode_node},
+    proto::{
+        raft as proto,
+        raft::{append_answer, read_index_answer, snapshot_piece::Piece, transfer_answer},
+    },
+};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::{
-    cluster::{
-        peer::MESSAGE_BYTES,
-        raft::{
-            blocking::off_thread,
-            codec::{decode_entry, decode_log_id, decode_meta, decode_vote, encode_log_id, encode_vote},
-            group::{Group, Participation, RunningRaft, STARTING},
-            identity::MemberIdentity,
-            membership::{MemberChangeError, OPERATION_TIMEOUT},
-            outbox::encode_answer,
-            propose::Attempt,
-            types::{Snapshot, TypeConfig},
-        },
+    peer::{MESSAGE_BYTES, invalid_message},
+    raft::{
+        blocking::off_thread,
+        codec::{decode_entry, decode_log_id, decode_meta, decode_vote, encode_log_id, encode_vote},
+        group::{Group, Participation, RunningRaft, STARTING},
+        identity::MemberIdentity,
+        membership::MemberChangeError,
+        outbox::encode_answer,
+        propose::Attempt,
+        types::{Snapshot, TypeConfig},
     },
-    model::NodeId,
-    proto::{
-        raft as proto,
-        raft::{
-            append_answer,
-            raft_server::{Raft, RaftServer},
-            read_index_answer,
-            snapshot_piece::Piece,
-            transfer_answer,
-        },
-    },
-    wire::peer::{MessageError, decode_node, encode_node},
 };
 
 /// The service, for the cluster port.
@@ -51,7 +46,7 @@ pub(super) struct RaftService(Arc<Group>);
 impl RaftService {
     /// The running raft, if `target` is this member.
     fn raft_of(&self, target: Option<proto::Identity>) -> Result<Arc<RunningRaft>, Status> {
-        let target = MemberIdentity::decode(target)?;
+        let target = MemberIdentity::decode(target).map_err(invalid_message)?;
         let running = self.0.running().map_err(Status::failed_precondition)?;
         if running.identity != target {
             return Err(Status::failed_precondition("this node is another member, or belongs to another group"));
@@ -94,8 +89,8 @@ impl Raft for RaftService {
 
     async fn assign(&self, request: Request<proto::AssignRequest>) -> Result<Response<proto::AssignAnswer>, Status> {
         let request = request.into_inner();
-        let identity = MemberIdentity::decode(request.identity)?;
-        let node: NodeId = decode_node(request.node.ok_or(MessageError::Missing("a node"))?);
+        let identity = MemberIdentity::decode(request.identity).map_err(invalid_message)?;
+        let node: NodeId = decode_node(request.node.ok_or(MessageError::Missing("a node")).map_err(invalid_message)?);
         let refused = self.0.accept_identity(node, identity).await.err().unwrap_or_default();
         Ok(Response::new(proto::AssignAnswer { refused }))
     }
@@ -105,9 +100,14 @@ impl Raft for RaftService {
         let request = request.into_inner();
         let running = self.raft_of(request.target)?;
         let rpc = AppendEntriesRequest::<TypeConfig> {
-            vote: decode_vote(request.vote)?,
+            vote: decode_vote(request.vote).map_err(invalid_message)?,
             prev_log_id: request.previous.map(decode_log_id),
-            entries: request.entries.into_iter().map(decode_entry).collect::<Result<_, _>>()?,
+            entries: request
+                .entries
+                .into_iter()
+                .map(decode_entry)
+                .collect::<Result<_, _>>()
+                .map_err(invalid_message)?,
             leader_commit: request.committed.map(decode_log_id),
         };
         let result = running.raft.call(|raft| async move { raft.append_entries(rpc).await }).await.map_err(internal)?;
@@ -128,7 +128,7 @@ impl Raft for RaftService {
     async fn vote(&self, request: Request<proto::VoteRequest>) -> Result<Response<proto::VoteAnswer>, Status> {
         let request = request.into_inner();
         let running = self.raft_of(request.target)?;
-        let vote = decode_vote(request.vote)?;
+        let vote = decode_vote(request.vote).map_err(invalid_message)?;
         let mut rpc = VoteRequest::<TypeConfig>::new(vote, request.last.map(decode_log_id));
         rpc.leadership_transfer = request.transfer;
         let answer = match request.pre {
@@ -149,16 +149,16 @@ impl Raft for RaftService {
     ) -> Result<Response<proto::SnapshotAnswer>, Status> {
         let mut pieces = request.into_inner();
         let Some(Piece::Head(head)) = pieces.message().await?.and_then(|piece| piece.piece) else {
-            return Err(MessageError::Missing("the head of a snapshot").into());
+            return Err(invalid_message(MessageError::Missing("the head of a snapshot")));
         };
         let running = self.raft_of(head.target)?;
-        let vote = decode_vote(head.vote)?;
-        let meta = decode_meta(head.meta)?;
+        let vote = decode_vote(head.vote).map_err(invalid_message)?;
+        let meta = decode_meta(head.meta).map_err(invalid_message)?;
         let snapshots = running.snapshots.clone();
         let mut receiving = off_thread(move || snapshots.receive()).await.map_err(internal)?.map_err(internal)?;
         while let Some(piece) = pieces.message().await? {
             let Some(Piece::Bytes(bytes)) = piece.piece else {
-                return Err(MessageError::Missing("the bytes of a snapshot").into());
+                return Err(invalid_message(MessageError::Missing("the bytes of a snapshot")));
             };
             let written = off_thread(move || receiving.write(&bytes).map(|()| receiving)).await;
             receiving = written.map_err(internal)?.map_err(internal)?;
@@ -179,7 +179,7 @@ impl Raft for RaftService {
         use transfer_answer::Refusal;
         let request = request.into_inner();
         let running = self.raft_of(request.target)?;
-        let from = decode_vote(request.from)?;
+        let from = decode_vote(request.from).map_err(invalid_message)?;
         let rpc = TransferLeaderRequest::new(from, request.to, request.last.map(decode_log_id));
         let refusal = match running
             .raft
@@ -221,7 +221,7 @@ impl Raft for RaftService {
     async fn change(&self, request: Request<proto::ChangeRequest>) -> Result<Response<proto::ChangeAnswer>, Status> {
         use proto::change_answer::Result as Answer;
         let proto::ChangeRequest { change, patience } = request.into_inner();
-        let change = change.ok_or(MessageError::Missing("a change"))?;
+        let change = change.ok_or(MessageError::Missing("a change")).map_err(invalid_message)?;
         let deadline = Instant::now() + OPERATION_TIMEOUT.min(Duration::from_millis(patience));
         let result = match self.0.change_here(change, deadline).await {
             Ok(id) => Answer::Done(id),

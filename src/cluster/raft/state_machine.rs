@@ -9,21 +9,19 @@
 
 use std::{future::poll_fn, io, pin::Pin, sync::Arc, task::Poll};
 
-use futures_core::Stream;
+use futures_util::Stream;
 use openraft::{
     OptionalSend, RaftSnapshotBuilder,
     storage::{EntryResponder, RaftStateMachine},
     type_config::alias::SnapshotOf,
 };
+use roster_model::CommittedChange;
 
-use crate::{
-    cluster::raft::{
-        applied::{AppliedState, DecodedEntry, SharedAppliedState},
-        blocking::off_thread,
-        store::{AppliedStore, LogStore, SnapshotData, Snapshots, StoreError},
-        types::{LogId, SnapshotMeta, StoredMembership, TypeConfig},
-    },
-    model::CommittedChange,
+use crate::raft::{
+    applied::{AppliedState, DecodedEntry, SharedAppliedState},
+    blocking::off_thread,
+    store::{AppliedStore, LogStore, SnapshotData, Snapshots, StoreError},
+    types::{LogId, SnapshotMeta, StoredMembership, TypeConfig},
 };
 
 /// The most entries that are applied at once. 512 take a few milliseconds.

@@ -1,11 +1,9 @@
 //! The state of the raft group as this node sees it, for operators and metrics.
 
 use openraft::{Instant, ServerState};
+use roster_model::{ClusterVersion, Millis, NodeId};
 
-use crate::{
-    cluster::raft::group::{Group, Participation, RaftSettings, RunningRaft, STARTING},
-    model::{ClusterVersion, Millis, NodeId},
-};
+use crate::raft::group::{Group, Participation, RaftSettings, RunningRaft, STARTING};
 
 /// How this node takes part in the group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -78,7 +76,7 @@ const FOLLOWED_MILLIS: Millis = 3_000;
 
 impl MemberStatus {
     /// Whether the group has a leader. [`leader`](Self::leader) alone does not tell: that one may be dead.
-    pub(crate) fn is_led(&self) -> bool {
+    pub fn is_led(&self) -> bool {
         let ago = if self.role == "leader" { self.quorum_ago } else { self.leader_ago };
         self.leader.is_some() && ago.is_some_and(|ago| ago <= FOLLOWED_MILLIS)
     }
@@ -86,7 +84,7 @@ impl MemberStatus {
 
 impl Group {
     /// The state of the group as this node sees it.
-    pub fn status(&self) -> Status {
+    pub(crate) fn status(&self) -> Status {
         match self.part() {
             Participation::Running(running) => {
                 Status { part: "member", why: String::new(), member: Some(running.status(&self.settings)) }

@@ -6,8 +6,7 @@ use bytes::Bytes;
 use compact_str::CompactString;
 use openraft_rt::deterministic_rng::DeterministicRng;
 use openraft_rt_tokio::TokioRuntime;
-
-use crate::model::{NodeId, Outcome};
+use roster_model::{NodeId, Outcome};
 
 openraft::declare_raft_types!(
     /// The async runtime draws random numbers from a seed, so that the simulation can repeat a run. All tasks of raft must be
@@ -70,7 +69,7 @@ pub(crate) type RaftMembership = openraft::Membership<u64, RaftMember>;
 /// The members, with the id of the log entry that set them.
 pub type StoredMembership = openraft::type_config::alias::StoredMembershipOf<TypeConfig>;
 /// A snapshot: its metadata and its file.
-pub type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, crate::cluster::raft::store::SnapshotData>;
+pub type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, crate::raft::store::SnapshotData>;
 /// The state that openraft reports.
 pub(crate) type RaftMetrics = openraft::RaftMetrics<TypeConfig>;
 /// The last log entry that a snapshot contains, and the members at that point.

@@ -13,16 +13,14 @@ use std::{
 
 use compact_str::CompactString;
 use openraft::ServerState;
+use roster_model::{BinaryTooOld, ClusterVersion, Proposal};
+use roster_runtime::durable;
 use thiserror::Error;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::{
-    cluster::raft::{
-        blocking::off_thread,
-        group::{Group, RunningRaft},
-    },
-    model::{BinaryTooOld, ClusterVersion, Proposal},
-    runtime::durable,
+use crate::raft::{
+    blocking::off_thread,
+    group::{Group, RunningRaft},
 };
 
 const NAME: &str = "version";
@@ -42,7 +40,7 @@ pub enum VersionFileError {
 }
 
 /// Fails if a binary that understands `newest` must not use the data of the group in `dir`. Changes nothing.
-pub(crate) fn check_version(dir: &Path, newest: ClusterVersion) -> Result<(), VersionFileError> {
+pub fn check_version(dir: &Path, newest: ClusterVersion) -> Result<(), VersionFileError> {
     BinaryTooOld::check(load(dir)?, newest).map_err(|error| VersionFileError::TooOld(dir.to_owned(), error))
 }
 
@@ -65,7 +63,7 @@ pub(super) fn note_version(dir: &Path, version: ClusterVersion) -> Result<(), Ve
 
 impl Group {
     /// Returns when the cluster turns out to be too new for this binary. The node must stop then: its data would only get older.
-    pub(crate) async fn binary_too_old(&self) -> BinaryTooOld {
+    pub async fn binary_too_old(&self) -> BinaryTooOld {
         *self.too_old.wait().await
     }
 

@@ -4,7 +4,6 @@ mod operation;
 mod rules;
 mod target;
 
-pub use operation::OperationId;
-pub(crate) use operation::{Need, Scope};
+pub use operation::{Need, OperationId, Scope};
 pub use rules::{AccessRules, Session, Visibility};
 pub use target::{AccessTarget, Protected, ResourcePath};

@@ -4,7 +4,7 @@
 
 /// The services or configs that a request is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Scope {
+pub enum Scope {
     /// One service.
     Service,
     /// All services of a group.
@@ -21,7 +21,7 @@ pub(crate) enum Scope {
 
 /// Who may perform an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Need {
+pub enum Need {
     /// Everybody, without a login.
     Nothing,
     /// Every user.
@@ -38,7 +38,7 @@ pub(crate) enum Need {
 
 impl Need {
     /// The need in a few words, for documentation.
-    pub(crate) const fn text(self) -> &'static str {
+    pub const fn text(self) -> &'static str {
         match self {
             Self::Nothing => "nothing",
             Self::Login => "login",
@@ -93,29 +93,29 @@ macro_rules! operations {
             pub(crate) const ALL: &[Self] = &[$(Self::$id),*];
 
             /// Unique name, a verb and a noun.
-            pub(crate) const fn name(self) -> &'static str {
+            pub const fn name(self) -> &'static str {
                 match self { $(Self::$id => $name,)* }
             }
 
             /// What it does, in a sentence.
-            pub(crate) const fn summary(self) -> &'static str {
+            pub const fn summary(self) -> &'static str {
                 match self { $(Self::$id => concat!($($summary),+).trim_ascii_start(),)* }
             }
 
             /// Who may perform it.
-            pub(crate) const fn need(self) -> Need {
+            pub const fn need(self) -> Need {
                 use Need::{Admin, Login, Nothing, OwnAccount, Read, Write};
                 use Scope::{Config, Configs, Everything, Group, Namespace, Service};
                 match self { $(Self::$id => $need,)* }
             }
 
             /// Whether the audit trail has it: changes by people and tools, but not what clients do all the time.
-            pub(crate) const fn is_audited(self) -> bool {
+            pub const fn is_audited(self) -> bool {
                 match self { $(Self::$id => is_given!($($audited)?),)* }
             }
 
             /// The operation whose answer shows what this one changes, with the same parameters.
-            pub(crate) const fn shown_by(self) -> Option<Self> {
+            pub const fn shown_by(self) -> Option<Self> {
                 match self { $(Self::$id => given_id!($($($shown_by)?)?),)* }
             }
         }

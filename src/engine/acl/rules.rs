@@ -4,16 +4,14 @@ use std::sync::Arc;
 
 use compact_str::CompactString;
 use imbl::{OrdMap, OrdSet};
+use roster_model::{
+    ADMIN_ROLE, Action, CommittedChange, CommittedKey, CommittedValue, Fingerprint, Permission, ResourceKind,
+    RoleMember, TokenId, TokenKeys, User,
+};
+use roster_wire::raft::encode;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::{
-    engine::acl::{AccessTarget, Need, OperationId, Protected, ResourcePath},
-    model::{
-        ADMIN_ROLE, Action, CommittedChange, CommittedKey, CommittedValue, Fingerprint, Permission, ResourceKind,
-        RoleMember, TokenId, TokenKeys, User,
-    },
-    wire::raft::encode,
-};
+use crate::acl::{AccessTarget, Need, OperationId, Protected, ResourcePath};
 
 /// Which services somebody may see.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,7 +56,7 @@ pub struct AccessRules {
 
 impl AccessRules {
     /// Applies a change. Returns false if it is about something else.
-    pub fn change(&mut self, change: &CommittedChange) -> bool {
+    pub(crate) fn change(&mut self, change: &CommittedChange) -> bool {
         match change {
             CommittedChange::Put(CommittedValue::User(user)) => {
                 self.users.insert(user.name.clone(), Arc::new(user.clone()));
@@ -97,7 +95,7 @@ impl AccessRules {
     }
 
     /// Whether a session goes on. It ends with its user, its password, its key, or a logout.
-    pub(crate) fn is_valid(&self, session: &Session) -> bool {
+    pub fn is_valid(&self, session: &Session) -> bool {
         let Some(user) = self.users.get(&session.user) else { return false };
         let has_password = match session.password {
             Some(password) => password == Session::fingerprint(&user.password),
@@ -140,7 +138,7 @@ impl AccessRules {
     }
 
     /// Whether a user has the same permissions in both.
-    pub(crate) fn has_same(&self, other: &Self, user: &str) -> bool {
+    pub fn has_same(&self, other: &Self, user: &str) -> bool {
         let roles = (self.roles.get(user), other.roles.get(user));
         let is_same = |role| self.permissions.get(role) == other.permissions.get(role);
         roles.0 == roles.1 && roles.0.into_iter().flatten().all(is_same)
@@ -159,7 +157,7 @@ impl AccessRules {
     }
 
     /// Whether the user may do everything.
-    pub(crate) fn is_admin(&self, user: &str) -> bool {
+    pub fn is_admin(&self, user: &str) -> bool {
         self.roles.get(user).is_some_and(|roles| roles.contains(ADMIN_ROLE))
     }
 
@@ -169,7 +167,7 @@ impl AccessRules {
     }
 
     /// Whether a user may do something.
-    pub(crate) fn allows(&self, user: &str, operation: OperationId, target: &AccessTarget) -> bool {
+    pub fn allows(&self, user: &str, operation: OperationId, target: &AccessTarget) -> bool {
         let permits = |action| match target {
             AccessTarget::Services(place) => self.permits(user, action, ResourceKind::Services, place),
             AccessTarget::Configs(place) => self.permits(user, action, ResourceKind::Configs, place),
@@ -197,7 +195,7 @@ impl AccessRules {
     }
 
     /// The permissions of all roles of a user.
-    pub(crate) fn permissions_of(&self, user: &str) -> impl Iterator<Item = &Permission> {
+    pub fn permissions_of(&self, user: &str) -> impl Iterator<Item = &Permission> {
         self.roles.get(user).into_iter().flatten().filter_map(|role| self.permissions.get(role)).flatten()
     }
 }

@@ -3,14 +3,10 @@
 use std::fmt;
 
 use compact_str::CompactString;
-
-use crate::{
-    model::{
-        AccessOperation, ConfigKey, MetadataOperation, PersistentOperation, Proposal, ResourceKind, ServiceKey,
-        WatchedName,
-    },
-    wire::{ConfigRequest, Request},
+use roster_model::{
+    AccessOperation, ConfigKey, MetadataOperation, PersistentOperation, Proposal, ResourceKind, ServiceKey, WatchedName,
 };
+use roster_wire::{ConfigRequest, Request};
 
 /// A value that only those with a permission may read or execute.
 pub trait Protected {
@@ -31,7 +27,7 @@ pub struct ResourcePath {
 
 impl ResourcePath {
     /// All namespaces.
-    pub(crate) fn everything() -> Self {
+    pub fn everything() -> Self {
         Self { namespace: "*".into(), group: "*".into(), name: "*".into() }
     }
 

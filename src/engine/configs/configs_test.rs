@@ -1,7 +1,8 @@
 //! What readers see of configs, and which texts are too long.
 
+use roster_model::{ChangedBy, ConfigAttributes};
+
 use super::*;
-use crate::model::{ChangedBy, ConfigAttributes};
 
 fn config(namespace: &str, id: &str, content: &str) -> Config {
     let key = ConfigKey::new(namespace, "", id).expect("legal");

@@ -1,6 +1,6 @@
 //! The configs that Raft committed, for readers (Nacos `ConfigInfoPersistService`).
 //!
-//! Only [`ConfigContent::text`](crate::model::ConfigContent::text) takes longer for a long content.
+//! Only [`ConfigContent::text`](roster_model::ConfigContent::text) takes longer for a long content.
 
 #[cfg(test)]
 mod configs_test;
@@ -9,8 +9,7 @@ use std::{cmp::Reverse, mem::size_of, sync::Arc};
 
 use compact_str::CompactString;
 use imbl::OrdMap;
-
-use crate::model::{
+use roster_model::{
     Audience, CommittedChange, CommittedKey, CommittedValue, Config, ConfigError, ConfigKey, FormerConfig, Recipient,
     VersionEnd,
 };
@@ -104,12 +103,12 @@ impl Configs {
     }
 
     /// How many configs a namespace has.
-    pub(crate) fn count(&self, namespace: &str) -> usize {
+    pub fn count(&self, namespace: &str) -> usize {
         self.counts.get(namespace).copied().unwrap_or_default()
     }
 
     /// The namespaces with configs, whether or not somebody created them.
-    pub(crate) fn namespaces(&self) -> impl Iterator<Item = &CompactString> {
+    pub fn namespaces(&self) -> impl Iterator<Item = &CompactString> {
         self.counts.keys()
     }
 
@@ -119,13 +118,13 @@ impl Configs {
     }
 
     /// A config, or its gray release with the name `gray`.
-    pub(crate) fn get(&self, key: &ConfigKey, gray: &str) -> Option<&Config> {
+    pub fn get(&self, key: &ConfigKey, gray: &str) -> Option<&Config> {
         let found = if gray.is_empty() { self.current.get(key) } else { self.gray.get(&(key.clone(), gray.into())) };
         found.map(Arc::as_ref)
     }
 
     /// The config with this serial number.
-    pub(crate) fn with_serial(&self, serial: u64) -> Option<&Config> {
+    pub fn with_serial(&self, serial: u64) -> Option<&Config> {
         self.by_serial.get(&serial).map(Arc::as_ref)
     }
 
@@ -142,13 +141,13 @@ impl Configs {
     }
 
     /// The MD5 of what a client gets of a config. Empty if it gets nothing.
-    pub(crate) fn served_md5(&self, key: &ConfigKey, client: &Recipient) -> &str {
+    pub fn served_md5(&self, key: &ConfigKey, client: &Recipient) -> &str {
         self.served(key, client).map_or("", |config| &config.md5)
     }
 
     /// The answer to a query, with the format of the config also for a gray release. A client that asks for a `tag` gets
     /// nothing if there is no gray release for it.
-    pub(crate) fn query(&self, key: &ConfigKey, client: &Recipient, tag: &str) -> Option<Config> {
+    pub fn query(&self, key: &ConfigKey, client: &Recipient, tag: &str) -> Option<Config> {
         let mut config = match tag {
             "" => self.served(key, client),
             tag => self
@@ -161,18 +160,18 @@ impl Configs {
     }
 
     /// All configs, in the order of their names.
-    pub(crate) fn keys(&self) -> impl Iterator<Item = &ConfigKey> {
+    pub fn keys(&self) -> impl Iterator<Item = &ConfigKey> {
         self.current.keys()
     }
 
     /// The configs of a namespace, in the order of their names.
-    pub(crate) fn of_namespace<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = &'a Config> {
+    pub fn of_namespace<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = &'a Config> {
         let all = self.current.range(ConfigKey::first(namespace)..).map(|(_, config)| &**config);
         all.take_while(move |config| config.key.namespace == namespace)
     }
 
     /// All versions of a config and of its gray releases, the newest first, each with its end. A removed config has them, too.
-    pub(crate) fn versions(&self, key: &ConfigKey) -> Vec<(&Config, Option<&VersionEnd>)> {
+    pub fn versions(&self, key: &ConfigKey) -> Vec<(&Config, Option<&VersionEnd>)> {
         let current = self.get(key, "").into_iter().chain(self.gray_releases(key)).map(|config| (config, None));
         let former = self.former.range((key.clone(), 0)..=(key.clone(), u64::MAX));
         let mut all: Vec<_> = current.chain(former.map(|(_, former)| (&former.config, Some(&former.end)))).collect();
@@ -181,7 +180,7 @@ impl Configs {
     }
 
     /// Refuses new versions that are invalid or too long, or for which there is no room.
-    pub(crate) fn check<'a>(&self, new: impl IntoIterator<Item = &'a Config>) -> Result<(), ConfigError> {
+    pub fn check<'a>(&self, new: impl IntoIterator<Item = &'a Config>) -> Result<(), ConfigError> {
         let mut bytes = self.bytes;
         for config in new {
             config.check()?;

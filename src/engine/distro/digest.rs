@@ -2,10 +2,8 @@
 //!
 //! Nodes of all versions must compute the same hashes, see the test vectors.
 
-use crate::{
-    model::{Fingerprint, PublicationId, PublicationState, Published},
-    wire::peer::{Bucket, DIGEST_BUCKETS},
-};
+use roster_model::{Fingerprint, PublicationId, PublicationState, Published};
+use roster_wire::peer::{Bucket, DIGEST_BUCKETS};
 
 /// The hash of an id. Its low byte is the bucket.
 pub(super) fn hash_id(id: &PublicationId) -> u64 {
@@ -72,10 +70,11 @@ impl DigestTable {
 mod tests {
     use std::sync::Arc;
 
-    use super::*;
-    use crate::model::{
+    use roster_model::{
         Attributes, ClientId, HybridTime, Incarnation, Instance, NodeId, Publication, ServiceKey, SteadyTime, Version,
     };
+
+    use super::*;
 
     fn state() -> PublicationState {
         let labels = [("zone".into(), "a".into())];

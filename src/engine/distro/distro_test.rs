@@ -1,13 +1,14 @@
 //! Tasks, versions, tombstones and comparisons one by one.
 
+use roster_model::{
+    Attributes, ClientId, HybridTime, Instance, Millis, NodeId, Now, Publication, Published, ServiceKey,
+};
+use roster_wire::peer::{Bucket, BucketContents, MemberState, Message, Phase};
+
 use super::*;
 use crate::{
-    engine::{
-        membership::{Member, MemberSettings, Transition},
-        registry::RegistryLimits,
-    },
-    model::{Attributes, ClientId, HybridTime, Instance, Millis, NodeId, Now, Publication, Published, ServiceKey},
-    wire::peer::{Bucket, BucketContents, MemberState, Message, Phase},
+    membership::{Member, MemberSettings, Transition},
+    registry::RegistryLimits,
 };
 
 const WINDOW: Millis = MemberSettings::DEFAULT.sync_window;

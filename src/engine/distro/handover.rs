@@ -12,13 +12,12 @@ use std::{
     iter,
 };
 
+use roster_model::{Cause, ClientId, Incarnation, Instance, PublicationId, SteadyTime, Tick, limits};
+
 use crate::{
-    engine::{
-        distro::{Distro, Tombstone, ownership::Lease, record::RecordNo},
-        membership::Members,
-        registry::{Publisher, Registry, ServiceNo},
-    },
-    model::{Cause, ClientId, Incarnation, Instance, PublicationId, SteadyTime, Tick, limits},
+    distro::{Distro, Tombstone, ownership::Lease, record::RecordNo},
+    membership::Members,
+    registry::{Publisher, Registry, ServiceNo},
 };
 
 /// A client whose publications this node gives up.

@@ -5,7 +5,7 @@ use std::hash::BuildHasher as _;
 use foldhash::quality::FixedState;
 use hashbrown::HashTable;
 
-use crate::engine::distro::record::{Location, RecordNo};
+use crate::distro::record::{Location, RecordNo};
 
 /// Parts of a [`HashIndex`]. One that grows reads and moves all its records, so there are many small ones.
 const PARTS: usize = 256;

@@ -4,15 +4,14 @@
 
 use std::collections::BTreeSet;
 
+use roster_model::{Incarnation, Millis, PublicationState, Tick, limits};
+use roster_wire::peer::{JournalEntry, JournalTime};
+
 use crate::{
-    engine::{
-        distro::{Distro, record::RecordNo},
-        membership::{Cluster, Members},
-        registry::Registry,
-        task::DelayedTasks,
-    },
-    model::{Incarnation, Millis, PublicationState, Tick, limits},
-    wire::peer::{JournalEntry, JournalTime},
+    distro::{Distro, record::RecordNo},
+    membership::{Cluster, Members},
+    registry::Registry,
+    task::DelayedTasks,
 };
 
 /// A batch of changes to the journal.

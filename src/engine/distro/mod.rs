@@ -2,12 +2,13 @@
 //!
 //! A publication is what one client publishes for one service. It has a version, and an owner, which is the only node that
 //! changes it. Each is replicated on its own. This module has a `record` of each publication. The instances stay in the registry
-//! and are read when they are sent. What each member lacks is in its `membership::Progress`.
+//! and are read when they are sent. What each member lacks is in its `Progress`.
 //!
 //! An older state never replaces a newer one. Publications of a dead node stay until their lease ends. Anti-entropy compares
 //! digests with the owner every few seconds, and resends only what differs. Work on all publications is done in batches, so each
 //! call is bounded.
 //!
+//! `progress.rs` has the delayed sync tasks for each member, and `responsible_node.rs` hashes HTTP clients to their owners.
 //! `sync.rs` builds the messages, `verify.rs` is anti-entropy, `ownership.rs` has leases and takeover, `handover.rs` the rules
 //! for clients that move, and `journal.rs` selects what is persisted.
 
@@ -20,7 +21,9 @@ mod journal;
 mod ownership;
 #[cfg(test)]
 mod ownership_test;
+pub(crate) mod progress;
 mod record;
+pub(crate) mod responsible_node;
 mod sync;
 mod verify;
 #[cfg(test)]
@@ -31,17 +34,14 @@ use std::{
     sync::Arc,
 };
 
-pub use journal::JournalBatch;
-pub(crate) use ownership::LONGEST_LEASE_MILLIS;
-pub(crate) use ownership::{LeaseAction, lease};
-
-use crate::{
-    engine::{membership::Members, registry::Registry, task::DelayedTasks},
-    model::{Cause, ClientId, Incarnation, PublicationId, PublicationState, SteadyTime, Tick, Version, limits},
-};
 use handover::DetachingClient;
+pub use journal::JournalBatch;
+pub(crate) use ownership::{LONGEST_LEASE_MILLIS, LeaseAction, lease};
 use ownership::{Lease, remaining_lease};
 use record::{Location, RecordNo, RecordTable};
+use roster_model::{Cause, ClientId, Incarnation, PublicationId, PublicationState, SteadyTime, Tick, Version, limits};
+
+use crate::{membership::Members, registry::Registry, task::DelayedTasks};
 
 /// Numbers for operators.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

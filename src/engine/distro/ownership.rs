@@ -2,17 +2,16 @@
 
 use std::sync::Arc;
 
+use roster_model::{Attributes, Cause, Millis, PublicationId, PublicationState, Tick, Version, limits};
+use roster_wire::peer::Phase;
+
 use crate::{
-    engine::{
-        distro::{
-            Distro, Tombstone,
-            record::{Location, PublicationRecord, RecordNo},
-        },
-        membership::{Cluster, Members, Transition},
-        registry::Registry,
+    distro::{
+        Distro, Tombstone,
+        record::{Location, PublicationRecord, RecordNo},
     },
-    model::{Attributes, Cause, Millis, PublicationId, PublicationState, Tick, Version, limits},
-    wire::peer::Phase,
+    membership::{Cluster, Members, Transition},
+    registry::Registry,
 };
 
 /// How long each SDK may take to notice that its node is gone, to reconnect and to register again, in milliseconds with room to
@@ -97,7 +96,7 @@ impl Distro {
                 let (_, client) = record.location.filter(|_| distro.orphans.get(number).is_none())?;
                 let lease = lease(registry.client(client).attributes());
                 #[cfg(feature = "failpoints")]
-                let lease = if crate::engine::failpoints::Bug::ForgetLease.is_planted() { 0 } else { lease };
+                let lease = if crate::failpoints::Bug::ForgetLease.is_planted() { 0 } else { lease };
                 let ended = distro.ended.get(&record.owner()).copied().unwrap_or(now);
                 Some(now.max(ended + lease))
             });

@@ -2,15 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use roster_model::{Attributes, ClientId, Millis, NodeId};
+use roster_wire::peer::{Digest, Message};
+
 use super::{
     distro_test::{OTHER, OWN, Side, THIRD, life, of, shown, told},
     *,
 };
-use crate::{
-    engine::membership::Transition,
-    model::{Attributes, ClientId, Millis, NodeId},
-    wire::peer::{Digest, Message},
-};
+use crate::membership::Transition;
 
 #[test]
 fn leases_are_as_long_as_each_sdk_needs() {

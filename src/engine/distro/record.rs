@@ -2,21 +2,19 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use crate::{
-    engine::{
-        distro::{
-            digest::{DigestTable, bucket, hash_id},
-            hash_index::{HashIndex, hash_location},
-            journal::DirtyRecords,
-        },
-        registry::{ClientNo, ServiceNo},
-        task::Slots,
-    },
-    model::{HybridTime, Incarnation, PublicationId, SteadyTime, Version, limits},
-    wire::peer::{Bucket, DIGEST_BUCKETS},
-};
+use roster_model::{HybridTime, Incarnation, PublicationId, SteadyTime, Version, limits};
+use roster_wire::peer::{Bucket, DIGEST_BUCKETS};
 
-pub(super) use crate::engine::membership::RecordNo;
+pub(super) use crate::distro::progress::RecordNo;
+use crate::{
+    distro::{
+        digest::{DigestTable, bucket, hash_id},
+        hash_index::{HashIndex, hash_location},
+        journal::DirtyRecords,
+    },
+    registry::{ClientNo, ServiceNo},
+    task::Slots,
+};
 
 /// Where a publication is in the registry.
 pub(super) type Location = (ServiceNo, ClientNo);

@@ -2,14 +2,13 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use roster_model::{Cause, HybridTime, Incarnation, NodeId, PublicationId, PublicationState, Tick, Version, limits};
+use roster_wire::peer::{Digest, Message};
+
 use crate::{
-    engine::{
-        distro::{Distro, digest, ownership::OLD_GRAVE, record::RecordNo},
-        membership::{Member, Members, Progress},
-        registry::Registry,
-    },
-    model::{Cause, HybridTime, Incarnation, NodeId, PublicationId, PublicationState, Tick, Version, limits},
-    wire::peer::{Digest, Message},
+    distro::{Distro, digest, ownership::OLD_GRAVE, progress::Progress, record::RecordNo},
+    membership::{Member, Members},
+    registry::Registry,
 };
 
 impl Distro {

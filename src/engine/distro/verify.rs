@@ -2,13 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use roster_model::{HybridTime, Incarnation, PublicationId, Tick, Version, limits};
+use roster_wire::peer::{BucketContents, Digest, Message};
+
 use crate::{
-    engine::{
-        distro::{Distro, record::RecordNo},
-        membership::{Member, Progress},
-    },
-    model::{HybridTime, Incarnation, PublicationId, Tick, Version, limits},
-    wire::peer::{BucketContents, Digest, Message},
+    distro::{Distro, progress::Progress, record::RecordNo},
+    membership::Member,
 };
 
 impl Distro {

@@ -1,12 +1,11 @@
 //! The comparison of what an owner has with the copies of it.
 
+use roster_model::HybridTime;
+use roster_wire::peer::{BucketContents, Digest, Message};
+
 use super::{
     distro_test::{OTHER, Side, THIRD, instances, of, shown, told},
     *,
-};
-use crate::{
-    model::HybridTime,
-    wire::peer::{BucketContents, Digest, Message},
 };
 
 fn digest_to(side: &mut Side, index: usize) -> Digest {

@@ -8,12 +8,11 @@
 #[path = "beats_test.rs"]
 mod beats_test;
 
+use roster_model::{HeartBeat, Instance, Millis, Tick, limits};
+
 use crate::{
-    engine::{
-        registry::{ClientNo, Registry, ServiceNo, SharedPublisher},
-        task::DelayedTasks,
-    },
-    model::{HeartBeat, Instance, Millis, Tick, limits},
+    registry::{ClientNo, Registry, ServiceNo, SharedPublisher},
+    task::DelayedTasks,
 };
 
 /// What happens to a silent instance.

@@ -1,10 +1,9 @@
 //! When silence counts, what a beat costs, and how much is done at once. The life of an instance is in `engine/node/beat_test.rs`.
 
+use roster_model::{ClientId, HybridTime, Publication, Published, ServiceKey};
+
 use super::*;
-use crate::{
-    engine::registry::{Change, RegistryLimits},
-    model::{ClientId, HybridTime, Publication, Published, ServiceKey},
-};
+use crate::registry::{Change, RegistryLimits};
 
 /// Heart beats over a registry, with a checked step each.
 struct Scene {

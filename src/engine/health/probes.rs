@@ -9,17 +9,15 @@
 //! may be broken, and the others probe in its place.
 
 use compact_str::{CompactString, format_compact};
+use roster_model::{
+    ClientId, Fingerprint, Instance, Millis, Probe, ProbePace, ProbeResult, ServiceKey, Switches, Tick, limits,
+};
+use roster_wire::peer::{MemberState, Phase};
 
 use crate::{
-    engine::{
-        membership::{Cluster, Peer},
-        registry::{ClientNo, Registry, ServiceNo},
-        task::DelayedTasks,
-    },
-    model::{
-        ClientId, Fingerprint, Instance, Millis, Probe, ProbePace, ProbeResult, ServiceKey, Switches, Tick, limits,
-    },
-    wire::peer::{MemberState, Phase},
+    membership::{Cluster, Peer},
+    registry::{ClientNo, Registry, ServiceNo},
+    task::DelayedTasks,
 };
 
 /// An instance, by its place in what a client publishes for a service.

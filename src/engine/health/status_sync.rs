@@ -5,11 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::{
-    engine::registry::{Registry, StatusKey},
-    model::{Address, HealthStatus, InstanceHealth, Millis, NodeId, PublicationId, Tick, limits},
-    wire::peer::Message,
-};
+use roster_model::{Address, HealthStatus, InstanceHealth, Millis, NodeId, PublicationId, Tick, limits};
+use roster_wire::peer::Message;
+
+use crate::registry::{Registry, StatusKey};
 
 /// How long the digests of two nodes may differ, because a health status is on its way.
 const PATIENCE: Millis = 1_500;

@@ -6,32 +6,33 @@
 use std::collections::BTreeSet;
 
 use compact_str::CompactString;
+use roster_model::{
+    ADMIN_ROLE, AccessOperation, Audience, ChangedBy, ClusterMetadata, CommittedKey, CommittedValue, ConfigOperation,
+    MetadataOperation, NamespaceOperation, PersistentOperation, ProbePace, Proposal, RoleMember, ServiceMetadata,
+    ValueCopy,
+};
+use roster_wire::raft::encode;
 use thiserror::Error;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::{
-    engine::state_machine::State,
-    model::{
-        ADMIN_ROLE, AccessOperation, Audience, ChangedBy, ClusterMetadata, CommittedKey, CommittedValue,
-        ConfigOperation, MetadataOperation, NamespaceOperation, PersistentOperation, ProbePace, Proposal, RoleMember,
-        ServiceMetadata, ValueCopy,
-    },
-    wire::raft::encode,
-};
+use crate::state_machine::State;
 
 /// Why a value is not copied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-pub(crate) enum CopyConflict {
+pub enum CopyConflict {
+    /// Roster has a value of its own that differs.
     #[error("is different in Roster; make both sides equal, or start with --overwrite")]
     Different,
+    /// Somebody removed the copy in Roster.
     #[error("was removed in Roster; remove it in Nacos too, or start with --overwrite")]
     Removed,
+    /// The copy would change an admin of Roster.
     #[error("stays as it is, because a migration never changes an admin of Roster")]
     Admin,
 }
 
 /// The hash of what both sides can store of a value. None for settings that are the defaults.
-pub(crate) fn digest(value: &CommittedValue) -> Option<u64> {
+pub fn digest(value: &CommittedValue) -> Option<u64> {
     let text = |text: &Option<CompactString>| text.clone().unwrap_or_default();
     let encoded = match value {
         CommittedValue::Service { metadata, .. } => {
@@ -54,7 +55,7 @@ pub(crate) fn digest(value: &CommittedValue) -> Option<u64> {
 }
 
 /// What to propose so that Roster has `theirs`. None if there is nothing to do. `by` is the author of a removal.
-pub(crate) fn plan_copy(
+pub fn plan_copy(
     state: &State,
     key: &CommittedKey,
     theirs: Option<CommittedValue>,

@@ -8,7 +8,7 @@
 //!
 //! `copy.rs` decides what a migration does with persistent values.
 
-pub(crate) mod copy;
+pub mod copy;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -16,15 +16,13 @@ use std::{
 };
 
 use compact_str::CompactString;
+use roster_model::{Address, ClientId, Instance, Metadata, Millis, Origin, Published, ServiceKey, Tick};
+use roster_wire::raft::encode;
 
 use crate::{
-    engine::{
-        node::{Input, WriteOperation},
-        registry::{ServiceView, Views, WatchEvent, Watcher, address},
-        task::DelayedTasks,
-    },
-    model::{Address, ClientId, Instance, Metadata, Millis, Origin, Published, ServiceKey, Tick},
-    wire::raft::encode,
+    node::{Input, WriteOperation},
+    registry::{ServiceView, Views, WatchEvent, Watcher, address},
+    task::DelayedTasks,
 };
 
 /// How long the registry may differ before it is corrected. Another node may have heard the origin a moment earlier.
@@ -93,7 +91,7 @@ fn weight(instance: &Instance) -> usize {
 }
 
 /// The instances of a service that an origin has in the registry, also hidden ones.
-pub fn imports_of<'a>(view: &'a ServiceView, origin: &'a str) -> impl Iterator<Item = &'a Instance> {
+pub(crate) fn imports_of<'a>(view: &'a ServiceView, origin: &'a str) -> impl Iterator<Item = &'a Instance> {
     let own = view.publications.values().filter(move |publisher| publisher.client.id.origin() == Some(origin));
     own.flat_map(|publisher| publisher.instances())
 }
@@ -138,7 +136,7 @@ impl Importer {
     }
 
     /// Whether an instance is the origin's own: it is neither from this cluster nor from a third site. So there are no loops.
-    pub fn accepts(&self, instance: &Instance) -> bool {
+    pub(crate) fn accepts(&self, instance: &Instance) -> bool {
         let is_echo = instance.metadata.get(Origin::LABEL).is_some_and(|from| from == self.mark || from == self.origin);
         !is_echo && instance.metadata.get(Origin::SITE_LABEL).is_none()
     }

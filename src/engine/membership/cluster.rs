@@ -1,12 +1,10 @@
 //! The cluster as readers see it, without the node's lock.
 
 use compact_str::CompactString;
+use roster_model::{Address, ClientId, Incarnation, NodeId};
+use roster_wire::peer::{MemberState, Phase};
 
-use crate::{
-    engine::membership::responsible_node::{responsible, weight},
-    model::{Address, ClientId, Incarnation, NodeId},
-    wire::peer::{MemberState, Phase},
-};
+use crate::distro::responsible_node::{responsible, weight};
 
 /// This node and the other members. A new one is made after each change.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,7 +38,7 @@ pub struct Peer {
 
 impl Peer {
     /// A member that was never heard of.
-    pub(crate) fn unheard(told: CompactString) -> Self {
+    pub fn unheard(told: CompactString) -> Self {
         Self { address: told.clone(), told, ..Self::default() }
     }
 

@@ -3,11 +3,12 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use compact_str::CompactString;
+use roster_model::{HybridTime, Incarnation, Millis, NodeId, Now, SteadyClock, Tick, limits};
+use roster_wire::peer::{Heartbeat, MemberGossip, MemberState, Message, Phase};
 
 use crate::{
-    engine::membership::{Cluster, Peer, Progress, RecordNo, progress::StreamState},
-    model::{HybridTime, Incarnation, Millis, NodeId, Now, SteadyClock, Tick, limits},
-    wire::peer::{Heartbeat, MemberGossip, MemberState, Message, Phase},
+    distro::progress::{Progress, RecordNo, StreamState},
+    membership::{Cluster, Peer},
 };
 
 /// Times for watching members and for sending them changes, in milliseconds.
@@ -106,7 +107,7 @@ impl Member {
     }
 
     /// Acknowledges a message with states, as soon as there is a stream to the member.
-    pub fn acknowledge(&mut self, number: u64) {
+    pub(crate) fn acknowledge(&mut self, number: u64) {
         // It has no more than so many in flight, and has given up older ones.
         if self.owed_acks.len() == limits::SYNCS_IN_FLIGHT {
             self.owed_acks.remove(0);

@@ -4,12 +4,10 @@ use std::sync::Arc;
 
 use compact_str::CompactString;
 use proptest::{prelude::*, sample::Index};
+use roster_model::{Incarnation, Millis, NodeId, Now, SteadyTime, Tick};
+use roster_wire::peer::{Heartbeat, MemberState, Phase};
 
 use super::*;
-use crate::{
-    model::{Incarnation, Millis, NodeId, Now, SteadyTime, Tick},
-    wire::peer::{Heartbeat, MemberState, Phase},
-};
 
 const SETTINGS: MemberSettings = MemberSettings::DEFAULT;
 const MINUTE: Millis = 60_000;

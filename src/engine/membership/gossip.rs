@@ -1,11 +1,12 @@
 //! What nodes tell each other of members that one of them does not hear (decision 24).
 
 use compact_str::CompactString;
+use roster_model::{Incarnation, NodeId, Tick};
+use roster_wire::peer::{MemberGossip, MemberState, Phase};
 
 use crate::{
-    engine::membership::{Member, Members, progress::StreamState},
-    model::{Incarnation, NodeId, Tick},
-    wire::peer::{MemberGossip, MemberState, Phase},
+    distro::progress::StreamState,
+    membership::{Member, Members},
 };
 
 impl Members {

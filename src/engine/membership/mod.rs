@@ -10,12 +10,9 @@ mod failure_detector;
 #[cfg(test)]
 mod failure_detector_test;
 mod gossip;
-mod progress;
-mod responsible_node;
 
 pub use cluster::{Cluster, Peer};
 #[cfg(test)]
 pub(crate) use failure_detector::ALONE_MILLIS;
 pub use failure_detector::{Member, MemberSettings};
 pub(crate) use failure_detector::{Members, Transition};
-pub use progress::{Progress, RecordNo};

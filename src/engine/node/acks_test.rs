@@ -1,7 +1,8 @@
 //! What `roster explain` says about subscribers that are late.
 
+use roster_model::Attributes;
+
 use super::{nodes_test::*, *};
-use crate::model::Attributes;
 
 /// The subscribers `fast`, at the first node, and `slow`. Only `fast` has acknowledged the last `changes`, one per second.
 fn changed(node_of_slow: usize, changes: u16) -> Nodes {

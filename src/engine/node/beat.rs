@@ -1,11 +1,10 @@
 //! Heartbeats of instances that were registered over HTTP, and their expiry (Nacos `InstanceOperatorClientImpl.handleBeat`).
 
+use roster_model::{Cause, ClientId, Fingerprint, Instance, Millis, Now, PublicationState, Published, ServiceKey};
+
 use crate::{
-    engine::{
-        health::Silence,
-        node::{Beat, Node, NodeError, Reply},
-    },
-    model::{Cause, ClientId, Fingerprint, Instance, Millis, Now, PublicationState, Published, ServiceKey},
+    health::Silence,
+    node::{Beat, Node, NodeError, Reply},
 };
 
 /// How long a heartbeat may be on its way, in milliseconds.

@@ -3,12 +3,10 @@
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
+use roster_model::{Attributes, Instance, Published, ServiceKey};
 
 use super::*;
-use crate::{
-    engine::push::Push,
-    model::{Attributes, Instance, Published, ServiceKey},
-};
+use crate::push::Push;
 
 const SETTINGS: NodeSettings = NodeSettings::DEFAULT;
 

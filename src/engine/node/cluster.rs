@@ -3,18 +3,16 @@
 use std::{ops::Range, sync::Arc};
 
 use compact_str::CompactString;
+use roster_model::{
+    Cause, ClockMerge, HybridClock, HybridTime, Incarnation, Millis, NodeId, Now, PublicationId, PublicationState,
+    SteadyTime, Tick, Version, limits,
+};
+use roster_wire::peer::{Message, Phase};
 
 use crate::{
-    engine::{
-        distro::{LeaseAction, StateComparison},
-        membership::{Cluster, Member},
-        node::{MemberDetail, Node, NodeError, Output, Reply, Write, WriteOperation, loading::Loading},
-    },
-    model::{
-        Cause, ClockMerge, HybridClock, HybridTime, Incarnation, Millis, NodeId, Now, PublicationId, PublicationState,
-        SteadyTime, Tick, Version, limits,
-    },
-    wire::peer::{Message, Phase},
+    distro::{LeaseAction, StateComparison},
+    membership::{Cluster, Member},
+    node::{MemberDetail, Node, NodeError, Output, Reply, Write, WriteOperation, loading::Loading},
 };
 
 impl Node {
@@ -291,7 +289,7 @@ impl Node {
     }
 
     /// The members for operators.
-    pub(crate) fn member_details(&self, now: Tick) -> Vec<MemberDetail> {
+    pub fn member_details(&self, now: Tick) -> Vec<MemberDetail> {
         let detail = |Member { peer, progress, heard, has_all, .. }: &Member| MemberDetail {
             peer: peer.clone(),
             linked: progress.is_linked(),
@@ -308,7 +306,7 @@ impl Node {
 /// Failpoint: drops some sync messages, and the digests that would reveal that.
 #[cfg(feature = "failpoints")]
 fn with_failpoints(message: Message) -> Option<Message> {
-    use crate::engine::failpoints::Bug;
+    use crate::failpoints::Bug;
     match message {
         Message::Sync { number, .. } if Bug::DropSync.shows() => Some(Message::Sync { number, states: Vec::new() }),
         Message::Contents { .. } if Bug::DropSync.is_planted() => None,

@@ -1,11 +1,10 @@
 //! A few nodes that hear each other at once: what one is told all know, and what becomes of it when one goes.
 
+use roster_model::{Published, limits};
+use roster_wire::peer::{MemberState, Message};
+
 use super::*;
-use crate::{
-    engine::node::nodes_test::{Nodes, SETTINGS, address, key, one},
-    model::{Published, limits},
-    wire::peer::{MemberState, Message},
-};
+use crate::node::nodes_test::{Nodes, SETTINGS, address, key, one};
 
 #[test]
 fn what_one_is_told_all_know_and_forget() {
@@ -130,7 +129,7 @@ fn what_went_wrong_is_repaired_and_nothing_else() {
     nodes.pass(6_000);
     // Copies are removed without a reason: some node 0 has, and their owner is told nothing of it.
     let owner = nodes.nodes[1].as_ref().expect("runs").cluster().this;
-    let removed = |state| Arc::new(crate::model::PublicationState { publication: None, ..state });
+    let removed = |state| Arc::new(roster_model::PublicationState { publication: None, ..state });
     let states = nodes.owned(1).into_iter().take(8).map(removed).collect();
     nodes.handle(0, Input::Peer { address: address(1), from: owner, message: Message::Sync { number: 0, states } });
     nodes.pass(10);
@@ -172,7 +171,7 @@ fn what_a_node_alone_kept_is_shown_at_once_and_goes_with_its_lease() {
     assert_eq!(nodes.counts("s"), [2]);
     nodes.publish(0, "a-again", "s", 1);
     assert_eq!(nodes.counts("s"), [2], "the newer hides the older");
-    nodes.pass(crate::engine::distro::LONGEST_LEASE_MILLIS + 1_000);
+    nodes.pass(crate::distro::LONGEST_LEASE_MILLIS + 1_000);
     assert_eq!(nodes.counts("s"), [1]);
 }
 
@@ -189,7 +188,7 @@ fn what_all_kept_is_there_after_all_restarted() {
     (0..3).for_each(|index| nodes.run(index));
     nodes.pass(1_000);
     assert_eq!(nodes.counts("s"), [8, 8, 8]);
-    nodes.pass(crate::engine::distro::LONGEST_LEASE_MILLIS + 5_000);
+    nodes.pass(crate::distro::LONGEST_LEASE_MILLIS + 5_000);
     assert_eq!(nodes.counts("s"), [0, 0, 0], "nobody came back");
 }
 
@@ -244,7 +243,7 @@ fn what_a_node_kept_counts_when_it_is_the_first_of_all() {
     nodes.run(1);
     nodes.pass(1_000);
     assert_eq!(nodes.counts("s"), [1, 1], "and whoever comes later hears of it");
-    nodes.pass(crate::engine::distro::LONGEST_LEASE_MILLIS);
+    nodes.pass(crate::distro::LONGEST_LEASE_MILLIS);
     assert_eq!(nodes.counts("s"), [0, 0]);
 }
 
@@ -277,7 +276,7 @@ fn self_preservation_holds_back_leases_that_end_together() {
     }
     nodes.pass(1_000);
     nodes.kill(0);
-    nodes.pass(crate::engine::distro::LONGEST_LEASE_MILLIS + 5_000);
+    nodes.pass(crate::distro::LONGEST_LEASE_MILLIS + 5_000);
     assert_eq!(nodes.counts("s"), [7, 7], "three of ten may go");
     assert!(nodes.stats(1).held_back >= 7);
     nodes.pass(limits::SELF_PRESERVATION_MILLIS - 10_000);

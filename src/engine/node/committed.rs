@@ -2,15 +2,14 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use roster_model::{
+    Cause, CommittedChange, CommittedKey, CommittedValue, ConfigOperation, MetadataOperation, Now, PersistentOperation,
+    Proposal, RegistryError, SteadyTime, Switches,
+};
+
 use crate::{
-    engine::{
-        configs::ConfigChange,
-        node::{Input, Node, NodeError, Output, Poll, Reply},
-    },
-    model::{
-        Cause, CommittedChange, CommittedKey, CommittedValue, ConfigOperation, MetadataOperation, Now,
-        PersistentOperation, Proposal, RegistryError, SteadyTime, Switches,
-    },
+    configs::ConfigChange,
+    node::{Input, Node, NodeError, Output, Poll, Reply},
 };
 
 impl Node {
@@ -86,7 +85,7 @@ impl Node {
     }
 
     /// The overrides that have ended here but are still in the Raft group, with their times.
-    pub(crate) fn ended_overrides(&self) -> &BTreeMap<CommittedKey, SteadyTime> {
+    pub fn ended_overrides(&self) -> &BTreeMap<CommittedKey, SteadyTime> {
         self.registry.ended_overrides()
     }
 

@@ -3,14 +3,12 @@
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
+use roster_model::{Attributes, ChangedBy, Config, ConfigKey, ConfigOperation, Proposal};
 
 use super::*;
 use crate::{
-    engine::{
-        push::{Push, PushContent},
-        state_machine::StandaloneMachine,
-    },
-    model::{Attributes, ChangedBy, Config, ConfigKey, ConfigOperation, Proposal},
+    push::{Push, PushContent},
+    state_machine::StandaloneMachine,
 };
 
 const CLIENTS: usize = 3;

@@ -1,10 +1,11 @@
 //! Drained instances: who sees them, and who has acknowledged that they are gone.
 
-use super::*;
-use crate::{
-    engine::{push::Push, state_machine::StandaloneMachine, task::steps},
-    model::{Address, Attributes, Instance, MetadataOperation, PersistentOperation, Proposal, Published, ServiceKey},
+use roster_model::{
+    Address, Attributes, Instance, MetadataOperation, PersistentOperation, Proposal, Published, ServiceKey,
 };
+
+use super::*;
+use crate::{push::Push, state_machine::StandaloneMachine, task::steps};
 
 struct Scene {
     node: Node,
@@ -21,7 +22,7 @@ fn instance(port: u16) -> Instance {
 }
 
 fn address(port: u16) -> Address {
-    crate::engine::registry::address(&instance(port))
+    crate::registry::address(&instance(port))
 }
 
 impl Scene {

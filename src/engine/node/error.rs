@@ -1,11 +1,9 @@
 //! Why a node refuses an input, with the codes of Nacos.
 
+use roster_model::{Outcome, RegistryError};
 use thiserror::Error;
 
-use crate::{
-    engine::{node::Reply, registry::ListTooLongError},
-    model::{Outcome, RegistryError},
-};
+use crate::{node::Reply, registry::ListTooLongError};
 
 /// Why an input was refused. It changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]

@@ -1,11 +1,10 @@
 //! Fuzzy watch: clients watch which services or configs match a pattern.
 
+use roster_model::{ClientId, Now};
+
 use crate::{
-    engine::{
-        node::{Node, Output, Reply},
-        push::{PushNo, WatchedSource},
-    },
-    model::{ClientId, Now},
+    node::{Node, Output, Reply},
+    push::{PushNo, WatchedSource},
 };
 
 impl Node {

@@ -6,17 +6,15 @@ use std::{
 };
 
 use proptest::prelude::*;
+use roster_model::{
+    Attributes, CommittedChange, CommittedValue, Instance, NamePattern, Permission, Published, RegistryError, Resource,
+    ResourceKind, RoleMember, ServiceKey, User, limits,
+};
 
 use super::*;
 use crate::{
-    engine::{
-        acl::Visibility,
-        push::{FuzzyUpdate, Push, PushContent},
-    },
-    model::{
-        Attributes, CommittedChange, CommittedValue, Instance, NamePattern, Permission, Published, RegistryError,
-        Resource, ResourceKind, RoleMember, ServiceKey, User, limits,
-    },
+    acl::Visibility,
+    push::{FuzzyUpdate, Push, PushContent},
 };
 
 const CLIENTS: usize = 3;

@@ -10,19 +10,17 @@ use super::*;
 #[path = "../../../tests/sim/watched.rs"]
 mod watched;
 
+use roster_model::{
+    Amended, Amendment, Attributes, ClusterFilter, ClusterMetadata, Instance, MetadataOperation, PersistentOperation,
+    ProbeResult, Proposal, Published, ServiceKey, ServiceMetadata,
+};
+use roster_wire::EncodedList;
 use watched::Watched;
 
 use crate::{
-    engine::{
-        push::{Push, PushNo},
-        registry::{NamePart, Selection, WatchScope},
-        state_machine::StandaloneMachine,
-    },
-    model::{
-        Amended, Amendment, Attributes, ClusterFilter, ClusterMetadata, Instance, MetadataOperation,
-        PersistentOperation, ProbeResult, Proposal, Published, ServiceKey, ServiceMetadata,
-    },
-    wire::EncodedList,
+    push::{Push, PushNo},
+    registry::{NamePart, Selection, WatchScope},
+    state_machine::StandaloneMachine,
 };
 
 const SETTINGS: NodeSettings = NodeSettings {
@@ -76,7 +74,7 @@ enum Step {
 fn operation(service: ServiceKey, which: u8) -> MetadataOperation {
     let metadata = ServiceMetadata { protect_threshold: Some(0.5), ..ServiceMetadata::default() };
     let amendment = |weight, enabled| Amendment { weight, enabled, ..Amendment::default() };
-    let one = |amendment| vec![(crate::engine::registry::address(&instance(3)), amendment)];
+    let one = |amendment| vec![(crate::registry::address(&instance(3)), amendment)];
     match which {
         0 | 1 => MetadataOperation::Create { service, ephemeral: which == 0, metadata },
         2 => MetadataOperation::Update { service, metadata },
@@ -92,7 +90,7 @@ fn operation(service: ServiceKey, which: u8) -> MetadataOperation {
         }
         7 | 8 => {
             let (address, at) =
-                (crate::engine::registry::address(&instance(3)), (which == 7).then_some(HybridTime(u64::MAX / 2)));
+                (crate::registry::address(&instance(3)), (which == 7).then_some(HybridTime(u64::MAX / 2)));
             MetadataOperation::Drain { service, address, at }
         }
         _ => {

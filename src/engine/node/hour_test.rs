@@ -1,7 +1,8 @@
 //! An hour of heartbeats in simulated time: whatever the node keeps, it keeps as much of it in the end as in the beginning.
 
+use roster_model::{Attributes, Instance, ServiceKey};
+
 use super::*;
-use crate::model::{Attributes, Instance, ServiceKey};
 
 const SETTINGS: NodeSettings = NodeSettings::DEFAULT;
 

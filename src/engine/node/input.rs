@@ -3,20 +3,18 @@
 use std::{net::IpAddr, ops::Range, sync::Arc};
 
 use compact_str::CompactString;
+use roster_model::{
+    Attributes, ClientId, CloseReason, CommittedChange, ConfigKey, HybridTime, Incarnation, Millis, NamePattern,
+    ProbeResult, Proposal, PublicationId, PublicationState, ServiceKey, SteadyTime, Switch, Tick, WatchedName,
+};
+use roster_wire::peer::{JournalTime, Message};
 
 use crate::{
-    engine::{
-        acl::Visibility,
-        health::ProbeId,
-        node::{Poll, Write},
-        push::{EncodedPushes, PushNo},
-        registry::{ClientNo, ServiceNo},
-    },
-    model::{
-        Attributes, ClientId, CloseReason, CommittedChange, ConfigKey, HybridTime, Incarnation, Millis, NamePattern,
-        ProbeResult, Proposal, PublicationId, PublicationState, ServiceKey, SteadyTime, Switch, Tick, WatchedName,
-    },
-    wire::peer::{JournalTime, Message},
+    acl::{AccessTarget, Protected, Visibility},
+    health::ProbeId,
+    node::{Poll, Write},
+    push::{EncodedPushes, PushNo},
+    registry::{ClientNo, ServiceNo},
 };
 
 /// One event: a request, or a change of a connection or of the cluster. Addresses of members are main addresses.
@@ -25,11 +23,11 @@ use crate::{
 pub enum Input {
     /// A client connected.
     Connect(ClientId, Attributes),
-    /// The result of [`Output::Encode`](crate::engine::node::Output::Encode).
+    /// The result of [`Output::Encode`](crate::node::Output::Encode).
     Encoded(Box<EncodedPushes>),
     /// The connection of a client ended.
     Disconnect(ClientId, CloseReason),
-    /// A client answered a detection request, see [`Output::Resumed`](crate::engine::node::Output::Resumed).
+    /// A client answered a detection request, see [`Output::Resumed`](crate::node::Output::Resumed).
     DetectionAnswered { client: ClientId, sent: Tick },
     /// A registration, heartbeat or deregistration.
     Write(Write),
@@ -112,4 +110,19 @@ pub enum Input {
     Membership { members: Vec<CompactString> },
     /// The node is about to stop. Other nodes take over its clients.
     Leave,
+}
+
+impl Protected for Input {
+    fn target(&self) -> AccessTarget {
+        match self {
+            Self::Write(write) => write.service.target(),
+            _ => AccessTarget::Server,
+        }
+    }
+}
+
+impl Protected for Poll {
+    fn target(&self) -> AccessTarget {
+        self.service.target()
+    }
 }

@@ -1,13 +1,12 @@
 //! Startup: before it serves, a node loads the data of the other members and replays its journal.
 
+use roster_model::{Cause, Millis, Now, PublicationState, SteadyTime, Tick, limits};
+use roster_wire::peer::{JournalTime, Phase};
+
 use crate::{
-    engine::{
-        distro::{JournalBatch, StateComparison, lease},
-        membership::Member,
-        node::{Node, Output},
-    },
-    model::{Cause, Millis, Now, PublicationState, SteadyTime, Tick, limits},
-    wire::peer::{JournalTime, Phase},
+    distro::{JournalBatch, StateComparison, lease},
+    membership::Member,
+    node::{Node, Output},
 };
 
 /// The state of a node that does not serve yet.

@@ -1,13 +1,12 @@
 //! What a node that starts serves with, when it does not reach all others.
 
+use roster_model::{ServiceKey, limits};
+use roster_wire::peer::{MemberState, Message};
+
 use super::*;
 use crate::{
-    engine::{
-        membership::ALONE_MILLIS,
-        node::nodes_test::{Nodes, SETTINGS, address},
-    },
-    model::{ServiceKey, limits},
-    wire::peer::{MemberState, Message},
+    membership::ALONE_MILLIS,
+    node::nodes_test::{Nodes, SETTINGS, address},
 };
 
 /// Three nodes with clients, by connections to two of them and by addresses, and how many they are together.

@@ -1,13 +1,12 @@
 //! What becomes of a node and its clients while the list of members changes.
 
+use roster_model::{Attributes, NodeId, PublicationId, PublicationState, Published, limits};
+use roster_wire::peer::{Heartbeat, MemberState, Message};
+
 use super::*;
 use crate::{
-    engine::{
-        membership::ALONE_MILLIS,
-        node::nodes_test::{Nodes, address, key, one},
-    },
-    model::{Attributes, NodeId, PublicationId, PublicationState, Published, limits},
-    wire::peer::{Heartbeat, MemberState, Message},
+    membership::ALONE_MILLIS,
+    node::nodes_test::{Nodes, address, key, one},
 };
 
 fn list(members: &[usize]) -> Input {

@@ -59,31 +59,28 @@ mod subscribe;
 use std::sync::Arc;
 
 use compact_str::CompactString;
-use strum::{IntoDiscriminant as _, VariantNames as _};
-
 pub use error::NodeError;
 pub use input::Input;
 pub use output::{Beat, MemberDetail, Output, Reply};
 pub use polling::Poll;
 pub use publish::{Write, WriteOperation};
 pub use reader::{ListSnapshot, Namespaces, Reader};
+use roster_model::{
+    Cause, ClientId, CloseReason, ClusterVersion, HybridClock, HybridTime, Incarnation, Millis, NodeId, Now,
+    SharedClock, SteadyTime, Tick, Version, WatchedName, limits,
+};
+use roster_wire::peer::Phase;
+use strum::{IntoDiscriminant as _, VariantNames as _};
 
 use crate::{
-    engine::{
-        configs::ConfigLimits,
-        distro::{Distro, DistroCounts, LONGEST_LEASE_MILLIS},
-        health::{Beats, HealthCounts, ProbeCounts, ProbeScheduler, StatusSync},
-        membership::{MemberSettings, Members},
-        node::{loading::Loading, pause::Pause, self_preservation::SelfPreservation},
-        push::{FuzzyWatches, PushCounts, PushEngine, PushSettings},
-        registry::{Change, ClientNo, Registry, RegistryLimits, RegistrySize, ServiceNo, TraceEntry},
-        task::DelayedTasks,
-    },
-    model::{
-        Cause, ClientId, CloseReason, ClusterVersion, HybridClock, HybridTime, Incarnation, Millis, NodeId, Now,
-        SharedClock, SteadyTime, Tick, Version, WatchedName, limits,
-    },
-    wire::peer::Phase,
+    configs::ConfigLimits,
+    distro::{Distro, DistroCounts, LONGEST_LEASE_MILLIS},
+    health::{Beats, HealthCounts, ProbeCounts, ProbeScheduler, StatusSync},
+    membership::{MemberSettings, Members},
+    node::{loading::Loading, pause::Pause, self_preservation::SelfPreservation},
+    push::{FuzzyWatches, PushCounts, PushEngine, PushSettings},
+    registry::{Change, ClientNo, Registry, RegistryLimits, RegistrySize, ServiceNo, TraceEntry},
+    task::DelayedTasks,
 };
 
 /// Settings of a node.

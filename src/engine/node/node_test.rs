@@ -2,16 +2,15 @@
 
 use std::collections::VecDeque;
 
+use roster_model::{
+    Attributes, Instance, MetadataOperation, Proposal, Published, Requester, ServiceKey, ServiceMetadata, Switch,
+};
+use roster_wire::EncodedList;
+
 use super::*;
 use crate::{
-    engine::{
-        push::{Push, PushNo},
-        state_machine::StandaloneMachine,
-    },
-    model::{
-        Attributes, Instance, MetadataOperation, Proposal, Published, Requester, ServiceKey, ServiceMetadata, Switch,
-    },
-    wire::EncodedList,
+    push::{Push, PushNo},
+    state_machine::StandaloneMachine,
 };
 
 const SETTINGS: NodeSettings = NodeSettings::DEFAULT;

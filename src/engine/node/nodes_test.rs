@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use roster_model::{Attributes, Instance, NodeId, ProbeResult, PublicationState, Published, ServiceKey};
+use roster_wire::peer::{JournalTime, Message};
+
 use super::*;
 use crate::{
-    engine::membership::Cluster,
-    model::{Attributes, Instance, NodeId, ProbeResult, PublicationState, Published, ServiceKey},
-    ops::explain::{NodeEvents, Timeline},
-    wire::peer::{JournalTime, Message},
+    membership::Cluster,
+    timeline::{NodeEvents, Timeline},
 };
 
 pub(super) const SETTINGS: NodeSettings = NodeSettings::DEFAULT;

@@ -2,17 +2,18 @@
 
 use std::sync::Arc;
 
+use roster_model::{
+    CommittedKey, ConfigKey, InstanceHealth, Millis, NodeId, Proposal, PublicationState, ServiceKey, Tick,
+};
+use roster_wire::peer::Message;
+
 use crate::{
-    engine::{
-        distro::JournalBatch,
-        health::ScheduledProbe,
-        membership::Peer,
-        node::ListSnapshot,
-        push::{EncodeTask, LargeList, Push},
-        registry::{ClientNo, ServiceNo, Subscription},
-    },
-    model::{CommittedKey, ConfigKey, InstanceHealth, Millis, NodeId, Proposal, PublicationState, ServiceKey, Tick},
-    wire::peer::Message,
+    distro::JournalBatch,
+    health::ScheduledProbe,
+    membership::Peer,
+    node::ListSnapshot,
+    push::{EncodeTask, LargeList, Push},
+    registry::{ClientNo, ServiceNo, Subscription},
 };
 
 /// The answer to an input.
@@ -26,7 +27,7 @@ pub enum Reply {
     Deregistered(bool),
     /// The answer to a heartbeat.
     Beat(Beat),
-    /// The list of a service, to be encoded by [`Reader::list`](crate::engine::node::Reader::list).
+    /// The list of a service, to be encoded by [`Reader::list`](crate::node::Reader::list).
     Snapshot(ListSnapshot),
     /// The state of a publication. None if nothing is known of it.
     State(Option<Arc<PublicationState>>),
@@ -73,22 +74,19 @@ pub enum Beat {
 }
 
 /// What the runtime must do for a node. If it fails, the node hears of it by an input or not at all.
-#[derive(Clone, Debug, derive_more::From)]
+#[derive(Clone, Debug)]
 pub enum Output {
-    /// Pass this to [`Reader::encode`](crate::engine::node::Reader::encode) without the lock, and its result to the node.
-    #[from]
+    /// Pass this to [`Reader::encode`](crate::node::Reader::encode) without the lock, and its result to the node.
     Encode(EncodeTask),
     /// Send this to a client.
-    #[from]
     Push(Push),
     /// Readers may see a service differently. Only while somebody watches services.
     ServiceChanged(Arc<ServiceKey>),
     /// A config was changed or removed. Requests over HTTP may wait for that.
     ConfigChanged(ConfigKey),
     /// Tell the operator that this list is too long for some subscribers, or soon will be.
-    #[from]
     LargeList(LargeList),
-    /// Probe an instance, and report the result with [`Input::Probed`](crate::engine::node::Input::Probed).
+    /// Probe an instance, and report the result with [`Input::Probed`](crate::node::Input::Probed).
     Probe(Box<ScheduledProbe>),
     /// Probes of this node changed the health of an instance.
     HealthChanged(Box<InstanceHealth>),
@@ -98,10 +96,28 @@ pub enum Output {
     /// Store a ceiling of the clock that is at least this, because the clock of another node is ahead.
     Ceiling(Millis),
     /// This node was paused for so long that clients may have left. Send a detection request on all connections, and report each
-    /// answer with [`Input::DetectionAnswered`](crate::engine::node::Input::DetectionAnswered).
+    /// answer with [`Input::DetectionAnswered`](crate::node::Input::DetectionAnswered).
     Resumed(Millis),
     /// The node serves clients from now on.
     Loaded,
     /// All members that can be reached know that this node leaves.
     Left,
+}
+
+impl From<EncodeTask> for Output {
+    fn from(task: EncodeTask) -> Self {
+        Self::Encode(task)
+    }
+}
+
+impl From<Push> for Output {
+    fn from(push: Push) -> Self {
+        Self::Push(push)
+    }
+}
+
+impl From<LargeList> for Output {
+    fn from(list: LargeList) -> Self {
+        Self::LargeList(list)
+    }
 }

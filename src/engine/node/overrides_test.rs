@@ -1,11 +1,12 @@
 //! When overrides end. No removal reaches the Raft group here, as in a cluster without a majority.
 
-use super::{nodes_test::*, *};
-use crate::{
-    engine::state_machine::StandaloneMachine,
-    model::{Amended, Amendment, CommittedChange, CommittedValue, EventKind, MetadataOperation, Proposal, Published},
-    wire::peer::Message,
+use roster_model::{
+    Amended, Amendment, CommittedChange, CommittedValue, EventKind, MetadataOperation, Proposal, Published,
 };
+use roster_wire::peer::Message;
+
+use super::{nodes_test::*, *};
+use crate::state_machine::StandaloneMachine;
 
 /// Three nodes. The client `old` of the first has an instance, which is disabled.
 fn disabled() -> (Nodes, StandaloneMachine) {
@@ -20,7 +21,7 @@ fn disabled() -> (Nodes, StandaloneMachine) {
 fn set(nodes: &mut Nodes, group: &mut StandaloneMachine, enabled: Amended<bool>) {
     nodes.pass(200);
     let amendment = Amendment { enabled, weight: Amended::Set(2.0), ..Amendment::default() };
-    let amendments = vec![(crate::engine::registry::address(&one(1).instances()[0]), amendment)];
+    let amendments = vec![(crate::registry::address(&one(1).instances()[0]), amendment)];
     let proposal = Proposal::Metadata(MetadataOperation::Override { service: key("s"), amendments });
     let Reply::Validated(Some(proposal)) = nodes.handle(0, Input::Validate(proposal.into())) else {
         panic!("a change")
@@ -66,7 +67,7 @@ fn an_override_is_inherited_after_a_reconnect_and_the_death_of_a_node() {
     assert_eq!(inherited(&mut nodes), 1);
     nodes.kill(0);
     nodes.publish(1, "third", "s", 1);
-    nodes.pass(crate::engine::distro::LONGEST_LEASE_MILLIS + 10_000);
+    nodes.pass(crate::distro::LONGEST_LEASE_MILLIS + 10_000);
     assert_eq!((shown(&mut nodes), inherited(&mut nodes)), (vec![0; 2], 1));
     deregister(&mut nodes, 1, "third");
     nodes.publish(2, "new", "s", 1);

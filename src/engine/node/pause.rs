@@ -6,14 +6,13 @@
 
 use std::collections::BTreeSet;
 
+use roster_model::{ClientId, Now, Tick, limits};
+use roster_wire::peer::Phase;
+
 use crate::{
-    engine::{
-        distro::lease,
-        node::{Node, Output},
-        registry::ClientNo,
-    },
-    model::{ClientId, Now, Tick, limits},
-    wire::peer::Phase,
+    distro::lease,
+    node::{Node, Output},
+    registry::ClientNo,
 };
 
 /// The last pause that was long enough for clients to leave.

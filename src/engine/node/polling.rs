@@ -4,14 +4,12 @@
 use std::net::{IpAddr, SocketAddr};
 
 use compact_str::CompactString;
+use roster_model::{Attributes, Cause, ClientId, ClusterFilter, Now, ServiceKey, Tick, limits};
 
 use crate::{
-    engine::{
-        node::{Node, NodeError, Reply},
-        push::PushNo,
-        registry::{ClientNo, Selection, ServiceNo, Subscriber},
-    },
-    model::{Attributes, Cause, ClientId, ClusterFilter, Now, ServiceKey, Tick, limits},
+    node::{Node, NodeError, Reply},
+    push::PushNo,
+    registry::{ClientNo, Selection, ServiceNo, Subscriber},
 };
 
 /// A client that is reached over UDP polls a service.

@@ -6,13 +6,11 @@ use std::{
 };
 
 use proptest::prelude::*;
+use roster_model::{Attributes, Instance, Published, ServiceKey, limits};
+use roster_wire::EncodedList;
 
 use super::*;
-use crate::{
-    engine::push::Push,
-    model::{Attributes, Instance, Published, ServiceKey, limits},
-    wire::EncodedList,
-};
+use crate::push::Push;
 
 const SETTINGS: NodeSettings = NodeSettings::DEFAULT;
 const WINDOW: Millis = SETTINGS.push.window;

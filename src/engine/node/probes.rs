@@ -1,12 +1,11 @@
 //! Emits due probes, takes their results, and applies the health statuses of other nodes.
 
+use roster_model::{Address, Cause, HealthStatus, InstanceHealth, NodeId, Now, ProbeResult, PublicationId};
+
 use crate::{
-    engine::{
-        health::{HealthChange, ProbeId},
-        node::{Node, Output},
-        registry::{ClientNo, ServiceNo, address},
-    },
-    model::{Address, Cause, HealthStatus, InstanceHealth, NodeId, Now, ProbeResult, PublicationId},
+    health::{HealthChange, ProbeId},
+    node::{Node, Output},
+    registry::{ClientNo, ServiceNo, address},
 };
 
 impl Node {

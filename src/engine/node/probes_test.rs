@@ -2,18 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use roster_model::{
+    ClusterMetadata, CommittedChange, CommittedValue, HealthChecker, HealthStatus, Instance, ProbePace, ProbeResult,
+    Published, Switch,
+};
+use roster_wire::peer::Message;
+
 use super::{
     nodes_test::{Nodes, address, key, one},
     *,
 };
-use crate::{
-    engine::health::ProbeCounts,
-    model::{
-        ClusterMetadata, CommittedChange, CommittedValue, HealthChecker, HealthStatus, Instance, ProbePace,
-        ProbeResult, Published, Switch,
-    },
-    wire::peer::Message,
-};
+use crate::health::ProbeCounts;
 
 const INTERVAL: Millis = 5_000;
 /// After this time, each new instance was probed once.
@@ -62,7 +61,7 @@ impl Nodes {
     fn status(&self, index: usize, port: u16) -> HealthStatus {
         let node = self.nodes[index].as_ref().expect("runs");
         let (_, view) = node.reader().service(&key("db")).expect("complete").expect("there");
-        let address = crate::model::Address { ip: "10.0.0.1".into(), port, cluster: "DEFAULT".into() };
+        let address = roster_model::Address { ip: "10.0.0.1".into(), port, cluster: "DEFAULT".into() };
         view.status_at(&address).expect("a status").clone()
     }
 
@@ -105,12 +104,12 @@ fn a_refused_connection_counts_at_once_and_silence_after_three_times() {
 fn a_recovering_node_applies_a_status_that_came_before_its_instance() {
     let mut nodes = Nodes::start(2);
     let (address, from) = (address(1), nodes.nodes[1].as_ref().expect("runs").cluster().this);
-    let health = |(port, healthy, since)| crate::model::InstanceHealth {
-        publication: crate::model::PublicationId {
+    let health = |(port, healthy, since)| roster_model::InstanceHealth {
+        publication: roster_model::PublicationId {
             client: ClientId::persistent("10.0.0.1", port),
             service: key("db").into(),
         },
-        address: crate::model::Address { ip: "10.0.0.1".into(), port, cluster: "DEFAULT".into() },
+        address: roster_model::Address { ip: "10.0.0.1".into(), port, cluster: "DEFAULT".into() },
         status: HealthStatus { healthy, reason: "".into(), since: HybridTime(since), by: from.node },
     };
     let message = Message::HealthStatuses([(1, false, 5), (1, true, 4), (3, false, 5)].map(health).into());
@@ -125,7 +124,7 @@ fn a_recovering_node_applies_a_status_that_came_before_its_instance() {
 
 #[test]
 fn a_starting_node_serves_only_when_it_has_all_statuses() {
-    let ports = 1..3 * crate::model::limits::HEALTH_STATUSES as u16;
+    let ports = 1..3 * roster_model::limits::HEALTH_STATUSES as u16;
     let mut nodes = Nodes::start(2);
     nodes.unchecked = true;
     nodes.register_persistent(ports.clone());

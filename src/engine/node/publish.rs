@@ -3,16 +3,13 @@
 //! Persistent instances are changed by proposals, and reach the registry by [`Input::Committed`].
 
 use compact_str::format_compact;
+use roster_model::{
+    Cause, ClientId, HybridTime, Instance, InstanceId, Now, Publication, Published, Requester, ServiceKey, SteadyTime,
+};
 
 use crate::{
-    engine::{
-        node::{Input, Node, NodeError, Reply},
-        registry::Registry,
-    },
-    model::{
-        Cause, ClientId, HybridTime, Instance, InstanceId, Now, Publication, Published, Requester, ServiceKey,
-        SteadyTime,
-    },
+    node::{Input, Node, NodeError, Reply},
+    registry::Registry,
 };
 
 /// A change of what a client publishes for a service. One node may forward it to another.
@@ -43,7 +40,7 @@ pub enum WriteOperation {
 
 impl WriteOperation {
     /// Whether it says what the client publishes from now on.
-    pub(crate) fn is_registration(&self) -> bool {
+    pub fn is_registration(&self) -> bool {
         matches!(self, Self::Register(_) | Self::RegisterBeating(_))
     }
 }

@@ -11,17 +11,15 @@ use std::{
 
 use compact_str::CompactString;
 use parking_lot::RwLock;
+use roster_model::{ClientId, Millis, Namespace, Now, Origin, ServiceKey, SharedClock, Switches, Tick};
+use roster_wire::EncodedList;
 
 use crate::{
-    engine::{
-        acl::AccessRules,
-        configs::{ConfigLimits, Configs},
-        node::{Input, NodeError},
-        push::EncodeTask,
-        registry::{CaseInsensitiveMatch, ClientDetail, EncodedHosts, Selection, Service, ServiceView, Views},
-    },
-    model::{ClientId, Millis, Namespace, Now, Origin, ServiceKey, SharedClock, Switches, Tick},
-    wire::EncodedList,
+    acl::AccessRules,
+    configs::{ConfigLimits, Configs},
+    node::{Input, NodeError},
+    push::EncodeTask,
+    registry::{CaseInsensitiveMatch, ClientDetail, EncodedHosts, Selection, Service, ServiceView, Views},
 };
 
 /// Read access to a node. While the node may lack committed changes, it answers only for ephemeral services that it knows.
@@ -53,7 +51,7 @@ pub struct ListSnapshot {
 
 impl ListSnapshot {
     /// Whether the service has more than so many instances, and they must be encoded first.
-    pub(crate) fn must_encode(&self, instances: usize) -> bool {
+    pub fn must_encode(&self, instances: usize) -> bool {
         self.service.as_ref().is_some_and(|(service, view)| view.instances > instances && !service.is_encoded())
     }
 }
@@ -73,8 +71,8 @@ impl Reader {
         }
     }
 
-    /// As long as somebody has the result, the node says which services change ([`Output`](crate::engine::node::Output)).
-    pub(crate) fn watch_services(&self) -> Arc<()> {
+    /// As long as somebody has the result, the node says which services change ([`Output`](crate::node::Output)).
+    pub fn watch_services(&self) -> Arc<()> {
         self.watched.clone()
     }
 
@@ -93,7 +91,7 @@ impl Reader {
     }
 
     /// Users, roles and permissions, unless they may be old.
-    pub(crate) fn committed_access(&self) -> Result<Arc<AccessRules>, NodeError> {
+    pub fn committed_access(&self) -> Result<Arc<AccessRules>, NodeError> {
         self.complete().map(|_| self.access())
     }
 
@@ -103,7 +101,7 @@ impl Reader {
     }
 
     /// All configs, unless they may be old.
-    pub(crate) fn committed_configs(&self) -> Result<Configs, NodeError> {
+    pub fn committed_configs(&self) -> Result<Configs, NodeError> {
         self.complete().map(|_| self.configs())
     }
 
@@ -137,7 +135,7 @@ impl Reader {
     }
 
     /// All switches, unless they may be old.
-    pub(crate) fn committed_switches(&self) -> Result<Arc<Switches>, NodeError> {
+    pub fn committed_switches(&self) -> Result<Arc<Switches>, NodeError> {
         self.complete().map(|_| self.switches())
     }
 
@@ -149,7 +147,7 @@ impl Reader {
     }
 
     /// A service that lists show, by its group and name in any case.
-    pub(crate) fn service_in_any_case(
+    pub fn service_in_any_case(
         &self,
         namespace: &str,
         group: &str,
@@ -185,7 +183,7 @@ impl Reader {
     }
 
     /// The same before it is encoded. A `consumer` gets what the selector of the service has for it.
-    pub(crate) fn snapshot(
+    pub fn snapshot(
         &self,
         now: Now,
         service: &ServiceKey,
@@ -225,14 +223,14 @@ impl Reader {
 }
 
 #[cfg(test)]
-impl crate::engine::node::Node {
+impl crate::node::Node {
     /// Polls once, and encodes at once what the node asks for.
-    pub(crate) fn poll_and_encode(&mut self, now: Now, out: &mut Vec<crate::engine::node::Output>) {
+    pub(crate) fn poll_and_encode(&mut self, now: Now, out: &mut Vec<crate::node::Output>) {
         let mut outputs = Vec::new();
         self.poll(now, &mut outputs);
         for output in outputs {
             match output {
-                crate::engine::node::Output::Encode(task) => {
+                crate::node::Output::Encode(task) => {
                     self.handle(now, self.reader.encode(now.tick, task)).expect("never refused");
                 }
                 other => out.push(other),
@@ -242,8 +240,8 @@ impl crate::engine::node::Node {
     }
 
     /// The list that a subscriber or whoever polls is answered with.
-    pub(crate) fn listed(&self, now: Now, reply: crate::engine::node::Reply) -> EncodedList {
-        let crate::engine::node::Reply::Snapshot(snapshot) = reply else { panic!("a list, not {reply:?}") };
+    pub(crate) fn listed(&self, now: Now, reply: crate::node::Reply) -> EncodedList {
+        let crate::node::Reply::Snapshot(snapshot) = reply else { panic!("a list, not {reply:?}") };
         self.reader.list(now.tick, &snapshot, usize::MAX).expect("short enough")
     }
 

@@ -1,13 +1,12 @@
 //! Clients that move to another node: their instances stay, and do not come back after they are deregistered.
 
+use roster_model::{Attributes, Instance, Published, limits};
+use roster_wire::peer::Message;
+
 use super::*;
 use crate::{
-    engine::{
-        distro::LONGEST_LEASE_MILLIS,
-        node::nodes_test::{Nodes, key, one},
-    },
-    model::{Attributes, Instance, Published, limits},
-    wire::peer::Message,
+    distro::LONGEST_LEASE_MILLIS,
+    node::nodes_test::{Nodes, key, one},
 };
 
 fn batch(ports: &[u16]) -> Published {

@@ -1,11 +1,10 @@
 //! Replicas of publications that other nodes own. They enter the same registry as local ones.
 
+use roster_model::{Cause, ClientId, Now, PublicationId, PublicationState, ServiceKey, Tick, Version, limits};
+
 use crate::{
-    engine::{
-        node::Node,
-        registry::{ClientNo, ServiceNo, SharedPublisher},
-    },
-    model::{Cause, ClientId, Now, PublicationId, PublicationState, ServiceKey, Tick, Version, limits},
+    node::Node,
+    registry::{ClientNo, ServiceNo, SharedPublisher},
 };
 
 impl Node {

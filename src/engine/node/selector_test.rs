@@ -1,13 +1,11 @@
 //! Subscribers of a service with a selector get the instances with their own labels.
 
-use super::*;
-use crate::{
-    engine::registry::Selection,
-    model::{
-        Attributes, CommittedChange, CommittedValue, Instance, Metadata, Published, Selector, ServiceKey,
-        ServiceMetadata,
-    },
+use roster_model::{
+    Attributes, CommittedChange, CommittedValue, Instance, Metadata, Published, Selector, ServiceKey, ServiceMetadata,
 };
+
+use super::*;
+use crate::registry::Selection;
 
 struct Scene {
     node: Node,

@@ -3,10 +3,9 @@
 //! Self-preservation is off unless it is set. It never holds back what clients ask for themselves, such as deregistrations and ended
 //! connections. What it holds back may go after `limits::SELF_PRESERVATION_MILLIS`.
 
-use crate::{
-    engine::{registry::ServiceNo, task::DelayedTasks},
-    model::{Tick, limits},
-};
+use roster_model::{Tick, limits};
+
+use crate::{registry::ServiceNo, task::DelayedTasks};
 
 /// Limits how much of each service may expire within a short time.
 #[derive(Debug, Default)]
@@ -82,11 +81,10 @@ impl SelfPreservation {
 
 #[cfg(test)]
 mod tests {
+    use roster_model::{ClientId, Publication, Published, ServiceKey};
+
     use super::*;
-    use crate::{
-        engine::registry::{Registry, RegistryLimits},
-        model::{ClientId, Publication, Published, ServiceKey},
-    };
+    use crate::registry::{Registry, RegistryLimits};
 
     fn service_in(registry: &mut Registry, name: &str) -> ServiceNo {
         let key = ServiceKey::new("", "", name).expect("legal");

@@ -2,19 +2,18 @@
 //!
 //! Steps are counted, not time, so the result is the same on every machine (`task::steps`).
 
+use roster_model::{
+    Attributes, CommittedChange, CommittedValue, HybridTime, Instance, NamePattern, ProbeResult, Publication,
+    PublicationId, PublicationState, Published, Requester, ServiceKey, limits,
+};
+use roster_wire::peer::{BucketContents, Heartbeat, JournalTime, MemberState, Message};
+
 use super::*;
 use crate::{
-    engine::{
-        acl::Visibility,
-        distro::JournalBatch,
-        node::nodes_test::{EPOCH, SETTINGS, address},
-        task::steps,
-    },
-    model::{
-        Attributes, CommittedChange, CommittedValue, HybridTime, Instance, NamePattern, ProbeResult, Publication,
-        PublicationId, PublicationState, Published, Requester, ServiceKey, limits,
-    },
-    wire::peer::{BucketContents, Heartbeat, JournalTime, MemberState, Message},
+    acl::Visibility,
+    distro::JournalBatch,
+    node::nodes_test::{EPOCH, SETTINGS, address},
+    task::steps,
 };
 
 const INSTANCES: usize = 100_000;
@@ -263,7 +262,7 @@ impl Counted {
 
     /// Clients watch all names. Then a service appears, and all of them hear of it.
     fn fuzzy_watch(&mut self) {
-        let pattern = Arc::new(NamePattern::new(crate::model::ResourceKind::Services, "public>>*>>*"));
+        let pattern = Arc::new(NamePattern::new(roster_model::ResourceKind::Services, "public>>*>>*"));
         for number in 0..5_000 {
             let client = ClientId::from(format!("names{number}").as_str());
             self.handle(Input::Connect(client.clone(), Attributes::default()));
@@ -310,7 +309,7 @@ impl Counted {
 }
 
 #[test]
-#[ignore = "a minute; run by .ci/run"]
+#[ignore = "a minute; run by make verify-all"]
 fn no_hold_of_the_lock_grows_with_the_registry() {
     let mut node = Counted::new(NodeSettings { self_preservation: Some(50), ..SETTINGS }, EPOCH);
     node.link();

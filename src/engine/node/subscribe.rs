@@ -1,13 +1,11 @@
 //! Subscriptions of gRPC clients. `polling.rs` has those of clients that are reached over UDP.
 
 use compact_str::CompactString;
+use roster_model::{Attributes, Cause, ClientId, ClusterFilter, HybridTime, Now, ServiceKey};
 
 use crate::{
-    engine::{
-        node::{ListSnapshot, Node, NodeError, Reply},
-        registry::{ClientNo, Selection, ServiceNo, Subscriber},
-    },
-    model::{Attributes, Cause, ClientId, ClusterFilter, HybridTime, Now, ServiceKey},
+    node::{ListSnapshot, Node, NodeError, Reply},
+    registry::{ClientNo, Selection, ServiceNo, Subscriber},
 };
 
 impl Node {

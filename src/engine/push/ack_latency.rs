@@ -4,10 +4,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::{
-    engine::registry::{ClientNo, ServiceNo, Topic},
-    model::{EventKind, HybridTime},
-};
+use roster_model::{EventKind, HybridTime};
+
+use crate::registry::{ClientNo, ServiceNo, Topic};
 
 /// Whether a subscriber has the newest list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

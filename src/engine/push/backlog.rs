@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::engine::push::{Push, PushNo};
+use crate::push::{Push, PushNo};
 
 /// Waiting pushes, the oldest first: only the newest of each subscription.
 #[derive(Debug, Default)]
-pub(crate) struct Backlog {
+pub struct Backlog {
     pushes: BTreeMap<PushNo, Push>,
     bytes: usize,
 }
@@ -18,7 +18,7 @@ pub struct BacklogFull;
 impl Backlog {
     /// Adds a push, and removes the one that it supersedes. All together may have `budget` bytes, but a single one is always
     /// accepted.
-    pub(crate) fn add(&mut self, push: Push, budget: usize) -> Result<(), BacklogFull> {
+    pub fn add(&mut self, push: Push, budget: usize) -> Result<(), BacklogFull> {
         if let Some(stale) = push.supersedes.and_then(|number| self.pushes.remove(&number)) {
             self.bytes -= stale.bytes();
         }
@@ -31,14 +31,15 @@ impl Backlog {
     }
 
     /// Removes the oldest push.
-    pub(crate) fn take(&mut self) -> Option<Push> {
+    pub fn take(&mut self) -> Option<Push> {
         let (_, push) = self.pushes.pop_first()?;
         self.bytes -= push.bytes();
         Some(push)
     }
 
     /// How many wait.
-    pub(crate) fn len(&self) -> usize {
+    #[expect(clippy::len_without_is_empty, reason = "no other crate asks that")]
+    pub fn len(&self) -> usize {
         self.pushes.len()
     }
 }

@@ -6,16 +6,15 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use roster_model::{Millis, Now, SharedClock, Tick, limits};
+use roster_wire::room_for_hosts;
+
 use crate::{
-    engine::{
-        push::{LargeList, Push, PushContent, PushEngine, PushNo, PushTask, ack_latency::Receipt, pace::Burst},
-        registry::{
-            ClientNo, EncodedHosts, ListTooLongError, Registry, Selection, Service, ServiceNo, ServiceView,
-            Subscription, Topic, Views,
-        },
+    push::{LargeList, Push, PushContent, PushEngine, PushNo, PushTask, ack_latency::Receipt, pace::Burst},
+    registry::{
+        ClientNo, EncodedHosts, ListTooLongError, Registry, Selection, Service, ServiceNo, ServiceView, Subscription,
+        Topic, Views,
     },
-    model::{Millis, Now, SharedClock, Tick, limits},
-    wire::room_for_hosts,
 };
 
 /// When the different lists of one task have so many bytes, its other subscribers get a later task.
@@ -153,8 +152,7 @@ impl PushEngine {
             };
             let (service, list) = (pushes.source.service.key.clone(), list.clone().stamped(stamp, self.cache));
             #[cfg(feature = "failpoints")]
-            let list =
-                crate::wire::EncodedList { hosts: crate::engine::failpoints::hosts(&service, list.hosts), ..list };
+            let list = roster_wire::EncodedList { hosts: crate::failpoints::hosts(&service, list.hosts), ..list };
             let (client, clusters) = (subscription.client.id.clone(), subscription.subscriber.clusters.clone());
             out.push(
                 Push { client, number, supersedes, content: PushContent::List { service, clusters, list } }.into(),

@@ -69,8 +69,8 @@ fn lists_of_a_removed_service_do_not_reach_the_one_with_its_number() {
 #[test]
 fn many_different_long_lists_are_spread_over_tasks() {
     let mut scene = Scene::new();
-    let metadata: crate::model::Metadata = [("k".into(), "v".repeat(60_000).into())].into_iter().collect();
-    let long = (100..130).map(|port| crate::model::Instance { metadata: metadata.clone(), ..instance(port, "all") });
+    let metadata: roster_model::Metadata = [("k".into(), "v".repeat(60_000).into())].into_iter().collect();
+    let long = (100..130).map(|port| roster_model::Instance { metadata: metadata.clone(), ..instance(port, "all") });
     for number in 0..12 {
         scene.subscribe(&format!("b{number}"), "s", &format!("all,c{number}"));
     }

@@ -1,15 +1,14 @@
 //! Pushes of one topic to all its subscribers.
 
+use roster_model::Tick;
+
 use crate::{
-    engine::{
-        push::{
-            PushEngine, PushTask,
-            encode::{ListSource, Recipients},
-            pace::{Burst, PushPace},
-        },
-        registry::{ClientNo, Registry, Topic},
+    push::{
+        PushEngine, PushTask,
+        encode::{ListSource, Recipients},
+        pace::{Burst, PushPace},
     },
-    model::Tick,
+    registry::{ClientNo, Registry, Topic},
 };
 
 /// About how many bytes are sent in the time of one push.

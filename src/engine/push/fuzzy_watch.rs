@@ -9,19 +9,18 @@ use std::{
     sync::Arc,
 };
 
+use roster_model::{NamePattern, RegistryError, Tick, WatchedName, limits};
+
 use crate::{
-    engine::{
-        acl::{AccessRules, Visibility},
-        configs::Configs,
-        push::{
-            Push, PushContent, PushNo, PushSettings,
-            fuzzy_watcher::{ClientKnowledge, FuzzyWatcher},
-            name_log::NameLog,
-        },
-        registry::{ClientNo, Registry},
-        task::{DelayedTasks, steps},
+    acl::{AccessRules, Visibility},
+    configs::Configs,
+    push::{
+        Push, PushContent, PushNo, PushSettings,
+        fuzzy_watcher::{ClientKnowledge, FuzzyWatcher},
+        name_log::NameLog,
     },
-    model::{NamePattern, RegistryError, Tick, WatchedName, limits},
+    registry::{ClientNo, Registry},
+    task::{DelayedTasks, steps},
 };
 
 /// All fuzzy watchers, and their pending notifications.

@@ -5,12 +5,11 @@ use std::{
     sync::Arc,
 };
 
+use roster_model::{NamePattern, Tick, WatchedName, limits};
+
 use crate::{
-    engine::{
-        acl::Visibility,
-        push::{FuzzyUpdate, PushNo, PushSettings, name_log::NameLog, retry::Retry},
-    },
-    model::{NamePattern, Tick, WatchedName, limits},
+    acl::Visibility,
+    push::{FuzzyUpdate, PushNo, PushSettings, name_log::NameLog, retry::Retry},
 };
 
 /// Names in one message, as in Nacos.

@@ -1,6 +1,6 @@
 //! The invariants of the push engine. Tests assert them after each step.
 
-use crate::engine::{
+use crate::{
     push::PushEngine,
     registry::{Registry, Topic},
 };

@@ -10,11 +10,9 @@ use std::{
 };
 
 use compact_str::CompactString;
+use roster_model::{Attributes, ClusterFilter, ServiceKey, Tick, limits};
 
-use crate::{
-    engine::registry::{Registry, ServiceNo, ServiceView, Subscription},
-    model::{Attributes, ClusterFilter, ServiceKey, Tick, limits},
-};
+use crate::registry::{Registry, ServiceNo, ServiceView, Subscription};
 
 /// A list that is longer than half the limit of a subscriber.
 #[derive(Clone, Debug)]
@@ -30,7 +28,7 @@ pub struct LargeList {
 
 /// Subscribers with one SDK.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct AffectedSubscribers {
+pub struct AffectedSubscribers {
     /// How many there are.
     pub clients: usize,
     /// The largest message that they accept, in bytes.
@@ -40,7 +38,7 @@ pub(crate) struct AffectedSubscribers {
 impl LargeList {
     /// How many subscribers get this list, and by SDK those for whom it is too long or soon will be. Looks at all subscribers,
     /// so do not call it under the node's lock.
-    pub(crate) fn outgrown(&self) -> (usize, BTreeMap<CompactString, AffectedSubscribers>) {
+    pub fn outgrown(&self) -> (usize, BTreeMap<CompactString, AffectedSubscribers>) {
         let (mut subscribers, mut outgrown) = (0, BTreeMap::new());
         for subscription in self.view.subscribers.values().filter(|one| one.subscriber.filter == self.filter) {
             subscribers += 1;

@@ -1,12 +1,11 @@
 //! Lists that grow beyond what their subscribers read, and shrink again.
 
-use crate::{
-    engine::push::{
-        LargeList, Push,
-        large::AffectedSubscribers,
-        push_test::{Scene, instance, only},
-    },
-    model::{Instance, limits},
+use roster_model::{Instance, limits};
+
+use crate::push::{
+    LargeList, Push,
+    large::AffectedSubscribers,
+    push_test::{Scene, instance, only},
 };
 
 const JAVA: &str = "Nacos-Java-Client:v2.5.1";

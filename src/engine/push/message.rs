@@ -3,11 +3,8 @@
 use std::sync::Arc;
 
 use compact_str::CompactString;
-
-use crate::{
-    model::{ClientId, ConfigKey, NamePattern, ServiceKey, WatchedName},
-    wire::{EncodedList, ServiceInfo},
-};
+use roster_model::{ClientId, ConfigKey, NamePattern, ServiceKey, WatchedName};
+use roster_wire::{EncodedList, ServiceInfo};
 
 /// Number of a push. Acks contain it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -31,29 +31,26 @@ mod udp_test;
 
 use std::{collections::BTreeMap, ops::Bound};
 
-pub(crate) use backlog::Backlog;
-pub use backlog::BacklogFull;
+pub use backlog::{Backlog, BacklogFull};
 pub use encode::{EncodeTask, EncodedPushes};
 pub(crate) use fuzzy_watch::{FuzzyWatches, WatchedSource};
 pub use large::LargeList;
 pub use message::{FuzzyUpdate, Push, PushContent, PushNo};
+use roster_model::{EventKind, HybridTime, Millis, Now, SharedClock, Switches, Tick, limits};
 pub use settings::PushSettings;
 
 use crate::{
-    engine::{
-        push::{
-            ack_latency::{Receipt, UnackedServices},
-            encode::{ListSource, Recipients},
-            fan_out::FanOut,
-            large::LargeLists,
-            pace::{Burst, PushPace},
-            refresh::Refreshes,
-            retry::{Delivery, InFlight, Retry},
-        },
-        registry::{Change, ClientNo, ConfigNo, Registry, ServiceNo, Topic},
-        task::DelayedTasks,
+    push::{
+        ack_latency::{Receipt, UnackedServices},
+        encode::{ListSource, Recipients},
+        fan_out::FanOut,
+        large::LargeLists,
+        pace::{Burst, PushPace},
+        refresh::Refreshes,
+        retry::{Delivery, InFlight, Retry},
     },
-    model::{EventKind, HybridTime, Millis, Now, SharedClock, Switches, Tick, limits},
+    registry::{Change, ClientNo, ConfigNo, Registry, ServiceNo, Topic},
+    task::DelayedTasks,
 };
 
 /// About how many instances are encoded in the time of one push.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::model::{WatchedName, limits};
+use roster_model::{WatchedName, limits};
 
 /// The last change of each name, for [`limits::NAME_CHANGES`] names at most. Changes are counted from 1.
 #[derive(Debug, Default)]
@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     fn name(number: usize) -> WatchedName {
-        crate::model::ServiceKey::new("", "", &format!("s{number}")).expect("legal").into()
+        roster_model::ServiceKey::new("", "", &format!("s{number}")).expect("legal").into()
     }
 
     #[test]

@@ -5,10 +5,9 @@
 //! none comes for a while, or until the longest window is over. After a long list subscribers get time to read it: the slowest
 //! SDK needs most of a second for 3 MB.
 
-use crate::{
-    engine::push::PushSettings,
-    model::{Millis, Tick},
-};
+use roster_model::{Millis, Tick};
+
+use crate::push::PushSettings;
 
 /// Changes of one service that are pushed together.
 #[derive(Clone, Copy, Debug)]

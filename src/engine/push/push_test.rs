@@ -1,23 +1,18 @@
 //! Each promise of the engine, one by one, on a registry of its own.
 
+use roster_model::{Attributes, ClusterFilter, HybridClock, HybridTime, Instance, Publication, Published, ServiceKey};
+
 use super::*;
 use crate::{
-    engine::registry::{RegistryLimits, Subscriber},
-    model::{Attributes, ClusterFilter, HybridClock, HybridTime, Instance, Publication, Published, ServiceKey},
+    node::Output,
+    registry::{RegistryLimits, Subscriber},
 };
 
 const SETTINGS: PushSettings = PushSettings::DEFAULT;
 
-#[derive(derive_more::From)]
-enum Left {
-    Encode(EncodeTask),
-    Push(Push),
-    LargeList(LargeList),
-}
-
 impl Push {
     /// Panics unless it has a list.
-    pub(crate) fn listed(&self) -> crate::wire::ServiceInfo<'_> {
+    pub(crate) fn listed(&self) -> roster_wire::ServiceInfo<'_> {
         self.info().expect("a list")
     }
 }
@@ -134,7 +129,7 @@ impl Scene {
     pub(super) fn tasks(&mut self) -> Vec<EncodeTask> {
         let mut left = Vec::new();
         self.engine.poll(self.time(), &self.registry, &self.clock, &mut left);
-        left.into_iter().map(|left| if let Left::Encode(task) = left { task } else { unreachable!() }).collect()
+        left.into_iter().map(|left| if let Output::Encode(task) = left { task } else { unreachable!() }).collect()
     }
 
     pub(super) fn answer(&mut self, task: EncodeTask) -> Vec<Push> {
@@ -146,9 +141,9 @@ impl Scene {
         let mut pushes = Vec::new();
         for left in left {
             match left {
-                Left::Push(push) => pushes.push(push),
-                Left::LargeList(list) => self.large.push(list),
-                Left::Encode(_) => unreachable!("only a poll makes tasks"),
+                Output::Push(push) => pushes.push(push),
+                Output::LargeList(list) => self.large.push(list),
+                _ => unreachable!("only a poll makes tasks"),
             }
         }
         pushes

@@ -4,13 +4,12 @@
 //! from a node whose hybrid clock is ahead, and this node has not heard that clock. Without a refresh, the subscriber would keep
 //! its old list until the service changes.
 
+use roster_model::{Millis, Tick, limits};
+
 use crate::{
-    engine::{
-        push::{PushEngine, PushTask, pace::Burst},
-        registry::{ClientNo, ServiceNo, Topic},
-        task::DelayedTasks,
-    },
-    model::{Millis, Tick, limits},
+    push::{PushEngine, PushTask, pace::Burst},
+    registry::{ClientNo, ServiceNo, Topic},
+    task::DelayedTasks,
 };
 
 /// How far a restart of a node moves the hybrid clock ahead at most.
@@ -79,7 +78,9 @@ impl PushEngine {
 
 #[cfg(test)]
 mod tests {
-    use crate::{engine::push::push_test::Scene, model::Tick};
+    use roster_model::Tick;
+
+    use crate::push::push_test::Scene;
 
     /// Seed 303283 of `tests/sim`: the last node of the subscriber was more than a minute ahead, and never came back.
     #[test]

@@ -3,10 +3,9 @@
 //! On a stream a push is repeated until the client answers or disconnects. A UDP push is repeated only once: many clients cannot be
 //! reached, and all of them poll anyway.
 
-use crate::{
-    engine::push::{PushNo, PushSettings, pace::Burst},
-    model::{HybridTime, Millis, Tick, limits},
-};
+use roster_model::{HybridTime, Millis, Tick, limits};
+
+use crate::push::{PushNo, PushSettings, pace::Burst};
 
 /// A push without an ack.
 #[derive(Debug)]

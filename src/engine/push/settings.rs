@@ -1,6 +1,6 @@
 //! The settings of the push engine, with their defaults.
 
-use crate::model::Millis;
+use roster_model::Millis;
 
 /// Times and sizes of pushes.
 #[derive(Clone, Copy, Debug)]
@@ -27,7 +27,7 @@ impl Default for PushSettings {
 
 impl PushSettings {
     /// The recommended settings.
-    pub const DEFAULT: Self = Self {
+    pub(crate) const DEFAULT: Self = Self {
         window: 100,
         window_max: 1_000,
         storm_bytes: 256 * 1024,

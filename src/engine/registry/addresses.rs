@@ -4,13 +4,11 @@ use std::{collections::BTreeSet, hash::BuildHasher as _, ops::RangeInclusive};
 
 use foldhash::fast::FixedState;
 use imbl::OrdSet;
+use roster_model::{ClientId, Instance, limits};
 
 use crate::{
-    engine::{
-        registry::{ClientNo, Publisher, Registry, ServiceNo, ServiceView, SharedPublisher, view::InstanceAddress},
-        task::steps,
-    },
-    model::{Address, ClientId, Instance, limits},
+    registry::{ClientNo, Publisher, Registry, ServiceNo, ServiceView, SharedPublisher, view::InstanceAddress},
+    task::steps,
 };
 
 /// A service with no more instances is searched without an index, which saves memory.
@@ -113,12 +111,5 @@ impl Registry {
             others.extend(found.filter(|other| other.id != *client).map(|other| other.number));
         }
         others.iter().map(|other| view.publications[other].clone()).collect()
-    }
-}
-
-impl Address {
-    /// Its parts, as [`Instance::address`] returns them.
-    pub(crate) fn parts(&self) -> InstanceAddress<'_> {
-        (&self.ip, self.port, &self.cluster)
     }
 }

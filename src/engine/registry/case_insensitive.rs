@@ -12,11 +12,11 @@ use std::{
 
 use compact_str::CompactString;
 
-use crate::engine::registry::{Service, Views, views::STRETCH};
+use crate::registry::{Service, Views, views::STRETCH};
 
 /// What a search in any case found.
 #[derive(Clone, Debug)]
-pub(crate) enum CaseInsensitiveMatch {
+pub enum CaseInsensitiveMatch {
     /// The first service in byte order, and the next one whose name differs only in case.
     Service(Arc<Service>, Option<Arc<Service>>),
     /// The group has other services, but not this one.

@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 
-use crate::{
-    engine::registry::{ClientNo, ConfigNo, ServiceNo, SharedPublisher},
-    model::ServiceKey,
-};
+use roster_model::ServiceKey;
+
+use crate::registry::{ClientNo, ConfigNo, ServiceNo, SharedPublisher};
 
 /// What happened in the registry since the node last asked.
 #[derive(Debug, Default)]

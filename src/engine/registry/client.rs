@@ -3,11 +3,9 @@
 use std::sync::{Arc, LazyLock};
 
 use parking_lot::{Mutex, MutexGuard};
+use roster_model::{Attributes, ClientId, RegistryError, Tick, limits};
 
-use crate::{
-    engine::registry::{Change, ConfigNo, Registry, ServiceNo, number_set::NumberSet},
-    model::{Attributes, ClientId, RegistryError, Tick, limits},
-};
+use crate::registry::{Change, ConfigNo, Registry, ServiceNo, number_set::NumberSet};
 
 /// Number of a client. The registry reuses it when the client is removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -15,7 +13,7 @@ pub struct ClientNo(pub(super) u32);
 
 impl ClientNo {
     /// Not after any other.
-    pub const FIRST: Self = Self(0);
+    pub(crate) const FIRST: Self = Self(0);
     /// Not before any other.
     pub(crate) const LAST: Self = Self(u32::MAX);
 }
@@ -77,7 +75,7 @@ impl Client {
 
 impl Registry {
     /// Adds a client, if it is not there yet. Returns its number.
-    pub fn connect(&mut self, id: &ClientId, attributes: Attributes) -> ClientNo {
+    pub(crate) fn connect(&mut self, id: &ClientId, attributes: Attributes) -> ClientNo {
         if let Some(known) = self.client_no(id) {
             return known;
         }
@@ -113,7 +111,7 @@ impl Registry {
     }
 
     /// The number of a client that makes a request. A request may be handled after the end of its connection.
-    pub fn connected(&self, id: &ClientId) -> Result<ClientNo, RegistryError> {
+    pub(crate) fn connected(&self, id: &ClientId) -> Result<ClientNo, RegistryError> {
         let client = self.client_no(id).filter(|client| !self.client(*client).lock().is_orphan);
         client.ok_or_else(|| RegistryError::ClientGone(id.clone()))
     }
@@ -130,7 +128,7 @@ impl Registry {
     }
 
     /// Removes the subscriptions of a client. What it publishes stays until somebody removes it.
-    pub fn orphan(&mut self, id: &ClientId) {
+    pub(crate) fn orphan(&mut self, id: &ClientId) {
         if let Some(client) = self.client_no(id) {
             self.client(client).lock().is_orphan = true;
             self.leave(client);

@@ -3,13 +3,11 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use roster_model::{HybridTime, ServiceKey};
 
-use crate::{
-    engine::registry::{
-        Change, ClientNo, Registry, ServiceNo, ServiceView, SharedPublisher, health_status::HealthStatuses,
-        history::ChangeHistory, trace::Trace,
-    },
-    model::{HybridTime, ServiceKey},
+use crate::registry::{
+    Change, ClientNo, Registry, ServiceNo, ServiceView, SharedPublisher, health_status::HealthStatuses,
+    history::ChangeHistory, trace::Trace,
 };
 
 /// A service while it is changed, and what follows its changes.

@@ -5,16 +5,15 @@
 
 use std::sync::Arc;
 
-use crate::{
-    engine::registry::{
-        Registry, ServiceNo, ServiceView,
-        history::ServiceDelta,
-        record::{DrainMark, ServiceRecord},
-    },
-    model::{
-        ClientId, CommittedChange, CommittedKey, CommittedValue, HybridTime, Instance, Publication, Published,
-        ServiceKey, ServiceMetadata,
-    },
+use roster_model::{
+    ClientId, CommittedChange, CommittedKey, CommittedValue, HybridTime, Instance, Publication, Published, ServiceKey,
+    ServiceMetadata,
+};
+
+use crate::registry::{
+    Registry, ServiceNo, ServiceView,
+    history::ServiceDelta,
+    record::{DrainMark, ServiceRecord},
 };
 
 impl Registry {

@@ -1,12 +1,13 @@
 //! What operators set: it wins over what clients publish, waits for them a while, and goes with its service.
 
+use roster_model::{
+    Address, Amended, AmendedMetadata, Amendment, ClusterMetadata, Instance, Metadata, MetadataOperation, Published,
+    RegistryError, ServiceMetadata,
+};
+
 use super::{
     registry_test::{Checked, instance, key, one},
     *,
-};
-use crate::model::{
-    Address, Amended, AmendedMetadata, Amendment, ClusterMetadata, Instance, Metadata, MetadataOperation, Published,
-    RegistryError, ServiceMetadata,
 };
 
 const MINUTE: u64 = 60_000;

@@ -3,11 +3,9 @@
 use std::{collections::BTreeMap, num::NonZeroU32, sync::Arc};
 
 use compact_str::CompactString;
+use roster_model::{ClientId, ConfigKey, RegistryError};
 
-use crate::{
-    engine::registry::{Change, ClientNo, Registry},
-    model::{ClientId, ConfigKey, RegistryError},
-};
+use crate::registry::{Change, ClientNo, Registry};
 
 /// Number of a config that clients listen to. The registry reuses it when nobody does any more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -40,7 +38,11 @@ pub(super) const LISTENER_BYTES: usize = 512;
 
 impl Registry {
     /// A client listens to these configs from now on. Each has its namespace as the client wrote it.
-    pub fn listen(&mut self, client: &ClientId, configs: &[(ConfigKey, CompactString)]) -> Result<(), RegistryError> {
+    pub(crate) fn listen(
+        &mut self,
+        client: &ClientId,
+        configs: &[(ConfigKey, CompactString)],
+    ) -> Result<(), RegistryError> {
         let client = self.connected(client)?;
         let listens = self.client(client).lock().listens.clone();
         let is_new = |key| self.listened_to.get(key).is_none_or(|config| !listens.contains(*config));

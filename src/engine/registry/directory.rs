@@ -7,8 +7,9 @@ use std::{
 };
 
 use compact_str::CompactString;
+use roster_model::ServiceKey;
 
-use crate::{engine::registry::Service, model::ServiceKey};
+use crate::registry::Service;
 
 /// The services of a group.
 #[derive(Debug, Default)]

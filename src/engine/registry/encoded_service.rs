@@ -6,14 +6,12 @@ use std::{hash::BuildHasher as _, ops::Range};
 
 use bytes::Bytes;
 use foldhash::quality::FixedState;
+use roster_model::{Address, ClientId, Instance, Millis, ServiceKey};
+use roster_wire::{EncodedList, append_as_healthy, encode_host};
 use thiserror::Error;
 
-use crate::{
-    engine::registry::{
-        RequiredLabels, Selection, Service, ServiceView, Views, address, history::ServiceDelta, view::is_protected,
-    },
-    model::{Address, ClientId, Instance, Millis, ServiceKey},
-    wire::{EncodedList, append_as_healthy, encode_host},
+use crate::registry::{
+    RequiredLabels, Selection, Service, ServiceView, Views, address, history::ServiceDelta, view::is_protected,
 };
 
 /// The encoded hosts of one service for one selection.
@@ -31,7 +29,7 @@ pub struct EncodedHosts {
 
 impl EncodedHosts {
     /// The hosts of a service that does not exist.
-    pub fn empty() -> Self {
+    pub(crate) fn empty() -> Self {
         Self { hosts: Bytes::from_static(b"[]"), count: 0, protected: false, fingerprint: 0 }
     }
 

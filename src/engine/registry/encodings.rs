@@ -12,12 +12,10 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use roster_model::{HybridTime, Tick, limits};
 
-use crate::{
-    engine::registry::{
-        EncodedHosts, ListTooLongError, Selection, Service, ServiceView, Views, encoded_service::EncodedService,
-    },
-    model::{HybridTime, Tick, limits},
+use crate::registry::{
+    EncodedHosts, ListTooLongError, Selection, Service, ServiceView, Views, encoded_service::EncodedService,
 };
 
 /// The budget of the cache, and the services that have an entry.
@@ -171,7 +169,7 @@ impl Service {
 impl Views {
     /// The encoded list of a service, for a reader that takes `most` bytes. Readers of one service wait for each other. Never
     /// call this under the node's lock.
-    pub fn encoded(
+    pub(crate) fn encoded(
         &self,
         now: Tick,
         (service, view): (&Arc<Service>, &ServiceView),

@@ -2,11 +2,10 @@
 
 use std::thread;
 
+use roster_model::{ClusterFilter, Instance, Publication, Published, limits};
+
 use super::*;
-use crate::{
-    engine::task::steps,
-    model::{ClusterFilter, Instance, Publication, Published, limits},
-};
+use crate::task::steps;
 
 fn registry(budget: usize) -> Registry {
     Registry::new(RegistryLimits { empty_service_expiry: 1, encodings: budget, client: 1 << 30, metadata: 1 << 10 })

@@ -10,13 +10,13 @@ use std::{
 };
 
 use compact_str::CompactString;
+use roster_model::{
+    Address, Cause, ClientId, EventKind, Fingerprint, Instance, Millis, Origin, ServiceKey, SitePolicy, Tick,
+};
 
 use crate::{
-    engine::{
-        registry::{Registry, ServiceNo, ServiceView, address, commit::ServiceCommit, history::ServiceDelta},
-        task::DelayedTasks,
-    },
-    model::{Address, Cause, ClientId, EventKind, Fingerprint, Instance, Millis, Origin, ServiceKey, SitePolicy, Tick},
+    registry::{Registry, ServiceNo, ServiceView, address, commit::ServiceCommit, history::ServiceDelta},
+    task::DelayedTasks,
 };
 
 /// The name of the own site.
@@ -58,7 +58,7 @@ impl ServiceView {
     }
 
     /// Whether the lists of callers have a visible instance.
-    pub(crate) fn serves(&self, instance: &Instance) -> bool {
+    pub fn serves(&self, instance: &Instance) -> bool {
         let has_it = |site| self.at(instance.address()).any(|(publisher, _)| publisher.client.id.site() == Some(site));
         instance.enabled && self.reserve().is_none_or(has_it)
     }

@@ -5,15 +5,14 @@
 
 use std::{collections::BTreeSet, ops::Bound, sync::Arc};
 
+use roster_model::{
+    Address, ClientId, ClusterMetadata, EventKind, Fingerprint, HealthChecker, HealthStatus, Instance, InstanceHealth,
+    Probe, ProbePace, PublicationId, ServiceKey,
+};
+
 use crate::{
-    engine::{
-        registry::{ClientNo, Publisher, Registry, ServiceNo, ServiceView, address, history::ServiceDelta},
-        task::steps,
-    },
-    model::{
-        Address, ClientId, ClusterMetadata, EventKind, Fingerprint, HealthChecker, HealthStatus, Instance,
-        InstanceHealth, Probe, ProbePace, PublicationId, ServiceKey,
-    },
+    registry::{ClientNo, Publisher, Registry, ServiceNo, ServiceView, address, history::ServiceDelta},
+    task::steps,
 };
 
 /// Identifies an instance that has a health status. The order is that of [`Registry::statuses`].
@@ -93,7 +92,7 @@ impl ServiceView {
     }
 
     /// What probes found out about an instance.
-    pub fn status(&self, client: ClientNo, instance: &Instance) -> Option<&HealthStatus> {
+    pub(crate) fn status(&self, client: ClientNo, instance: &Instance) -> Option<&HealthStatus> {
         if self.statuses.is_empty() {
             return None;
         }
@@ -122,7 +121,7 @@ impl ServiceView {
 impl Registry {
     /// How an instance is to be probed, and whether it counts as working until now. The instance is found by its place in what
     /// the client publishes. The probe is `None` while there is none.
-    pub fn probe(&self, service: ServiceNo, client: ClientNo, index: usize) -> (Option<Probe>, ProbePace, bool) {
+    pub(crate) fn probe(&self, service: ServiceNo, client: ClientNo, index: usize) -> (Option<Probe>, ProbePace, bool) {
         let view = self.service(service).lock();
         let publisher = view.publications.get(&client).expect("what is checked is published");
         let (instance, is_persistent) = (&publisher.instances()[index], publisher.client.id.is_persistent());
@@ -164,12 +163,12 @@ impl Registry {
     }
 
     /// The sum of the hashes of all health statuses. Nodes with the same health statuses have the same sum.
-    pub fn status_digest(&self) -> u64 {
+    pub(crate) fn status_digest(&self) -> u64 {
         self.statuses.digest
     }
 
     /// The next health statuses after `after`, `most` of them, as other nodes know the instances. Also returns where to go on.
-    pub fn statuses(&self, after: Option<&StatusKey>, most: usize) -> (Vec<InstanceHealth>, Option<StatusKey>) {
+    pub(crate) fn statuses(&self, after: Option<&StatusKey>, most: usize) -> (Vec<InstanceHealth>, Option<StatusKey>) {
         let (mut found, mut last) = (Vec::new(), None);
         let first = after.map_or(Bound::Unbounded, |(service, ..)| Bound::Included(service));
         for number in self.statuses.services.range((first, Bound::Unbounded)) {

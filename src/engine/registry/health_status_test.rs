@@ -1,14 +1,15 @@
 //! What health checks found out stays with its instance, and ends with it.
 
+use roster_model::{
+    Attributes, ClusterMetadata, CommittedChange, CommittedKey, CommittedValue, HealthChecker, HealthStatus, Instance,
+    InstanceHealth, NodeId, Published,
+};
+
 use super::{
     registry_test::{Checked, instance, key, one},
     *,
 };
-use crate::engine::task::steps;
-use crate::model::{
-    Attributes, ClusterMetadata, CommittedChange, CommittedKey, CommittedValue, HealthChecker, HealthStatus, Instance,
-    InstanceHealth, NodeId, Published,
-};
+use crate::task::steps;
 
 fn status(healthy: bool, since: u64) -> HealthStatus {
     HealthStatus { healthy, reason: "connect: refused".into(), since: HybridTime(since), by: NodeId(1) }

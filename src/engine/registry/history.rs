@@ -8,12 +8,10 @@
 
 use std::{collections::VecDeque, fmt, str::FromStr, sync::Arc};
 
+use roster_model::{Address, Fingerprint, Instance, ServiceKey, limits};
 use thiserror::Error;
 
-use crate::{
-    engine::registry::{Publisher, ServiceView, address, commit::ServiceCommit},
-    model::{Address, Fingerprint, Instance, ServiceKey, limits},
-};
+use crate::registry::{Publisher, ServiceView, address, commit::ServiceCommit};
 
 /// Identifies a state of all services, or of one. The same data has the same hash on all nodes. Zero if there is nothing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,7 +40,7 @@ impl FromStr for StateHash {
 
 impl StateHash {
     /// The hash as somebody knows it who needs the same mask to go on from there. A second time this undoes the first.
-    pub(crate) fn masked(self, mask: u64) -> Self {
+    pub fn masked(self, mask: u64) -> Self {
         Self(self.0 ^ mask)
     }
 

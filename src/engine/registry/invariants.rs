@@ -1,10 +1,10 @@
 //! The invariants of the registry. Tests assert them after each step.
 
-use crate::engine::registry::{Registry, ServiceView, config_listeners::LISTENER_BYTES};
+use crate::registry::{Registry, ServiceView, config_listeners::LISTENER_BYTES};
 
 impl Registry {
     /// Panics when the registry contradicts itself.
-    pub fn assert_invariants(&self) {
+    pub(crate) fn assert_invariants(&self) {
         let leaving =
             self.leaving.iter().filter(|(client, _)| self.client_no(&self.client(*client).id) != Some(*client));
         let found: Vec<_> = self.views.clients().collect();

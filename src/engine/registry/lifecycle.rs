@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 
-use crate::{
-    engine::registry::{Change, Registry, ServiceNo},
-    model::{EventKind, ServiceKey, limits},
-};
+use roster_model::{EventKind, ServiceKey, limits};
+
+use crate::registry::{Change, Registry, ServiceNo};
 
 impl Registry {
     pub(super) fn find_or_create(&mut self, key: &ServiceKey) -> ServiceNo {
@@ -41,7 +40,7 @@ impl Registry {
 
     /// Removes some of what is due: services that had no instances for a while, and what is left of clients that are gone. Call
     /// it again at `Registry::next_due`.
-    pub fn expire(&mut self) {
+    pub(crate) fn expire(&mut self) {
         for _ in 0..limits::EXPIRED_PER_POLL {
             let Some((number, ())) = self.failover.due.pop_due(self.now) else { break };
             self.commit(number, |_| ());

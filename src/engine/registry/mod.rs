@@ -60,7 +60,7 @@ use std::{
     sync::Arc,
 };
 
-pub(crate) use case_insensitive::CaseInsensitiveMatch;
+pub use case_insensitive::CaseInsensitiveMatch;
 pub use change::Change;
 pub use client::{Client, ClientNo};
 pub use config_listeners::ConfigNo;
@@ -69,6 +69,7 @@ pub use encoded_service::{EncodedHosts, ListTooLongError};
 pub use health_status::StatusKey;
 pub use history::{RevisionError, StateHash};
 pub use record::address;
+use roster_model::{Cause, ClientId, CommittedKey, ConfigKey, HybridTime, Millis, ServiceKey, SteadyTime, Tick};
 pub use selector::RequiredLabels;
 pub use service::{Publisher, Service, ServiceNo, ServiceView, SharedPublisher, Subscriber, Subscription};
 pub use trace::TraceEntry;
@@ -77,11 +78,8 @@ pub use views::{ClientDetail, Views};
 pub use watch::{NamePart, WatchEvent, WatchScope, WatchUpdate, Watcher};
 
 use crate::{
-    engine::{
-        registry::change::ChangeBatch,
-        task::{DelayedTasks, Slots},
-    },
-    model::{Cause, ClientId, CommittedKey, ConfigKey, HybridTime, Millis, ServiceKey, SteadyTime, Tick},
+    registry::change::ChangeBatch,
+    task::{DelayedTasks, Slots},
 };
 
 /// The limits of a registry.
@@ -191,7 +189,7 @@ impl Registry {
     }
 
     /// How much the registry has.
-    pub fn size(&self) -> RegistrySize {
+    pub(crate) fn size(&self) -> RegistrySize {
         RegistrySize { clients: self.clients.count(), encoded_bytes: self.views.encodings.bytes(), ..self.size }
     }
 
@@ -212,12 +210,12 @@ impl Registry {
     }
 
     /// The service with this number.
-    pub fn service(&self, service: ServiceNo) -> &Service {
+    pub(crate) fn service(&self, service: ServiceNo) -> &Service {
         &self.services[service.slot()]
     }
 
     /// The service with this number, and what readers see of it now.
-    pub fn shared(&self, service: ServiceNo) -> (Arc<Service>, ServiceView) {
+    pub(crate) fn shared(&self, service: ServiceNo) -> (Arc<Service>, ServiceView) {
         self.services[service.slot()].clone().with_view()
     }
 
@@ -232,12 +230,12 @@ impl Registry {
     }
 
     /// The client with this number.
-    pub fn client(&self, client: ClientNo) -> &Client {
+    pub(crate) fn client(&self, client: ClientNo) -> &Client {
         &self.clients[client.0 as usize]
     }
 
     /// The number of a service, if it exists.
-    pub fn find(&self, service: &ServiceKey) -> Option<ServiceNo> {
+    pub(crate) fn find(&self, service: &ServiceKey) -> Option<ServiceNo> {
         self.views.index.read().directory.find(service).map(|service| service.number)
     }
 
@@ -247,7 +245,7 @@ impl Registry {
     }
 
     /// The numbers of a service and a client, if both exist.
-    pub fn numbers(&self, service: &ServiceKey, client: &ClientId) -> Option<(ServiceNo, ClientNo)> {
+    pub(crate) fn numbers(&self, service: &ServiceKey, client: &ClientId) -> Option<(ServiceNo, ClientNo)> {
         self.find(service).zip(self.client_no(client))
     }
 
@@ -257,7 +255,7 @@ impl Registry {
     }
 
     /// How many instances a service has. Lists may not show all of them.
-    pub fn instances(&self, service: ServiceNo) -> usize {
+    pub(crate) fn instances(&self, service: ServiceNo) -> usize {
         self.service(service).lock().instances
     }
 
@@ -268,13 +266,13 @@ impl Registry {
     }
 
     /// Whether what a client publishes for a service expires without heartbeats.
-    pub fn beats(&self, service: ServiceNo, client: ClientNo) -> bool {
+    pub(crate) fn beats(&self, service: ServiceNo, client: ClientNo) -> bool {
         let publisher = self.publisher(service, client);
         publisher.is_some_and(|publisher| publisher.publication.beating && !publisher.instances().is_empty())
     }
 
     /// What a client publishes for a service.
-    pub fn publisher(&self, service: ServiceNo, client: ClientNo) -> Option<SharedPublisher> {
+    pub(crate) fn publisher(&self, service: ServiceNo, client: ClientNo) -> Option<SharedPublisher> {
         self.service(service).lock().publications.get(&client).cloned()
     }
 
@@ -292,12 +290,17 @@ impl Registry {
     }
 
     /// The subscription of a client to a service.
-    pub fn subscriber(&self, service: ServiceNo, client: ClientNo) -> Option<Arc<Subscription>> {
+    pub(crate) fn subscriber(&self, service: ServiceNo, client: ClientNo) -> Option<Arc<Subscription>> {
         self.service(service).lock().subscribers.get(&client).cloned()
     }
 
     /// A stamp for the list of a service, greater than `above`. `clock` returns a hybrid time that is not below its argument.
-    pub fn stamp(&self, service: ServiceNo, above: Option<Millis>, clock: impl FnOnce(Millis) -> Millis) -> Millis {
+    pub(crate) fn stamp(
+        &self,
+        service: ServiceNo,
+        above: Option<Millis>,
+        clock: impl FnOnce(Millis) -> Millis,
+    ) -> Millis {
         self.service(service).lock().next_stamp(above, clock)
     }
 

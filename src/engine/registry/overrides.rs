@@ -6,10 +6,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{
-    engine::registry::{ClientNo, Publisher, Registry, ServiceNo, SharedPublisher, address},
-    model::{Address, Amendment, ClientId, CommittedChange, CommittedKey, EventKind, Instance, ServiceKey, SteadyTime},
+use roster_model::{
+    Address, Amendment, ClientId, CommittedChange, CommittedKey, EventKind, Instance, ServiceKey, SteadyTime,
 };
+
+use crate::registry::{ClientNo, Publisher, Registry, ServiceNo, SharedPublisher, address};
 
 impl Registry {
     /// What a client publishes for a service, if something is set on one of these instances.

@@ -2,13 +2,12 @@
 
 use std::ops::Bound;
 
-use crate::{
-    engine::registry::{Registry, ServiceNo},
-    model::{
-        Address, AmendedMetadata, Amendment, CommittedKey, MetadataOperation, PersistentOperation, Proposal,
-        RegistryError, ServiceKey, Tick, limits,
-    },
+use roster_model::{
+    Address, AmendedMetadata, Amendment, CommittedKey, MetadataOperation, PersistentOperation, Proposal, RegistryError,
+    ServiceKey, Tick, limits,
 };
+
+use crate::registry::{Registry, ServiceNo};
 
 /// The most services that are searched while the node's lock is held once.
 const SEARCHED_AT_ONCE: usize = 1_024;

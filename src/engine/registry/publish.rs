@@ -1,14 +1,13 @@
 //! What clients publish: registrations and deregistrations of instances, and their health.
 
-use crate::{
-    engine::registry::{Change, ClientNo, Publisher, Registry, ServiceNo, SharedPublisher},
-    model::{Attributes, ClientId, Publication, Published, RegistryError, ServiceKey},
-};
+use roster_model::{Attributes, ClientId, Publication, Published, RegistryError, ServiceKey};
+
+use crate::registry::{Change, ClientNo, Publisher, Registry, ServiceNo, SharedPublisher};
 
 impl Registry {
     /// Has a client publish this for a service, in place of what it published there before. Adds the service if it is not there,
     /// and a client that is known by its address. Returns the numbers of both.
-    pub fn register(
+    pub(crate) fn register(
         &mut self,
         client: &ClientId,
         service: &ServiceKey,
@@ -44,7 +43,7 @@ impl Registry {
     /// Has a client publish this for a service, as its owner or all nodes say. This is never refused, even if the service has
     /// instances of the other kind here, because nodes must come to agree. Adds the service and the client if they are not
     /// there. Returns the numbers of both.
-    pub(crate) fn replicate(
+    pub fn replicate(
         &mut self,
         client: &ClientId,
         service: &ServiceKey,
@@ -104,7 +103,7 @@ impl Registry {
     }
 
     /// Removes what a client publishes for a service. Returns whether it published anything.
-    pub fn deregister(&mut self, service: ServiceNo, client: ClientNo) -> bool {
+    pub(crate) fn deregister(&mut self, service: ServiceNo, client: ClientNo) -> bool {
         let is_published = self.client(client).lock().publishes.remove(service);
         if is_published {
             self.forget_publisher(service, client);

@@ -4,17 +4,15 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use compact_str::CompactString;
 use imbl::OrdMap;
+use roster_model::{
+    Address, ClusterMetadata, CommittedKey, Fingerprint, HybridTime, Instance, Millis, Override, ServiceKey,
+    ServiceMetadata, Tick,
+};
+use roster_wire::raft::encode;
 
 use crate::{
-    engine::{
-        registry::{Publisher, ServiceView},
-        task::steps,
-    },
-    model::{
-        Address, ClusterMetadata, CommittedKey, Fingerprint, HybridTime, Instance, Millis, Override, ServiceKey,
-        ServiceMetadata, Tick,
-    },
-    wire::raft::encode,
+    registry::{Publisher, ServiceView},
+    task::steps,
 };
 
 /// How long the settings of an instance are kept while nobody publishes it (Nacos
@@ -36,7 +34,7 @@ pub(super) struct ServiceRecord {
 
 /// An instance that is about to stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct DrainMark {
+pub struct DrainMark {
     /// What was registered later is another start, and is shown.
     pub at: HybridTime,
     /// Lists of later revisions do not have the instance.
@@ -152,18 +150,18 @@ impl ServiceView {
     }
 
     /// Whether and when an instance was drained.
-    pub(crate) fn drained(&self, address: &Address) -> Option<DrainMark> {
+    pub fn drained(&self, address: &Address) -> Option<DrainMark> {
         self.record.as_ref()?.overrides.get(address)?.drained
     }
 
     /// Whether a drain hides the instance at an address.
-    pub(crate) fn is_drained(&self, address: &Address) -> bool {
+    pub fn is_drained(&self, address: &Address) -> bool {
         let published = self.publisher_at(address).map(|publisher| publisher.publication.published).unwrap_or_default();
         self.drained(address).is_some_and(|drained| drained.at >= published)
     }
 
     /// Whether an operator drained or disabled the instance at an address, even if it has ended.
-    pub(crate) fn is_withdrawn(&self, address: &Address) -> bool {
+    pub fn is_withdrawn(&self, address: &Address) -> bool {
         let set = self.record.as_ref().and_then(|record| record.overrides.get(address));
         set.is_some_and(|set| {
             set.drained.is_some() || set.value.as_ref().is_some_and(|value| value.enabled == Some(false))

@@ -3,15 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
+use roster_model::{
+    Attributes, ClusterFilter, CommittedChange, Instance, MetadataOperation, Proposal, Publication, Published,
+    RegistryError, limits,
+};
 
 use super::*;
-use crate::{
-    engine::state_machine::StandaloneMachine,
-    model::{
-        Attributes, ClusterFilter, CommittedChange, Instance, MetadataOperation, Proposal, Publication, Published,
-        RegistryError, limits,
-    },
-};
+use crate::state_machine::StandaloneMachine;
 
 const LIMITS: RegistryLimits =
     RegistryLimits { empty_service_expiry: 60_000, encodings: 2_000, client: 64 << 20, metadata: 64 << 10 };

@@ -2,11 +2,9 @@
 //! `LabelSelector`). Decision 43 says where the labels come from.
 
 use compact_str::CompactString;
+use roster_model::{ClientId, Selector};
 
-use crate::{
-    engine::registry::{ClientNo, Registry, Selection, ServiceNo, ServiceView, SharedPublisher, Views},
-    model::{ClientId, Selector},
-};
+use crate::registry::{ClientNo, Registry, Selection, ServiceNo, ServiceView, SharedPublisher, Views};
 
 /// The most clients, services and instances that are searched for the labels of one consumer.
 const SEARCHED: usize = 100;

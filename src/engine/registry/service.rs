@@ -14,16 +14,14 @@ use std::{
 use compact_str::CompactString;
 use imbl::OrdMap;
 use parking_lot::{Mutex, MutexGuard};
+use roster_model::{
+    Address, Attributes, ClientId, ClusterFilter, HybridTime, Instance, Millis, Publication, ServiceKey, SteadyTime,
+    Tick,
+};
 
-use crate::{
-    engine::registry::{
-        Client, ClientNo, StateHash, addresses::Addresses, encodings::CacheEntry, failover::ServedSites,
-        health_status::HashedStatus, record::ServiceRecord,
-    },
-    model::{
-        Address, Attributes, ClientId, ClusterFilter, HybridTime, Instance, Millis, Publication, ServiceKey,
-        SteadyTime, Tick,
-    },
+use crate::registry::{
+    Client, ClientNo, StateHash, addresses::Addresses, encodings::CacheEntry, failover::ServedSites,
+    health_status::HashedStatus, record::ServiceRecord,
 };
 
 /// Number of a service. The registry reuses it when the service is removed.
@@ -101,7 +99,7 @@ impl Publisher {
 
     /// Of two publishers of an address, lists show the greater one. It is the same on all nodes. A direct registration is greater
     /// than an import, and the own site greater than another.
-    pub fn order(&self) -> (bool, bool, SteadyTime, HybridTime, &ClientId) {
+    pub(crate) fn order(&self) -> (bool, bool, SteadyTime, HybridTime, &ClientId) {
         let id = &self.client.id;
         (id.origin().is_none(), id.site().is_none(), self.publication.rank, self.publication.published, id)
     }
@@ -128,7 +126,7 @@ impl Service {
     }
 
     /// A program reads the list without a subscription, and may use it until then. To be called before the list is read.
-    pub(crate) fn note_read(&self, until: Tick) {
+    pub fn note_read(&self, until: Tick) {
         self.read_until.fetch_max(until.0, Ordering::Relaxed);
     }
 
@@ -192,7 +190,7 @@ pub struct ServiceView {
 
 impl ServiceView {
     /// A service that nobody publishes.
-    pub(crate) fn empty() -> Self {
+    pub fn empty() -> Self {
         // Its list has the same stamp as that of a service that does not exist.
         Self { ephemeral: true, is_stamped: true, ..Self::default() }
     }
@@ -237,7 +235,7 @@ impl ServiceView {
     }
 
     /// How many instances are published at this site.
-    pub(crate) fn local_instances(&self) -> usize {
+    pub fn local_instances(&self) -> usize {
         self.instances - self.site_imports as usize
     }
 

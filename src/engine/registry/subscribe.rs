@@ -2,15 +2,14 @@
 
 use std::sync::Arc;
 
-use crate::{
-    engine::registry::{Change, ClientNo, Registry, ServiceNo, Subscriber, Subscription},
-    model::{ClientId, RegistryError, ServiceKey},
-};
+use roster_model::{ClientId, RegistryError, ServiceKey};
+
+use crate::registry::{Change, ClientNo, Registry, ServiceNo, Subscriber, Subscription};
 
 impl Registry {
     /// Subscribes a client to a service, in place of its earlier subscription. Nobody need publish the service. Returns the
     /// numbers of both.
-    pub fn subscribe(
+    pub(crate) fn subscribe(
         &mut self,
         client: &ClientId,
         service: &ServiceKey,
@@ -39,7 +38,7 @@ impl Registry {
     }
 
     /// Ends the subscription of a client to a service, if there is one.
-    pub fn unsubscribe(&mut self, service: ServiceNo, client: ClientNo) {
+    pub(crate) fn unsubscribe(&mut self, service: ServiceNo, client: ClientNo) {
         let subscribed = self.client(client).lock().subscribes.remove(service);
         if subscribed {
             self.forget_subscriber(service, client);

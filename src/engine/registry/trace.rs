@@ -6,14 +6,12 @@
 use std::{cell::LazyCell, collections::BTreeMap, sync::Arc};
 
 use compact_str::CompactString;
-
-use crate::{
-    engine::registry::{Publisher, Registry, ServiceNo, SharedPublisher, address, commit::ServiceCommit},
-    model::{
-        Address, Cause, CommittedChange, CommittedKey, CommittedValue, Event, EventKind, HybridTime, Instance,
-        InstanceDiff, ServiceKey, limits,
-    },
+use roster_model::{
+    Address, Cause, CommittedChange, CommittedKey, CommittedValue, Event, EventKind, HybridTime, Instance,
+    InstanceDiff, ServiceKey, limits,
 };
+
+use crate::registry::{Publisher, Registry, ServiceNo, SharedPublisher, address, commit::ServiceCommit};
 
 /// Something that happened to a service.
 #[derive(Clone, Debug)]
@@ -96,17 +94,17 @@ impl Registry {
     }
 
     /// Why the last change happened.
-    pub fn cause(&self) -> &Cause {
+    pub(crate) fn cause(&self) -> &Cause {
         &self.trace.cause
     }
 
     /// Whether anything happened since the last call of [`Registry::take_trace`].
-    pub fn has_trace(&self) -> bool {
+    pub(crate) fn has_trace(&self) -> bool {
         !self.trace.entries.is_empty()
     }
 
     /// Puts what happened since the last call into `entries`, which must be empty. Returns how many entries were lost since then.
-    pub fn take_trace(&mut self, entries: &mut Vec<TraceEntry>) -> u64 {
+    pub(crate) fn take_trace(&mut self, entries: &mut Vec<TraceEntry>) -> u64 {
         debug_assert!(entries.is_empty(), "whoever takes the trace has used the last one");
         std::mem::swap(&mut self.trace.entries, entries);
         self.trace.weight = 0;
@@ -245,13 +243,12 @@ fn changed_keys(before: &Instance, now: &Instance) -> Vec<CompactString> {
 
 #[cfg(test)]
 mod tests {
+    use roster_model::{Publication, Published};
+
     use super::*;
     use crate::{
-        engine::{
-            node::NodeSettings,
-            registry::registry_test::{instance, key},
-        },
-        model::{Publication, Published},
+        node::NodeSettings,
+        registry::registry_test::{instance, key},
     };
 
     /// The events when a replica of the ports 1 and 2 is changed, each with its port.

@@ -6,16 +6,16 @@ use std::{
 };
 
 use compact_str::CompactString;
+use roster_model::{
+    Address, ClientId, ClusterFilter, ClusterMetadata, HealthStatus, HybridTime, Instance, ServiceMetadata,
+};
 
 use crate::{
-    engine::{
-        registry::{
-            RequiredLabels, ServiceView,
-            service::{Publisher, Subscription},
-        },
-        task::steps,
+    registry::{
+        RequiredLabels, ServiceView,
+        service::{Publisher, Subscription},
     },
-    model::{Address, ClientId, ClusterFilter, ClusterMetadata, HealthStatus, HybridTime, Instance, ServiceMetadata},
+    task::steps,
 };
 
 /// IP, port and cluster.
@@ -73,7 +73,7 @@ impl ServiceView {
 
     /// The healthy instances as their clients publish them, each with the time of its registration. Disabled ones are among them,
     /// and those of other sites are not.
-    pub(crate) fn healthy(&self) -> impl Iterator<Item = (&Instance, HybridTime)> {
+    pub fn healthy(&self) -> impl Iterator<Item = (&Instance, HybridTime)> {
         let healthy = self.newest().into_values().filter(|(publisher, instance)| {
             publisher.client.id.site().is_none() && self.is_healthy(publisher, instance)
         });
@@ -81,7 +81,7 @@ impl ServiceView {
     }
 
     /// Whether health checks found out anything.
-    pub(crate) fn has_statuses(&self) -> bool {
+    pub fn has_statuses(&self) -> bool {
         !self.statuses.is_empty()
     }
 
@@ -104,7 +104,7 @@ impl ServiceView {
     }
 
     /// What health checks found out about the visible instance at an address.
-    pub(crate) fn status_at(&self, address: &Address) -> Option<&HealthStatus> {
+    pub fn status_at(&self, address: &Address) -> Option<&HealthStatus> {
         let (publisher, instance) = self.newest_at(address)?;
         self.status(publisher.client.number, instance)
     }
@@ -117,7 +117,7 @@ impl ServiceView {
     }
 
     /// Who publishes the visible instance at an address.
-    pub(crate) fn publisher_at<'a>(&'a self, address: &'a Address) -> Option<&'a Publisher> {
+    pub fn publisher_at<'a>(&'a self, address: &'a Address) -> Option<&'a Publisher> {
         self.newest_at(address).map(|(publisher, _)| publisher)
     }
 
@@ -172,14 +172,14 @@ impl ServiceView {
     }
 
     /// The subscriptions, by the address of the client.
-    pub(crate) fn subscriptions(&self) -> Vec<&Subscription> {
+    pub fn subscriptions(&self) -> Vec<&Subscription> {
         let mut all: Vec<&Subscription> = self.subscribers.values().map(|subscription| &**subscription).collect();
         all.sort_by(|a, b| (a.client.id.host_port(), &a.client.id).cmp(&(b.client.id.host_port(), &b.client.id)));
         all
     }
 
     /// The instances that clients shall call: those that lists show as healthy, and that have a weight.
-    pub(crate) fn callable(&self) -> Vec<Cow<'_, Instance>> {
+    pub fn callable(&self) -> Vec<Cow<'_, Instance>> {
         let mut shown: Vec<_> = self.visible().map(|(_, instance)| instance).filter(|one| self.serves(one)).collect();
         let protected = is_protected(self.threshold(), shown.iter().filter(|one| one.healthy).count(), shown.len());
         shown.retain(|instance| (instance.healthy || protected) && instance.weight > 0.0);

@@ -12,16 +12,13 @@ use std::{
 
 use compact_str::CompactString;
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
+use roster_model::{
+    Address, Attributes, ClientId, HybridTime, Instance, Millis, NamePattern, Published, ServiceKey, Tick, WatchedName,
+};
 
-use crate::{
-    engine::registry::{
-        Client, Service, ServiceNo, ServiceView, StateHash, directory::Directory, encodings::Encodings,
-        history::ChangeHistory, number_set::NumberSet,
-    },
-    model::{
-        Address, Attributes, ClientId, HybridTime, Instance, Millis, NamePattern, Published, ServiceKey, Tick,
-        WatchedName,
-    },
+use crate::registry::{
+    Client, Service, ServiceNo, ServiceView, StateHash, directory::Directory, encodings::Encodings,
+    history::ChangeHistory, number_set::NumberSet,
 };
 
 /// The most services or clients that are searched while the index is locked once.
@@ -164,7 +161,7 @@ impl Views {
     }
 
     /// Services that somebody subscribes to, but nobody publishes. Looks at [`STRETCH`] services that lists do not show.
-    pub(crate) fn awaited(&self) -> Vec<Arc<Service>> {
+    pub fn awaited(&self) -> Vec<Arc<Service>> {
         let index = self.index.read();
         let some: Vec<_> =
             index.unlisted.iter().take(STRETCH).filter_map(|number| index.service(*number)).cloned().collect();
@@ -173,7 +170,7 @@ impl Views {
     }
 
     /// Services with this name in any group and namespace. Looks at [`STRETCH`] groups at most.
-    pub(crate) fn namesakes(&self, name: &str) -> impl Iterator<Item = Arc<Service>> {
+    pub fn namesakes(&self, name: &str) -> impl Iterator<Item = Arc<Service>> {
         self.index.read().directory.named(name, STRETCH).cloned().collect::<Vec<_>>().into_iter()
     }
 
@@ -256,13 +253,13 @@ impl Views {
     }
 
     /// The services that a client publishes, in order.
-    pub(crate) fn published_by(&self, client: &Client) -> Vec<Arc<Service>> {
+    pub fn published_by(&self, client: &Client) -> Vec<Arc<Service>> {
         let numbers = client.lock().publishes.clone();
         self.numbered(&numbers)
     }
 
     /// The services that a client subscribes to, in order.
-    pub(crate) fn subscribed_by(&self, client: &Client) -> Vec<Arc<Service>> {
+    pub fn subscribed_by(&self, client: &Client) -> Vec<Arc<Service>> {
         let numbers = client.lock().subscribes.clone();
         self.numbered(&numbers)
     }
@@ -278,12 +275,12 @@ impl Views {
     }
 
     /// The first [`STRETCH`] namespaces with services, whether or not somebody created them.
-    pub(crate) fn namespaces(&self) -> Vec<CompactString> {
+    pub fn namespaces(&self) -> Vec<CompactString> {
         self.index.read().directory.namespaces().take(STRETCH).cloned().collect()
     }
 
     /// Removes encoded lists that nobody read lately.
-    pub(crate) fn forget_unread(&self, now: Tick) {
+    pub fn forget_unread(&self, now: Tick) {
         self.encodings.expire(now);
     }
 

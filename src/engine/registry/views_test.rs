@@ -1,11 +1,11 @@
 //! Lists of everything come whole and in order, however long they are and whatever happens meanwhile.
 
 use compact_str::CompactString;
-
-use super::{directory::Directory, views::STRETCH, *};
-use crate::model::{
+use roster_model::{
     Attributes, ClusterFilter, CommittedChange, CommittedValue, Instance, Publication, Published, ServiceMetadata,
 };
+
+use super::{directory::Directory, views::STRETCH, *};
 
 fn key(namespace: &str, group: &str, name: &str) -> ServiceKey {
     ServiceKey::new(namespace, group, name).expect("legal")

@@ -9,13 +9,11 @@ use std::{
 };
 
 use compact_str::CompactString;
+use roster_model::{Address, ParamError, ServiceKey, limits};
 
-use crate::{
-    engine::registry::{
-        Service, ServiceView, StateHash, Views,
-        history::{HistorySlice, ServiceDelta},
-    },
-    model::{Address, ParamError, ServiceKey, limits},
+use crate::registry::{
+    Service, ServiceView, StateHash, Views,
+    history::{HistorySlice, ServiceDelta},
 };
 
 /// One part of the name of a service, or the beginning of one.
@@ -94,12 +92,12 @@ pub struct Watcher {
 
 impl NamePart {
     /// Reads a name. If it ends with `*`, it stands for all that begin like it.
-    pub fn parse(text: &str) -> Self {
+    pub(crate) fn parse(text: &str) -> Self {
         text.strip_suffix('*').map_or_else(|| Self::Is(text.into()), |start| Self::Begins(start.into()))
     }
 
     /// Whether this is one name.
-    pub fn is_one(&self) -> bool {
+    pub(crate) fn is_one(&self) -> bool {
         matches!(self, Self::Is(_))
     }
 
@@ -134,7 +132,7 @@ impl WatchScope {
     }
 
     /// All services.
-    pub(crate) fn everything() -> Self {
+    pub fn everything() -> Self {
         let [namespace, group, name] = ["*"; 3].map(NamePart::parse);
         Self { namespace, group, name }
     }
@@ -191,7 +189,7 @@ impl Watcher {
     }
 
     /// A watcher that hears only of what changes from now on.
-    pub(crate) fn from_now(scope: WatchScope, views: &Views) -> Self {
+    pub fn from_now(scope: WatchScope, views: &Views) -> Self {
         let place = match scope.one() {
             Some(key) => WatchCursor::One(views.listed(&key).map(|(_, view)| view.marked)),
             None => WatchCursor::Following(views.history.lock().last),

@@ -1,10 +1,9 @@
 //! Watchers of many services and of large ones.
 
+use roster_model::{Instance, Publication, Published, limits};
+
 use super::*;
-use crate::{
-    engine::registry::{NamePart, WatchEvent, WatchScope, Watcher},
-    model::{Instance, Publication, Published, limits},
-};
+use crate::registry::{NamePart, WatchEvent, WatchScope, Watcher};
 
 fn registry() -> Registry {
     Registry::new(RegistryLimits { empty_service_expiry: 1, encodings: 0, client: usize::MAX, metadata: 0 })

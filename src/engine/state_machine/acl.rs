@@ -1,14 +1,12 @@
 //! Applies changes of users, roles, permissions and token keys.
 
 use compact_str::CompactString;
-
-use crate::{
-    engine::state_machine::apply::Edit,
-    model::{
-        ADMIN_ROLE, AccessError, AccessOperation, CommittedKey, CommittedValue, Millis, Outcome, Permission,
-        RegistryError, RoleMember, TokenKeys, User, limits,
-    },
+use roster_model::{
+    ADMIN_ROLE, AccessError, AccessOperation, CommittedKey, CommittedValue, Millis, Outcome, Permission, RegistryError,
+    RoleMember, TokenKeys, User, limits,
 };
+
+use crate::state_machine::apply::Edit;
 
 impl Edit<'_> {
     pub(super) fn access(&mut self, operation: AccessOperation) -> Outcome {
@@ -163,8 +161,10 @@ impl Edit<'_> {
 
 #[cfg(test)]
 mod tests {
+    use roster_model::Proposal;
+
     use super::*;
-    use crate::{engine::state_machine::StandaloneMachine, model::Proposal};
+    use crate::state_machine::StandaloneMachine;
 
     fn user(name: &str) -> User {
         User::new(name, "hash")

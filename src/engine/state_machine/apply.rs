@@ -1,17 +1,15 @@
 //! Applies proposals.
 
 use compact_str::CompactString;
+use roster_model::{
+    Address, Amended, Amendment, ClusterMetadata, CommittedChange, CommittedKey, CommittedValue, DEFAULT_NAMESPACE,
+    ExpiredValue, MetadataOperation, NamespaceOperation, Outcome, PersistentOperation, Proposal, ProposalId,
+    RegistryError, ServiceKey, ServiceMetadata, limits,
+};
 
 use crate::{
-    engine::{
-        registry::address,
-        state_machine::{State, state::Pair},
-    },
-    model::{
-        Address, Amended, Amendment, ClusterMetadata, CommittedChange, CommittedKey, CommittedValue, DEFAULT_NAMESPACE,
-        ExpiredValue, MetadataOperation, NamespaceOperation, Outcome, PersistentOperation, Proposal, ProposalId,
-        RegistryError, ServiceKey, ServiceMetadata, limits,
-    },
+    registry::address,
+    state_machine::{State, state::Pair},
 };
 
 /// What a proposal did.

@@ -2,15 +2,13 @@
 
 use bytes::Bytes;
 use proptest::prelude::*;
-
-use crate::{
-    engine::state_machine::{StandaloneMachine, State, deduplication},
-    model::{
-        Address, Amended, AmendedMetadata, Amendment, ClusterMetadata, CommittedChange, CommittedKey, CommittedValue,
-        ExpiredValue, Instance, MetadataOperation, Namespace, NamespaceOperation, Outcome, PersistentOperation,
-        Proposal, ProposalId, RegistryError, ServiceKey, ServiceMetadata, Switch, limits,
-    },
+use roster_model::{
+    Address, Amended, AmendedMetadata, Amendment, ClusterMetadata, CommittedChange, CommittedKey, CommittedValue,
+    ExpiredValue, Instance, MetadataOperation, Namespace, NamespaceOperation, Outcome, PersistentOperation, Proposal,
+    ProposalId, RegistryError, ServiceKey, ServiceMetadata, Switch, limits,
 };
+
+use crate::state_machine::{StandaloneMachine, State, deduplication};
 
 fn exists(namespace: &str) -> Outcome {
     Outcome::Refused(RegistryError::NamespaceExists(namespace.into()))

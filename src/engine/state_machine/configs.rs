@@ -2,14 +2,12 @@
 
 use compact_str::CompactString;
 use imbl::OrdMap;
-
-use crate::{
-    engine::state_machine::apply::Edit,
-    model::{
-        Audience, ChangedBy, CommittedKey, CommittedValue, Config, ConfigError, ConfigKey, ConfigOperation,
-        FormerConfig, Outcome, Precondition, VersionEnd, limits,
-    },
+use roster_model::{
+    Audience, ChangedBy, CommittedKey, CommittedValue, Config, ConfigError, ConfigKey, ConfigOperation, FormerConfig,
+    Outcome, Precondition, VersionEnd, limits,
 };
+
+use crate::state_machine::apply::Edit;
 
 /// About the memory of a former version beside its encoding. It decides which ones are removed, so it must be the same in all
 /// builds.

@@ -1,15 +1,14 @@
 //! What becomes of changes of configs, and which former versions are kept.
 
+use roster_model::{
+    Audience, ChangedBy, Config, ConfigAttributes, ConfigError, ConfigKey, ConfigOperation, Outcome, Precondition,
+    Proposal, ProposalId, limits, md5_of,
+};
+
 use crate::{
-    engine::{
-        configs::Configs,
-        node::NodeSettings,
-        state_machine::{StandaloneMachine, State},
-    },
-    model::{
-        Audience, ChangedBy, Config, ConfigAttributes, ConfigError, ConfigKey, ConfigOperation, Outcome, Precondition,
-        Proposal, ProposalId, limits, md5_of,
-    },
+    configs::Configs,
+    node::NodeSettings,
+    state_machine::{StandaloneMachine, State},
 };
 
 /// All nodes see the same configs as this one.

@@ -6,12 +6,10 @@
 
 use std::iter;
 
+use roster_model::{Outcome, ProposalId};
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    engine::state_machine::{State, apply::Edit},
-    model::{Outcome, ProposalId},
-};
+use crate::state_machine::{State, apply::Edit};
 
 /// How many numbers an origin may be ahead of a proposal that somebody still waits for. If it is further ahead, that proposal
 /// is late. Callers wait for seconds, and no node proposes so much in that time.

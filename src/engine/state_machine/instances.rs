@@ -3,9 +3,8 @@
 use std::cmp::Ordering;
 
 use imbl::{OrdMap, OrdSet};
+use roster_model::{CommittedValue, Instance, ServiceKey};
 use triomphe::Arc;
-
-use crate::model::{CommittedValue, Instance, ServiceKey};
 
 /// An instance with the hash of its pair. Ordered by IP and port.
 #[derive(Clone, Debug)]

@@ -16,11 +16,11 @@ mod configs_test;
 mod deduplication;
 mod instances;
 mod origins;
-#[cfg(test)]
+#[cfg(any(test, feature = "test-support"))]
 mod standalone;
 mod state;
 
 pub use apply::ApplyResult;
-#[cfg(test)]
-pub(crate) use standalone::StandaloneMachine;
+#[cfg(any(test, feature = "test-support"))]
+pub use standalone::StandaloneMachine;
 pub use state::{Pair, State};

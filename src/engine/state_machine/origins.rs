@@ -1,7 +1,8 @@
 //! Applies changes of origins, and the copies of a migration.
 
+use roster_model::{CommittedKey, CommittedValue, Origin, OriginOperation, Outcome, ServiceKey, ValueCopy};
+
 use super::{State, apply::Edit};
-use crate::model::{CommittedKey, CommittedValue, Origin, OriginOperation, Outcome, ServiceKey, ValueCopy};
 
 impl State {
     /// An origin that has not ended.
@@ -13,13 +14,13 @@ impl State {
     }
 
     /// The digest that a value had when it was last equal on both sides of a migration.
-    pub(crate) fn copied(&self, key: &CommittedKey) -> Option<u64> {
+    pub fn copied(&self, key: &CommittedKey) -> Option<u64> {
         let found = self.get(&CommittedKey::Copied(Box::new(key.clone())))?;
         if let CommittedValue::Copied(_, digest) = found { Some(digest) } else { None }
     }
 
     /// The keys of all values with such a digest, from `first` on.
-    pub(crate) fn copied_keys(&self, first: Option<CommittedKey>) -> impl Iterator<Item = &CommittedKey> {
+    pub fn copied_keys(&self, first: Option<CommittedKey>) -> impl Iterator<Item = &CommittedKey> {
         let first = first.unwrap_or_else(|| CommittedKey::Service(ServiceKey::default()));
         let all = self.keys_like(CommittedKey::Copied(Box::new(first)));
         all.filter_map(|key| if let CommittedKey::Copied(key) = key { Some(&**key) } else { None })

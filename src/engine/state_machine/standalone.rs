@@ -1,20 +1,19 @@
 //! A state machine without Raft, for tests: each proposal is committed at once.
 
-use crate::{
-    engine::state_machine::State,
-    model::{CommittedChange, CommittedKey, ExpiredValue, Outcome, Proposal, ProposalId},
-};
+use roster_model::{CommittedChange, CommittedKey, ExpiredValue, Outcome, Proposal, ProposalId};
+
+use crate::state_machine::State;
 
 /// The state, and how many proposals there were.
 #[derive(Debug, Default)]
-pub(crate) struct StandaloneMachine {
+pub struct StandaloneMachine {
     pub(crate) state: State,
     proposed: u64,
 }
 
 impl StandaloneMachine {
     /// What comes of a proposal, and what changes.
-    pub(crate) fn propose(&mut self, proposal: Proposal) -> (Outcome, Vec<CommittedChange>) {
+    pub fn propose(&mut self, proposal: Proposal) -> (Outcome, Vec<CommittedChange>) {
         self.proposed += 1;
         let id = ProposalId { origin: 1, number: self.proposed, oldest: self.proposed };
         let applied = self.state.apply(&id, proposal);
@@ -22,7 +21,7 @@ impl StandaloneMachine {
     }
 
     /// What changes when these are forgotten.
-    pub(crate) fn forget(&mut self, keys: Vec<CommittedKey>) -> Vec<CommittedChange> {
+    pub fn forget(&mut self, keys: Vec<CommittedKey>) -> Vec<CommittedChange> {
         let was = |key: CommittedKey| self.state.fingerprint(&key).map(|was| ExpiredValue { key, was });
         let things = keys.into_iter().filter_map(was).collect();
         self.propose(Proposal::Forget(things)).1

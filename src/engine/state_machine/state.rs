@@ -4,14 +4,12 @@ use std::{mem::discriminant, sync::Arc};
 
 use bytes::Bytes;
 use imbl::OrdMap;
+use roster_model::{ClusterVersion, CommittedChange, CommittedKey, CommittedValue, ConfigKey, ServiceKey};
+use roster_wire::raft::{DecodeError, decode, encode};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use crate::{
-    engine::state_machine::{configs::FormerConfigs, deduplication::AppliedProposal, instances::PersistentInstances},
-    model::{ClusterVersion, CommittedChange, CommittedKey, CommittedValue, ConfigKey, ServiceKey},
-    wire::raft::{DecodeError, decode, encode},
-};
+use crate::state_machine::{configs::FormerConfigs, deduplication::AppliedProposal, instances::PersistentInstances};
 
 /// An encoded `PairKey` and its value. No value: the pair is removed.
 pub type Pair = (Bytes, Option<Bytes>);

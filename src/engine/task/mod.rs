@@ -4,20 +4,19 @@
 //! And it tracks timeouts of heartbeats and polls: each only updates the task, which is rescheduled when it comes due.
 
 mod slots;
-pub(crate) mod steps;
+pub mod steps;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::RangeInclusive,
 };
 
+use roster_model::{Millis, Tick};
 pub(crate) use slots::Slots;
-
-use crate::model::{Millis, Tick};
 
 /// At most one task for each key, with the time when it is due.
 #[derive(Debug)]
-pub(crate) struct DelayedTasks<K, T> {
+pub struct DelayedTasks<K, T> {
     tasks: BTreeMap<K, (Tick, T)>,
     due: BTreeSet<(Tick, K)>,
     /// Added to all due times in the two above.
@@ -33,7 +32,7 @@ impl<K, T> Default for DelayedTasks<K, T> {
 #[expect(clippy::needless_pass_by_value, reason = "nearly all keys are numbers")]
 impl<K: Ord + Clone, T> DelayedTasks<K, T> {
     /// Adds `task` for `key`, due at `at`. It replaces a task that the key has, but the earlier due time stays.
-    pub(crate) fn add(&mut self, key: K, task: T, at: Tick) {
+    pub fn add(&mut self, key: K, task: T, at: Tick) {
         self.merge(key, task, at, |present, later| *present = later);
     }
 
@@ -54,7 +53,7 @@ impl<K: Ord + Clone, T> DelayedTasks<K, T> {
     }
 
     /// Takes the task that has been due longest, if one is due at `now`.
-    pub(crate) fn pop_due(&mut self, now: Tick) -> Option<(K, T)> {
+    pub fn pop_due(&mut self, now: Tick) -> Option<(K, T)> {
         steps::count(1);
         self.next_due().filter(|due| *due <= now)?;
         let (_, key) = self.due.pop_first()?;
@@ -116,7 +115,7 @@ impl<K: Ord + Clone, T> DelayedTasks<K, T> {
     }
 
     /// Whether no key has a task.
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.tasks.is_empty()
     }
 

@@ -4,7 +4,7 @@ use std::ops::{Index, IndexMut};
 
 use slab::Slab;
 
-use crate::engine::task::steps;
+use crate::task::steps;
 
 /// Values in one block. A new block copies no existing values, so adding a value takes no longer when there are millions.
 const BLOCK: usize = 4_096;

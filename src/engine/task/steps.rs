@@ -3,7 +3,7 @@
 //! Collections call [`count`] for each value that they look at. Tests assert that no hold takes more than a fixed number of
 //! steps, however many instances there are. In a normal build this costs nothing.
 
-#[cfg(test)]
+#[cfg(any(test, feature = "test-support"))]
 thread_local! {
     static STEPS: std::cell::Cell<u64> = const { std::cell::Cell::new(0) };
 }
@@ -11,14 +11,14 @@ thread_local! {
 /// Counts `steps` more.
 #[inline]
 pub(crate) fn count(steps: usize) {
-    #[cfg(test)]
+    #[cfg(any(test, feature = "test-support"))]
     STEPS.set(STEPS.get() + steps as u64);
-    #[cfg(not(test))]
+    #[cfg(not(any(test, feature = "test-support")))]
     let _ = steps;
 }
 
 /// The steps of this thread since this was last called.
-#[cfg(test)]
-pub(crate) fn take() -> u64 {
+#[cfg(any(test, feature = "test-support"))]
+pub fn take() -> u64 {
     STEPS.take()
 }

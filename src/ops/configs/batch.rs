@@ -5,25 +5,23 @@ use std::collections::BTreeSet;
 
 use compact_str::CompactString;
 use futures_util::{StreamExt, stream};
+use roster_auth::{AuthError, Principal};
+use roster_cluster::raft::GroupError;
+use roster_engine::{acl::OperationId, node::NodeError};
+use roster_model::{
+    ChangedBy, Config, ConfigAttributes, ConfigError, ConfigKey, ConfigOperation, DEFAULT_NAMESPACE, Precondition,
+    Proposal, RegistryError,
+};
 use thiserror::Error;
 
-use crate::{
-    auth::{AuthError, Principal},
-    cluster::raft::GroupError,
-    engine::{acl::OperationId, node::NodeError},
-    model::{
-        ChangedBy, Config, ConfigAttributes, ConfigError, ConfigKey, ConfigOperation, DEFAULT_NAMESPACE, Precondition,
-        Proposal, RegistryError,
-    },
-    ops::Ops,
-};
+use crate::Ops;
 
 /// Proposals in progress at a time. They share one write to the disk.
 const AT_ONCE: usize = 16;
 
 /// What happens to a config that exists already (Nacos `SameConfigPolicy`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ConflictPolicy {
+pub enum ConflictPolicy {
     /// It stays, and all later ones are skipped. The earlier ones are imported.
     Abort,
     /// It stays.
@@ -34,24 +32,31 @@ pub(crate) enum ConflictPolicy {
 
 /// What an import did.
 #[derive(Debug, Default)]
-pub(crate) struct ImportReport {
-    pub(crate) imported: usize,
-    pub(crate) skipped: Vec<ConfigKey>,
+pub struct ImportReport {
+    /// The number of configs that were written.
+    pub imported: usize,
+    /// The configs that the conflict policy left out.
+    pub skipped: Vec<ConfigKey>,
     /// With [`ConflictPolicy::Abort`], the configs that existed.
-    pub(crate) failed: Vec<ConfigKey>,
+    pub failed: Vec<ConfigKey>,
 }
 
 /// Why a batch failed. Nothing was changed, unless it was interrupted.
 #[derive(Debug, Error)]
-pub(crate) enum BatchError {
+pub enum BatchError {
+    /// The caller is not authenticated, or lacks a permission.
     #[error(transparent)]
     Auth(#[from] AuthError),
+    /// The Raft group could not do a read or a write.
     #[error(transparent)]
     Group(#[from] GroupError),
+    /// The target namespace does not exist.
     #[error("the namespace does not exist; create it first")]
     NoNamespace,
+    /// The request is invalid for this reason.
     #[error("{0}; nothing was changed")]
     Invalid(String),
+    /// The number of changed configs, the number of all configs, and the error that stopped the batch.
     #[error("{0} of {1} configs were changed, perhaps a few more, and then: {2}")]
     Interrupted(usize, usize, GroupError),
 }
@@ -64,17 +69,18 @@ impl From<NodeError> for BatchError {
 
 /// The sender of a batch.
 #[derive(Clone)]
-pub(crate) struct BatchSender {
-    pub(crate) principal: Principal,
+pub struct BatchSender {
+    /// The caller, whose permissions are checked for each config.
+    pub principal: Principal,
     /// Its program, for the audit trail.
-    pub(crate) agent: CompactString,
+    pub agent: CompactString,
     /// For the history.
-    pub(crate) by: ChangedBy,
+    pub by: ChangedBy,
 }
 
 impl Ops {
     /// Creates configs in a namespace.
-    pub(crate) async fn import_configs(
+    pub async fn import_configs(
         &self,
         sender: &BatchSender,
         namespace: &str,
@@ -112,7 +118,7 @@ impl Ops {
     }
 
     /// Copies configs into a namespace. Each has its serial number, and its new group and name: empty if they stay.
-    pub(crate) async fn clone_configs(
+    pub async fn clone_configs(
         &self,
         sender: &BatchSender,
         namespace: &str,
@@ -137,7 +143,7 @@ impl Ops {
     }
 
     /// Removes the configs with these serial numbers. Unknown ones are skipped.
-    pub(crate) async fn remove_configs(&self, sender: &BatchSender, serials: &[u64]) -> Result<(), BatchError> {
+    pub async fn remove_configs(&self, sender: &BatchSender, serials: &[u64]) -> Result<(), BatchError> {
         self.group.catch_up().await?;
         let (known, mut operations) = (self.all_configs()?, Vec::new());
         for config in serials.iter().filter_map(|serial| known.with_serial(*serial)) {

@@ -6,7 +6,7 @@ use imara_diff::{Algorithm, Diff, InternedInput, Token};
 const CONTEXT_LINES: usize = 3;
 
 /// The changed lines with some lines around them. Each begins with `-`, `+` or a space, and one more space.
-pub(crate) fn compare(before: &str, after: &str) -> Vec<String> {
+pub fn compare(before: &str, after: &str) -> Vec<String> {
     let input = InternedInput::new(before, after);
     let mut diff = Diff::compute(Algorithm::Myers, &input);
     diff.postprocess_lines(&input);

@@ -3,19 +3,19 @@
 use std::{cmp::Reverse, collections::BTreeMap};
 
 use compact_str::CompactString;
+use roster_auth::{Authorized, Principal};
+use roster_engine::{acl::OperationId, node::NodeError};
+use roster_model::{ConfigKey, Recipient};
+use roster_runtime::connection::HeldContent;
+use roster_wire::proto::operator::{ConfigListener, ConfigListenersAnswer, ConfigListenersRequest};
 
-use crate::{
-    auth::{Authorized, Principal},
-    engine::{acl::OperationId, node::NodeError},
-    model::{ConfigKey, Recipient},
-    ops::{Gathered, Ops},
-    proto::operator::{ConfigListener, ConfigListenersAnswer, ConfigListenersRequest},
-    runtime::connection::HeldContent,
-};
+use crate::{Gathered, Ops};
 
-impl ConfigListener {
-    fn key(&self) -> ConfigKey {
-        ConfigKey { namespace: (&self.namespace).into(), group: (&self.group).into(), id: (&self.data_id).into() }
+fn key_of(listener: &ConfigListener) -> ConfigKey {
+    ConfigKey {
+        namespace: (&listener.namespace).into(),
+        group: (&listener.group).into(),
+        id: (&listener.data_id).into(),
     }
 }
 
@@ -37,7 +37,7 @@ fn without_moved(mut all: Vec<(CompactString, ConfigListener)>) -> Vec<(CompactS
 
 impl Ops {
     /// The listeners of a config, each with whether it has the content that this node would give it.
-    pub(crate) async fn config_listeners(
+    pub async fn config_listeners(
         &self,
         key: &Authorized<ConfigKey>,
     ) -> Result<Gathered<(ConfigListener, bool)>, NodeError> {
@@ -54,16 +54,16 @@ impl Ops {
     }
 
     /// What the clients at an address listen to, as far as the principal may read it.
-    pub(crate) async fn listened_configs(&self, principal: &Principal, address: String) -> Vec<ConfigListener> {
+    pub async fn listened_configs(&self, principal: &Principal, address: String) -> Vec<ConfigListener> {
         let all = self.gather_listeners(ConfigListenersRequest { address: Some(address), ..Default::default() }).await;
-        let may_read = |one: &ConfigListener| principal.filter(OperationId::GetConfig, one.key()).is_some();
+        let may_read = |one: &ConfigListener| principal.filter(OperationId::GetConfig, key_of(one)).is_some();
         all.entries.into_iter().map(|(_, listener)| listener).filter(may_read).collect()
     }
 
     async fn gather_listeners(&self, request: ConfigListenersRequest) -> Gathered<ConfigListener> {
         let others = self.other_nodes();
         let whole = |answer: ConfigListenersAnswer| (!answer.cut).then_some(answer.listeners);
-        let call = |mut node: crate::proto::operator::operator_client::OperatorClient<_>, request| async move {
+        let call = |mut node: roster_net::grpc::operator_client::OperatorClient<_>, request| async move {
             node.config_listeners(request).await
         };
         let responses = others.gather(request.clone(), call, whole).await;
@@ -71,7 +71,7 @@ impl Ops {
     }
 
     /// The listeners of this node.
-    pub(in crate::ops) fn local_listeners(&self, request: ConfigListenersRequest) -> Vec<ConfigListener> {
+    pub(crate) fn local_listeners(&self, request: ConfigListenersRequest) -> Vec<ConfigListener> {
         let (table, ConfigListenersRequest { namespace, group, data_id, address }) =
             (self.connections.listeners(), request);
         let all = match address {

@@ -3,49 +3,54 @@
 //! `search.rs` finds configs, `batch.rs` imports, copies and removes several, `listeners.rs` asks all nodes who has which content,
 //! and `compare.rs` shows how two contents differ.
 
-pub(crate) mod batch;
-pub(crate) mod compare;
+pub mod archive;
+pub mod batch;
+pub mod compare;
 pub(crate) mod listeners;
-pub(crate) mod search;
+pub mod search;
+pub mod syntax;
 
 use std::cmp::Reverse;
 
+use roster_auth::{Authorized, Principal};
+use roster_engine::node::NodeError;
+use roster_model::{ChangedBy, Config, ConfigKey, Recipient, VersionEnd};
 use tokio::task::spawn_blocking;
 
-use crate::{
-    auth::{Authorized, Principal},
-    engine::node::NodeError,
-    model::{ChangedBy, Config, ConfigKey, Recipient, VersionEnd},
-    ops::{Ops, OpsError},
-};
+use crate::{Ops, OpsError};
 
 /// What a change did to a config (Nacos `opType`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ChangeKind {
+pub enum ChangeKind {
+    /// The config was created.
     Insert,
+    /// The config was changed.
     Update,
+    /// The config was removed.
     Delete,
 }
 
 /// A change of a config, as the history of Nacos has it.
 #[derive(Clone, Debug)]
-pub(crate) struct ConfigHistoryEntry {
+pub struct ConfigHistoryEntry {
     /// The revision of the change (Nacos `nid`).
-    pub(crate) revision: u64,
-    pub(crate) kind: ChangeKind,
-    pub(crate) by: ChangedBy,
+    pub revision: u64,
+    /// What happened to the config.
+    pub kind: ChangeKind,
+    /// Who made the change, and when.
+    pub by: ChangedBy,
     /// The version that it created. After the first change: the version that it *ended*.
-    pub(crate) config: Config,
+    pub config: Config,
 }
 
 impl Ops {
     /// A config, or its gray release with the name `gray`.
-    pub(crate) fn config(&self, key: &Authorized<ConfigKey>, gray: &str) -> Result<Option<Config>, NodeError> {
+    pub fn config(&self, key: &Authorized<ConfigKey>, gray: &str) -> Result<Option<Config>, NodeError> {
         Ok(self.all_configs()?.get(key, gray).cloned())
     }
 
     /// What a client gets of a config. With a `tag`, only a gray release.
-    pub(crate) fn query_config(
+    pub fn query_config(
         &self,
         key: &Authorized<ConfigKey>,
         client: &Recipient,
@@ -55,27 +60,22 @@ impl Ops {
     }
 
     /// Whether a client would get another content than the one with this MD5.
-    pub(crate) fn is_outdated(
-        &self,
-        key: &Authorized<ConfigKey>,
-        client: &Recipient,
-        md5: &str,
-    ) -> Result<bool, NodeError> {
+    pub fn is_outdated(&self, key: &Authorized<ConfigKey>, client: &Recipient, md5: &str) -> Result<bool, NodeError> {
         Ok(self.all_configs()?.served_md5(key, client) != md5)
     }
 
     /// How many configs a namespace has.
-    pub(crate) fn count_configs(&self, namespace: &str) -> Result<usize, NodeError> {
+    pub fn count_configs(&self, namespace: &str) -> Result<usize, NodeError> {
         Ok(self.all_configs()?.count(namespace))
     }
 
     /// All versions of a config and of its gray releases, the newest first, each with its end.
-    pub(crate) fn versions(&self, key: &Authorized<ConfigKey>) -> Result<Vec<(Config, Option<VersionEnd>)>, NodeError> {
+    pub fn versions(&self, key: &Authorized<ConfigKey>) -> Result<Vec<(Config, Option<VersionEnd>)>, NodeError> {
         Ok(self.all_configs()?.versions(key).into_iter().map(|(config, end)| (config.clone(), end.cloned())).collect())
     }
 
     /// The changes of a config and of its gray releases, the newest first.
-    pub(crate) fn config_history(&self, key: &Authorized<ConfigKey>) -> Result<Vec<ConfigHistoryEntry>, NodeError> {
+    pub fn config_history(&self, key: &Authorized<ConfigKey>) -> Result<Vec<ConfigHistoryEntry>, NodeError> {
         let mut all = Vec::new();
         for (config, end) in self.versions(key)? {
             if let Some(VersionEnd { revision, by, is_removal }) = end {
@@ -92,7 +92,7 @@ impl Ops {
     }
 
     /// Does work that grows with the number or the size of configs on another thread, for one caller at a time.
-    pub(crate) async fn work_on_configs<T: Send + 'static>(
+    pub async fn work_on_configs<T: Send + 'static>(
         &self,
         principal: &Principal,
         work: impl FnOnce() -> T + Send + 'static,

@@ -3,36 +3,38 @@
 use std::ops::Range;
 
 use compact_str::CompactString;
+use roster_auth::Principal;
+use roster_engine::acl::OperationId;
+use roster_model::{Config, ConfigKey, ParamError, matches_pattern};
 
-use crate::{
-    auth::Principal,
-    engine::acl::OperationId,
-    model::{Config, ConfigKey, ParamError, matches_pattern},
-    ops::{Ops, OpsError},
-};
+use crate::{Ops, OpsError};
 
 /// Which configs of a namespace to find. An empty field matches all. In names, tags and contents `*` stands for any text.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct ConfigFilter {
+pub struct ConfigFilter {
     /// `*` for all.
-    pub(crate) namespace: CompactString,
+    pub namespace: CompactString,
     /// Words in lower case. The name or the group must contain each of them.
-    pub(crate) words: Vec<String>,
-    pub(crate) group: CompactString,
-    pub(crate) id: CompactString,
-    pub(crate) app: CompactString,
+    pub words: Vec<String>,
+    /// A pattern for the group.
+    pub group: CompactString,
+    /// A pattern for the `dataId`.
+    pub id: CompactString,
+    /// The exact name of the application.
+    pub app: CompactString,
     /// Any of these tags, separated by commas.
-    pub(crate) tags: CompactString,
+    pub tags: CompactString,
     /// Any of these formats, separated by commas.
-    pub(crate) formats: CompactString,
-    pub(crate) content: CompactString,
+    pub formats: CompactString,
+    /// A pattern for the content.
+    pub content: CompactString,
     /// Any of these serial numbers, sorted.
-    pub(crate) serials: Vec<u64>,
+    pub serials: Vec<u64>,
 }
 
 impl ConfigFilter {
     /// Matches all configs of a namespace. A blank one is the default.
-    pub(crate) fn all_of(namespace: &str) -> Result<Self, ParamError> {
+    pub fn all_of(namespace: &str) -> Result<Self, ParamError> {
         Ok(Self { namespace: ConfigKey::new(namespace, "", "any")?.namespace, ..Self::default() })
     }
 
@@ -56,7 +58,7 @@ impl ConfigFilter {
 
 impl Ops {
     /// The number of configs that match and that the principal may read, and those at the positions in `page`, by name.
-    pub(crate) async fn find_configs(
+    pub async fn find_configs(
         &self,
         principal: &Principal,
         filter: ConfigFilter,

@@ -2,22 +2,21 @@
 
 use std::{sync::Arc, time::Duration};
 
+use roster_auth::Refusal;
+use roster_bridge::task::{BridgeReport, Direction};
+use roster_cluster::raft::{MemberStatus, Status};
+use roster_engine::{
+    membership::Peer,
+    node::MemberDetail,
+    registry::{Service, Views},
+};
+use roster_model::{DEFAULT_GROUP, DEFAULT_NAMESPACE, Language, Millis, Origin, ServiceKey, limits, phrase};
+use roster_wire::peer::MemberState;
+
 use crate::{
-    auth::Refusal,
-    bridge::task::{BridgeReport, Direction},
-    cluster::raft::{MemberStatus, Status},
-    engine::{
-        membership::Peer,
-        node::MemberDetail,
-        registry::{Service, Views},
-    },
-    model::{DEFAULT_GROUP, DEFAULT_NAMESPACE, Language, Millis, Origin, ServiceKey, limits, phrase},
-    ops::{
-        Ops, OpsError,
-        recorder::FlappingInstance,
-        search::{SearchIndex, SearchQuery},
-    },
-    wire::peer::MemberState,
+    Ops, OpsError,
+    recorder::FlappingInstance,
+    search::{SearchIndex, SearchQuery},
 };
 
 /// Without a message from a majority or a leader for so long, in milliseconds, nobody leads the Raft group.
@@ -31,15 +30,15 @@ const NAMED: usize = 20;
 
 /// Something that is wrong.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Finding {
+pub struct Finding {
     /// Whether something does not work now. Otherwise it may fail later.
-    pub(crate) serious: bool,
+    pub serious: bool,
     /// A word for programs.
-    pub(crate) kind: String,
+    pub kind: String,
     /// What is wrong.
-    pub(crate) problem: String,
+    pub problem: String,
     /// What to do.
-    pub(crate) advice: String,
+    pub advice: String,
 }
 
 impl Finding {
@@ -403,9 +402,10 @@ impl Ops {
 
 #[cfg(test)]
 mod tests {
+    use roster_cluster::raft::MemberStatus;
+    use roster_model::ClusterVersion;
+
     use super::*;
-    use crate::cluster::raft::MemberStatus;
-    use crate::model::ClusterVersion;
 
     fn member(state: MemberState, skewed: bool) -> MemberDetail {
         let peer = Peer { state, skewed, ..Peer::unheard("n2:8848".into()) };

@@ -7,32 +7,30 @@ mod findings;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use compact_str::CompactString;
+use roster_engine::registry::StateHash;
+use roster_model::{Language, phrase};
+use roster_wire::proto::operator as proto;
 use tokio::time::{Instant, sleep};
 
-pub(crate) use self::findings::Finding;
-use crate::{
-    engine::registry::StateHash,
-    model::{Language, phrase},
-    ops::{Ops, OpsError, scatter_gather::OtherNodes},
-    proto::operator as proto,
-};
+pub use self::findings::Finding;
+use crate::{Ops, OpsError, scatter_gather::OtherNodes};
 
 /// Nodes that still have other lists after this time, and whose lists did not change meanwhile, will not converge by themselves.
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(12);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The findings of several nodes.
-pub(crate) struct Diagnosis {
+pub struct Diagnosis {
     /// Serious ones first, each with the nodes that have it. These are none if only a comparison of nodes shows it.
-    pub(crate) findings: Vec<(Finding, Vec<CompactString>)>,
+    pub findings: Vec<(Finding, Vec<CompactString>)>,
     /// Main addresses of the nodes that responded.
-    pub(crate) nodes: Vec<CompactString>,
+    pub nodes: Vec<CompactString>,
 }
 
 impl Ops {
     /// Examines all nodes, or only this one. Without `recorded`, this node skips the events of the last hour. If nodes have
     /// different lists, this takes a while, because changes may be in flight.
-    pub(crate) async fn diagnose(
+    pub async fn diagnose(
         self: &Arc<Self>,
         language: Language,
         local_only: bool,

@@ -8,18 +8,14 @@ use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 
 use compact_str::CompactString;
 use metrics::gauge;
-pub(crate) use tracker::{Departure, Loss, LossTracker, MISSED};
+use roster_auth::{Authorized, Principal};
+use roster_engine::timeline::{Timeline, span};
+use roster_model::{Cause, Language, Millis, NodeId, ServiceKey, phrase};
+use roster_runtime::metrics::names;
+pub use tracker::Departure;
+pub(crate) use tracker::{Loss, LossTracker, MISSED};
 
-use crate::{
-    auth::{Authorized, Principal},
-    model::{Cause, Language, Millis, NodeId, ServiceKey, phrase},
-    ops::{
-        Ops, OpsError,
-        dependencies::Dependencies,
-        explain::{Timeline, span},
-    },
-    runtime::metrics::names,
-};
+use crate::{Ops, OpsError, dependencies::Dependencies};
 
 /// The most services whose callers are looked up for a report.
 const MAX_SERVICES: usize = 1_000;
@@ -30,7 +26,7 @@ const SAME_INCIDENT: Millis = 60_000;
 
 /// What the lost instances of several services have in common. The widest cause comes first.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum CommonCause {
+pub enum CommonCause {
     /// Their clients were connected to this node, and did not come to another one.
     Node(NodeId),
     /// They ran in this zone, and the services have no healthy instance left there.
@@ -40,24 +36,29 @@ pub(crate) enum CommonCause {
 }
 
 /// A loss, and who calls its service.
-pub(crate) struct ServiceLoss {
-    pub(crate) loss: Loss,
-    pub(crate) dependencies: Dependencies,
+pub struct ServiceLoss {
+    /// What the service has lost.
+    pub loss: Loss,
+    /// The callers that the loss may affect.
+    pub dependencies: Dependencies,
     /// Each with the number of instances that it explains.
     causes: Vec<(CommonCause, usize)>,
 }
 
 /// The loss of one service, or losses with a common cause. The worst comes first.
-pub(crate) struct LossGroup {
-    pub(crate) cause: Option<CommonCause>,
-    pub(crate) services: Vec<ServiceLoss>,
+pub struct LossGroup {
+    /// What the losses have in common, if anything.
+    pub cause: Option<CommonCause>,
+    /// The services that lost instances.
+    pub services: Vec<ServiceLoss>,
 }
 
 /// All incidents, the worst first.
-pub(crate) struct LossReport {
-    pub(crate) incidents: Vec<LossGroup>,
+pub struct LossReport {
+    /// The losses, grouped by their cause.
+    pub incidents: Vec<LossGroup>,
     /// Nodes whose subscribers are unknown.
-    pub(crate) silent: Vec<CompactString>,
+    pub silent: Vec<CompactString>,
     /// The hybrid time, in milliseconds.
     now: Millis,
     /// Has the language and the names of nodes.
@@ -128,7 +129,7 @@ fn incidents(all: Vec<ServiceLoss>) -> Vec<LossGroup> {
 
 impl LossReport {
     /// An incident in one sentence.
-    pub(crate) fn describe(&self, LossGroup { cause, services }: &LossGroup) -> String {
+    pub fn describe(&self, LossGroup { cause, services }: &LossGroup) -> String {
         let (language, first, count) = (self.names.language, &services[0].loss, services.len());
         let at = services.iter().map(|one| one.loss.at).max().unwrap_or_default();
         let explained = services.iter().flat_map(|one| &one.causes).filter(|(of, _)| Some(of) == cause.as_ref());
@@ -163,7 +164,7 @@ impl LossReport {
     }
 
     /// When a loss happened, in milliseconds since 1970. `wall` is the time of the clock now.
-    pub(crate) fn clock(&self, loss: &Loss, wall: Millis) -> Millis {
+    pub fn clock(&self, loss: &Loss, wall: Millis) -> Millis {
         wall.saturating_sub(self.now.saturating_sub(loss.at))
     }
 }
@@ -185,11 +186,7 @@ fn hurt(language: Language, services: &[ServiceLoss]) -> String {
 
 impl Ops {
     /// The losses of the services that the principal may read.
-    pub(crate) async fn losses(
-        self: &Arc<Self>,
-        principal: &Principal,
-        language: Language,
-    ) -> Result<LossReport, OpsError> {
+    pub async fn losses(self: &Arc<Self>, principal: &Principal, language: Language) -> Result<LossReport, OpsError> {
         self.unfiltered()?;
         let (recorder, reader) = (self.recorder.as_ref().ok_or(OpsError::RecorderOff)?, principal.clone());
         let found = recorder.with_losses(move |tracker, views| {
@@ -208,7 +205,7 @@ impl Ops {
     }
 
     /// The instances that a service lost, each with the reason. Their times are milliseconds since 1970.
-    pub(crate) async fn lost_instances(
+    pub async fn lost_instances(
         &self,
         service: &Authorized<ServiceKey>,
         language: Language,

@@ -12,11 +12,8 @@ use std::{
 };
 
 use compact_str::CompactString;
-
-use crate::{
-    engine::registry::{ServiceView, Views},
-    model::{Address, Cause, CloseReason, Event, EventKind, Millis, ServiceKey},
-};
+use roster_engine::registry::{ServiceView, Views};
+use roster_model::{Address, Cause, CloseReason, Event, EventKind, Millis, ServiceKey};
 
 /// An instance that departed unexpectedly is missed for this long.
 pub(crate) const MISSED: Millis = 3_600_000;
@@ -31,9 +28,11 @@ const CAPACITY: usize = 10_000;
 
 /// An instance that ended or became unhealthy.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Departure {
-    pub(crate) address: Address,
-    pub(crate) at: Millis,
+pub struct Departure {
+    /// The address of the instance.
+    pub address: Address,
+    /// When the instance departed, in milliseconds.
+    pub at: Millis,
     /// Why it ended. None if it is unhealthy.
     pub(crate) cause: Option<Cause>,
     /// Empty if it is unknown.
@@ -48,14 +47,14 @@ pub(crate) struct Departure {
 
 /// What a service lost.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Loss {
-    pub(crate) service: Arc<ServiceKey>,
+pub struct Loss {
+    pub service: Arc<ServiceKey>,
     /// The number of missing instances.
-    pub(crate) lost: usize,
+    pub lost: usize,
     /// The number of healthy instances that are left.
-    pub(crate) left: usize,
+    pub left: usize,
     /// Whether clients call none of them. They may be drained or disabled.
-    pub(crate) is_outage: bool,
+    pub is_outage: bool,
     /// When the last one departed.
     pub(crate) at: Millis,
     /// Whether it is so old that only its subscribers still make it matter.

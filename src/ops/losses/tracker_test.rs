@@ -1,10 +1,9 @@
 //! Outages and harmless changes of a registry, and what counts as a loss.
 
+use roster_engine::registry::{Registry, RegistryLimits, address};
+use roster_model::{ClientId, CloseReason, Event, EventKind, HybridTime, Instance, Publication, Published};
+
 use super::*;
-use crate::{
-    engine::registry::{Registry, RegistryLimits, address},
-    model::{ClientId, CloseReason, Event, EventKind, HybridTime, Instance, Publication, Published},
-};
 
 const KILLED: Cause = Cause::Closed(CloseReason::TransportBroke);
 const MINUTE: Millis = 60_000;

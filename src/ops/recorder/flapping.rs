@@ -2,10 +2,9 @@
 
 use std::{collections::HashMap, io, sync::Arc};
 
-use crate::{
-    model::{Address, Cause, Event, EventKind, Millis, ServiceKey},
-    ops::recorder::{FlightRecorder, segments::SegmentSnapshot},
-};
+use roster_model::{Address, Cause, Event, EventKind, Millis, ServiceKey};
+
+use crate::recorder::{FlightRecorder, segments::SegmentSnapshot};
 
 /// An instance flaps if it disappeared, or became healthy again, so often within the time that is searched.
 const OFTEN: u32 = 5;
@@ -70,11 +69,10 @@ impl SegmentSnapshot {
 mod tests {
     use std::time::Duration;
 
+    use roster_model::{ClientId, HybridTime};
+
     use super::*;
-    use crate::{
-        model::{ClientId, HybridTime},
-        ops::recorder::{RecorderSettings, record::EventBlock, segments::Segments},
-    };
+    use crate::recorder::{RecorderSettings, record::EventBlock, segments::Segments};
 
     #[test]
     fn an_instance_flaps_if_it_disappears_often() {

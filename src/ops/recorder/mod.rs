@@ -13,20 +13,18 @@ use std::{io, sync::Arc, time::Duration};
 
 pub(crate) use flapping::FlappingInstance;
 use parking_lot::Mutex;
+use roster_engine::registry::{TraceEntry, Views};
+use roster_model::{Event, EventKind, HybridTime, Millis, ServiceKey};
+use roster_runtime::{DataDir, Runtime};
 
 use crate::{
-    engine::registry::{TraceEntry, Views},
-    model::{Event, EventKind, HybridTime, Millis, ServiceKey},
-    ops::{
-        OpsError,
-        losses::{LossTracker, MISSED},
-        reads::tracked_views,
-        recorder::{
-            record::EventBlock,
-            segments::{SegmentSnapshot, Segments},
-        },
+    OpsError,
+    losses::{LossTracker, MISSED},
+    reads::tracked_views,
+    recorder::{
+        record::EventBlock,
+        segments::{SegmentSnapshot, Segments},
     },
-    runtime::{DataDir, Runtime},
 };
 
 /// How long the recorder collects events before it writes them. A killed node loses these.
@@ -119,7 +117,7 @@ impl FlightRecorder {
     }
 
     /// Finds events. What happened before the call is among them.
-    pub async fn read(self: &Arc<Self>, filter: EventFilter) -> io::Result<FoundEvents> {
+    pub(crate) async fn read(self: &Arc<Self>, filter: EventFilter) -> io::Result<FoundEvents> {
         self.search(move |files| files.find(&filter)).await
     }
 

@@ -6,16 +6,14 @@
 //! MessagePack. Numbers are big endian.
 
 use bytes::Buf;
+use roster_model::Event;
+use roster_wire::{
+    compress::{compress, decompress},
+    raft::{append, decode},
+};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::{
-    model::Event,
-    ops::recorder::EventFilter,
-    wire::{
-        compress::{compress, decompress},
-        raft::{append, decode},
-    },
-};
+use crate::recorder::EventFilter;
 
 /// Length of the header of a record, in bytes.
 const RECORD_HEAD: usize = 12;
@@ -147,8 +145,9 @@ impl EventFilter {
 mod tests {
     use std::sync::Arc;
 
+    use roster_model::{Address, Cause, ClientId, EventKind, HybridTime, NodeId, Override, ServiceKey};
+
     use super::*;
-    use crate::model::{Address, Cause, ClientId, EventKind, HybridTime, NodeId, Override, ServiceKey};
 
     fn event(at: u64, service: Option<&str>, ip: Option<&str>, kind: EventKind) -> Event {
         let service = service.map(|name| Arc::new(ServiceKey::new("", "", name).expect("legal")));

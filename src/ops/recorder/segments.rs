@@ -12,12 +12,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::{
-    model::Millis,
-    ops::recorder::{
-        EventFilter, FoundEvents, RecorderSettings,
-        record::{EventBlock, EventRecord, blocks, newest, records},
-    },
+use roster_model::Millis;
+
+use crate::recorder::{
+    EventFilter, FoundEvents, RecorderSettings,
+    record::{EventBlock, EventRecord, blocks, newest, records},
 };
 
 /// There are about this many files. So this share of the events is removed at once.
@@ -179,8 +178,9 @@ impl SegmentSnapshot {
 mod tests {
     use std::{io::Write, time::Duration};
 
+    use roster_model::{Event, EventKind, HybridTime};
+
     use super::*;
-    use crate::model::{Event, EventKind, HybridTime};
 
     const SETTINGS: RecorderSettings = RecorderSettings { bytes: 16_000, age: Duration::from_millis(1_000) };
 

@@ -3,17 +3,15 @@
 use std::{any::Any, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
+use roster_auth::Principal;
+use roster_engine::registry::Views;
+use roster_runtime::FairQueue;
 use tokio::{
     task::{AbortHandle, spawn_blocking},
     time::sleep,
 };
 
-use crate::{
-    auth::Principal,
-    engine::registry::Views,
-    ops::{Ops, OpsError, search::SearchIndex},
-    runtime::FairQueue,
-};
+use crate::{Ops, OpsError, search::SearchIndex};
 
 /// An index that is unused for this time is dropped. The next search builds it again.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
@@ -34,7 +32,7 @@ type ErasedSearch = Box<dyn FnOnce(&SearchIndex, &Views) -> Box<dyn Any + Send> 
 impl Ops {
     /// Updates the index and runs a search, on a thread that may block. The first search reads all services, and the first one for
     /// words reads them again. The search must leave out what the principal may not read.
-    pub(crate) async fn with_index<T: Send + 'static>(
+    pub async fn with_index<T: Send + 'static>(
         self: &Arc<Self>,
         principal: &Principal,
         for_words: bool,

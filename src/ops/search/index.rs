@@ -8,11 +8,9 @@ use std::{
 };
 
 use compact_str::CompactString;
+use roster_model::{Address, Instance, ServiceKey};
 
-use crate::{
-    model::{Address, Instance, ServiceKey},
-    ops::search::{SearchHit, SearchQuery, ServiceTotals, terms},
-};
+use crate::search::{SearchHit, SearchQuery, ServiceTotals, terms};
 
 /// A term, and a service that has it. Ordered by namespace, term and service.
 #[derive(Clone, Debug, PartialEq, Eq)]

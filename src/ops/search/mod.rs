@@ -16,15 +16,13 @@ use std::{
 
 pub(super) use cache::SearchCache;
 use compact_str::CompactString;
+use roster_engine::registry::{Views, WatchEvent, WatchScope, WatchUpdate, Watcher, address};
+use roster_model::{Address, ServiceKey, limits, numeric_order};
 use thiserror::Error;
 
 use crate::{
-    engine::registry::{Views, WatchEvent, WatchScope, WatchUpdate, Watcher, address},
-    model::{Address, ServiceKey, limits, numeric_order},
-    ops::{
-        losses::LossTracker,
-        search::index::{IndexEntry, TermIndex},
-    },
+    losses::LossTracker,
+    search::index::{IndexEntry, TermIndex},
 };
 
 /// The most unhealthy instances that are named for a service.
@@ -85,7 +83,7 @@ pub struct SearchPage {
 
 /// Numbers of all services together.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct ServiceTotals {
+pub struct ServiceTotals {
     /// Services.
     pub services: usize,
     /// Failing services, see [`SearchQuery::failing`].
@@ -117,7 +115,7 @@ pub struct SearchIndex {
 
 impl SearchIndex {
     /// An empty index.
-    pub fn new(has_terms: bool) -> Self {
+    pub(crate) fn new(has_terms: bool) -> Self {
         let everything = WatchScope::parse("*", "*", "*").expect("legal names");
         let [index, absent] = [(); 2].map(|()| TermIndex::new(has_terms));
         Self { has_terms, watcher: Watcher::new(everything), index, absent, lost: BTreeMap::new(), losses_version: 0 }
@@ -155,7 +153,7 @@ impl SearchIndex {
     }
 
     /// Reads what changed since the last time. The first time that is everything.
-    pub fn follow(&mut self, views: &Views) {
+    pub(crate) fn follow(&mut self, views: &Views) {
         loop {
             let WatchUpdate { events, state } = self.watcher.next(views);
             let is_all = events.is_empty() || state.is_some();
@@ -220,7 +218,7 @@ impl SearchIndex {
     }
 
     /// All services of all namespaces that match a text.
-    pub fn all(&self, text: &str) -> Vec<Arc<ServiceKey>> {
+    pub(crate) fn all(&self, text: &str) -> Vec<Arc<ServiceKey>> {
         let mut query = SearchQuery { text: text.to_owned(), size: limits::FOUND, ..SearchQuery::default() };
         let mut all = Vec::new();
         loop {
@@ -234,12 +232,12 @@ impl SearchIndex {
     }
 
     /// The namespaces with services.
-    pub(crate) fn namespaces(&self) -> impl Iterator<Item = &CompactString> {
+    pub fn namespaces(&self) -> impl Iterator<Item = &CompactString> {
         self.index.namespaces()
     }
 
     /// Services without instances. Most of them disappear after a while.
-    pub fn empty(&self) -> impl Iterator<Item = &Arc<ServiceKey>> {
+    pub(crate) fn empty(&self) -> impl Iterator<Item = &Arc<ServiceKey>> {
         self.index.empty.iter()
     }
 
@@ -249,7 +247,7 @@ impl SearchIndex {
     }
 
     /// Numbers of all services in some namespaces.
-    pub(crate) fn totals(&self, is_wanted: &dyn Fn(&str) -> bool) -> ServiceTotals {
+    pub fn totals(&self, is_wanted: &dyn Fn(&str) -> bool) -> ServiceTotals {
         let listed = self.index.totals(is_wanted);
         ServiceTotals { failing: listed.failing + self.absent.totals(is_wanted).failing, ..listed }
     }

@@ -2,11 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use roster_engine::registry::{Registry, RegistryLimits};
+use roster_model::{Instance, Publication, Published};
+
 use super::*;
-use crate::{
-    engine::registry::{Registry, RegistryLimits},
-    model::{Instance, Publication, Published},
-};
 
 const GROUPS: [&str; 2] = ["", "billing"];
 const NAMES: [&str; 6] = ["orders", "order-archive", "com.acme.OrderService", "OldOrders", "users", "user_orders"];

@@ -1,6 +1,6 @@
 //! The terms by which a service can be found, in lower case.
 
-use crate::model::{Address, Instance, ServiceKey};
+use roster_model::{Address, Instance, ServiceKey};
 
 /// Longer texts are cut, in characters. So a long value costs little.
 const LONGEST: usize = 64;

@@ -7,18 +7,16 @@ use std::{
 
 use compact_str::CompactString;
 use parking_lot::Mutex;
+use roster_model::Millis;
+use roster_wire::proto::operator::{LoadAnswer, LoadRequest, LoadSample};
 
 use crate::{
-    model::Millis,
-    ops::{
-        Ops,
-        trend::{LONGEST_PERIOD, STEPS},
-    },
-    proto::operator::{LoadAnswer, LoadRequest, LoadSample},
+    Ops,
+    trend::{LONGEST_PERIOD, STEPS},
 };
 
 /// How often [`Ops::sample`] is to be called.
-pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
+pub const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 /// Older samples are merged, so that each stands for this long.
 const RESOLUTION: Millis = 15_000;
 
@@ -52,7 +50,7 @@ fn of_all_nodes(samples: impl Iterator<Item = LoadSample>) -> Vec<LoadSample> {
 
 impl Ops {
     /// Takes a sample of this node, and updates the metric of losses.
-    pub(crate) async fn sample(&self) {
+    pub async fn sample(&self) {
         self.publish_losses().await;
         self.take_sample();
     }
@@ -77,18 +75,18 @@ impl Ops {
         }
     }
 
-    pub(in crate::ops) fn local_load(&self, LoadRequest { since, step }: LoadRequest) -> LoadAnswer {
+    pub(crate) fn local_load(&self, LoadRequest { since, step }: LoadRequest) -> LoadAnswer {
         self.take_sample();
         LoadAnswer { samples: in_steps(self.load.0.lock().iter().filter(|one| one.at >= since), step.max(RESOLUTION)) }
     }
 
     /// The cluster during the last `within` milliseconds, and the nodes that did not respond.
-    pub(crate) async fn cluster_trend(&self, within: Millis) -> (Vec<LoadSample>, Vec<CompactString>) {
+    pub async fn cluster_trend(&self, within: Millis) -> (Vec<LoadSample>, Vec<CompactString>) {
         let now = self.connections.runtime().clock().now().wall;
         let since = now.saturating_sub(within);
         let step = (within / STEPS).next_multiple_of(RESOLUTION);
         let (request, others) = (LoadRequest { since, step }, self.other_nodes());
-        let call = |mut node: crate::proto::operator::operator_client::OperatorClient<_>, request| async move {
+        let call = |mut node: roster_net::grpc::operator_client::OperatorClient<_>, request| async move {
             node.load(request).await
         };
         let responses = others.gather(request, call, |answer| Some(answer.samples)).await;

@@ -4,12 +4,11 @@ mod cluster;
 mod service;
 
 pub(super) use cluster::LoadSamples;
-pub(crate) use cluster::SAMPLE_INTERVAL;
-pub(crate) use service::ServiceTrend;
-
-use crate::model::Millis;
+pub use cluster::SAMPLE_INTERVAL;
+use roster_model::Millis;
+pub use service::ServiceTrend;
 
 /// A trend has at most this many steps of equal length.
 const STEPS: Millis = 120;
 /// The longest period of a trend, in milliseconds.
-pub(crate) const LONGEST_PERIOD: Millis = 24 * 3_600_000;
+pub const LONGEST_PERIOD: Millis = 24 * 3_600_000;

@@ -6,12 +6,14 @@ use std::{
     sync::Arc,
 };
 
-use crate::{
-    auth::{Authorized, Principal},
-    engine::registry::{ServiceView, address},
-    model::{Address, ClientId, Event, EventKind, Language, Millis, ServiceKey},
-    ops::{Ops, OpsError, explain::describe_operation, recorder::EventFilter, trend::STEPS},
+use roster_auth::{Authorized, Principal};
+use roster_engine::{
+    registry::{ServiceView, address},
+    timeline::describe_operation,
 };
+use roster_model::{Address, ClientId, Event, EventKind, Language, Millis, ServiceKey};
+
+use crate::{Ops, OpsError, recorder::EventFilter, trend::STEPS};
 
 /// The most events that are read. With more, the trend begins later.
 const MAX_EVENTS: usize = 100_000;
@@ -20,17 +22,18 @@ const MAX_MARKS: usize = 50;
 
 /// The numbers of a service from a time on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct InstanceCount {
-    pub(crate) at: Millis,
-    pub(crate) instances: usize,
-    pub(crate) healthy: usize,
+pub struct InstanceCount {
+    pub at: Millis,
+    pub instances: usize,
+    pub healthy: usize,
 }
 
 /// A service over time, the oldest first. Times are milliseconds since 1970.
-pub(crate) struct ServiceTrend {
-    pub(crate) counts: Vec<InstanceCount>,
+pub struct ServiceTrend {
+    /// The numbers of instances over time, the oldest first.
+    pub counts: Vec<InstanceCount>,
     /// Changes by people: when, and what.
-    pub(crate) marks: Vec<(Millis, String)>,
+    pub marks: Vec<(Millis, String)>,
 }
 
 /// An address at the time that the computation has reached.
@@ -122,7 +125,7 @@ fn thinned(all: &[InstanceCount], step: Millis) -> Vec<InstanceCount> {
 
 impl Ops {
     /// A service during the last `within` milliseconds, or as long as the recorder knows it.
-    pub(crate) async fn service_trend(
+    pub async fn service_trend(
         self: &Arc<Self>,
         principal: &Principal,
         service: &Authorized<ServiceKey>,
@@ -161,8 +164,9 @@ impl Ops {
 
 #[cfg(test)]
 mod tests {
+    use roster_model::{Cause, HybridTime};
+
     use super::*;
-    use crate::model::{Cause, HybridTime};
 
     fn at(port: u16) -> Address {
         Address { ip: "10.0.0.1".into(), port, cluster: "DEFAULT".into() }

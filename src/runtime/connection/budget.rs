@@ -19,7 +19,7 @@ use hyper::{
 };
 use thiserror::Error;
 
-use crate::runtime::{Party, Quota, Share, metrics::names};
+use crate::{Party, Quota, Share, metrics::names};
 
 /// Messages up to this length reserve nothing.
 const SHORT: usize = 16 * 1024;
@@ -32,7 +32,7 @@ const PIECE: usize = 64 * 1024;
 
 /// There is not enough memory left for a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-pub(crate) enum BudgetError {
+pub enum BudgetError {
     /// The connection has reached its limit.
     #[error(
         "this connection has reached its limit of {0} bytes of requests and responses in progress; try again later"
@@ -56,7 +56,7 @@ pub(super) struct Budget {
 
 /// The reserved memory of one message. Dropping it releases the memory.
 #[derive(Debug, Default)]
-pub(crate) struct Reservation(Option<ReservedBytes>);
+pub struct Reservation(Option<ReservedBytes>);
 
 #[derive(Debug)]
 struct ReservedBytes {
@@ -115,28 +115,28 @@ impl Budget {
 
 /// Counts the messages and streams that are being read from a connection. Each has a clone.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct ReadGuard(Arc<()>);
+pub struct ReadGuard(Arc<()>);
 
 impl ReadGuard {
     /// Whether the connection has more than a client needs.
-    pub(crate) fn is_excessive(&self) -> bool {
+    pub fn is_excessive(&self) -> bool {
         Arc::strong_count(&self.0) > UNFINISHED
     }
 
     /// The bytes to reserve before any have arrived.
-    pub(crate) fn deposit(&self) -> usize {
+    pub fn deposit(&self) -> usize {
         if self.is_excessive() { SHORT + 1 } else { 0 }
     }
 }
 
 impl Reservation {
     /// Whether the message is so short that nothing was reserved.
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.0.is_none()
     }
 
     /// Keeps the reservation until the transport has taken the whole response.
-    pub(crate) fn hold<B>(self, response: Response<B>) -> Response<Body>
+    pub fn hold<B>(self, response: Response<B>) -> Response<Body>
     where
         B: HttpBody<Data = Bytes> + Send + 'static,
         B::Error: Into<axum::BoxError>,

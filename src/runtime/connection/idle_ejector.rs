@@ -3,7 +3,7 @@
 //!
 //! Only a connection's own responses count. Nacos may close a connection although its client responded.
 
-use crate::model::{Millis, Tick};
+use roster_model::{Millis, Tick};
 
 /// When silent clients get a detection request, and when they are disconnected.
 #[derive(Clone, Copy, Debug)]

@@ -8,9 +8,8 @@ use std::{
 
 use compact_str::CompactString;
 use parking_lot::Mutex;
+use roster_model::{ConfigKey, Recipient};
 use tokio::{task::AbortHandle, time::Instant};
-
-use crate::model::{ConfigKey, Recipient};
 
 /// How long a client stays in the table after its long poll was told of a change. It reads the config before it polls again.
 const BETWEEN_POLLS: Duration = Duration::from_secs(10);
@@ -21,22 +20,24 @@ const MD5_BYTES: usize = 32;
 
 /// A client that listens to configs.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct ListeningClient {
-    pub(crate) recipient: Recipient,
+pub struct ListeningClient {
+    /// The address and the tag, which decide whether the client gets a gray release.
+    pub recipient: Recipient,
     /// The SDK with its version.
-    pub(crate) agent: CompactString,
+    pub agent: CompactString,
     /// The application. May be empty.
-    pub(crate) app: CompactString,
+    pub app: CompactString,
 }
 
 /// A client and a config that it listens to. `ConfigListener` in `proto/operator.proto` explains the fields.
-pub(crate) struct HeldContent {
-    pub(crate) client: Arc<ListeningClient>,
-    pub(crate) key: Arc<ConfigKey>,
-    pub(crate) md5: CompactString,
-    pub(crate) answer_age: Option<Duration>,
-    pub(crate) arrived: bool,
-    pub(crate) age: Duration,
+#[expect(missing_docs, reason = "described above")]
+pub struct HeldContent {
+    pub client: Arc<ListeningClient>,
+    pub key: Arc<ConfigKey>,
+    pub md5: CompactString,
+    pub answer_age: Option<Duration>,
+    pub arrived: bool,
+    pub age: Duration,
 }
 
 #[derive(Debug)]
@@ -52,7 +53,7 @@ type ListenerId = (CompactString, u64);
 
 /// All listeners of this node.
 #[derive(Debug, Default)]
-pub(crate) struct ListenerTable(Mutex<ListenerIndex>);
+pub struct ListenerTable(Mutex<ListenerIndex>);
 
 #[derive(Debug, Default)]
 struct ListenerIndex {
@@ -67,7 +68,7 @@ struct ListenerIndex {
 
 /// The entry of one listener. Dropping it removes the entry.
 #[derive(Debug)]
-pub(crate) struct ListenerEntry {
+pub struct ListenerEntry {
     table: Arc<ListenerTable>,
     id: ListenerId,
 }
@@ -82,7 +83,7 @@ fn cut(md5: &str) -> CompactString {
 
 impl ListenerTable {
     /// Adds a client that listens to nothing yet.
-    pub(crate) fn add(self: &Arc<Self>, client: ListeningClient) -> ListenerEntry {
+    pub fn add(self: &Arc<Self>, client: ListeningClient) -> ListenerEntry {
         let mut index = self.0.lock();
         index.last_number += 1;
         let id = (client.recipient.address.clone(), index.last_number);
@@ -93,7 +94,7 @@ impl ListenerTable {
     }
 
     /// The listeners of a config.
-    pub(crate) fn of_config(&self, key: &ConfigKey) -> Vec<HeldContent> {
+    pub fn of_config(&self, key: &ConfigKey) -> Vec<HeldContent> {
         let index = self.0.lock();
         let all = index.md5s.range((Arc::new(key.clone()), ListenerId::default())..);
         let all = all.take_while(|((of, _), _)| **of == *key);
@@ -101,7 +102,7 @@ impl ListenerTable {
     }
 
     /// The listeners at an address.
-    pub(crate) fn at_address(&self, address: &str) -> Vec<HeldContent> {
+    pub fn at_address(&self, address: &str) -> Vec<HeldContent> {
         let index = &*self.0.lock();
         index
             .listeners
@@ -138,7 +139,7 @@ impl ListenerIndex {
 
 impl ListenerEntry {
     /// The client listens to a config, and has the content with this MD5.
-    pub(crate) fn listen(&self, key: &ConfigKey, md5: &str) {
+    pub fn listen(&self, key: &ConfigKey, md5: &str) {
         let index = &mut *self.table.0.lock();
         let Some(ListenerRecord { keys, .. }) = index.listeners.get_mut(&self.id) else { return };
         let key = Arc::new(key.clone());
@@ -150,14 +151,14 @@ impl ListenerEntry {
     }
 
     /// The client was given the content with this MD5. Some SDKs do not say so for minutes.
-    pub(crate) fn given(&self, key: &ConfigKey, md5: &str) {
+    pub fn given(&self, key: &ConfigKey, md5: &str) {
         if let Some(held) = self.table.0.lock().md5s.get_mut(&(Arc::new(key.clone()), self.id.clone())) {
             *held = cut(md5);
         }
     }
 
     /// The client does not listen to a config any more.
-    pub(crate) fn unlisten(&self, key: &ConfigKey) {
+    pub fn unlisten(&self, key: &ConfigKey) {
         let index = &mut *self.table.0.lock();
         if let Some(key) = index.listeners.get_mut(&self.id).and_then(|row| row.keys.take(key)) {
             index.md5s.remove(&(key, self.id.clone()));
@@ -165,7 +166,7 @@ impl ListenerEntry {
     }
 
     /// This long poll was told of a change. It stays until its client polls again, so that nobody takes the client for up to date.
-    pub(crate) fn keep_until_next_poll(self) {
+    pub fn keep_until_next_poll(self) {
         let (table, id) = (self.table.clone(), self.id.clone());
         let task = tokio::spawn(async move {
             tokio::time::sleep(BETWEEN_POLLS).await;
@@ -182,7 +183,7 @@ impl ListenerEntry {
     }
 
     /// This long poll takes the place of one from the same address, with one of the same configs, that was told of a change.
-    pub(crate) fn replace_last_poll(&self) {
+    pub fn replace_last_poll(&self) {
         let mut index = self.table.0.lock();
         let keys = |id| &index.listeners[id].keys;
         let last =

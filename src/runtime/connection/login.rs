@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::engine::acl::{AccessRules, AccessTarget, OperationId, Session};
+use roster_engine::acl::{AccessRules, AccessTarget, OperationId, Session};
 
 /// The most refusals that are remembered of a connection. The client has to repeat all of them anyway.
 const REFUSED: usize = 16;

@@ -26,22 +26,21 @@ use std::{
     time::Duration,
 };
 
+pub use budget::{BudgetError, ReadGuard, Reservation};
 use compact_str::CompactString;
-use parking_lot::{Mutex, MutexGuard};
-use tokio::sync::Notify;
-
-pub(crate) use budget::{BudgetError, ReadGuard, Reservation};
 pub use idle_ejector::Liveness;
-pub(crate) use listen::listen;
-pub(crate) use listener_table::{HeldContent, ListenerEntry, ListenerTable, ListeningClient};
+pub use listen::listen;
+pub use listener_table::{HeldContent, ListeningClient};
+pub(crate) use listener_table::{ListenerEntry, ListenerTable};
 pub use login::ConnectionLogin;
-pub use outbound::Outbound;
-pub(crate) use outbound::{OutboundBody, payload};
+pub use outbound::{Outbound, OutboundBody, payload};
+use parking_lot::{Mutex, MutexGuard};
+use roster_model::{Attributes, ClientId, CloseReason, Recipient, Tick};
 pub use table::{ConnectionSettings, Connections, Limits, SetupError, TransportGuard};
+use tokio::sync::Notify;
 pub use watches::{KeyWatch, KeyWatches};
-pub(crate) use xds_acks::{DiscoveryReader, DiscoveryReaders};
-
-use crate::model::{Attributes, ClientId, CloseReason, Recipient, Tick};
+pub use xds_acks::DiscoveryReader;
+pub(crate) use xds_acks::DiscoveryReaders;
 
 /// One accepted transport (a TCP connection). It identifies the client: all calls on it come from the same client.
 #[derive(Debug)]
@@ -97,37 +96,37 @@ impl Connection {
     }
 
     /// Records that the client sent something.
-    pub(crate) fn touch(&self, now: Tick) {
+    pub fn touch(&self, now: Tick) {
         self.last_active.store(now.0, Ordering::Relaxed);
     }
 
     /// Records that the client uses the transport for plain HTTP.
-    pub(crate) fn set_plain_http(&self) {
+    pub fn set_plain_http(&self) {
         self.plain_http.store(true, Ordering::Relaxed);
     }
 
     /// Whether the client uses the transport for plain HTTP.
-    pub(crate) fn is_plain_http(&self) -> bool {
+    pub fn is_plain_http(&self) -> bool {
         self.plain_http.load(Ordering::Relaxed)
     }
 
     /// Records that the client uses xDS.
-    pub(crate) fn set_discovery(&self) {
+    pub fn set_discovery(&self) {
         self.discovery.store(true, Ordering::Relaxed);
     }
 
     /// Whether the client uses xDS.
-    pub(crate) fn is_discovery(&self) -> bool {
+    pub fn is_discovery(&self) -> bool {
         self.discovery.load(Ordering::Relaxed)
     }
 
     /// Whether the client has set up the connection.
-    pub(crate) fn is_registered(&self) -> bool {
+    pub fn is_registered(&self) -> bool {
         matches!(*self.phase.lock(), ConnectionPhase::Registered { .. })
     }
 
     /// Size limit for messages to this client, in bytes.
-    pub(crate) fn message_limit(&self) -> usize {
+    pub fn message_limit(&self) -> usize {
         match &*self.phase.lock() {
             ConnectionPhase::Registered { client, .. } => client.message_limit(),
             ConnectionPhase::New | ConnectionPhase::Closed(_) => Attributes::default().message_limit(),
@@ -143,7 +142,7 @@ impl Connection {
     }
 
     /// What decides which gray releases the client gets. As in Nacos, the address that it names as its own counts.
-    pub(crate) fn recipient(&self) -> Recipient {
+    pub fn recipient(&self) -> Recipient {
         let (address, tag) = match &*self.phase.lock() {
             ConnectionPhase::Registered { client, tag, .. } => (client.host.clone(), tag.clone()),
             ConnectionPhase::New | ConnectionPhase::Closed(_) => Default::default(),
@@ -152,7 +151,7 @@ impl Connection {
     }
 
     /// The entry of the client in the table of config listeners. With a `table` it is added if it has none.
-    pub(crate) fn listener(&self, table: Option<&Arc<ListenerTable>>) -> Option<Arc<ListenerEntry>> {
+    pub fn listener(&self, table: Option<&Arc<ListenerTable>>) -> Option<Arc<ListenerEntry>> {
         let recipient = self.recipient();
         let ConnectionPhase::Registered { client, listener, .. } = &mut *self.phase.lock() else { return None };
         if let Some(table) = table.filter(|_| listener.is_none()) {
@@ -163,7 +162,7 @@ impl Connection {
     }
 
     /// Counts a message or a stream as unfinished, until the result is dropped.
-    pub(crate) fn begin_reading(&self) -> ReadGuard {
+    pub fn begin_reading(&self) -> ReadGuard {
         self.reading.clone()
     }
 
@@ -176,7 +175,7 @@ impl Connection {
     ///
     /// The client sends the set-up on its stream and may send a request before the set-up has arrived. Nacos answers such a
     /// request with error 301. After that, the Rust SDK waits a third of a second, and the C# SDK stays unhealthy forever.
-    pub(crate) async fn wait_registered(&self, now: Tick, hold: Duration) -> bool {
+    pub async fn wait_registered(&self, now: Tick, hold: Duration) -> bool {
         let expected = || {
             let young = now.since(self.accepted) < hold.as_millis() as u64;
             self.stream_seen.load(Ordering::Relaxed) || young

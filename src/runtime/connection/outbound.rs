@@ -17,15 +17,15 @@ use bytes::Bytes;
 use hyper::{HeaderMap, body::Frame};
 use parking_lot::Mutex;
 use prost::encoding::{self, WireType};
+use roster_engine::push::{Backlog, BacklogFull, FuzzyUpdate, Push, PushContent};
+use roster_wire as wire;
+use roster_wire::{
+    Body,
+    proto::{Metadata, Payload, google::protobuf::Any},
+};
 use tonic::Status;
 
-use crate::{
-    engine::push::{Backlog, BacklogFull, FuzzyUpdate, Push, PushContent},
-    proto::{Metadata, Payload, google::protobuf::Any},
-    runtime::connection::request_id,
-    wire,
-    wire::Body,
-};
+use crate::connection::request_id;
 
 /// Messages are copied into one frame until it has so many bytes. Longer lists are frames of their own.
 const BATCH_BYTES: usize = 16 * 1024;
@@ -55,7 +55,7 @@ struct OutboundSlots {
 
 impl Outbound {
     /// A stream on which up to `budget` bytes of pushes may wait.
-    pub fn new(local: IpAddr, budget: usize) -> Arc<Self> {
+    pub(crate) fn new(local: IpAddr, budget: usize) -> Arc<Self> {
         Arc::new(Self { local, budget, slots: Mutex::default() })
     }
 
@@ -71,7 +71,7 @@ impl Outbound {
     }
 
     /// Queues a push. It replaces the push that it supersedes, if that was not sent yet.
-    pub fn push(&self, push: Push) -> Result<(), BacklogFull> {
+    pub(crate) fn push(&self, push: Push) -> Result<(), BacklogFull> {
         let mut slots = self.slots.lock();
         slots.pushes.add(push, self.budget)?;
         slots.wake();
@@ -126,7 +126,7 @@ impl OutboundSlots {
 }
 
 /// A message of type `kind` with this body.
-pub(crate) fn payload(kind: &str, client_ip: String, body: Body) -> Payload {
+pub fn payload(kind: &str, client_ip: String, body: Body) -> Payload {
     let metadata = Metadata { r#type: kind.to_owned(), client_ip, headers: Default::default() };
     Payload { metadata: Some(metadata), body: Some(Any { type_url: String::new(), value: body }) }
 }
@@ -150,7 +150,7 @@ fn write_envelope(out: &mut Vec<u8>, metadata: &Metadata, length: usize) {
 
 /// The body of the response on a stream.
 #[derive(Debug)]
-pub(crate) struct OutboundBody {
+pub struct OutboundBody {
     outbound: Arc<Outbound>,
     /// The rest of a message that was begun: a long list, and what follows it.
     list: Option<Bytes>,
@@ -158,7 +158,8 @@ pub(crate) struct OutboundBody {
 }
 
 impl OutboundBody {
-    pub(crate) fn new(outbound: Arc<Outbound>) -> Self {
+    /// Reads the messages that are queued for a connection.
+    pub fn new(outbound: Arc<Outbound>) -> Self {
         Self { outbound, list: None, tail: Bytes::new() }
     }
 
@@ -215,9 +216,11 @@ impl hyper::body::Body for OutboundBody {
 mod tests {
     use hyper::body::Body as _;
     use prost::Message as _;
+    use roster_engine::push::PushNo;
+    use roster_model::ServiceKey;
+    use roster_wire::EncodedList;
 
     use super::*;
-    use crate::{engine::push::PushNo, model::ServiceKey, wire::EncodedList};
 
     fn push(number: u64, supersedes: Option<u64>, size: usize) -> Push {
         Push {

@@ -3,7 +3,7 @@
 //! `push` numbers the pushes, and this module numbers all other messages. Both share one range of ids: pushes have even ids,
 //! other messages have odd ids.
 
-use crate::engine::push::PushNo;
+use roster_engine::push::PushNo;
 
 /// The `requestId` of a push.
 pub(super) fn of_push(number: PushNo) -> u64 {

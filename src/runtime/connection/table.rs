@@ -11,28 +11,26 @@ use std::{
 };
 
 use parking_lot::{Mutex, RwLock};
+use roster_engine::{
+    node::{Input, NodeError, Reply},
+    push::Push,
+};
+use roster_model::{Attributes, ClientId, CloseReason, ConfigKey, Millis, ServiceKey, Tick};
+use roster_wire as wire;
 use thiserror::Error;
 use tokio::sync::Notify;
 use tonic::Status;
 
 use crate::{
-    engine::{
-        node::{Input, NodeError, Reply},
-        push::Push,
+    Party, Runtime,
+    connection::{
+        BudgetError, Connection, ConnectionPhase, DiscoveryReaders, KeyWatches, ListenerTable, Liveness, Outbound,
+        Reservation,
+        budget::Budget,
+        idle_ejector::{IdleAction, idle_action},
+        request_id,
     },
-    model::{Attributes, ClientId, CloseReason, ConfigKey, Millis, ServiceKey, Tick},
-    runtime::{
-        Party, Runtime,
-        connection::{
-            BudgetError, Connection, ConnectionPhase, DiscoveryReaders, KeyWatches, ListenerTable, Liveness, Outbound,
-            Reservation,
-            budget::Budget,
-            idle_ejector::{IdleAction, idle_action},
-            request_id,
-        },
-        metrics::names,
-    },
-    wire,
+    metrics::names,
 };
 
 /// Limits for the number of connections. `None` for no limit.
@@ -152,18 +150,18 @@ impl Connections {
         &self.settings
     }
 
-    /// Who waits until a service changes. They are told only while [`Reader::watch_services`](crate::engine::node::Reader) is used.
-    pub(crate) fn service_watches(&self) -> &Arc<KeyWatches<Arc<ServiceKey>>> {
+    /// Who waits until a service changes. They are told only while [`Reader::watch_services`](roster_engine::node::Reader) is used.
+    pub fn service_watches(&self) -> &Arc<KeyWatches<Arc<ServiceKey>>> {
         &self.service_watches
     }
 
     /// What the clients of xDS streams have acknowledged.
-    pub(crate) fn discovery_readers(&self) -> &Arc<DiscoveryReaders> {
+    pub fn discovery_readers(&self) -> &Arc<DiscoveryReaders> {
         &self.discovery_readers
     }
 
     /// Which contents the listeners of configs have.
-    pub(crate) fn listeners(&self) -> &Arc<ListenerTable> {
+    pub fn listeners(&self) -> &Arc<ListenerTable> {
         &self.listeners
     }
 
@@ -205,7 +203,7 @@ impl Connections {
     }
 
     /// Lets the reservation of a request or a response grow to `bytes`. After an error it is empty.
-    pub(crate) fn reserve(
+    pub fn reserve(
         &self,
         reservation: &mut Reservation,
         connection: &Connection,
@@ -242,7 +240,7 @@ impl Connections {
     }
 
     /// The sending half of a new stream.
-    pub(crate) fn outbound(&self, connection: &Connection) -> Arc<Outbound> {
+    pub fn outbound(&self, connection: &Connection) -> Arc<Outbound> {
         connection.stream_seen.store(true, Ordering::Relaxed);
         Outbound::new(connection.local.ip(), self.settings.push_budget)
     }
@@ -335,7 +333,7 @@ impl Connections {
     }
 
     /// Asks clients to connect to another node until only `count` connections are left.
-    pub(crate) fn reset_surplus(&self, count: usize, target: Option<(&str, &str)>) {
+    pub fn reset_surplus(&self, count: usize, target: Option<(&str, &str)>) {
         for (id, _) in self.list().iter().skip(count) {
             self.reset(id, target);
         }

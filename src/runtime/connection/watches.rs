@@ -70,7 +70,7 @@ impl<K: Ord + Clone> KeyWatches<K> {
     }
 
     /// Everything may have changed.
-    pub(crate) fn all_changed(&self) {
+    pub fn all_changed(&self) {
         for ((name, _), news) in &self.0.lock().by_name {
             news.changed.lock().insert(name.clone());
             news.wake.notify_one();
@@ -100,7 +100,7 @@ impl<K: Ord + Clone> KeyWatch<K> {
     }
 
     /// Is told of every later change.
-    pub(crate) fn add_everything(&mut self) {
+    pub fn add_everything(&mut self) {
         self.all.0.lock().everything.insert(self.number, self.news.clone());
     }
 

@@ -6,12 +6,11 @@ use std::{
 };
 
 use parking_lot::Mutex;
-
-use crate::model::{HybridTime, ServiceKey};
+use roster_model::{HybridTime, ServiceKey};
 
 /// All xDS streams, by the services that they follow.
 #[derive(Debug, Default)]
-pub(crate) struct DiscoveryReaders(Mutex<XdsReaderIndex>);
+pub struct DiscoveryReaders(Mutex<XdsReaderIndex>);
 
 #[derive(Debug, Default)]
 struct XdsReaderIndex {
@@ -22,7 +21,7 @@ struct XdsReaderIndex {
 
 /// One stream. It is forgotten when this is dropped.
 #[derive(Debug)]
-pub(crate) struct DiscoveryReader {
+pub struct DiscoveryReader {
     all: Arc<DiscoveryReaders>,
     number: u64,
     client: Arc<str>,
@@ -33,7 +32,7 @@ pub(crate) struct DiscoveryReader {
 
 impl DiscoveryReaders {
     /// A stream that follows nothing yet. `client` says whose it is.
-    pub(crate) fn begin(self: &Arc<Self>, client: &str) -> DiscoveryReader {
+    pub fn begin(self: &Arc<Self>, client: &str) -> DiscoveryReader {
         let mut index = self.0.lock();
         index.last_number += 1;
         let (number, client) = (index.last_number, client.into());
@@ -41,7 +40,7 @@ impl DiscoveryReaders {
     }
 
     /// The clients whose last endpoints of a service are not newer than this revision.
-    pub(crate) fn unacked(&self, service: &Arc<ServiceKey>, before: HybridTime) -> Vec<Arc<str>> {
+    pub fn unacked(&self, service: &Arc<ServiceKey>, before: HybridTime) -> Vec<Arc<str>> {
         let index = self.0.lock();
         let of_service = index.has.range((service.clone(), 0)..=(service.clone(), u64::MAX));
         of_service.filter(|(_, (_, has))| *has <= before).map(|(_, (client, _))| client.clone()).collect()
@@ -50,7 +49,7 @@ impl DiscoveryReaders {
 
 impl DiscoveryReader {
     /// The client asked for the endpoints of a service.
-    pub(crate) fn follow(&mut self, service: &Arc<ServiceKey>) {
+    pub fn follow(&mut self, service: &Arc<ServiceKey>) {
         if self.follows.insert(service.clone()) {
             let nothing = (self.client.clone(), HybridTime::default());
             self.all.0.lock().has.insert((service.clone(), self.number), nothing);
@@ -58,7 +57,7 @@ impl DiscoveryReader {
     }
 
     /// The client does not need them any more.
-    pub(crate) fn ignore(&mut self, service: &Arc<ServiceKey>) {
+    pub fn ignore(&mut self, service: &Arc<ServiceKey>) {
         if self.follows.remove(service) {
             self.sent.remove(service);
             self.all.0.lock().has.remove(&(service.clone(), self.number));
@@ -66,14 +65,14 @@ impl DiscoveryReader {
     }
 
     /// A response has the endpoints of this revision.
-    pub(crate) fn sent(&mut self, service: &Arc<ServiceKey>, response: u64, revision: HybridTime) {
+    pub fn sent(&mut self, service: &Arc<ServiceKey>, response: u64, revision: HybridTime) {
         if self.follows.contains(service) {
             self.sent.insert(service.clone(), (response, revision));
         }
     }
 
     /// The endpoints of this revision are those that were sent before.
-    pub(crate) fn unchanged(&mut self, service: &Arc<ServiceKey>, revision: HybridTime) {
+    pub fn unchanged(&mut self, service: &Arc<ServiceKey>, revision: HybridTime) {
         match self.sent.get_mut(service) {
             Some((_, sent)) => *sent = revision,
             None => self.has(service, revision),
@@ -81,7 +80,7 @@ impl DiscoveryReader {
     }
 
     /// The client accepted all responses up to this one.
-    pub(crate) fn acked(&mut self, response: u64) {
+    pub fn acked(&mut self, response: u64) {
         let acked: Vec<_> = self.sent.extract_if(.., |_, (number, _)| *number <= response).collect();
         for (service, (_, revision)) in acked {
             self.has(&service, revision);

@@ -1,12 +1,10 @@
 //! Metrics about the cluster and the replication. A single node has them too, so that alert rules need no special case.
 
 use metrics::{counter, gauge};
+use roster_engine::{membership::Cluster, node::Stats};
+use roster_wire::peer::{MemberState, Phase};
 
-use crate::{
-    engine::{membership::Cluster, node::Stats},
-    runtime::metrics::names,
-    wire::peer::{MemberState, Phase},
-};
+use crate::metrics::names;
 
 pub(super) fn publish(stats: &Stats, cluster: &Cluster) {
     gauge!(names::START_TIME).set(cluster.this.since as f64 / 1_000.0);
@@ -48,12 +46,11 @@ pub(super) fn publish(stats: &Stats, cluster: &Cluster) {
 
 #[cfg(test)]
 mod tests {
+    use roster_engine::{distro::DistroCounts, membership::Peer};
+    use roster_model::{Incarnation, NodeId};
+
     use super::*;
-    use crate::{
-        engine::{distro::DistroCounts, membership::Peer},
-        model::{Incarnation, NodeId},
-        runtime::metrics::Metrics,
-    };
+    use crate::metrics::Metrics;
 
     #[test]
     fn all_cluster_metrics_are_rendered_with_a_description() {

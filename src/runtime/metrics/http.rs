@@ -11,7 +11,7 @@ use metrics::{Counter, counter};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::runtime::metrics::{names, timer::Timer};
+use crate::metrics::{names, timer::Timer};
 
 /// The classes of status codes. `none` means that there was no response.
 const CLASSES: [&str; 5] = ["2xx", "3xx", "4xx", "5xx", "none"];
@@ -19,7 +19,7 @@ const NONE: usize = CLASSES.len() - 1;
 /// Methods that are counted on their own.
 const METHODS: [&str; 7] = ["GET", "POST", "PUT", "DELETE", "PATCH", "HEAD", "OPTIONS"];
 /// The label for unknown paths and methods.
-pub(crate) const UNKNOWN: &str = "UNKNOWN";
+pub const UNKNOWN: &str = "UNKNOWN";
 
 /// Path, method and status of a request. The status is 0 if there was no response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 
 /// The load of the machine. Zero where the system does not report it.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct MachineUsage {
+pub struct MachineUsage {
     /// Share of the processor time in use since the last call, 0 to 1.
     pub cpu: f64,
     /// Average number of tasks in the last minute that ran or waited to run.

@@ -12,22 +12,18 @@ mod timer;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+pub use http::{HttpCounter, RequestGuard, UNKNOWN};
+pub use machine::MachineUsage;
 use metrics::{Counter, Histogram, counter, gauge, histogram};
 use metrics_exporter_prometheus::{BuildError, Matcher, PrometheusBuilder, PrometheusHandle};
+pub use nacos::render as render_as_nacos;
 use parking_lot::Mutex;
+use roster_engine::{membership::Cluster, node::Stats, registry::Change};
+use roster_wire::RequestType;
+use strum::VariantNames as _;
 use tokio::time::Instant;
 
-pub(crate) use http::UNKNOWN;
-pub use http::{HttpCounter, RequestGuard};
-pub(crate) use machine::MachineUsage;
-pub(crate) use nacos::render as render_as_nacos;
-use strum::VariantNames as _;
-
-use crate::{
-    engine::{membership::Cluster, node::Stats, registry::Change},
-    runtime::metrics::{http::Exchanges, machine::Machine, timer::Timer},
-    wire::RequestType,
-};
+use crate::metrics::{http::Exchanges, machine::Machine, timer::Timer};
 
 /// Buckets for the push delay, in seconds. A push usually takes milliseconds, and a retried one takes seconds.
 const PUSH_DELAY_BUCKETS: [f64; 14] = [0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0, 30.0];
@@ -128,30 +124,30 @@ impl Metrics {
     }
 
     /// Records the time from a change to the ack of a subscriber.
-    pub(crate) fn push_delay(&self, millis: u64) {
+    pub fn push_delay(&self, millis: u64) {
         self.push_delay.record(millis as f64 / 1_000.0);
         self.pushes.lock().record(Instant::now(), Duration::from_millis(millis));
     }
 
     /// The delays of pushes since the last call.
-    pub(crate) fn take_push_delays(&self) -> timer::Sum {
+    pub fn take_push_delays(&self) -> timer::Sum {
         self.pushes.lock().take()
     }
 
     /// The current load of the machine.
-    pub(crate) fn usage(&self) -> MachineUsage {
+    pub fn usage(&self) -> MachineUsage {
         self.machine.usage()
     }
 
     /// All metrics, in the text format of Prometheus.
-    pub(crate) fn render(&self, stats: &Stats, cluster: &Cluster, connections: usize) -> String {
+    pub fn render(&self, stats: &Stats, cluster: &Cluster, connections: usize) -> String {
         publish(stats, connections);
         cluster::publish(stats, cluster);
         self.prometheus.render()
     }
 
     /// When the certificates of this node expire, since 1970, by who checks them: `clients` or `nodes`.
-    pub(crate) fn certificate_expiries(&self) -> Vec<(&'static str, Duration)> {
+    pub fn certificate_expiries(&self) -> Vec<(&'static str, Duration)> {
         let page = self.prometheus.render();
         let expiry = |users: &'static str| {
             let start = format!("{}{{users=\"{users}\"}} ", names::CERTIFICATE_EXPIRY);
@@ -162,7 +158,7 @@ impl Metrics {
     }
 
     /// Call this every few seconds. Otherwise the recorded histograms use more and more memory.
-    pub(crate) fn upkeep(&self) {
+    pub fn upkeep(&self) {
         self.prometheus.run_upkeep();
     }
 }

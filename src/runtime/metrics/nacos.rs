@@ -5,12 +5,10 @@
 
 use std::fmt::Write;
 
+use roster_engine::node::Stats;
 use tokio::time::Instant;
 
-use crate::{
-    engine::node::Stats,
-    runtime::metrics::{Metrics, http::Exchange, timer::Timer},
-};
+use crate::metrics::{Metrics, http::Exchange, timer::Timer};
 
 /// Text in the format of Prometheus.
 struct PrometheusText(String);
@@ -46,7 +44,7 @@ impl PrometheusText {
 }
 
 /// Renders all metrics. `leads` says whether this node is the Raft leader.
-pub(crate) fn render(metrics: &Metrics, stats: &Stats, connections: usize, leads: bool) -> String {
+pub fn render(metrics: &Metrics, stats: &Stats, connections: usize, leads: bool) -> String {
     let mut page = PrometheusText(String::new());
     page.metric("nacos_monitor", "gauge", "Numbers by module and name");
     for (module, name, value) in monitor(metrics, stats, connections, leads) {

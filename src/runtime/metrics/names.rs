@@ -18,7 +18,7 @@ pub const DISCONNECTIONS: &str = "roster_disconnections_total";
 /// Clients in the registry.
 pub(crate) const CLIENTS: &str = "roster_clients";
 /// Services in lists.
-pub const SERVICES: &str = "roster_services";
+pub(crate) const SERVICES: &str = "roster_services";
 /// Instances.
 pub(crate) const INSTANCES: &str = "roster_instances";
 /// Services that lost instances, by how many (`lost`) and by whether this node has subscribers of them (`subscribed`).
@@ -26,15 +26,15 @@ pub const LOSSES: &str = "roster_services_with_losses";
 /// Subscriptions, which are pairs of client and service.
 pub(crate) const SUBSCRIBERS: &str = "roster_subscribers";
 /// Open xDS streams.
-pub(crate) const XDS_STREAMS: &str = "roster_xds_streams";
+pub const XDS_STREAMS: &str = "roster_xds_streams";
 /// Open watches over HTTP and gRPC, without xDS.
-pub(crate) const WATCHES: &str = "roster_watches";
+pub const WATCHES: &str = "roster_watches";
 /// 1 while this node follows an `origin` and does not hear it.
 pub const ORIGIN_STALE: &str = "roster_origin_stale";
 /// Age of the data of an `origin` that this node follows.
-pub(crate) const ORIGIN_AGE: &str = "roster_origin_age_seconds";
+pub const ORIGIN_AGE: &str = "roster_origin_age_seconds";
 /// Changes that this node has imported from an `origin` or exported to it, by `direction`.
-pub(crate) const ORIGIN_WRITES: &str = "roster_origin_writes_total";
+pub const ORIGIN_WRITES: &str = "roster_origin_writes_total";
 /// Configs.
 pub(crate) const CONFIGS: &str = "roster_configs";
 /// Memory of all configs without their former versions, in bytes.
@@ -48,7 +48,7 @@ pub(crate) const LARGE_LISTS: &str = "roster_large_lists";
 /// Requests and responses that were refused because of a memory limit, by `budget`.
 pub(crate) const REFUSED_MESSAGES: &str = "roster_refused_messages_total";
 /// When the TLS certificate for clients or nodes expires, in seconds since 1970.
-pub(crate) const CERTIFICATE_EXPIRY: &str = "roster_certificate_expiry_seconds";
+pub const CERTIFICATE_EXPIRY: &str = "roster_certificate_expiry_seconds";
 /// Services and subscribers that wait for a push.
 pub(crate) const PUSH_PENDING: &str = "roster_push_pending";
 /// Pushes, by `result`.
@@ -129,24 +129,25 @@ pub(crate) const HELD_BACK: &str = "roster_removals_held_back_total";
 /// 1 for the current part of this node in the Raft group (`part`), 0 for the others.
 pub const RAFT_PART: &str = "roster_raft_part";
 /// Whether this node is the Raft leader.
-pub(crate) const RAFT_LEADER: &str = "roster_raft_leader";
+pub const RAFT_LEADER: &str = "roster_raft_leader";
 /// Whether this node knows the Raft leader.
-pub(crate) const RAFT_HAS_LEADER: &str = "roster_raft_has_leader";
+pub const RAFT_HAS_LEADER: &str = "roster_raft_has_leader";
 /// The newest Raft term that this node knows.
-pub(crate) const RAFT_TERM: &str = "roster_raft_term";
+pub const RAFT_TERM: &str = "roster_raft_term";
 /// Raft log indexes: the last entry, and up to where the log is committed, applied, in a snapshot or purged (`up_to`).
 pub const RAFT_INDEX: &str = "roster_raft_index";
 /// Members of the Raft group, by whether they vote (`votes`).
 pub const RAFT_MEMBERS: &str = "roster_raft_members";
+/// The cluster version that this node has applied.
+pub const CLUSTER_VERSION: &str = "roster_cluster_version";
 /// Keys in the applied Raft state.
-pub(crate) const CLUSTER_VERSION: &str = "roster_cluster_version";
-pub(crate) const RAFT_PAIRS: &str = "roster_raft_pairs";
+pub const RAFT_PAIRS: &str = "roster_raft_pairs";
 /// Upper half of the hash of the applied Raft state. Nodes that applied the same log entries have the same hash.
-pub(crate) const RAFT_HASH: &str = "roster_raft_state_hash";
+pub const RAFT_HASH: &str = "roster_raft_state_hash";
 /// Changes that were proposed through this node, by `result`.
 pub const PROPOSALS: &str = "roster_proposals_total";
 /// Duration of such changes.
-pub(crate) const PROPOSAL_DELAY: &str = "roster_proposal_seconds";
+pub const PROPOSAL_DELAY: &str = "roster_proposal_seconds";
 
 /// The longest time that the node's lock was held since the start, in seconds.
 pub(crate) const LOCK_HOLD: &str = "roster_lock_hold_seconds_max";

@@ -9,10 +9,10 @@ const WINDOW: Duration = Duration::from_secs(60);
 
 /// The sum of some durations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Sum {
-    pub(crate) count: u64,
-    pub(crate) total: Duration,
-    pub(crate) longest: Duration,
+pub struct Sum {
+    pub count: u64,
+    pub total: Duration,
+    pub longest: Duration,
 }
 
 /// Adds up durations in constant memory.

@@ -15,7 +15,7 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use crate::runtime::probe::error::ProbeError;
+use crate::probe::error::ProbeError;
 
 /// The IP address of an instance. None if it has a host name.
 pub(super) fn ip(host: &str) -> Option<IpAddr> {

@@ -10,9 +10,10 @@ use hyper::{
 };
 use hyper_util::rt::TokioIo;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use roster_model::Probe;
 use tokio::net::TcpStream;
 
-use crate::{model::Probe, runtime::probe::error::ProbeError};
+use crate::probe::error::ProbeError;
 
 /// What must be encoded in a path with a query. A `%` stays, because the path may be encoded already.
 const ILLEGAL: &AsciiSet =
@@ -37,7 +38,7 @@ pub(super) fn request(probe: &Probe, path: &str, headers: &str) -> Result<Reques
 }
 
 /// Reads a header `name:value`. None if it has another form.
-pub(crate) fn parse_header(text: &str) -> Option<(HeaderName, HeaderValue)> {
+pub fn parse_header(text: &str) -> Option<(HeaderName, HeaderValue)> {
     let (name, value) = text.split_once(':')?;
     Some((HeaderName::from_bytes(name.trim().as_bytes()).ok()?, HeaderValue::from_str(value.trim()).ok()?))
 }

@@ -11,28 +11,25 @@ mod mysql;
 mod probe_test;
 mod targets;
 
-pub(crate) use http::parse_header;
-pub use targets::{ProbeTargets, ProbeTargetsError};
-
 use std::{sync::Arc, time::Duration};
 
 use compact_str::format_compact;
+pub use http::parse_header;
 use metrics::{Histogram, histogram};
 use parking_lot::Mutex;
+use roster_engine::{
+    health::{ProbeId, ScheduledProbe},
+    node::Input,
+};
+use roster_model::{HealthChecker, Probe, ProbeResult};
+pub use targets::{ProbeTargets, ProbeTargetsError};
 use tokio::{
     sync::Semaphore,
     task::JoinSet,
     time::{Instant, timeout_at},
 };
 
-use crate::{
-    engine::{
-        health::{ProbeId, ScheduledProbe},
-        node::Input,
-    },
-    model::{HealthChecker, Probe, ProbeResult},
-    runtime::{Runtime, metrics::names, probe::error::ProbeError},
-};
+use crate::{Runtime, metrics::names, probe::error::ProbeError};
 
 /// The most probes at one time. Each has a socket, and clients need file descriptors, too.
 const AT_ONCE: usize = 16_384;

@@ -19,7 +19,7 @@ use tokio::{
     net::TcpStream,
 };
 
-use crate::runtime::probe::error::ProbeError;
+use crate::probe::error::ProbeError;
 
 /// The longest packet that is read.
 const PACKET_BYTES: usize = 64 * 1024;

@@ -35,7 +35,7 @@ impl FromStr for ProbeTargets {
 
 impl ProbeTargets {
     /// The default of a node that listens on `host`.
-    pub(crate) fn default_for(host: IpAddr) -> Self {
+    pub fn default_for(host: IpAddr) -> Self {
         if host.is_loopback() { Self::All } else { Self::Remote }
     }
 

@@ -5,7 +5,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::{runtime::tls::TlsFiles, server::settings::tls::RawTlsFiles};
+use roster_net::tls::TlsFiles;
+
+use crate::server::settings::tls::RawTlsFiles;
 
 /// The files for this node that `roster cert` created.
 pub(super) struct NodeFiles {

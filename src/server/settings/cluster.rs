@@ -2,15 +2,11 @@
 
 use std::{fmt, marker::PhantomData, net::IpAddr, str::FromStr};
 
+use roster_model::{HostPort, NodeId, PEER_OFFSET};
+use roster_net::tls::TlsFiles;
 use serde::{Deserialize, Deserializer, de};
 use thiserror::Error;
 use toml::Value;
-
-use crate::{
-    model::{HostPort, NodeId},
-    runtime::tls::TlsFiles,
-    server::settings::PEER_OFFSET,
-};
 
 /// The cluster that this node belongs to, as it was configured.
 #[derive(Clone, Debug)]

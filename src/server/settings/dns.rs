@@ -1,12 +1,10 @@
 //! Checks the settings of the DNS server.
 
 use compact_str::CompactString;
+use roster_api::dns::{DnsSettings, ZoneName};
+use roster_model::{ParamName, check_param};
 
-use crate::{
-    api::dns::{DnsSettings, ZoneName},
-    model::{ParamName, check_param},
-    server::settings::duration_setting::DurationSetting,
-};
+use crate::server::settings::duration_setting::DurationSetting;
 
 /// The settings as they were given.
 pub(super) struct RawDnsSettings {

@@ -7,7 +7,6 @@ mod certificates;
 mod cluster;
 mod dns;
 mod duration_setting;
-mod login;
 mod raw;
 #[cfg(test)]
 mod raw_test;
@@ -18,22 +17,17 @@ use std::{net::IpAddr, path::PathBuf, time::Duration};
 
 pub use cluster::{ClusterSettings, MemberRoute, RouteError, RoutedMember, SecretError, SecretSetting};
 pub(crate) use cluster::{ListSetting, OptionalSetting};
-pub(crate) use login::login_of_commands;
 pub use raw::{LogFormat, RawSettings};
+use roster_api::{dns::DnsSettings, http};
+use roster_auth as auth;
+use roster_bridge::KubernetesScope;
+use roster_cluster::raft;
+use roster_engine::node;
+use roster_ops::recorder::RecorderSettings;
+use roster_runtime::{connection, probe::ProbeTargets};
 pub(crate) use sources::SettingsError;
 pub(crate) use tls::TlsMode;
 pub use tls::TlsSettings;
-
-pub use crate::model::GRPC_OFFSET;
-use crate::{
-    api::{dns::DnsSettings, http},
-    auth,
-    bridge::KubernetesScope,
-    cluster::raft,
-    engine::node,
-    ops::recorder::RecorderSettings,
-    runtime::{connection, probe::ProbeTargets},
-};
 
 /// All settings of one node, checked.
 #[derive(Clone, Debug)]
@@ -79,6 +73,3 @@ pub struct ServerSettings {
     /// When the node stops, it closes its connections gradually over this time.
     pub shutdown_grace: Duration,
 }
-
-/// Other nodes add this to the main port to get the cluster port.
-pub const PEER_OFFSET: u16 = 1_001;

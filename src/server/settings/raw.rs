@@ -11,35 +11,31 @@ use std::{
 
 use clap::{Args, ValueEnum};
 use compact_str::CompactString;
+use roster_api::{
+    dns::{DnsSettings, ZoneName},
+    http::{self, WebOrigin},
+};
+use roster_auth::AuthMode;
+use roster_bridge::KubernetesScope;
+use roster_cluster::raft;
+use roster_engine::{configs::ConfigLimits, membership::MemberSettings, node, push, registry};
+use roster_model::{ClusterVersion, ContextPath, DEFAULT_NAMESPACE, HostPort, Millis, PEER_OFFSET, limits};
+use roster_ops::recorder::RecorderSettings;
+use roster_runtime::{
+    connection::{self, Limits, Liveness},
+    probe::ProbeTargets,
+};
 use serde::Deserialize;
 
-use crate::{
-    api::{
-        dns::{DnsSettings, ZoneName},
-        http,
-        http::{ContextPath, WebOrigin},
-    },
-    auth::AuthMode,
-    bridge::KubernetesScope,
-    cluster::raft,
-    engine::{configs::ConfigLimits, membership::MemberSettings, node, push, registry},
-    model::{ClusterVersion, DEFAULT_NAMESPACE, HostPort, Millis, limits},
-    ops::recorder::RecorderSettings,
-    runtime::{
-        connection,
-        connection::{Limits, Liveness},
-        probe::ProbeTargets,
-    },
-    server::settings::{
-        ClusterSettings, ListSetting, MemberRoute, OptionalSetting, PEER_OFFSET, SecretSetting, ServerSettings,
-        SettingsError, TlsMode, TlsSettings,
-        certificates::{NodeFiles, peer_files},
-        cluster::check_addresses,
-        dns::RawDnsSettings,
-        duration_setting::{DurationSetting, POSITIVE, SHORT, SHORT_POSITIVE},
-        sources::SettingSources,
-        tls::RawTlsFiles,
-    },
+use crate::server::settings::{
+    ClusterSettings, ListSetting, MemberRoute, OptionalSetting, SecretSetting, ServerSettings, SettingsError, TlsMode,
+    TlsSettings,
+    certificates::{NodeFiles, peer_files},
+    cluster::check_addresses,
+    dns::RawDnsSettings,
+    duration_setting::{DurationSetting, POSITIVE, SHORT, SHORT_POSITIVE},
+    sources::SettingSources,
+    tls::RawTlsFiles,
 };
 
 /// The format of log lines.

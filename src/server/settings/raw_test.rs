@@ -1,7 +1,8 @@
 //! Settings are read, checked and refused.
 
+use roster_engine::node;
+
 use super::{raw::*, *};
-use crate::engine::node;
 
 fn loaded(flags: RawSettings, file: &str) -> Result<ServerSettings, SettingsError> {
     let data = tempfile::tempdir().expect("a directory");

@@ -2,9 +2,8 @@
 
 use std::{path::PathBuf, str::FromStr};
 
+use roster_net::tls::TlsFiles;
 use thiserror::Error;
-
-use crate::runtime::tls::TlsFiles;
 
 /// TLS on the ports for clients.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,9 +3,8 @@
 
 use std::{io, net::SocketAddr};
 
+use roster_runtime::LogLimit;
 use tokio_rustls::rustls::{AlertDescription, Error};
-
-use crate::runtime::LogLimit;
 
 /// Why a client cannot connect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -8,6 +8,9 @@ use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
 use compact_str::CompactString;
 use parking_lot::RwLock;
+pub(super) use renewal::{CertificateWatch, load_for_nodes};
+use roster_net::tls::{TlsCredentials, TlsError};
+use roster_runtime::{FairLimit, LogLimit, Runtime};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
@@ -16,18 +19,10 @@ use tokio::{
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 use tokio_util::either::Either;
 
-use crate::{
-    runtime::{
-        FairLimit, LogLimit, Runtime,
-        tls::{TlsCredentials, TlsError},
-    },
-    server::{
-        settings::{ServerSettings, TlsSettings},
-        tls::{failures::Problem, renewal::Port},
-    },
+use crate::server::{
+    settings::{ServerSettings, TlsSettings},
+    tls::{failures::Problem, renewal::Port},
 };
-
-pub(super) use renewal::{CertificateWatch, load_for_nodes};
 
 /// The connection of a client, with or without TLS.
 pub(super) type ClientStream = Either<TcpStream, Box<TlsStream<TcpStream>>>;

@@ -4,17 +4,12 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use compact_str::CompactString;
 use metrics::gauge;
+use roster_cluster::peer::PeerTls;
+use roster_model::HostPort;
+use roster_net::tls::{Renewal, TlsCredentials, TlsError, TlsFiles};
+use roster_runtime::{Runtime, metrics::names};
 
-use crate::{
-    cluster::peer::PeerTls,
-    model::HostPort,
-    runtime::{
-        Runtime,
-        metrics::names,
-        tls::{Renewal, TlsCredentials, TlsError, TlsFiles},
-    },
-    server::tls::ClientTls,
-};
+use crate::server::tls::ClientTls;
 
 /// Interval between checks for renewed files.
 const CHECK: Duration = Duration::from_secs(2);

@@ -4,19 +4,18 @@ use std::sync::Arc;
 
 use proptest::prelude::*;
 use prost::Message as _;
+use roster_model::{
+    Address, Attributes, Cause, ClientId, HealthStatus, HybridTime, Incarnation, Instance, InstanceHealth, InstanceId,
+    NodeId, Publication, PublicationId, PublicationState, Published, ServiceKey, SteadyTime, Version, limits,
+};
 
 use crate::{
-    model::{
-        Address, Attributes, Cause, ClientId, HealthStatus, HybridTime, Incarnation, Instance, InstanceHealth,
-        InstanceId, NodeId, Publication, PublicationId, PublicationState, Published, ServiceKey, SteadyTime, Version,
-        limits,
-    },
-    proto::peer as proto,
-    wire::peer::{
+    peer::{
         Bucket, BucketContents, DIGEST_BUCKETS, Digest, Heartbeat, JournalTime, MemberGossip, MemberState, Message,
         MessageError, Phase, StatesError, append_state, begin_states, decode, decode_content, decode_instance,
         decode_states, encode, encode_content, encode_instance,
     },
+    proto::peer as proto,
 };
 
 fn text() -> impl Strategy<Value = String> {
@@ -367,7 +366,7 @@ fn what_cannot_be_is_refused() {
     assert_eq!(refused(&|state| state.version = None), "a version is missing or unknown");
     assert_eq!(refused(&|state| state.owner = None), "a life is missing or unknown");
     let stranger = |state: &mut proto::PublicationState| {
-        state.version.as_mut().expect("a version").node = Some(crate::wire::peer::encode_node(NodeId(9)));
+        state.version.as_mut().expect("a version").node = Some(crate::peer::encode_node(NodeId(9)));
     };
     assert_eq!(refused(&stranger), "a version was not made by the owner of its publication");
     assert_eq!(refused(&|state| id(state).service = None), "a service is missing or unknown");

@@ -1,9 +1,8 @@
 //! Errors in messages of other nodes, and the validation that all decoders share.
 
 use compact_str::CompactString;
+use roster_model::{ClientId, ParamError, limits};
 use thiserror::Error;
-
-use crate::model::{ClientId, ParamError, limits};
 
 /// Why a message of another node is not taken.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -48,7 +47,7 @@ pub(super) fn at_most(most: usize, what: &'static str, count: usize) -> Result<(
 }
 
 /// The id of a client that publishes ephemeral instances: others are not replicated from node to node.
-pub(crate) fn decode_client(id: &str) -> Result<ClientId, MessageError> {
+pub fn decode_client(id: &str) -> Result<ClientId, MessageError> {
     if id.is_empty() || id.len() > limits::MESSAGE_BYTES {
         return Err(MessageError::Length("a client's id", id.len()));
     }

@@ -3,11 +3,10 @@
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use roster_model::{HybridTime, PublicationId, SteadyTime, Version, limits};
 
 use crate::{
-    model::{HybridTime, PublicationId, SteadyTime, Version, limits},
-    proto::peer as proto,
-    wire::peer::{
+    peer::{
         Bucket, BucketContents, DIGEST_BUCKETS, Digest, Heartbeat, MemberGossip, MemberState, Message, MessageError,
         Phase, decode_life, encode_life,
         error::{at_most, text},
@@ -16,6 +15,7 @@ use crate::{
             decode_id, decode_node, decode_state, decode_version, encode_id, encode_node, encode_state, encode_version,
         },
     },
+    proto::peer as proto,
 };
 
 type FrameMessage = proto::frame::Message;

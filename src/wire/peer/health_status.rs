@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use roster_model::{Address, ClientId, HealthStatus, HybridTime, InstanceHealth, PublicationId};
+
 use crate::{
-    model::{Address, ClientId, HealthStatus, HybridTime, InstanceHealth, PublicationId},
+    peer::{MessageError, decode_node, decode_service, encode_node, error::text, state::encode_id},
     proto::peer as proto,
-    wire::peer::{MessageError, decode_node, decode_service, encode_node, error::text, state::encode_id},
 };
 
 pub(super) fn encode_status(told: &InstanceHealth) -> proto::HealthStatus {

@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use compact_str::CompactString;
-
-use crate::model::{
+use roster_model::{
     HybridTime, Incarnation, InstanceHealth, Millis, NodeId, PublicationId, PublicationState, SteadyTime, Version,
 };
 

@@ -12,18 +12,16 @@ mod message;
 mod state;
 mod states;
 
-pub use error::MessageError;
-pub(crate) use error::decode_client;
+pub use error::{MessageError, decode_client};
 pub use frame::{decode, encode};
 pub use message::{
     Bucket, BucketContents, DIGEST_BUCKETS, Digest, Heartbeat, MemberGossip, MemberState, Message, Phase,
 };
-pub(crate) use state::{
+pub use state::{
     decode_content, decode_instance, decode_life, decode_node, decode_service, decode_state, encode_content,
     encode_instance, encode_life, encode_node, encode_service, encode_state,
 };
-pub use states::{JournalEntry, JournalTime};
-pub(crate) use states::{StatesError, append_state, begin_states, decode_states};
+pub use states::{JournalEntry, JournalTime, StatesError, append_state, begin_states, decode_states};
 
 /// Version of what is said on the cluster port. Nodes with different ones refuse each other, so releases only add to this one.
-pub(crate) const PROTOCOL_VERSION: u32 = 6;
+pub const PROTOCOL_VERSION: u32 = 6;

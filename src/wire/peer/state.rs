@@ -2,40 +2,39 @@
 
 use std::sync::Arc;
 
+use roster_model::{
+    Attributes, ClientId, HybridTime, Incarnation, Instance, InstanceId, Metadata, NodeId, Publication, PublicationId,
+    PublicationState, Published, ServiceKey, SteadyTime, Version,
+};
+
 use crate::{
-    model::{
-        Attributes, ClientId, HybridTime, Incarnation, Instance, InstanceId, Metadata, NodeId, Publication,
-        PublicationId, PublicationState, Published, ServiceKey, SteadyTime, Version,
+    peer::{
+        MessageError,
+        error::{decode_client, text},
     },
     proto::peer as proto,
-    wire::{
-        peer::{
-            MessageError,
-            error::{decode_client, text},
-        },
-        raft::{decode, encode},
-    },
+    raft::{decode, encode},
 };
 
 const LOW: u32 = 64;
 
 /// The id of a node.
-pub(crate) fn encode_node(node: NodeId) -> proto::Node {
+pub fn encode_node(node: NodeId) -> proto::Node {
     proto::Node { high: (node.0 >> LOW) as u64, low: node.0 as u64 }
 }
 
 /// The id of a node.
-pub(crate) fn decode_node(node: proto::Node) -> NodeId {
+pub fn decode_node(node: proto::Node) -> NodeId {
     NodeId(u128::from(node.high) << LOW | u128::from(node.low))
 }
 
 /// A life of a node.
-pub(crate) fn encode_life(life: Incarnation) -> proto::Life {
+pub fn encode_life(life: Incarnation) -> proto::Life {
     proto::Life { node: Some(encode_node(life.node)), since: life.since }
 }
 
 /// A life of a node.
-pub(crate) fn decode_life(life: Option<proto::Life>) -> Result<Incarnation, MessageError> {
+pub fn decode_life(life: Option<proto::Life>) -> Result<Incarnation, MessageError> {
     let life = life.ok_or(MessageError::Missing("a life"))?;
     let node = life.node.ok_or(MessageError::Missing("a node"))?;
     Ok(Incarnation { node: decode_node(node), since: life.since })
@@ -61,7 +60,7 @@ pub(super) fn decode_id(id: Option<&proto::PublicationId>) -> Result<Publication
 }
 
 /// The name of a service.
-pub(crate) fn encode_service(service: &ServiceKey) -> proto::Service {
+pub fn encode_service(service: &ServiceKey) -> proto::Service {
     proto::Service {
         namespace: service.namespace.as_str().into(),
         group: service.group.as_str().into(),
@@ -70,14 +69,14 @@ pub(crate) fn encode_service(service: &ServiceKey) -> proto::Service {
 }
 
 /// The name of a service.
-pub(crate) fn decode_service(service: Option<&proto::Service>) -> Result<ServiceKey, MessageError> {
+pub fn decode_service(service: Option<&proto::Service>) -> Result<ServiceKey, MessageError> {
     let service = service.ok_or(MessageError::Missing("a service"))?;
     text("a service's name", &service.name)?;
     Ok(ServiceKey::new(&service.namespace, &service.group, &service.name)?)
 }
 
 /// One instance.
-pub(crate) fn encode_instance(instance: &Instance) -> proto::Instance {
+pub fn encode_instance(instance: &Instance) -> proto::Instance {
     let label = |(key, value): (&str, &str)| proto::Label { key: key.into(), value: value.into() };
     proto::Instance {
         ip: instance.ip.as_str().into(),
@@ -96,7 +95,7 @@ pub(crate) fn encode_instance(instance: &Instance) -> proto::Instance {
 }
 
 /// One instance.
-pub(crate) fn decode_instance(instance: proto::Instance) -> Result<Instance, MessageError> {
+pub fn decode_instance(instance: proto::Instance) -> Result<Instance, MessageError> {
     let weight = f64::from_bits(instance.weight);
     if !weight.is_finite() {
         return Err(MessageError::Range("a weight"));
@@ -127,7 +126,7 @@ pub(crate) fn decode_instance(instance: proto::Instance) -> Result<Instance, Mes
 }
 
 /// What a client publishes for a service.
-pub(crate) fn encode_content(content: &Published) -> proto::Content {
+pub fn encode_content(content: &Published) -> proto::Content {
     proto::Content {
         batch: matches!(content, Published::Batch(_)),
         instances: content.instances().iter().map(encode_instance).collect(),
@@ -135,7 +134,7 @@ pub(crate) fn encode_content(content: &Published) -> proto::Content {
 }
 
 /// What a client publishes for a service.
-pub(crate) fn decode_content(content: Option<proto::Content>) -> Result<Published, MessageError> {
+pub fn decode_content(content: Option<proto::Content>) -> Result<Published, MessageError> {
     let content = content.ok_or(MessageError::Missing("a content"))?;
     let instances: Result<Vec<Instance>, MessageError> = content.instances.into_iter().map(decode_instance).collect();
     let mut instances = instances?;
@@ -174,7 +173,7 @@ fn decode_publication(client: &ClientId, publication: proto::Publication) -> Res
 }
 
 /// What a client publishes for a service.
-pub(crate) fn encode_state(state: &PublicationState) -> proto::PublicationState {
+pub fn encode_state(state: &PublicationState) -> proto::PublicationState {
     proto::PublicationState {
         id: Some(encode_id(&state.id)),
         version: Some(encode_version(state.version)),
@@ -190,7 +189,7 @@ pub(crate) fn encode_state(state: &PublicationState) -> proto::PublicationState 
 }
 
 /// What a client publishes for a service. Refused as a whole when its parts contradict each other.
-pub(crate) fn decode_state(state: proto::PublicationState) -> Result<PublicationState, MessageError> {
+pub fn decode_state(state: proto::PublicationState) -> Result<PublicationState, MessageError> {
     let id = decode_id(state.id.as_ref())?;
     let publication = state.publication.map(|publication| decode_publication(&id.client, publication)).transpose()?;
     let (version, owner) = (decode_version(state.version)?, decode_life(state.owner)?);

@@ -3,15 +3,15 @@
 
 use bytes::Buf;
 use prost::Message;
+use roster_model::{Millis, PublicationState, SteadyTime};
 use thiserror::Error;
 
 use crate::{
-    model::{Millis, PublicationState, SteadyTime},
-    proto::peer as proto,
-    wire::peer::{
+    peer::{
         MessageError,
         state::{decode_state, encode_state},
     },
+    proto::peer as proto,
 };
 
 /// The first byte. A change of meaning is another version.
@@ -33,7 +33,7 @@ pub type JournalEntry = (u32, Option<PublicationState>);
 
 /// Why kept states cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub(crate) enum StatesError {
+pub enum StatesError {
     /// Something is missing.
     #[error("it ends too early")]
     Short,
@@ -49,7 +49,7 @@ pub(crate) enum StatesError {
 }
 
 /// Begins a list of entries: the version and the time.
-pub(crate) fn begin_states(at: JournalTime, out: &mut Vec<u8>) {
+pub fn begin_states(at: JournalTime, out: &mut Vec<u8>) {
     out.push(STATES_VERSION);
     out.extend(at.hybrid.to_be_bytes());
     out.extend(at.steady.0.to_be_bytes());
@@ -57,7 +57,7 @@ pub(crate) fn begin_states(at: JournalTime, out: &mut Vec<u8>) {
 }
 
 /// Appends one entry: a state, or nothing where there was one.
-pub(crate) fn append_state(number: u32, state: Option<&PublicationState>, out: &mut Vec<u8>) {
+pub fn append_state(number: u32, state: Option<&PublicationState>, out: &mut Vec<u8>) {
     out.extend(number.to_be_bytes());
     match state {
         Some(state) => encode_state(state).encode_length_delimited(out).expect("a vector takes whatever comes"),
@@ -66,7 +66,7 @@ pub(crate) fn append_state(number: u32, state: Option<&PublicationState>, out: &
 }
 
 /// The time, and all entries in their order.
-pub(crate) fn decode_states(mut bytes: &[u8]) -> Result<(JournalTime, Vec<JournalEntry>), StatesError> {
+pub fn decode_states(mut bytes: &[u8]) -> Result<(JournalTime, Vec<JournalEntry>), StatesError> {
     let short = |_| StatesError::Short;
     let version = bytes.try_get_u8().map_err(short)?;
     if version != STATES_VERSION {

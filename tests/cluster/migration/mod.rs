@@ -109,7 +109,7 @@ async fn with_both_versions(more: &[&str], test: impl AsyncFn(&mut Sides)) {
     let run = async |version| {
         let (data, nacos) = (tempfile::tempdir().expect("a directory"), ScriptedNacos::start(version).await);
         let node = Node::start(Launch {
-            port: roster::chaos::free_ports(1).expect("a free port")[0],
+            port: roster_process::free_ports(1).expect("a free port")[0],
             data: data.path().join("node"),
             more: PATIENT.iter().chain(more).map(|word| (*word).to_owned()).collect(),
             ..Launch::default()

@@ -4,7 +4,8 @@ use std::{sync::Arc, time::Duration};
 
 use nacos_sdk::api::naming::{NamingService, ServiceInstance};
 use parking_lot::Mutex;
-use roster::{chaos::free_ports, server::settings::GRPC_OFFSET};
+use roster_model::GRPC_OFFSET;
+use roster_process::free_ports;
 use tempfile::TempDir;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional},

@@ -5,11 +5,9 @@ use std::sync::Arc;
 use base64::{Engine, prelude::BASE64_STANDARD};
 use prost::Message;
 use ring::digest;
-use roster::{
-    cluster::peer::PeerTls,
-    proto::peer::{Handshake, handshake::Step},
-    runtime::tls::TlsFiles,
-};
+use roster_cluster::peer::PeerTls;
+use roster_net::tls::TlsFiles;
+use roster_wire::proto::peer::{Handshake, handshake::Step};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
@@ -159,7 +157,7 @@ async fn idle_connections_do_not_delay_the_next_handshake() {
     let (mut callers, accepted): (Vec<_>, Vec<_>) = (0..3_000).map(|_| tokio::io::duplex(4_096)).unzip();
     let accepted = tokio_stream::iter(accepted.into_iter().map(|socket| Ok((socket, Some(NOBODY)))));
     tokio::time::pause();
-    tokio::spawn(futures_util::StreamExt::count(roster::cluster::peer::authenticate(member.peers.clone(), accepted)));
+    tokio::spawn(futures_util::StreamExt::count(roster_cluster::peer::authenticate(member.peers.clone(), accepted)));
     let last = callers.last_mut().expect("many");
     last.write_all(b"no handshake").await.expect("sent");
     let answered = timeout(std::time::Duration::from_millis(100), last.read_u8()).await;

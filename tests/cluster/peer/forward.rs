@@ -2,13 +2,11 @@
 
 use std::{sync::Arc, time::Duration};
 
-use roster::{
-    cluster::peer::{FORWARD_DEADLINE, ForwardError},
-    engine::node::{Beat, Input, NodeError, Reply, Write, WriteOperation},
-    model::{
-        ClientId, CommittedChange, CommittedValue, Incarnation, Instance, NodeId, RegistryError, ServiceKey,
-        ServiceMetadata,
-    },
+use roster_cluster::peer::{FORWARD_DEADLINE, ForwardError};
+use roster_engine::node::{Beat, Input, NodeError, Reply, Write, WriteOperation};
+use roster_model::{
+    ClientId, CommittedChange, CommittedValue, Incarnation, Instance, NodeId, RegistryError, ServiceKey,
+    ServiceMetadata,
 };
 
 use super::{

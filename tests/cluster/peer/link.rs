@@ -2,10 +2,10 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use roster::{
-    model::NodeId,
+use roster_model::NodeId;
+use roster_wire::{
+    peer::{Message, encode},
     proto::peer as proto,
-    wire::peer::{Message, encode},
 };
 use tokio::{
     io::AsyncWriteExt,

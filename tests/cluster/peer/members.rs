@@ -2,12 +2,10 @@
 
 use std::time::Duration;
 
-use roster::{
-    cluster::peer::AddressError,
-    engine::node::Input,
-    model::NodeId,
-    wire::peer::{Message, encode},
-};
+use roster_cluster::peer::AddressError;
+use roster_engine::node::Input;
+use roster_model::NodeId;
+use roster_wire::peer::{Message, encode};
 use tokio::time::timeout;
 use tonic::Code;
 

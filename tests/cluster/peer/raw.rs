@@ -2,22 +2,17 @@
 
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 
-use roster::{
-    cluster::peer::{self, Core, PeerDialer, PeerSettings, Peers},
-    engine::{
-        membership::Cluster,
-        node::{Input, NodeError, Reply},
-    },
-    model::{Incarnation, NodeId, SteadyTime},
-    proto::{
-        peer as proto,
-        peer::{
-            peer_client::PeerClient,
-            peer_server::{Peer, PeerServer},
-        },
-    },
-    wire::peer::Phase,
+use roster_cluster::peer::{self, Core, PeerDialer, PeerSettings, Peers};
+use roster_engine::{
+    membership::Cluster,
+    node::{Input, NodeError, Reply},
 };
+use roster_model::{Incarnation, NodeId, SteadyTime};
+use roster_net::grpc::{
+    peer_client::PeerClient,
+    peer_server::{Peer, PeerServer},
+};
+use roster_wire::{peer::Phase, proto::peer as proto};
 use tokio::sync::mpsc;
 use tokio_stream::{StreamExt, wrappers::ReceiverStream};
 use tonic::{

@@ -1,9 +1,8 @@
 //! Which nodes are refused, and with which error.
 
-use roster::{
-    cluster::peer::PeerDialer,
-    proto::peer::{AuthorizeRequest, peer_client::PeerClient},
-};
+use roster_cluster::peer::PeerDialer;
+use roster_net::grpc::peer_client::PeerClient;
+use roster_wire::proto::peer::AuthorizeRequest;
 use tokio::net::TcpListener;
 use tonic::Code;
 

@@ -7,19 +7,17 @@ use std::{
     time::Duration,
 };
 
-use roster::{
-    cluster::peer::{self, Core, PeerSettings, PeerTls, Peers},
-    engine::{
-        membership::Cluster,
-        node::{self, Input, Membership, NodeError, Reply},
-    },
-    model::{
-        Attributes, ClientId, HybridTime, Incarnation, NodeId, PublicationId, PublicationState, ServiceKey, SteadyTime,
-        Version,
-    },
-    runtime::{DataDir, Runtime},
-    wire::peer::Message,
+use roster_cluster::peer::{self, Core, PeerSettings, PeerTls, Peers};
+use roster_engine::{
+    membership::Cluster,
+    node::{self, Input, Membership, NodeError, Reply},
 };
+use roster_model::{
+    Attributes, ClientId, HybridTime, Incarnation, NodeId, PublicationId, PublicationState, ServiceKey, SteadyTime,
+    Version,
+};
+use roster_runtime::{DataDir, Runtime};
+use roster_wire::peer::Message;
 use tempfile::TempDir;
 use tokio::{
     net::TcpListener,
@@ -149,7 +147,7 @@ impl Member {
         let (stop, stopped) = oneshot::channel::<()>();
         let peers = self.peers.clone();
         let serving = tokio::spawn(async move {
-            let stopped = async { drop(stopped.await) };
+            let stopped = Box::pin(async { drop(stopped.await) });
             peer::serve(peers, listener, tonic::service::Routes::default(), stopped).await.expect("serves");
         });
         self.serving = Some((stop, serving));

@@ -16,7 +16,7 @@ mod writer;
 use std::{env, fs, path::Path, process::Command};
 
 use chance::Chance;
-use roster::chaos::shim;
+use roster_chaos::shim;
 use tempfile::TempDir;
 use trace::Files;
 

@@ -6,11 +6,9 @@ use openraft::{
     EntryPayload, RaftLogReader,
     storage::{RaftLogStorage, RaftStateMachine},
 };
-use roster::{
-    cluster::raft::{store::Store, types::Entry},
-    engine::state_machine::State,
-    wire::raft::decode_command,
-};
+use roster_cluster::raft::{store::Store, types::Entry};
+use roster_engine::state_machine::State;
+use roster_wire::raft::decode_command;
 
 /// The log after some operations: the term of each entry, the last purged entry, and the term of the vote.
 #[derive(Clone, Debug, Default, PartialEq)]

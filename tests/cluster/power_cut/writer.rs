@@ -19,15 +19,13 @@ use openraft::{
     vote::RaftLeaderId,
 };
 use parking_lot::Mutex;
-use roster::{
-    cluster::raft::{
-        store::{LogStore, StateMachine, Store},
-        types::{Entry, LeaderId, LogId, RaftCommand, SnapshotMeta, TypeConfig, Vote},
-    },
-    engine::state_machine::State,
-    model::{Instance, Namespace, NamespaceOperation, PersistentOperation, Proposal, ProposalId, ServiceKey},
-    wire::raft::{decode_command, encode_command},
+use roster_cluster::raft::{
+    store::{LogStore, StateMachine, Store},
+    types::{Entry, LeaderId, LogId, RaftCommand, SnapshotMeta, TypeConfig, Vote},
 };
+use roster_engine::state_machine::State;
+use roster_model::{Instance, Namespace, NamespaceOperation, PersistentOperation, Proposal, ProposalId, ServiceKey};
+use roster_wire::raft::{decode_command, encode_command};
 use tokio::task::JoinHandle;
 
 use super::chance::Chance;

@@ -1,13 +1,9 @@
 //! HTTP requests. Each has its own connection, so that a killed node does not disturb later requests.
 
-use std::{io, time::Duration};
+use std::time::Duration;
 
+use roster_net::http::plaintext_client_builder;
 use serde_json::Value;
-use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
-    net::TcpStream,
-    time::timeout,
-};
 
 use super::Ports;
 
@@ -15,7 +11,7 @@ use super::Ports;
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// Sends a request and returns the status and body. Fails if there is no response within 5 s.
-pub async fn call(address: &str, method: &str, target: &str, body: &str) -> io::Result<(u16, String)> {
+pub async fn call(address: &str, method: &str, target: &str, body: &str) -> reqwest::Result<(u16, String)> {
     call_within(PATIENCE, address, method, target, body).await
 }
 
@@ -26,25 +22,12 @@ pub async fn call_within(
     method: &str,
     target: &str,
     body: &str,
-) -> io::Result<(u16, String)> {
+) -> reqwest::Result<(u16, String)> {
     let kind = if body.starts_with('{') { "application/json" } else { "application/x-www-form-urlencoded" };
-    let length = body.len();
-    let head = format!("{method} {target} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n");
-    let request = format!("{head}Content-Type: {kind}\r\nContent-Length: {length}\r\n\r\n{body}");
-    let talk = async {
-        let mut socket = TcpStream::connect(address).await?;
-        socket.write_all(request.as_bytes()).await?;
-        let mut answer = String::new();
-        socket.read_to_string(&mut answer).await?;
-        read(&answer).ok_or_else(|| io::Error::from(io::ErrorKind::UnexpectedEof))
-    };
-    timeout(within, talk).await?
-}
-
-fn read(answer: &str) -> Option<(u16, String)> {
-    let (head, body) = answer.split_once("\r\n\r\n")?;
-    let status = head.split(' ').nth(1)?.parse().ok()?;
-    Some((status, body.to_owned()))
+    let client = plaintext_client_builder().timeout(within).build()?;
+    let request = client.request(method.parse().expect("a method"), format!("http://{address}{target}"));
+    let response = request.header("content-type", kind).body(body.to_owned()).send().await?;
+    Ok((response.status().as_u16(), response.text().await?))
 }
 
 /// The sum of a metric over all series whose labels contain `label`.

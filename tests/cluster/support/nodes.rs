@@ -1,21 +1,19 @@
 //! Nodes as processes, and clusters of three. Nodes are killed when dropped. If the test fails, they print the end of their logs.
 
 use std::{
-    fs::{self, File},
+    fs::{self},
     net::{Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
-    process::{ExitStatus, Stdio},
+    process::ExitStatus,
     sync::Arc,
 };
 
-use roster::{
-    chaos::{
-        ChildProcess, free_ports,
-        proxy::ProxyLinks,
-        shim::{Shim, ShimFault},
-    },
-    server::settings::PEER_OFFSET,
+use roster_chaos::{
+    proxy::ProxyLinks,
+    shim::{Shim, ShimFault},
 };
+use roster_model::PEER_OFFSET;
+use roster_process::{ChildProcess, NodeLauncher, free_ports};
 use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
@@ -164,14 +162,13 @@ fn log_file(data: &Path) -> PathBuf {
 }
 
 fn spawn(launch: &Launch, shim: Option<&Shim>) -> ChildProcess {
-    let log = File::options().create(true).append(true).open(log_file(&launch.data)).expect("a file");
-    let mut command = roster();
-    command.args(["server", "--port", &launch.port.to_string(), "--peers", &launch.peers, "--data"]);
-    command.arg(&launch.data).args(&launch.more).stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
+    let mut launcher =
+        NodeLauncher::new(roster(), launch.port, &launch.data).log_to(&log_file(&launch.data)).expect("a file");
+    launcher.command.args(["--peers", &launch.peers]).args(&launch.more);
     if let Some(shim) = shim {
-        shim.preload_into(&mut command);
+        shim.preload_into(&mut launcher.command);
     }
-    ChildProcess(command.spawn().expect("starts"))
+    launcher.start().expect("starts")
 }
 
 impl Drop for Node {

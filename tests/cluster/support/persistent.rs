@@ -41,13 +41,13 @@ pub async fn delete(node: &str, service: &str, port: u16) -> WriteOutcome {
     outcome(call(node, "DELETE", &target, "").await)
 }
 
-fn outcome(answer: std::io::Result<(u16, String)>) -> WriteOutcome {
+fn outcome(answer: reqwest::Result<(u16, String)>) -> WriteOutcome {
     match answer {
         Ok((200, _)) => WriteOutcome::Done,
         Ok((503, body)) => WriteOutcome::NotDone(body),
         Ok((504, body)) => WriteOutcome::Unknown(body),
         Ok((status, body)) => panic!("{status}: {body}"),
-        Err(error) if error.kind() == std::io::ErrorKind::ConnectionRefused => WriteOutcome::NotDone(error.to_string()),
+        Err(error) if roster_net::is_refused(&error) => WriteOutcome::NotDone(error.to_string()),
         Err(error) => WriteOutcome::Unknown(error.to_string()),
     }
 }

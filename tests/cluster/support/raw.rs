@@ -6,67 +6,55 @@ use std::sync::{
 };
 
 use parking_lot::Mutex;
-use roster::{
-    proto::{Payload, bi_request_stream_client::BiRequestStreamClient, request_client::RequestClient},
-    wire::envelope,
+use roster_net::{
+    grpc::request_client::RequestClient,
+    nacos::{HandshakeOptions, NacosChannel, NacosClientError, PushStream, ServerRequest},
 };
+use roster_wire::envelope;
 use serde_json::{Value, json};
-use tokio::{sync::mpsc, task::JoinHandle};
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::{
     Status,
     transport::{Channel, Endpoint},
 };
 
-use super::{DEADLINE, Ports, eventually, shown};
-
-/// Acks that may wait to be sent.
-const QUEUE: usize = 256;
-
-fn open(payload: Payload) -> (String, Value) {
-    let (kind, body) = envelope::open(payload);
-    (kind, serde_json::from_slice(&body).unwrap_or(Value::Null))
-}
+use super::{DEADLINE, POLL_PAUSE, Ports, shown};
 
 /// One connection. It ends when dropped.
 pub struct RawClient {
     calls: RequestClient<Channel>,
     pushed: Arc<Mutex<Vec<Ports>>>,
     redirected: Arc<AtomicBool>,
-    stream: JoinHandle<()>,
-}
-
-impl Drop for RawClient {
-    fn drop(&mut self) {
-        self.stream.abort();
-    }
+    _stream: PushStream,
 }
 
 impl RawClient {
     /// Connects to the node with this main port. `agent` is the name and version of an SDK.
-    pub async fn connect(main_port: u16, agent: &str) -> Result<Self, Status> {
+    pub async fn connect(main_port: u16, agent: &str) -> Result<Self, NacosClientError> {
         let endpoint = Endpoint::from_shared(format!("http://127.0.0.1:{}", main_port + 1_000));
         let endpoint = endpoint.expect("an address").connect_timeout(DEADLINE).timeout(DEADLINE);
         let channel = endpoint.connect().await.map_err(|error| Status::unavailable(error.to_string()))?;
-        let (pushed, redirected) = (Arc::default(), Arc::default());
-        let setup = json!({"clientVersion": agent, "labels": {"source": "sdk", "module": "naming"}});
-        let stream = tokio::spawn(listen(
-            channel.clone(),
-            envelope::payload("ConnectionSetupRequest", setup.to_string()),
-            Arc::clone(&pushed),
-            Arc::clone(&redirected),
-        ));
-        let raw = Self { calls: RequestClient::new(channel), pushed, redirected, stream };
-        raw.call("ServerCheckRequest", json!({})).await?;
-        let is_set_up =
-            async || raw.call("HealthCheckRequest", json!({})).await.is_ok_and(|it| it["resultCode"] == 200);
-        eventually("the connection is set up", is_set_up).await;
-        Ok(raw)
+        let calls = RequestClient::new(channel.clone());
+        let pushed = Arc::new(Mutex::new(Vec::new()));
+        let redirected = Arc::new(AtomicBool::new(false));
+        let on_request = {
+            let pushed = Arc::clone(&pushed);
+            let redirected = Arc::clone(&redirected);
+            move |request: ServerRequest| match request.kind {
+                "NotifySubscriberRequest" => {
+                    pushed.lock().push(shown(&serde_json::from_slice(&request.body).expect("JSON")));
+                }
+                "ConnectResetRequest" => redirected.store(true, Relaxed),
+                _ => {}
+            }
+        };
+        let options = HandshakeOptions { client_version: agent.to_owned(), token: None, poll_interval: POLL_PAUSE };
+        let channel = NacosChannel { channel, timeout: DEADLINE, max_message_bytes: usize::MAX };
+        Ok(Self { calls, pushed, redirected, _stream: channel.handshake(options, on_request, drop).await? })
     }
 
     pub async fn call(&self, kind: &str, body: Value) -> Result<Value, Status> {
         let answer = self.calls.clone().request(envelope::payload(kind, body.to_string())).await?;
-        Ok(open(answer.into_inner()).1)
+        Ok(serde_json::from_slice(&envelope::open(answer.into_inner()).1).expect("JSON"))
     }
 
     /// Sends a request about a service, which must succeed.
@@ -98,28 +86,5 @@ impl RawClient {
     /// All pushed lists, the oldest first.
     pub fn lists(&self) -> Vec<Ports> {
         self.pushed.lock().clone()
-    }
-}
-
-async fn listen(channel: Channel, setup: Payload, pushed: Arc<Mutex<Vec<Ports>>>, redirected: Arc<AtomicBool>) {
-    let (acks, outgoing) = mpsc::channel(QUEUE);
-    acks.send(setup).await.expect("room");
-    let Ok(stream) = BiRequestStreamClient::new(channel).request_bi_stream(ReceiverStream::new(outgoing)).await else {
-        return;
-    };
-    let mut stream = stream.into_inner();
-    while let Ok(Some(message)) = stream.message().await {
-        let (kind, body) = open(message);
-        if kind == "NotifySubscriberRequest" {
-            pushed.lock().push(shown(&body));
-        }
-        if kind == "ConnectResetRequest" {
-            redirected.store(true, Relaxed);
-        }
-        if body["requestId"].is_string() {
-            let ack = json!({"resultCode": 200, "errorCode": 0, "success": true, "requestId": body["requestId"]});
-            // This fails if the stream has ended.
-            let _ = acks.send(envelope::payload(&kind.replace("Request", "Response"), ack.to_string())).await;
-        }
     }
 }

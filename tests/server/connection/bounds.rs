@@ -9,7 +9,7 @@ use crate::support::{Node, Session, instance, named, payload};
 const LIMIT: usize = 10 * 1024 * 1024;
 
 /// A registration whose message has exactly `size` bytes.
-fn sized(size: usize) -> roster::proto::Payload {
+fn sized(size: usize) -> roster_wire::proto::Payload {
     use prost::Message;
     let body = |fill: usize| {
         named("sized", json!({"type": "registerInstance", "instance": instance(1), "pad": "x".repeat(fill)}))

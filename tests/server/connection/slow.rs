@@ -17,7 +17,7 @@ async fn quick_to_retry() -> Node {
 }
 
 /// A push is repeated until the client acknowledges it. `answer` is its answer to the first two attempts.
-async fn pushed_until_acknowledged(answer: fn(&Message) -> Option<roster::proto::Payload>) {
+async fn pushed_until_acknowledged(answer: fn(&Message) -> Option<roster_wire::proto::Payload>) {
     let node = quick_to_retry().await;
     let refused = AtomicUsize::new(0);
     let ack = move |message: &Message| {

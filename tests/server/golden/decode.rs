@@ -2,10 +2,7 @@
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use prost::Message;
-use roster::{
-    proto::Payload,
-    wire::{RequestType, ack, decode, decode_setup},
-};
+use roster_wire::{RequestType, ack, decode, decode_setup, proto::Payload};
 use serde_json::Value;
 
 use super::fixture::{body_text, lines, recordings, text};

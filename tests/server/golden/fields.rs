@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use roster::wire;
+use roster_wire as wire;
 use serde_json::Value;
 
 use super::fixture::{lines, recordings, text};

@@ -2,10 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use roster::{
-    model::ClientId,
-    proto::{Metadata, Payload, google::protobuf::Any},
-};
+use roster_model::ClientId;
+use roster_wire::proto::{Metadata, Payload, google::protobuf::Any};
 use serde_json::{Value, json};
 
 use super::{

@@ -1,6 +1,6 @@
 //! Cases with their own connections: before, during and after the setup.
 
-use roster::{proto::Payload, wire::decode_setup};
+use roster_wire::{decode_setup, proto::Payload};
 use serde_json::{Value, json};
 use tonic::Code;
 

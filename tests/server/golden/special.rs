@@ -1,7 +1,7 @@
 //! Cases with very large messages, and clients of other modules.
 
 use prost::Message;
-use roster::proto::Payload;
+use roster_wire::proto::Payload;
 
 use super::{
     compare::Differences,

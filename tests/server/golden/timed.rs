@@ -5,7 +5,8 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
-use roster::{proto::Payload, server::settings::RawSettings};
+use roster::server::settings::RawSettings;
+use roster_wire::proto::Payload;
 use serde_json::{Value, json};
 
 use super::{

@@ -2,12 +2,10 @@
 
 use std::sync::{Arc, OnceLock};
 
-use roster::{
-    cluster::raft::{Consensus, GroupError},
-    engine::node::{Input, Reply},
-    model::Proposal,
-    runtime::Runtime,
-};
+use roster_cluster::raft::{Consensus, GroupError};
+use roster_engine::node::{Input, Reply};
+use roster_model::Proposal;
+use roster_runtime::Runtime;
 
 use super::{send::Target, simulated::on_node_of};
 use crate::{openapi::readers, support::HttpRequest};

@@ -2,13 +2,11 @@
 
 use std::sync::Arc;
 
-use roster::{
-    cluster::raft::Consensus,
-    engine::node::Output,
-    runtime::{
-        Runtime,
-        probe::{ProbeTargets, Prober},
-    },
+use roster_cluster::raft::Consensus;
+use roster_engine::node::Output;
+use roster_runtime::{
+    Runtime,
+    probe::{ProbeTargets, Prober},
 };
 use tokio::{runtime::Builder, task::JoinSet};
 

@@ -5,10 +5,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use roster::{
-    runtime::{tls, tls::TlsFiles},
-    server::settings::RawSettings,
-};
+use roster::server::settings::RawSettings;
+use roster_net::tls::{self, TlsFiles};
 use tempfile::TempDir;
 use tokio_rustls::{TlsConnector, rustls::ClientConfig};
 

@@ -7,37 +7,34 @@ use axum::{
     body::Body,
     http::{HeaderName, HeaderValue},
 };
-use bytes::Bytes;
-use http_body_util::{BodyExt, Empty};
-use hyper::{Request, client::conn::http1};
-use hyper_util::rt::TokioIo;
+use http_body_util::BodyExt;
+use hyper::Request;
+use roster_net::http::plaintext_client_builder;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
 };
-
 use tower::ServiceExt;
 
 use super::{DEADLINE, Node};
 
 /// A connection that stays open between requests.
-pub struct HttpConnection(http1::SendRequest<Empty<Bytes>>);
+pub struct HttpConnection {
+    client: reqwest::Client,
+    port: u16,
+}
 
 impl HttpConnection {
-    pub async fn open(port: u16) -> Self {
-        let socket = TcpStream::connect(("127.0.0.1", port)).await.expect("the node accepts");
-        let (send, connection) = http1::handshake(TokioIo::new(socket)).await.expect("the node speaks HTTP/1.1");
-        tokio::spawn(connection);
-        Self(send)
+    /// The first request connects.
+    pub fn new(port: u16) -> Self {
+        Self { client: plaintext_client_builder().timeout(DEADLINE).build().expect("a client"), port }
     }
 
     /// Returns the status and the body of the response.
-    pub async fn ask(&mut self, method: &str, path: &str) -> (u16, String) {
-        let request = Request::builder().method(method).uri(path).header("host", "127.0.0.1");
-        let answer = self.0.send_request(request.body(Empty::new()).expect("a request")).await.expect("answered");
-        let status = answer.status().as_u16();
-        let body = answer.into_body().collect().await.expect("a body").to_bytes();
-        (status, String::from_utf8(body.to_vec()).expect("a text"))
+    pub async fn ask(&self, method: &str, path: &str) -> (u16, String) {
+        let url = format!("http://127.0.0.1:{}{path}", self.port);
+        let response = self.client.request(method.parse().expect("a method"), url).send().await.expect("answered");
+        (response.status().as_u16(), String::from_utf8(response.bytes().await.expect("a body").into()).expect("a text"))
     }
 }
 

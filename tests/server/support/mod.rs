@@ -12,13 +12,12 @@ mod udp;
 
 use std::time::Duration;
 
-use roster::proto::Payload;
-use serde_json::{Value, json};
-
 pub use certificates::Certificates;
 pub use http::{HttpAnswer, HttpConnection, HttpRequest};
 pub use node::Node;
 pub use raw::{Outcome, RawClient, payload};
+use roster_wire::proto::Payload;
+use serde_json::{Value, json};
 pub use service_watch::Watch;
 pub use stream::{BiStream, Message, acknowledge};
 pub use udp::{Datagram, JAVA, Subscriber, member_order};

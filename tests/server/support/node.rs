@@ -1,18 +1,16 @@
 //! A node in the process of the test, with free ports and its own data directory.
 
-use roster::{
-    api::dns::DnsSettings,
-    engine::node::Stats,
-    model::ClientId,
-    server::{
-        Server,
-        settings::{RawSettings, ServerSettings},
-    },
+use roster::server::{
+    Server,
+    settings::{RawSettings, ServerSettings},
 };
+use roster_api::dns::DnsSettings;
+use roster_engine::node::Stats;
+use roster_model::ClientId;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::{DEADLINE, HttpConnection, eventually, parsed};
+use super::{HttpConnection, eventually, parsed};
 
 pub struct Node {
     server: Server,
@@ -73,8 +71,7 @@ impl Node {
 
     /// The same with another port.
     pub async fn http_at(&self, port: u16, method: &str, path: &str) -> (u16, String) {
-        let asking = async { HttpConnection::open(port).await.ask(method, path).await };
-        tokio::time::timeout(DEADLINE, asking).await.expect("in time")
+        HttpConnection::new(port).ask(method, path).await
     }
 
     /// Sends a request that must get status 200. Returns the body.

@@ -4,13 +4,9 @@ use bytes::{Buf, BufMut, Bytes};
 use http_body_util::StreamBody;
 use hyper::body::Frame;
 use prost::Message as _;
-use roster::{
-    model::ClientId,
-    proto::{
-        Metadata, Payload, bi_request_stream_client::BiRequestStreamClient, google::protobuf::Any,
-        request_client::RequestClient,
-    },
-};
+use roster_model::ClientId;
+use roster_net::grpc::{bi_request_stream_client::BiRequestStreamClient, request_client::RequestClient};
+use roster_wire::proto::{Metadata, Payload, google::protobuf::Any};
 use serde_json::{Value, json};
 use tokio::{
     io::{AsyncRead, AsyncWrite},

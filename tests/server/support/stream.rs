@@ -1,7 +1,8 @@
 //! The bidirectional stream of a client.
 
 use bytes::Bytes;
-use roster::proto::{Payload, bi_request_stream_client::BiRequestStreamClient};
+use roster_net::grpc::bi_request_stream_client::BiRequestStreamClient;
+use roster_wire::proto::Payload;
 use serde_json::{Value, json};
 use tokio::{
     sync::{

@@ -1,7 +1,7 @@
 //! The list of a service that a subscriber has. Like SDKs, it keeps the list with the newest timestamp, also after it reconnects.
 
 use bytes::Bytes;
-use roster::model::Millis;
+use roster_model::Millis;
 use serde::Deserialize;
 
 use crate::{client::Subscribing, event::List};

@@ -7,9 +7,8 @@ mod session;
 
 use std::collections::BTreeMap;
 
-use roster::model::Attributes;
-
 pub use held::{Held, entries};
+use roster_model::Attributes;
 
 use crate::{
     chance::Chance,

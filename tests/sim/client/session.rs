@@ -1,6 +1,6 @@
 //! Clients with a connection. They publish and subscribe again after they reconnect.
 
-use roster::engine::push::PushNo;
+use roster_engine::push::PushNo;
 
 use crate::{
     client::{Client, Content, Kind, Link, held::Offer},

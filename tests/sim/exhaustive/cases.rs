@@ -1,9 +1,7 @@
 //! The cases. Each begins with revision 1 of one instance, which a client has registered at node 0.
 
-use roster::{
-    engine::node::{Input, WriteOperation},
-    model::{Attributes, ClientId, CloseReason, Millis},
-};
+use roster_engine::node::{Input, WriteOperation};
+use roster_model::{Attributes, ClientId, CloseReason, Millis};
 
 use super::{
     Handover,
@@ -72,7 +70,7 @@ fn a_client_moves_from_a_paused_node_that_still_has_its_last_request() {
 }
 
 #[test]
-#[ignore = "half a minute; run by .ci/run"]
+#[ignore = "half a minute; run by make verify-all"]
 fn a_client_moves_twice() {
     let client = [register(0, 1_100, 2), register(1, 1_200, 3), register(1, 1_300, 4), register(2, 1_400, 5)];
     check(case(&[], &[&client, &[link(1, RESTARTED)], &[link(2, RESTARTED)]], &[1, 2], 5));

@@ -5,14 +5,12 @@
 use std::collections::{HashMap, VecDeque};
 
 use compact_str::{CompactString, format_compact};
-use roster::{
-    engine::{
-        membership::MemberSettings,
-        node::{Input, Membership, Node, NodeSettings, Output},
-    },
-    model::{Incarnation, Millis, NodeId, Now, Tick},
-    wire::peer::Message,
+use roster_engine::{
+    membership::MemberSettings,
+    node::{Input, Membership, Node, NodeSettings, Output},
 };
+use roster_model::{Incarnation, Millis, NodeId, Now, Tick};
+use roster_wire::peer::Message;
 
 use super::PROCESSES;
 use crate::{

@@ -7,11 +7,11 @@
 mod cases;
 mod histories;
 
+use histories::{Histories, HistoryNo, StepNo};
 use parking_lot::Mutex;
 use stateright::{Checker, Model, Property};
 
 use crate::deliberate_bug::DeliberateBug;
-use histories::{Histories, HistoryNo, StepNo};
 
 /// Three nodes, and the next life of the first one.
 const PROCESSES: usize = 4;

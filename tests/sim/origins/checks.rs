@@ -2,13 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use roster::{
-    engine::{
-        node::Reader,
-        registry::{Selection, ServiceView, WatchScope, Watcher},
-    },
-    model::{Now, ServiceKey},
+use roster_engine::{
+    node::Reader,
+    registry::{Selection, ServiceView, WatchScope, Watcher},
 };
+use roster_model::{Now, ServiceKey};
 use serde::Deserialize;
 
 use super::{

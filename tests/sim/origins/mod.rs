@@ -9,16 +9,14 @@ mod source;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use roster::{
-    engine::{
-        import::{ImportRules, ImportedService, Importer},
-        node::{Input, WriteOperation},
-        registry::address,
-    },
-    model::{
-        ClientId, CommittedChange, CommittedValue, Instance, Metadata, Millis, Origin, OriginSettings, Published,
-        ServiceKey, ServiceMetadata, SiteLink, SitePolicy,
-    },
+use roster_engine::{
+    import::{ImportRules, ImportedService, Importer},
+    node::{Input, WriteOperation},
+    registry::address,
+};
+use roster_model::{
+    ClientId, CommittedChange, CommittedValue, Instance, Metadata, Millis, Origin, OriginSettings, Published,
+    ServiceKey, ServiceMetadata, SiteLink, SitePolicy,
 };
 
 use self::source::{DIRECT, NAMES, Source};
@@ -254,13 +252,13 @@ fn seeds() {
 }
 
 #[test]
-#[ignore = "run by .ci/run"]
+#[ignore = "run by make verify-all"]
 fn many() {
     crate::sweep(plan, number("FROM", 1), number("SEEDS", 24));
 }
 
 #[test]
-#[ignore = "run by .ci/run"]
+#[ignore = "run by make verify-all"]
 fn each_property_can_fail() {
     for (bug, property) in [
         (Following::TrustsARestartedOrigin, "kept"),

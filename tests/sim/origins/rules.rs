@@ -2,16 +2,14 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use roster::{
-    engine::{
-        import::{ImportRules, ImportedService, Importer},
-        node::{Input, Membership, Node, NodeSettings, WriteOperation},
-        registry::{ServiceView, StateHash, WatchScope, Watcher, address},
-    },
-    model::{
-        ClientId, CommittedChange, CommittedKey, CommittedValue, HybridTime, Instance, Millis, NodeId, Now, Origin,
-        PersistentOperation, Proposal, Published, ServiceKey, Tick,
-    },
+use roster_engine::{
+    import::{ImportRules, ImportedService, Importer},
+    node::{Input, Membership, Node, NodeSettings, WriteOperation},
+    registry::{ServiceView, StateHash, WatchScope, Watcher, address},
+};
+use roster_model::{
+    ClientId, CommittedChange, CommittedKey, CommittedValue, HybridTime, Instance, Millis, NodeId, Now, Origin,
+    PersistentOperation, Proposal, Published, ServiceKey, Tick,
 };
 
 use super::{HOLD, RULES, SERVICES, checks::query, key, linked, policy, put};

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use roster::model::{Instance, Origin};
+use roster_model::{Instance, Origin};
 
 use super::HOLD;
 use crate::{

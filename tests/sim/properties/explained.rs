@@ -2,10 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use roster::{
-    model::{Cause, Event, EventKind, HybridTime, ServiceKey},
-    ops::explain::{InstanceEnd, InstanceEndReason, NodeEvents, Timeline},
-};
+use roster_engine::timeline::{InstanceEnd, InstanceEndReason, NodeEvents, Timeline};
+use roster_model::{Cause, Event, EventKind, HybridTime, ServiceKey};
 
 use crate::{properties::Views, world::World};
 

@@ -1,7 +1,7 @@
 //! Property 4, first half: an instance is removed when its client has ended and the owner knows it, or when its owner is down and
 //! the lease has ended.
 
-use roster::model::ClientId;
+use roster_model::ClientId;
 
 use crate::{
     client::Link,

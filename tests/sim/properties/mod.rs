@@ -17,11 +17,10 @@ mod written;
 
 pub use continuity::{closing, host_lost, look as changed};
 pub use probes::probed;
+use roster_model::{Millis, limits};
 pub use stamps::dropped;
 pub use watched::Moves;
 pub use written::look as written;
-
-use roster::model::{Millis, limits};
 
 use crate::{
     client::Held,

@@ -3,7 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use roster::{engine::node::Input, model::ClientId};
+use roster_engine::node::Input;
+use roster_model::ClientId;
 
 use crate::{
     client::{Client, Content, Held, Link, entries},

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use roster::{engine::registry::Selection, model::Millis};
+use roster_engine::registry::Selection;
+use roster_model::Millis;
 
 use crate::{
     client::Link,

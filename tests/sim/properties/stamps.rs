@@ -1,7 +1,7 @@
 //! Property 8: the timestamps of a service's lists always grow for a subscriber, also when it connects to another node. Otherwise
 //! its SDK would ignore the list.
 
-use roster::model::Millis;
+use roster_model::Millis;
 
 use crate::{
     event::MILLI,

@@ -5,10 +5,8 @@ use std::{
     sync::Arc,
 };
 
-use roster::{
-    engine::node::{Input, Reply},
-    model::{ClientId, PublicationId, PublicationState, Version, limits},
-};
+use roster_engine::node::{Input, Reply};
+use roster_model::{ClientId, PublicationId, PublicationState, Version, limits};
 
 use crate::{
     SERVICES,
@@ -68,7 +66,7 @@ impl Versions {
                 };
                 // An owner that has forgotten a removal makes up a version for it. Then both say that the publication is gone.
                 let agrees = |owner: &PublicationState| {
-                    owner.ended == Some(roster::model::Cause::Unknown) && state.publication.is_none()
+                    owner.ended == Some(roster_model::Cause::Unknown) && state.publication.is_none()
                 };
                 if owner.is_some_and(|owner| state.version > owner.version && !agrees(owner)) {
                     world.fail("versions", format!("host {host} has {state:?}, its owner {owner:?}"));

@@ -1,6 +1,6 @@
 //! Property 10: a watcher that applies all events knows exactly what a query shows, also after it went on at another node.
 
-use roster::engine::registry::WatchScope;
+use roster_engine::registry::WatchScope;
 
 use crate::{host::Host, watched::Watched, world::World};
 

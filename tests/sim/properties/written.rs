@@ -1,6 +1,6 @@
 //! After a client got the response to a write, the node that answered shows the change at once.
 
-use roster::model::ClientId;
+use roster_model::ClientId;
 
 use crate::{event::Request, forwarding::address_id, properties::continuity::are_concurrent, world::World};
 

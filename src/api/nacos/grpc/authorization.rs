@@ -3,16 +3,13 @@
 use std::{collections::HashMap, sync::Arc};
 
 use axum::http::{Extensions, HeaderMap};
+use roster_auth::{AuthError, Authorized, Authorizer, Credentials, Principal};
+use roster_engine::acl::{AccessTarget, OperationId, Protected};
+use roster_model::limits;
+use roster_runtime::connection::Connection;
+use roster_wire as wire;
+use roster_wire::{InstanceOperation, PersistentInstanceOperation, Request, RequestError, RequestType};
 use tonic::Status;
-
-use crate::{
-    auth::{AuthError, Authorized, Authorizer, Credentials, Principal},
-    engine::acl::{AccessTarget, OperationId, Protected},
-    model::limits,
-    runtime::connection::Connection,
-    wire,
-    wire::{InstanceOperation, PersistentInstanceOperation, Request, RequestError, RequestType},
-};
 
 /// Decodes a request, if its sender may do what it says. Without a login, nothing is decoded that needs one or is long.
 pub(crate) fn authorize(
@@ -109,8 +106,10 @@ fn refused(why: &AuthError, agent: &str) -> RequestError {
 
 #[cfg(test)]
 mod tests {
+    use roster_auth::TokenError;
+    use roster_wire::ResponseShape;
+
     use super::*;
-    use crate::{auth::TokenError, wire::ResponseShape};
 
     #[test]
     fn each_sdk_is_refused_in_the_form_from_which_it_recovers() {

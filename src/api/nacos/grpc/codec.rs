@@ -1,9 +1,8 @@
 //! The codec of unary calls.
 
+use roster_wire::proto::Payload;
 use tonic::codec::{BufferSettings, Codec};
 use tonic_prost::{ProstDecoder, ProstEncoder};
-
-use crate::proto::Payload;
 
 /// Enough for a response without a list. The buffer grows for others.
 const RESPONSE_BYTES: usize = 256;

@@ -1,18 +1,17 @@
 //! Requests that read, publish, remove and listen to configs.
 
-use crate::{
-    api::nacos::grpc::request::{AGENT, UnaryService, failed},
-    auth::Principal,
-    cluster::raft::GroupError,
-    engine::{
-        acl::OperationId,
-        node::{Input, NodeError},
-    },
-    model::{ChangedBy, ConfigError, ConfigOperation, Proposal, RegistryError, limits},
-    runtime::{Runtime, connection::Connection},
-    wire,
-    wire::{Body, ConfigRequest, ListenContext, RequestError},
+use roster_auth::Principal;
+use roster_cluster::raft::GroupError;
+use roster_engine::{
+    acl::OperationId,
+    node::{Input, NodeError},
 };
+use roster_model::{ChangedBy, ConfigError, ConfigOperation, Proposal, RegistryError, limits};
+use roster_runtime::{Runtime, connection::Connection};
+use roster_wire as wire;
+use roster_wire::{Body, ConfigRequest, ListenContext, RequestError};
+
+use crate::nacos::grpc::request::{AGENT, UnaryService, failed};
 
 impl UnaryService {
     /// Answers a request that is authorized.

@@ -2,18 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use crate::{
-    api::nacos::grpc::request::{UnaryService, refusal},
-    auth::Principal,
-    engine::{
-        acl::OperationId,
-        node::{Input, NodeError},
-    },
-    model::{NamePattern, RegistryError, ResourceKind, WatchedName, limits},
-    runtime::{Runtime, connection::Connection},
-    wire,
-    wire::{Body, FuzzyWatchParams, FuzzyWatchRequest, RequestError},
+use roster_auth::Principal;
+use roster_engine::{
+    acl::OperationId,
+    node::{Input, NodeError},
 };
+use roster_model::{NamePattern, RegistryError, ResourceKind, WatchedName, limits};
+use roster_runtime::{Runtime, connection::Connection};
+use roster_wire as wire;
+use roster_wire::{Body, FuzzyWatchParams, FuzzyWatchRequest, RequestError};
+
+use crate::nacos::grpc::request::{UnaryService, refusal};
 
 /// The code of Nacos if too many names match a pattern.
 const TOO_MANY_MATCHES: i32 = 50311;

@@ -18,27 +18,25 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use hyper::{Request, Response, Uri, body::Incoming};
+use roster_auth::Authorizer;
+use roster_cluster::raft::Consensus;
+use roster_model::limits;
+use roster_net::grpc::{
+    aggregated_discovery_service_server::AggregatedDiscoveryServiceServer,
+    bi_request_stream_server::BiRequestStreamServer, service_watch_server::ServiceWatchServer,
+};
+use roster_ops::watch::Watches;
+use roster_runtime::{
+    connection::{Connection, Connections, Outbound, OutboundBody, Reservation},
+    metrics::Metrics,
+};
 use tonic::codec::CompressionEncoding;
 use tower::{Service, service_fn};
 
-use crate::{
-    api::{native::watch_grpc::ServiceWatch, xds::Xds},
-    auth::Authorizer,
-    cluster::raft::Consensus,
-    model::limits,
-    ops::watch::Watches,
-    proto::{
-        bi_request_stream_server::BiRequestStreamServer, watch::service_watch_server::ServiceWatchServer,
-        xds::aggregated_discovery_service_server::AggregatedDiscoveryServiceServer,
-    },
-    runtime::{
-        connection::{Connection, Connections, Outbound, OutboundBody, Reservation},
-        metrics::Metrics,
-    },
-};
+use crate::{native::watch_grpc::ServiceWatch, xds::Xds};
 
 /// All gRPC services.
-pub(crate) struct Grpc {
+pub struct Grpc {
     connections: Arc<Connections>,
     authorizer: Arc<Authorizer>,
     unary: request::UnaryService,
@@ -49,7 +47,7 @@ pub(crate) struct Grpc {
 
 impl Grpc {
     /// Creates the services.
-    pub(crate) fn new(
+    pub fn new(
         connections: Arc<Connections>,
         metrics: Arc<Metrics>,
         group: Arc<dyn Consensus>,
@@ -75,13 +73,13 @@ impl Grpc {
     }
 
     /// Whether this is a gRPC request.
-    pub(crate) fn is_grpc<B>(request: &Request<B>) -> bool {
+    pub fn is_grpc<B>(request: &Request<B>) -> bool {
         let content_type = request.headers().get(hyper::header::CONTENT_TYPE);
         content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"))
     }
 
     /// Answers one gRPC call that came on `connection`.
-    pub(crate) async fn call(&self, mut request: Request<Incoming>, connection: &Arc<Connection>) -> Response<Body> {
+    pub async fn call(&self, mut request: Request<Incoming>, connection: &Arc<Connection>) -> Response<Body> {
         if request.uri().path() == "/Request/request" {
             return self.call_unary(request, connection).await;
         }
@@ -90,7 +88,7 @@ impl Grpc {
     }
 
     async fn open_stream(&self, mut request: Request<Incoming>) -> Response<Body> {
-        if let Some(path) = crate::api::xds::served_path(request.uri().path()) {
+        if let Some(path) = crate::xds::served_path(request.uri().path()) {
             *request.uri_mut() = Uri::from_static(path);
             return infallible(self.discovery.clone().call(request).await).map(Body::new);
         }

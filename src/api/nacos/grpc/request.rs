@@ -2,32 +2,30 @@
 
 use std::{sync::Arc, time::Duration};
 
+use roster_auth::{Authorized, Authorizer, Principal};
+use roster_cluster::raft::{Consensus, GroupError};
+use roster_engine::{
+    node::{Input, ListSnapshot, NodeError, Reply, WriteOperation},
+    registry::Selection,
+};
+use roster_model::{
+    CONSISTENCY, ClusterFilter, Consistency, ConsistencyError, PersistentOperation, Proposal, Published, RegistryError,
+    ServiceKey,
+};
+use roster_runtime::{
+    Runtime,
+    connection::{BudgetError, Connection, Connections, Reservation, payload},
+    metrics::{Metrics, RequestResult},
+};
+use roster_wire as wire;
+use roster_wire::{
+    Body, InstanceOperation, PersistentInstanceOperation, RequestError, RequestType, ResponseShape, ServiceInfo,
+    proto::Payload,
+};
 use tokio::time::{Instant, timeout};
 use tonic::{Response, Status};
 
-use crate::{
-    api::nacos::grpc::{authorization, status},
-    auth::{Authorized, Authorizer, Principal},
-    cluster::raft::{Consensus, GroupError},
-    engine::{
-        node::{Input, ListSnapshot, NodeError, Reply, WriteOperation},
-        registry::Selection,
-    },
-    model::{
-        CONSISTENCY, ClusterFilter, Consistency, ConsistencyError, PersistentOperation, Proposal, Published,
-        RegistryError, ServiceKey,
-    },
-    proto::Payload,
-    runtime::{
-        Runtime,
-        connection::{BudgetError, Connection, Connections, Reservation, payload},
-        metrics::{Metrics, RequestResult},
-    },
-    wire,
-    wire::{
-        Body, InstanceOperation, PersistentInstanceOperation, RequestError, RequestType, ResponseShape, ServiceInfo,
-    },
-};
+use crate::nacos::grpc::{authorization, status};
 
 /// The header of a payload with the name of the application. Python clients name it only there.
 const APP: &str = "app";

@@ -8,16 +8,14 @@ use bytes::BytesMut;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use prost::{Message, encoding};
-
-use crate::{
-    api::nacos::grpc::{Grpc, authorization::credentials},
-    model::limits,
-    proto::{Metadata, Payload},
-    runtime::{
-        Party,
-        connection::{BudgetError, Connection, Reservation},
-    },
+use roster_model::limits;
+use roster_runtime::{
+    Party,
+    connection::{BudgetError, Connection, Reservation},
 };
+use roster_wire::proto::{Metadata, Payload};
+
+use crate::nacos::grpc::{Grpc, authorization::credentials};
 
 /// Length of the gRPC prefix: a byte that says whether the message is compressed, and the length of the message.
 const PREFIX: usize = 5;
@@ -100,8 +98,9 @@ fn empty_message(kind: String) -> Bytes {
 
 #[cfg(test)]
 mod tests {
+    use roster_runtime::connection::payload;
+
     use super::*;
-    use crate::runtime::connection::payload;
 
     #[test]
     fn a_message_is_known_by_its_beginning() {

@@ -3,21 +3,19 @@
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
+use roster_auth::{AuthMode, Authorizer};
+use roster_cluster::raft::{Consensus, GroupError};
+use roster_engine::node::{Input, Membership, NodeSettings, Reply};
+use roster_model::{CommittedChange, CommittedValue, Instance, NodeId, Proposal, ServiceKey};
+use roster_runtime::{
+    DataDir, Runtime,
+    connection::{ConnectionSettings, Connections, Limits, Liveness, TransportGuard, payload},
+    metrics::Metrics,
+};
+use roster_wire::Setup;
 use serde_json::{Value, json};
 
-use crate::{
-    api::nacos::grpc::request::UnaryService,
-    auth::{AuthMode, Authorizer},
-    cluster::raft::{Consensus, GroupError},
-    engine::node::{Input, Membership, NodeSettings, Reply},
-    model::{CommittedChange, CommittedValue, Instance, NodeId, Proposal, ServiceKey},
-    runtime::{
-        DataDir, Runtime,
-        connection::{ConnectionSettings, Connections, Limits, Liveness, TransportGuard, payload},
-        metrics::Metrics,
-    },
-    wire::Setup,
-};
+use crate::nacos::grpc::request::UnaryService;
 
 /// A Raft group without a quorum.
 struct PartitionedGroup {

@@ -1,9 +1,9 @@
 //! The few errors that Nacos reports as a gRPC status, with the same codes and texts.
 
 use hyper::{Response, header::HeaderValue};
+use roster_model::limits;
+use roster_wire::peer::Phase;
 use tonic::{Code, Status, body::Body};
-
-use crate::{model::limits, wire::peer::Phase};
 
 /// The path is none of the two gRPC methods.
 pub(crate) fn method_not_found(path: &str) -> Status {

@@ -3,19 +3,18 @@
 use std::sync::Arc;
 
 use futures_util::stream;
+use roster_engine::node::Reply;
+use roster_model::CloseReason;
+use roster_net::grpc::bi_request_stream_server;
+use roster_runtime::{
+    connection::{Connection, Connections, Outbound, ReadGuard},
+    metrics::Metrics,
+};
+use roster_wire as wire;
+use roster_wire::proto::Payload;
 use tonic::{Code, Request, Response, Status, Streaming, async_trait};
 
-use crate::{
-    api::nacos::grpc::status,
-    engine::node::Reply,
-    model::CloseReason,
-    proto::{Payload, bi_request_stream_server},
-    runtime::{
-        connection::{Connection, Connections, Outbound, ReadGuard},
-        metrics::Metrics,
-    },
-    wire,
-};
+use crate::nacos::grpc::status;
 
 /// The gRPC service `BiRequestStream`.
 pub(crate) struct BiStreamService {

@@ -2,19 +2,17 @@
 
 use std::sync::Arc;
 
+use roster_auth::{ANNOUNCED_LIFETIME, AuthError, Authorizer, PasswordError};
+use roster_cluster::raft::GroupError;
+use roster_engine::{
+    acl::{AccessRules, AccessTarget},
+    node::NodeError,
+};
+use roster_model::{AccessError, AccessOperation, Permission, Proposal, RegistryError, RoleMember, check_account_name};
+use roster_wire::MASK;
 use serde_json::{Value, json};
 
 use super::{page::PagedList, prelude::*};
-use crate::{
-    auth::{ANNOUNCED_LIFETIME, AuthError, Authorizer, PasswordError},
-    cluster::raft::GroupError,
-    engine::{
-        acl::{AccessRules, AccessTarget},
-        node::NodeError,
-    },
-    model::{AccessError, AccessOperation, Permission, Proposal, RegistryError, RoleMember, check_account_name},
-    wire::MASK,
-};
 
 pub(super) const ROUTES: &[Route] = &[
     Route::nacos(Post, "/v1/auth/login", V1, &LOGIN),
@@ -160,7 +158,7 @@ fn login(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
 fn with_password(
     call: &NacosCall<'_>,
     (user, password): (&str, &str),
-    operation: fn(crate::model::User) -> AccessOperation,
+    operation: fn(roster_model::User) -> AccessOperation,
     text: &'static str,
 ) -> Result<NextStep, NacosError> {
     // Also before the slow work.
@@ -197,7 +195,7 @@ fn create_first_admin(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
             Some(password) => password,
             None => Authorizer::draw_password().map_err(PasswordError::from)?,
         };
-        let admin = authorizer.user_with(Authorizer::FIRST_ADMIN, &password, &principal).await?;
+        let admin = authorizer.user_with(roster_model::FIRST_ADMIN, &password, &principal).await?;
         let created = json!({"username": admin.name, "password": if is_given { MASK } else { &password }});
         let exists = RegistryError::Access(AccessError::AdminExists);
         match group.propose(Proposal::Access(AccessOperation::CreateFirstAdmin(admin))).await {

@@ -10,15 +10,13 @@ use axum::{
     http::header::{CONTENT_DISPOSITION, CONTENT_TYPE},
     response::{AppendHeaders, IntoResponse, Response},
 };
+use roster_model::{Audience, Config};
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::{
-    api::{
-        http::json_bytes,
-        nacos::http::{ApiVersion, NextStep},
-    },
-    model::{Audience, Config},
+    http::json_bytes,
+    nacos::http::{ApiVersion, NextStep},
 };
 
 /// The result of a successful operation.

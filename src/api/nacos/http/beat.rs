@@ -1,17 +1,15 @@
 //! Heartbeats of instances that were registered over HTTP.
 
+use roster_engine::node::{Beat, Input, Reply, WriteOperation};
+use roster_model::{ClientId, Switches};
+use roster_wire as wire;
+use roster_wire::FullBeat;
 use serde::Serialize;
 
 use super::{
     instance,
     param::{CLUSTER, ENABLED, EPHEMERAL, GROUP, HEALTHY, IP, METADATA, NAMESPACE, PORT, SERVICE, WEIGHT},
     prelude::*,
-};
-use crate::{
-    engine::node::{Beat, Input, Reply, WriteOperation},
-    model::{ClientId, Switches},
-    wire,
-    wire::FullBeat,
 };
 
 pub(super) const ROUTES: &[Route] =

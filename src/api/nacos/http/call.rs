@@ -3,18 +3,16 @@
 use std::num::IntErrorKind;
 
 use compact_str::CompactString;
+use roster_auth::{Authorized, Principal};
+use roster_engine::{acl::Protected, registry::ServiceView};
+use roster_model::{
+    ClientId, DEFAULT_CLUSTER, Instance, InstanceId, Metadata, ParamError, ParamName, ServiceKey, check_param,
+    check_port, limits,
+};
 
 use crate::{
-    api::{
-        http::{Api, context::Context, params::Params},
-        nacos::http::{ApiVersion, NacosError, Route, metadata},
-    },
-    auth::{Authorized, Principal},
-    engine::{acl::Protected, registry::ServiceView},
-    model::{
-        ClientId, DEFAULT_CLUSTER, Instance, InstanceId, Metadata, ParamError, ParamName, ServiceKey, check_param,
-        check_port, limits,
-    },
+    http::{Api, context::Context, params::Params},
+    nacos::http::{ApiVersion, NacosError, Route, metadata},
 };
 
 /// A request. Each operation reads the parameters that it uses. Other parameters are not checked.

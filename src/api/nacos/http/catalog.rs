@@ -5,6 +5,11 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use roster_engine::registry::{Service, ServiceDetail, ServiceSummary, ServiceView};
+use roster_model::{ClusterMetadata, Instance, ServiceKey};
+use roster_ops::{name_patterns::NamePatterns, reads::AllServices};
+use roster_wire as wire;
+use roster_wire::{MetadataJson, SelectorJson};
 use serde::Serialize;
 use serde_json::json;
 
@@ -14,13 +19,6 @@ use super::{
     page::{PageRange, PagedList},
     param::{CLUSTER, GROUP, HEALTHY_ONLY, NAMESPACE, PAGE, PAGE_SIZE, SERVICE, STRONG},
     prelude::*,
-};
-use crate::{
-    engine::registry::{Service, ServiceDetail, ServiceSummary, ServiceView},
-    model::{ClusterMetadata, Instance, ServiceKey},
-    ops::{name_patterns::NamePatterns, reads::AllServices},
-    wire,
-    wire::{MetadataJson, SelectorJson},
 };
 
 pub(super) const ROUTES: &[Route] = &[

@@ -1,15 +1,13 @@
 //! Lists the clients that this node knows, with what they publish and subscribe to.
 
+use roster_engine::registry::ClientDetail;
+use roster_model::{Attributes, ClientId, Instance, Millis, ServiceKey};
+use roster_ops::reads::AllServices;
 use serde_json::{Value, json};
 
 use super::{
     param::{EPHEMERAL, GROUP, IP, NAMESPACE, PORT, SERVICE},
     prelude::*,
-};
-use crate::{
-    engine::registry::ClientDetail,
-    model::{Attributes, ClientId, Instance, Millis, ServiceKey},
-    ops::reads::AllServices,
 };
 
 pub(super) const ROUTES: &[Route] = &[

@@ -1,9 +1,10 @@
 //! The operations below `/core/ops`: Raft commands, id generators and the log level.
 
+use roster_cluster::raft::MemberChange;
+use roster_model::HostPort;
 use serde_json::{Value, json};
 
 use super::{answer::rest, json_body, members::rest_fault, prelude::*};
-use crate::{cluster::raft::MemberChange, model::HostPort};
 
 pub(super) const ROUTES: &[Route] = &[
     Route::nacos(Post, "/v1/core/ops/raft", V1, &RAFT),

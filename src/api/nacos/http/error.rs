@@ -5,18 +5,18 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use compact_str::CompactString;
+use roster_auth::AuthError;
+use roster_cluster::raft::GroupError;
+use roster_engine::node::NodeError;
+use roster_model::{
+    ConfigError, DEFAULT_NAMESPACE, IdGeneratorError, InstanceError, ParamError, RegistryError, ServiceKey,
+};
+use roster_ops::OpsError;
 use serde_json::json;
 
 use crate::{
-    api::{
-        http::{STARTING, json_response},
-        nacos::http::ApiVersion,
-    },
-    auth::AuthError,
-    cluster::raft::GroupError,
-    engine::node::NodeError,
-    model::{ConfigError, DEFAULT_NAMESPACE, IdGeneratorError, InstanceError, ParamError, RegistryError, ServiceKey},
-    ops::OpsError,
+    http::{STARTING, json_response},
+    nacos::http::ApiVersion,
 };
 
 /// Why an operation failed.

@@ -6,18 +6,13 @@ use axum::{
     http::{Method, StatusCode, Uri},
     response::{IntoResponse, Response},
 };
+use roster_model::{ServerStatus, Switches};
+use roster_runtime::metrics::UNKNOWN;
+use roster_wire::peer::Phase;
 
 use crate::{
-    api::{
-        http::{Api, caller},
-        nacos::{
-            http,
-            http::{ApiVersion, NacosError, prometheus},
-        },
-    },
-    model::{ServerStatus, Switches},
-    runtime::metrics::UNKNOWN,
-    wire::peer::Phase,
+    http::{Api, caller},
+    nacos::http::{self, ApiVersion, NacosError, prometheus},
 };
 
 /// Paths that return lists, in addition to the v1 API.

@@ -3,6 +3,15 @@
 //! An instance that is registered over HTTP belongs to the client `ip:port`. An ephemeral instance needs heartbeats. A
 //! persistent one is kept by the Raft group until it is deregistered.
 
+use roster_engine::{
+    node::{Input, Poll, WriteOperation},
+    registry::{Selection, ServiceView},
+};
+use roster_model::{
+    Address, ClientId, ClusterFilter, DEFAULT_CLUSTER, Instance, PersistentOperation, Proposal, ServiceKey,
+};
+use roster_wire as wire;
+use roster_wire::ServiceInfo;
 use serde_json::{Value, json};
 
 use super::{
@@ -12,15 +21,6 @@ use super::{
         WEIGHT,
     },
     prelude::*,
-};
-use crate::{
-    engine::{
-        node::{Input, Poll, WriteOperation},
-        registry::{Selection, ServiceView},
-    },
-    model::{Address, ClientId, ClusterFilter, DEFAULT_CLUSTER, Instance, PersistentOperation, Proposal, ServiceKey},
-    wire,
-    wire::ServiceInfo,
 };
 
 pub(super) const ROUTES: &[Route] = &[

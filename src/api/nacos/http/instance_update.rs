@@ -1,6 +1,11 @@
 //! Changes weight, state and metadata of instances for operators, without changing what the clients publish.
 
 use compact_str::CompactString;
+use roster_engine::registry::address;
+use roster_model::{
+    Address, Amended, AmendedMetadata, Amendment, DEFAULT_CLUSTER, Instance, Metadata, MetadataOperation, Proposal,
+    ServiceKey,
+};
 use serde_json::{Value, json};
 
 use super::{
@@ -8,13 +13,6 @@ use super::{
     param::{CLUSTER, ENABLED, EPHEMERAL, GROUP, IP, METADATA, NAMESPACE, PORT, SERVICE, WEIGHT},
     prelude::*,
     service::propose,
-};
-use crate::{
-    engine::registry::address,
-    model::{
-        Address, Amended, AmendedMetadata, Amendment, DEFAULT_CLUSTER, Instance, Metadata, MetadataOperation, Proposal,
-        ServiceKey,
-    },
 };
 
 pub(super) const ROUTES: &[Route] = &[

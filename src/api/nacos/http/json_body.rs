@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::api::nacos::http::{NacosCall, NacosError};
+use crate::nacos::http::{NacosCall, NacosError};
 
 /// The JSON body. `None` if there is no body or it is not JSON.
 pub(super) fn read(call: &NacosCall<'_>) -> Result<Option<Value>, NacosError> {

@@ -2,16 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use roster_model::ServiceKey;
+use roster_ops::{
+    name_patterns::{NamePatterns, matches},
+    reads::AllServices,
+};
 use serde_json::json;
 
 use super::{param::NAMESPACE, prelude::*};
-use crate::{
-    model::ServiceKey,
-    ops::{
-        name_patterns::{NamePatterns, matches},
-        reads::AllServices,
-    },
-};
 
 pub(super) const ROUTES: &[Route] = &[
     Route::nacos(Get, "/v1/ns/instance/statuses", V1, &STATUSES),

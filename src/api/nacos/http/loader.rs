@@ -1,10 +1,11 @@
 //! Moves connected clients between nodes.
 
 use compact_str::CompactString;
+use roster_model::ClientId;
+use roster_wire::proto::operator::ConnectionsAnswer;
 use serde_json::{Map, Value, json};
 
 use super::prelude::*;
-use crate::{model::ClientId, proto::operator::ConnectionsAnswer};
 
 pub(super) const ROUTES: &[Route] = &[
     Route::nacos(Get, "/v2/core/loader/current", V2, &CURRENT),

@@ -1,15 +1,13 @@
 //! Lists the nodes of the cluster.
 
 use compact_str::CompactString;
+use roster_cluster::raft::Status;
+use roster_engine::{membership::Cluster, node::MemberDetail};
+use roster_model::Millis;
+use roster_wire::peer::{MemberState, Phase};
 use serde_json::{Map, Value, json};
 
 use super::{core_ops::GROUPS, json_body, prelude::*};
-use crate::{
-    cluster::raft::Status,
-    engine::{membership::Cluster, node::MemberDetail},
-    model::Millis,
-    wire::peer::{MemberState, Phase},
-};
 
 pub(super) const ROUTES: &[Route] = &[
     Route::nacos(Get, "/v1/core/cluster/self", V1, &SELF),
@@ -236,12 +234,11 @@ fn lookup(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
 
 #[cfg(test)]
 mod tests {
+    use roster_cluster::raft::{KnownMember, MemberStatus};
+    use roster_engine::membership::Peer;
+    use roster_model::{Incarnation, NodeId};
+
     use super::*;
-    use crate::{
-        cluster::raft::{KnownMember, MemberStatus},
-        engine::membership::Peer,
-        model::{Incarnation, NodeId},
-    };
 
     #[test]
     fn members_are_sorted_and_have_the_states_of_nacos() {

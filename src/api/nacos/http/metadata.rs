@@ -1,9 +1,10 @@
 //! Parses the parameter `metadata`: a flat JSON object, or pairs `k=v,k2=v2` (Nacos `UtilsAndCommons.parseMetadata`).
 
 use compact_str::CompactString;
+use roster_model::Metadata;
 use serde_json::{Map, Value};
 
-use crate::{api::nacos::http::NacosError, model::Metadata};
+use crate::nacos::http::NacosError;
 
 /// Parses metadata of at most `most` bytes.
 pub(super) fn parse(given: &str, most: usize) -> Result<Metadata, NacosError> {

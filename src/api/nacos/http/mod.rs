@@ -36,31 +36,29 @@ mod udp_subscription;
 
 use std::sync::Arc;
 
+use answer::NacosAnswer;
 use axum::{
     body::Bytes,
     http::{Method, Request, StatusCode, Uri},
     response::{IntoResponse, Response},
 };
-use serde_json::json;
-
-use crate::{
-    api::http::{
-        Api, ContextPath, HttpSettings,
-        caller::CallerHeaders,
-        context::Context,
-        json_response,
-        params::Params,
-        route::{Route, RouteHandler, param},
-    },
-    engine::acl::OperationId,
-    model::CONSISTENCY,
-};
-use answer::NacosAnswer;
 use call::NacosCall;
 use error::NacosError;
 pub(crate) use guard::refusal;
 use operation::NextStep;
 pub(crate) use operation::Operation;
+use roster_engine::acl::OperationId;
+use roster_model::{CONSISTENCY, ContextPath};
+use serde_json::json;
+
+use crate::http::{
+    Api, HttpSettings,
+    caller::CallerHeaders,
+    context::Context,
+    json_response,
+    params::Params,
+    route::{Route, RouteHandler, param},
+};
 
 /// A version of the Nacos API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,14 +2,12 @@
 //!
 //! The default namespace always exists and cannot be changed. The v1 and v2 APIs return an empty id for it.
 
+use roster_model as model;
+use roster_model::{DEFAULT_NAMESPACE, Namespace, NamespaceOperation, Proposal, check_param, limits};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::prelude::*;
-use crate::{
-    model,
-    model::{DEFAULT_NAMESPACE, Namespace, NamespaceOperation, Proposal, check_param, limits},
-};
 
 pub(super) const ROUTES: &[Route] = &[
     Route::nacos(Get, "/v1/console/namespaces", V1, &LIST_OR_ONE),

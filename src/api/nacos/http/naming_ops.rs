@@ -1,9 +1,10 @@
 //! The operations below `/ns/operator` and `/ns/ops`: statistics and the log level.
 
+use roster_engine::node::Stats;
+use roster_runtime::metrics::MachineUsage;
 use serde_json::{Value, json};
 
 use super::{guard, prelude::*};
-use crate::{engine::node::Stats, runtime::metrics::MachineUsage};
 
 pub(super) const ROUTES: &[Route] = &[
     Route::nacos(Get, "/v1/ns/operator/metrics", V1, &METRICS),

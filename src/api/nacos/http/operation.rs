@@ -2,16 +2,15 @@
 
 use std::pin::Pin;
 
+use roster_engine::{
+    acl::OperationId,
+    node::{Input, Reply},
+};
+use roster_model::Proposal;
+
 use crate::{
-    api::{
-        http::route::Param,
-        nacos::http::{NacosAnswer, NacosCall, NacosError},
-    },
-    engine::{
-        acl::OperationId,
-        node::{Input, Reply},
-    },
-    model::Proposal,
+    http::route::Param,
+    nacos::http::{NacosAnswer, NacosCall, NacosError},
 };
 
 /// What is left to do after an operation has read its parameters.

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use serde::Serialize;
 
-use crate::api::nacos::http::{NacosCall, NacosError};
+use crate::nacos::http::{NacosCall, NacosError};
 
 /// Default page size of the v3 API.
 const DEFAULT_SIZE: i32 = 100;

@@ -3,15 +3,13 @@
 use std::collections::BTreeMap;
 
 use compact_str::CompactString;
+use roster_model::{Instance, ServiceKey};
+use roster_ops::{name_patterns::NamePatterns, reads::AllServices};
 use serde::Serialize;
 
 use super::{
     param::{NAMESPACE, SERVICE},
     prelude::*,
-};
-use crate::{
-    model::{Instance, ServiceKey},
-    ops::{name_patterns::NamePatterns, reads::AllServices},
 };
 
 /// The common prefix of these paths.

@@ -1,9 +1,9 @@
 //! State, liveness and readiness of the server, and texts for the console.
 
+use roster_auth::AuthMode;
 use serde_json::{Value, json};
 
 use super::{members::host_and_port, prelude::*};
-use crate::auth::AuthMode;
 
 pub(super) const ROUTES: &[Route] = &[
     Route::nacos(Get, "/v1/console/server/state", V1, &STATE),

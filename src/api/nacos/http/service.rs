@@ -1,16 +1,14 @@
 //! Creates, changes, deletes and lists services.
 
+use roster_engine::registry::ServiceDetail;
+use roster_model::{ClusterMetadata, MetadataOperation, Proposal, Selector, ServiceKey, ServiceMetadata};
+use roster_wire as wire;
+use roster_wire::{CheckerJson, MetadataJson, SelectorError, SelectorJson};
 use serde_json::{Map, Value, json};
 
 use super::{
     param::{GROUP, METADATA, NAMESPACE, PAGE, PAGE_SIZE, SERVICE},
     prelude::*,
-};
-use crate::{
-    engine::registry::ServiceDetail,
-    model::{ClusterMetadata, MetadataOperation, Proposal, Selector, ServiceKey, ServiceMetadata},
-    wire,
-    wire::{CheckerJson, MetadataJson, SelectorError, SelectorJson},
 };
 
 pub(super) const ROUTES: &[Route] = &[

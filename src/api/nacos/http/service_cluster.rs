@@ -1,5 +1,8 @@
 //! Settings of the clusters of a service, and the health of persistent instances.
 
+use roster_model::{ClusterMetadata, HealthChecker, MetadataOperation, PersistentOperation, ProbePace, Proposal};
+use roster_wire as wire;
+use roster_wire::CheckerJson;
 use serde_json::{Map, Value, json};
 
 use super::{
@@ -7,11 +10,6 @@ use super::{
     param::{CLUSTER, GROUP, HEALTHY, IP, METADATA, NAMESPACE, PORT, SERVICE},
     prelude::*,
     service::propose,
-};
-use crate::{
-    model::{ClusterMetadata, HealthChecker, MetadataOperation, PersistentOperation, ProbePace, Proposal},
-    wire,
-    wire::CheckerJson,
 };
 
 pub(super) const ROUTES: &[Route] = &[

@@ -1,15 +1,15 @@
 //! Lists the subscribers of services.
 
+use roster_ops::{
+    reads::AllServices,
+    subscribers::{SubscriberQuery, SubscriberSummary},
+};
 use serde::Serialize;
 
 use super::{
     page::{PageRange, PagedList},
     param::{GROUP, NAMESPACE, PAGE, PAGE_SIZE, SERVICE},
     prelude::*,
-};
-use crate::ops::{
-    reads::AllServices,
-    subscribers::{SubscriberQuery, SubscriberSummary},
 };
 
 pub(super) const ROUTES: &[Route] = &[

@@ -1,13 +1,11 @@
 //! Shows and sets the switches: Nacos settings that can be changed while the server runs.
 
+use roster_engine::node::Input;
+use roster_model::{Proposal, SWITCHES, ServerStatus, Switch, SwitchKind, Switches, limits};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::prelude::*;
-use crate::{
-    engine::node::Input,
-    model::{Proposal, SWITCHES, ServerStatus, Switch, SwitchKind, Switches, limits},
-};
 
 pub(super) const ROUTES: &[Route] = &[
     Route::nacos(Get, "/v1/ns/operator/switches", V1, &SHOW),

@@ -3,10 +3,9 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use crate::{
-    api::nacos::http::{ApiVersion, NacosCall, NacosError},
-    model::{Attributes, Switches},
-};
+use roster_model::{Attributes, Switches};
+
+use crate::nacos::http::{ApiVersion, NacosCall, NacosError};
 
 /// Clients that support pushes over UDP: how their user agent starts, and the switch that sets the minimum version. Other
 /// clients may send a port without wanting pushes.
@@ -73,10 +72,10 @@ fn version(text: &str) -> [u32; 3] {
 
 #[cfg(test)]
 mod tests {
+    use roster_model::Switch;
     use serde_json::Value;
 
     use super::*;
-    use crate::model::Switch;
 
     #[test]
     fn only_nacos_1_clients_get_pushes_over_udp() {

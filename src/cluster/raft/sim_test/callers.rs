@@ -9,6 +9,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use roster_chaos::linearizability::{Histories, RegisterOperation};
 use tokio::{sync::oneshot, time::sleep};
 
 use super::{
@@ -17,7 +18,6 @@ use super::{
     requests::{Answer, Call, OVERRIDES, Request},
     trace::Trace,
 };
-use crate::chaos::linearizability::{Histories, RegisterOperation};
 
 /// Number of callers. Each makes one request at a time. With more of them the linearizability check takes much longer.
 pub(super) const CALLERS: u64 = 5;

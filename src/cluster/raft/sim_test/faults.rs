@@ -8,7 +8,7 @@ use super::{
     requests::{ANCHOR, Answer, Request},
     run::Run,
 };
-use crate::cluster::raft::MemberChange;
+use crate::raft::MemberChange;
 
 /// The longest time without writes after a leader died: its lease ends (1 s), then the election timeout (0.65 to 1 s) passes,
 /// twice if the votes are split.

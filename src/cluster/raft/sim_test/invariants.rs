@@ -6,12 +6,10 @@
 use std::collections::BTreeMap;
 
 use openraft::ServerState;
+use roster_model::ClusterVersion;
 
 use super::{machine::Machine, trace::Trace};
-use crate::{
-    cluster::raft::group::{Participation, RunningRaft},
-    model::ClusterVersion,
-};
+use crate::raft::group::{Participation, RunningRaft};
 
 /// What is visible of a node at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

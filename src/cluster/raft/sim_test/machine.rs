@@ -14,6 +14,9 @@ use std::{
 
 use compact_str::CompactString;
 use parking_lot::Mutex;
+use roster_engine::node::{self, Input, Membership};
+use roster_model::{ClusterVersion, NodeId};
+use roster_runtime::{Clock, DataDir, Runtime, durable};
 use tempfile::TempDir;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -23,16 +26,11 @@ use super::{
     sockets::{OFFSET, SimulatedCalls, incoming},
 };
 use crate::{
-    cluster::{
-        peer::{self, Peers},
-        raft::{
-            Bootstrap, Group, RaftSettings,
-            store::memory::{InMemory, MemoryDisk},
-        },
+    peer::{self, Peers},
+    raft::{
+        Bootstrap, Group, RaftSettings,
+        store::memory::{InMemory, MemoryDisk},
     },
-    engine::node::{self, Input, Membership},
-    model::{ClusterVersion, NodeId},
-    runtime::{Clock, DataDir, Runtime, durable},
 };
 
 pub(super) const PORT: u16 = 8848;

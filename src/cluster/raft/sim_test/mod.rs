@@ -4,8 +4,8 @@
 //! its own, because some libraries keep random state for each thread. So the same seed always gives the same run, to the
 //! millisecond.
 //!
-//! Run other seeds: `ROSTER_SIM_SEEDS=100..200 cargo test --lib cluster::raft::sim_test::many -- --ignored --nocapture`.
-//! Print all events of one seed: `ROSTER_SIM_SEED=17 cargo test --lib cluster::raft::sim_test::one -- --exact --nocapture`.
+//! Run other seeds: `ROSTER_SIM_SEEDS=100..200 cargo test -p roster-cluster raft::sim_test::many -- --ignored --nocapture`.
+//! Print all events of one seed: `ROSTER_SIM_SEED=17 cargo test -p roster-cluster raft::sim_test::one -- --exact --nocapture`.
 
 mod callers;
 #[path = "../../../../tests/sim/chance.rs"]
@@ -43,7 +43,7 @@ fn in_this_process() {
 
 /// Together the first five seeds have each kind of fault at least once.
 #[test]
-#[ignore = "run by .ci/run; or as many as are asked for: ROSTER_SIM_SEEDS=100..200"]
+#[ignore = "run by make verify-all; or as many as are asked for: ROSTER_SIM_SEEDS=100..200"]
 fn many() {
     let asked = env::var("ROSTER_SIM_SEEDS").unwrap_or_else(|_| "1..5".into());
     let (from, to) = asked.split_once("..").expect("a range such as 100..200");

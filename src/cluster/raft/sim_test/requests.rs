@@ -3,16 +3,14 @@
 use std::sync::Arc;
 
 use compact_str::CompactString;
+use roster_engine::registry::Selection;
+use roster_model::{
+    Address, Amended, AmendedMetadata, Amendment, CommittedKey, CommittedValue, Instance, MetadataOperation,
+    PersistentOperation, Proposal, ServiceKey,
+};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::{
-    cluster::raft::{Consensus, Group, GroupError, MemberChange},
-    engine::registry::Selection,
-    model::{
-        Address, Amended, AmendedMetadata, Amendment, CommittedKey, CommittedValue, Instance, MetadataOperation,
-        PersistentOperation, Proposal, ServiceKey,
-    },
-};
+use crate::raft::{Consensus, Group, GroupError, MemberChange};
 
 /// Registers from this number on are overrides of instances. Lower ones are persistent instances.
 pub(super) const OVERRIDES: u16 = 1_000;

@@ -3,18 +3,18 @@
 use std::{env, ops::RangeInclusive, path::Path, process::Command, thread};
 
 use parking_lot::Mutex;
+use roster_chaos::shim;
 
 use super::SEED;
-use crate::chaos::shim;
 
 /// The last lines of a failed run that are printed.
 const LINES: usize = 60;
 /// Processes at the same time.
 const AT_ONCE: usize = 2;
 /// What people run, and what a process of a seed runs.
-const TESTS: [&str; 2] = ["cluster::raft::sim_test::one", "cluster::raft::sim_test::in_this_process"];
+const TESTS: [&str; 2] = ["raft::sim_test::one", "raft::sim_test::in_this_process"];
 /// The source of a library that takes the system's random numbers from the seed.
-const RANDOM: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/cluster/raft/sim_test/random.rs");
+const RANDOM: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/raft/sim_test/random.rs");
 
 struct Ran {
     seed: u64,
@@ -71,7 +71,7 @@ pub(super) fn hold(seeds: RangeInclusive<u64>) {
     for Ran { seed, says, .. } in &failed {
         let lines: Vec<&str> = says.lines().collect();
         println!("seed {seed}:\n{}\n", lines[lines.len().saturating_sub(LINES)..].join("\n"));
-        println!("{SEED}={seed} cargo test --lib {} -- --exact --nocapture\n", TESTS[0]);
+        println!("{SEED}={seed} cargo test -p roster-cluster {} -- --exact --nocapture\n", TESTS[0]);
     }
     for Ran { says, .. } in ran.iter().filter(|ran| ran.held) {
         says.lines().filter(|line| line.contains("held: ")).for_each(|line| println!("{line}"));

@@ -13,7 +13,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use turmoil::net::{TcpListener, TcpStream};
 
-use crate::cluster::peer::{AddressError, PeerDialer, Peers};
+use crate::peer::{AddressError, PeerDialer, Peers};
 
 /// Distance between the main port and the cluster port.
 pub(super) const OFFSET: u16 = 1_001;

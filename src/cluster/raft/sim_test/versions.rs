@@ -2,16 +2,15 @@
 
 use std::time::Duration;
 
+use roster_model::ClusterVersion;
+
 use super::{
     cluster::Cluster,
     faults::is_whole,
     machine::address,
     requests::{Answer, Request},
 };
-use crate::{
-    cluster::raft::{MemberChange, check_version},
-    model::ClusterVersion,
-};
+use crate::raft::{MemberChange, check_version};
 
 const OLD: ClusterVersion = ClusterVersion::NEWEST;
 const NEW: ClusterVersion = ClusterVersion(OLD.0 + 1);

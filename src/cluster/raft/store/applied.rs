@@ -9,21 +9,21 @@ use std::{ops::ControlFlow, sync::Arc};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use prost::Message;
-
-use crate::{
-    cluster::raft::{
-        applied::AppliedState,
-        codec::{decode_log_id, decode_meta, encode_log_id, encode_meta},
-        store::{
-            StoreError, disk,
-            disk::{Disk, Tree},
-            record,
-        },
-        types::{LogId, SnapshotMeta},
-    },
-    engine::state_machine::Pair,
+use roster_engine::state_machine::Pair;
+use roster_wire::{
+    compress::{compress, decompress},
     proto::raft as proto,
-    wire::compress::{compress, decompress},
+};
+
+use crate::raft::{
+    applied::AppliedState,
+    codec::{decode_log_id, decode_meta, encode_log_id, encode_meta},
+    store::{
+        StoreError,
+        disk::{self, Disk, Tree},
+        record,
+    },
+    types::{LogId, SnapshotMeta},
 };
 
 /// First byte of the keys of steps in `Tree::State`. The index of the step's last log entry follows.

@@ -8,7 +8,7 @@ use super::{
     suite_test::{append, entries, machine},
     *,
 };
-use crate::cluster::raft::types::LogId;
+use crate::raft::types::LogId;
 
 const PATIENCE: Duration = Duration::from_secs(3);
 

@@ -18,18 +18,16 @@ use std::{
     time::Duration,
 };
 
-use futures_core::future::BoxFuture;
+use futures_util::future::BoxFuture;
+use roster_runtime::durable;
 
-use crate::{
-    cluster::raft::store::{
-        StoreError,
-        disk::{BarrierCallback, Disk, DiskWrite, ScanCallback, Tree},
-        error::{FirstError, panicked},
-        files,
-        flush::Flusher,
-        record::FORMAT,
-    },
-    runtime::durable,
+use crate::raft::store::{
+    StoreError,
+    disk::{BarrierCallback, Disk, DiskWrite, ScanCallback, Tree},
+    error::{FirstError, panicked},
+    files,
+    flush::Flusher,
+    record::FORMAT,
 };
 
 /// Size of sled's cache in bytes. Its default is 1 GiB. Little is read from it: the state and the newest entries are in memory.

@@ -8,9 +8,9 @@
 
 use std::{ops::ControlFlow, path::Path};
 
-use futures_core::future::BoxFuture;
+use futures_util::future::BoxFuture;
 
-use crate::cluster::raft::store::StoreError;
+use crate::raft::store::StoreError;
 
 /// Where a pair is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -10,7 +10,7 @@ use std::{
 
 use thiserror::Error;
 
-use crate::cluster::raft::store::record::FORMAT;
+use crate::raft::store::record::FORMAT;
 
 /// Why data could not be stored or read.
 #[derive(Clone, Debug, Error)]

@@ -2,7 +2,9 @@
 
 use std::{fs::File, io, path::Path};
 
-use crate::{cluster::raft::store::StoreError, runtime::durable};
+use roster_runtime::durable;
+
+use crate::raft::store::StoreError;
 
 /// Replaces a file in a directory by what `write` writes. Durable when this returns.
 pub(super) fn replace(
@@ -11,7 +13,7 @@ pub(super) fn replace(
     write: impl FnOnce(&mut File) -> io::Result<()>,
 ) -> Result<(), StoreError> {
     #[cfg(test)]
-    crate::cluster::raft::blocking::simulated::disk_takes_time();
+    crate::raft::blocking::simulated::disk_takes_time();
     durable::replace(dir, name, write).map_err(|cause| StoreError::io(&dir.join(name), cause))
 }
 

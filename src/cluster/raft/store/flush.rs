@@ -7,7 +7,7 @@ use std::{io, path::PathBuf, thread};
 
 use tokio::sync::mpsc;
 
-use crate::cluster::raft::store::{StoreError, disk::BarrierCallback, error::FirstError};
+use crate::raft::store::{StoreError, disk::BarrierCallback, error::FirstError};
 
 /// The most callers that wait in the queue. Further ones wait before they can join it.
 const WAITING: usize = 1_024;

@@ -25,7 +25,7 @@ use parking_lot::Mutex;
 use prost::Message;
 use tokio::sync::watch;
 
-use crate::cluster::raft::{
+use crate::raft::{
     codec::encode_vote,
     store::{
         StoreError,
@@ -169,7 +169,7 @@ impl LogStore {
             done(result);
         };
         #[cfg(feature = "failpoints")]
-        if crate::engine::failpoints::Bug::SkipSync.is_planted() {
+        if roster_engine::failpoints::Bug::SkipSync.is_planted() {
             return flushed(Ok(()));
         }
         self.inner.disk.barrier(Box::new(flushed)).await;

@@ -4,18 +4,16 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use prost::Message;
+use roster_wire::proto::raft as proto;
 
-use crate::{
-    cluster::raft::{
-        codec::{decode_log_id, decode_vote, encode_log_id, encode_vote},
-        store::{
-            StoreError,
-            disk::{Disk, Tree},
-            record, runs,
-        },
-        types::{LogId, Vote},
+use crate::raft::{
+    codec::{decode_log_id, decode_vote, encode_log_id, encode_vote},
+    store::{
+        StoreError,
+        disk::{Disk, Tree},
+        record, runs,
     },
-    proto::raft as proto,
+    types::{LogId, Vote},
 };
 
 pub(super) const VOTE: &[u8] = b"vote";

@@ -2,7 +2,7 @@
 
 use std::{fs, path::PathBuf};
 
-use crate::cluster::raft::store::{Store, StoreError};
+use crate::raft::store::{Store, StoreError};
 
 /// The place where a node's store is kept.
 pub(crate) trait Medium: Send + Sync {

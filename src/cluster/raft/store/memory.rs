@@ -10,11 +10,11 @@ use std::{
     time::Duration,
 };
 
-use futures_core::future::BoxFuture;
+use futures_util::future::BoxFuture;
 use imbl::OrdMap;
 use parking_lot::Mutex;
 
-use crate::cluster::raft::store::{
+use crate::raft::store::{
     Medium, Store, StoreError,
     disk::{BarrierCallback, Disk, DiskWrite, ScanCallback, Tree},
     error::FirstError,

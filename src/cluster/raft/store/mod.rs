@@ -46,11 +46,11 @@ pub use self::{
     log::LogStore,
     snapshots::{IncomingSnapshot, SnapshotData, Snapshots, read_snapshot},
 };
-pub use crate::cluster::raft::{
+pub use crate::raft::{
     applied::{AppliedState, SharedAppliedState},
     state_machine::{ChangeListener, StateMachine},
 };
-use crate::cluster::raft::{
+use crate::raft::{
     applied::{DecodedEntry, Effects},
     store::disk::{Disk, Tree},
 };
@@ -127,7 +127,7 @@ impl Store {
     }
 
     /// The value that was stored under a name.
-    pub fn value(&self, name: &str) -> Result<Option<Bytes>, StoreError> {
+    pub(crate) fn value(&self, name: &str) -> Result<Option<Bytes>, StoreError> {
         record::read(&*self.disk, Tree::Meta, &value_key(name))
     }
 }

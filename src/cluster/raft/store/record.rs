@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 
 use bytes::{Bytes, BytesMut};
 
-use crate::cluster::raft::store::{
+use crate::raft::store::{
     StoreError,
     disk::{Disk, DiskWrite, Tree},
 };

@@ -7,18 +7,16 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use prost::Message;
+use roster_wire::proto::raft as proto;
 
-use crate::{
-    cluster::raft::{
-        codec::{decode_entry, encode_entry},
-        store::{
-            StoreError,
-            disk::{Disk, DiskWrite, Tree},
-            record,
-        },
-        types::Entry,
+use crate::raft::{
+    codec::{decode_entry, encode_entry},
+    store::{
+        StoreError,
+        disk::{Disk, DiskWrite, Tree},
+        record,
     },
-    proto::raft as proto,
+    types::Entry,
 };
 
 /// The most entries in a run. So the run that contains an entry begins at most this far before it.

@@ -4,16 +4,14 @@ use std::ops::ControlFlow;
 
 use proptest::prelude::*;
 use prost::Message;
+use roster_wire::proto;
 
 use super::{
     memory::MemoryDisk,
     suite_test::{entries, entry, long},
     *,
 };
-use crate::{
-    cluster::raft::{codec::encode_entry, types::Entry},
-    proto,
-};
+use crate::raft::{codec::encode_entry, types::Entry};
 
 fn read(disk: &MemoryDisk, from: u64, before: u64) -> Vec<Entry> {
     let mut all = Vec::new();

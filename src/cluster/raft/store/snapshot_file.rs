@@ -7,17 +7,17 @@ use std::io::{self, Read, Write};
 
 use bytes::Bytes;
 use prost::Message;
-
-use crate::{
-    cluster::raft::{
-        codec::{decode_meta, encode_meta},
-        store::{StoreError, record::FORMAT},
-        types::SnapshotMeta,
-    },
-    engine::state_machine::State,
-    model::{BinaryTooOld, ClusterVersion},
+use roster_engine::state_machine::State;
+use roster_model::{BinaryTooOld, ClusterVersion};
+use roster_wire::{
+    compress::{compress, decompress},
     proto::raft as proto,
-    wire::compress::{compress, decompress},
+};
+
+use crate::raft::{
+    codec::{decode_meta, encode_meta},
+    store::{StoreError, record::FORMAT},
+    types::SnapshotMeta,
 };
 
 /// The most bytes of one message or block. A damaged length is found before so much memory is allocated.

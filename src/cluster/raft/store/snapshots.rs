@@ -18,16 +18,14 @@ use std::{
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use roster_engine::state_machine::State;
+use roster_runtime::durable;
 
-use crate::{
-    cluster::raft::{
-        applied::AppliedState,
-        blocking::off_thread,
-        store::{StoreError, files, snapshot_file},
-        types::{LogId, SnapshotMeta},
-    },
-    engine::state_machine::State,
-    runtime::durable,
+use crate::raft::{
+    applied::AppliedState,
+    blocking::off_thread,
+    store::{StoreError, files, snapshot_file},
+    types::{LogId, SnapshotMeta},
 };
 
 const KEPT: usize = 2;
@@ -51,7 +49,7 @@ impl SnapshotData {
     }
 
     /// Its size in bytes.
-    pub fn size(&self) -> u64 {
+    pub(crate) fn size(&self) -> u64 {
         self.size
     }
 

@@ -12,15 +12,13 @@ use openraft::{
 use openraft_rt::deterministic_rng::DeterministicRng;
 use openraft_rt_tokio::TokioRuntime;
 use parking_lot::Mutex;
+use roster_engine::state_machine::State;
+use roster_model::{Instance, Namespace, NamespaceOperation, PersistentOperation, Proposal, ProposalId, ServiceKey};
+use roster_wire::raft::{decode_command, encode_command};
 use tempfile::TempDir;
 
 use super::{memory::MemoryDisk, *};
-use crate::{
-    cluster::raft::types::{Entry, LeaderId, LogId, RaftCommand, SnapshotMeta, TypeConfig, Vote},
-    engine::state_machine::State,
-    model::{Instance, Namespace, NamespaceOperation, PersistentOperation, Proposal, ProposalId, ServiceKey},
-    wire::raft::{decode_command, encode_command},
-};
+use crate::raft::types::{Entry, LeaderId, LogId, RaftCommand, SnapshotMeta, TypeConfig, Vote};
 
 fn command(number: u64, proposal: &Proposal) -> RaftCommand {
     RaftCommand(encode_command(&ProposalId { origin: 7, number, oldest: 0 }, proposal))

@@ -6,13 +6,13 @@ use hyper_util::{
     rt::{TokioExecutor, TokioIo},
     service::TowerToHyperService,
 };
-use roster::{
-    proto::{
-        Payload,
-        bi_request_stream_server::{BiRequestStream, BiRequestStreamServer},
-        request_server::{Request as RequestService, RequestServer},
-    },
-    wire::envelope::{open, payload},
+use roster_net::grpc::{
+    bi_request_stream_server::{BiRequestStream, BiRequestStreamServer},
+    request_server::{Request as RequestService, RequestServer},
+};
+use roster_wire::{
+    envelope::{open, payload},
+    proto::Payload,
 };
 use serde_json::{Value, json};
 use tokio::{net::TcpListener, sync::mpsc};

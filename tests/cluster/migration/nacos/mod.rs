@@ -12,7 +12,9 @@ use std::{
 };
 
 use parking_lot::{Mutex, MutexGuard};
-use roster::{chaos::free_ports, proto::Payload, server::settings::GRPC_OFFSET, wire::envelope::payload};
+use roster_model::GRPC_OFFSET;
+use roster_process::free_ports;
+use roster_wire::{envelope::payload, proto::Payload};
 use serde_json::{Value, json};
 use tokio::{net::TcpListener, sync::mpsc, task::JoinSet, time::sleep};
 use tokio_util::sync::CancellationToken;

@@ -1,20 +1,18 @@
 //! Exports, imports, copies and removes several configs.
 
 use compact_str::CompactString;
+use roster_model::ConfigKey;
+use roster_ops::configs::{
+    archive::{self, IndexFormat},
+    batch::{BatchError, BatchSender, ConflictPolicy, ImportReport},
+    search::ConfigFilter,
+};
 use serde_json::{Value, json};
 
 use super::{
     super::{answer::rest, json_body, prelude::*},
     NAMESPACE,
     read::{self, ANY_GROUP, APP, PATTERN},
-};
-use crate::{
-    model::ConfigKey,
-    ops::configs::{
-        batch::{BatchError, BatchSender, ConflictPolicy, ImportReport},
-        search::ConfigFilter,
-    },
-    wire::config_archive::{self, IndexFormat},
 };
 
 const IDS: Param = Param::text("ids", "", "Ids of configs, separated by commas.");
@@ -107,7 +105,7 @@ pub(super) fn export(call: &NacosCall<'_>, format: IndexFormat) -> Result<NextSt
         if configs.iter().any(|one| one.key.namespace != configs[0].key.namespace) {
             return Err(NacosError::validation("a zip has one namespace, but these ids are of several"));
         }
-        let zip = api.work_on_configs(&principal, move || config_archive::write(&configs, format)).await?;
+        let zip = api.work_on_configs(&principal, move || archive::write(&configs, format)).await?;
         Ok(NacosAnswer::Zip(zip.map_err(|error| NacosError::server_error(error.to_string()))?))
     }))
 }
@@ -120,7 +118,7 @@ pub(super) fn import(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let zip = call.params.file().ok_or_else(|| NacosError::lacking("file"))?;
     let (into, by) = (namespace.clone(), sender.by.clone());
     Ok(NextStep::wait(async move {
-        let archive = api.work_on_configs(&sender.principal, move || config_archive::read(&zip, &into, &by)).await?;
+        let archive = api.work_on_configs(&sender.principal, move || archive::read(&zip, &into, &by)).await?;
         let archive = archive.map_err(|error| NacosError::validation(format!("{error}; nothing was imported")))?;
         if archive.configs.is_empty() {
             return Err(NacosError::validation(

@@ -2,15 +2,13 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
+use roster_model::{Audience, Config};
+use roster_ops::configs::{ChangeKind, ConfigHistoryEntry};
 use serde_json::{Map, Value, json};
 
 use super::{
     super::{page::PagedList, prelude::*},
     json, with_key,
-};
-use crate::{
-    model::{Audience, Config},
-    ops::configs::{ChangeKind, ConfigHistoryEntry},
 };
 
 const NUMBER: Param = Param::integer("nid", "3", "Id of an entry of the history.").required();

@@ -1,9 +1,9 @@
 //! A config in the responses of each version. Ids are strings, because JavaScript would round those of Nacos.
 
+use roster_model::{Audience, Config, ConfigKey, DEFAULT_NAMESPACE};
 use serde_json::{Value, json};
 
 use super::{ApiVersion, V3};
-use crate::model::{Audience, Config, ConfigKey, DEFAULT_NAMESPACE};
 
 /// Adds the members of `more` to an object.
 pub(super) fn merged(mut object: Value, more: Value) -> Value {

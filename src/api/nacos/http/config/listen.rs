@@ -3,17 +3,15 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use compact_str::CompactString;
+use roster_auth::{Authorized, Principal, TokenError};
+use roster_model::{Attributes, ConfigKey};
+use roster_ops::configs::search::ConfigFilter;
+use roster_runtime::connection::ListeningClient;
+use roster_wire::proto::operator::ConfigListener;
 use serde_json::json;
 use tokio::time::{Instant, sleep_until};
 
 use super::{super::prelude::*, NAMESPACE, TENANT, json, with_key};
-use crate::{
-    auth::{Authorized, Principal, TokenError},
-    model::{Attributes, ConfigKey},
-    ops::configs::search::ConfigFilter,
-    proto::operator::ConfigListener,
-    runtime::connection::ListeningClient,
-};
 
 /// The longest wait for a change. Clients wait for 30 s.
 pub(super) const LONGEST_POLL: Duration = Duration::from_millis(29_500);

@@ -12,12 +12,13 @@ mod write;
 
 use std::time::Duration;
 
-use super::prelude::*;
-use crate::{
-    api::http::{BATCH_TIMEOUT, CONFIG_BODY_BYTES},
-    auth::Authorized,
-    model::{ChangedBy, ConfigKey, Recipient},
+use roster_auth::Authorized;
+use roster_model::{
+    ChangedBy, ConfigKey, Recipient,
+    limits::{BATCH_TIMEOUT, CONFIG_BODY_BYTES},
 };
+
+use super::prelude::*;
 
 /// A route for a content, or for many configs.
 const fn large(route: Route) -> Route {

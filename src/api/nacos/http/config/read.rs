@@ -1,5 +1,7 @@
 //! Reads and finds configs.
 
+use roster_model::{Audience, Config, ParamName, check_param, limits};
+use roster_ops::configs::{archive::IndexFormat, search::ConfigFilter};
 use serde_json::{Value, json};
 
 use super::{
@@ -8,11 +10,6 @@ use super::{
         prelude::*,
     },
     NAMESPACE, TAG, TENANT, batch, json, with_key,
-};
-use crate::{
-    model::{Audience, Config, ParamName, check_param, limits},
-    ops::configs::search::ConfigFilter,
-    wire::config_archive::IndexFormat,
 };
 
 pub(super) const PATTERN: Param = Param::text("dataId", "orders.yaml", "Name of the configs. Default: all.");

@@ -1,12 +1,12 @@
 //! Publishes and removes one config, or a gray release of it.
 
 use compact_str::CompactString;
+use roster_model::{
+    Audience, Config, ConfigAttributes, ConfigFormat, ConfigKey, ConfigOperation, Precondition, Proposal,
+};
 use serde_json::json;
 
 use super::{super::prelude::*, TAG, batch, with_key};
-use crate::model::{
-    Audience, Config, ConfigAttributes, ConfigFormat, ConfigKey, ConfigOperation, Precondition, Proposal,
-};
 
 const TEXT: Param = Param::text("content", "port: 80", "Content of the config.").required();
 const FORMAT: Param = Param::text("type", "yaml", "Format of the content. An unknown one is `text`.");

@@ -1,0 +1,182 @@
+//! `roster bench`, the load generator (feature `load`). It measures any server that speaks the Nacos naming protocol.
+//!
+//! - Each workload is a subcommand with its own file. `register.rs` is the simplest one: start there.
+//! - `session.rs` has what all workloads need, `closed_loop.rs` makes calls as fast as they are answered, and `report.rs` prints
+//!   the results.
+//! - The gRPC client is in `roster_chaos::client`, the HTTP client in `http/`. They share only the generated protobuf messages with the
+//!   server, so that they do not repeat its mistakes.
+//!
+//! Failed calls, wrong responses and lost pushes are counted, and make the command fail.
+
+#![expect(clippy::disallowed_methods, reason = "a load generator measures real time")]
+
+mod beat;
+mod closed_loop;
+mod convergence;
+mod fleet;
+mod hold;
+mod http;
+mod http_query;
+mod http_register;
+mod persist;
+mod push;
+mod query;
+mod register;
+mod report;
+mod scale;
+mod session;
+
+use std::{process::ExitCode, time::Duration};
+
+use anyhow::{Result, ensure};
+use futures_util::future::LocalBoxFuture;
+pub use persist::TemporaryCluster;
+use report::{BenchReport, RunResult};
+use roster_model::ContextPath;
+use session::{BenchSession, BenchTarget};
+
+/// Put load on a Nacos server and measure it
+#[derive(clap::Args)]
+pub struct BenchArgs {
+    #[command(flatten)]
+    common: CommonBenchArgs,
+    #[command(subcommand)]
+    workload: Workload,
+}
+
+#[derive(clap::Args)]
+struct CommonBenchArgs {
+    /// host:port of the server (main port). The gRPC port is 1000 higher. Give it several times to compare servers
+    #[arg(long, global = true, default_value = "127.0.0.1:8848")]
+    server: Vec<String>,
+    /// host:port of all nodes of a cluster, separated by commas. The connections are spread over them
+    #[arg(long, global = true, value_delimiter = ',', conflicts_with = "server")]
+    servers: Vec<String>,
+    /// Process id of the server on this machine, to measure its CPU time and memory. Give one for each server
+    #[arg(long, global = true)]
+    server_pid: Vec<u32>,
+    /// Context path of the server's HTTP API. Use / if it has none
+    #[arg(long, global = true, default_value = "/nacos")]
+    context_path: ContextPath,
+    /// Longest wait for a connection or a response
+    #[arg(long, global = true, default_value = "10s", value_parser = humantime::parse_duration)]
+    timeout: Duration,
+    /// Print one JSON object instead of a table
+    #[arg(long, global = true)]
+    json: bool,
+}
+
+#[derive(clap::Subcommand)]
+enum Workload {
+    /// Register changed instances over gRPC, as fast as the server answers
+    Register(register::RegisterWorkload),
+    /// Query one service over gRPC, as fast as the server answers
+    Query(query::QueryWorkload),
+    /// Register instances over HTTP, as fast as the server answers
+    HttpRegister(http_register::HttpRegisterWorkload),
+    /// Query one service over HTTP, as fast as the server answers
+    HttpQuery(http_query::HttpQueryWorkload),
+    /// Send heartbeats over HTTP, as fast as the server answers or at the pace of real clients
+    Beat(beat::BeatWorkload),
+    /// Change an instance and measure when each subscriber gets the push
+    Push(push::PushWorkload),
+    /// Change an instance on the first node of --servers and measure when subscribers on the other nodes get the push
+    Convergence(convergence::ConvergenceWorkload),
+    /// Write persistent instances through all nodes of --servers, or of a temporary cluster, and compare with the speed of
+    /// fdatasync
+    Persist(persist::PersistWorkload),
+    /// Keep idle connections open, with or without instances, and measure what they cost
+    Hold(hold::HoldWorkload),
+    /// Fill a temporary node with very many instances and measure what a few changes cost
+    Scale(scale::ScaleWorkload),
+    /// Start 15,000 clients on a temporary cluster, update their largest service, and kill a node
+    Fleet(fleet::FleetWorkload),
+}
+
+impl Workload {
+    fn name(&self) -> &'static str {
+        match self {
+            Self::Register(_) => "register",
+            Self::Query(_) => "query",
+            Self::HttpRegister(_) => "http-register",
+            Self::HttpQuery(_) => "http-query",
+            Self::Beat(_) => "beat",
+            Self::Push(_) => "push",
+            Self::Convergence(_) => "convergence",
+            Self::Persist(_) => "persist",
+            Self::Hold(_) => "hold",
+            Self::Scale(_) => "scale",
+            Self::Fleet(_) => "fleet",
+        }
+    }
+
+    /// Runs the workload. Some workloads have several runs, each of another size.
+    async fn run(&self, session: &BenchSession) -> Result<Vec<RunResult>> {
+        let run = match self {
+            Self::Persist(args) => return persist::run(session, args).await,
+            Self::Scale(args) => return scale::run(session, args).await,
+            Self::Fleet(args) => return fleet::run(session, args).await,
+            Self::Register(args) => register::run(session, args).await,
+            Self::Query(args) => query::run(session, args).await,
+            Self::HttpRegister(args) => http_register::run(session, args).await,
+            Self::HttpQuery(args) => http_query::run(session, args).await,
+            Self::Beat(args) => beat::run(session, args).await,
+            Self::Push(args) => push::run(session, args, push::SubscriberNodes::AllNodes).await,
+            Self::Convergence(args) => convergence::run(session, args).await,
+            Self::Hold(args) => hold::run(session, args).await,
+        };
+        Ok(vec![run?])
+    }
+}
+
+/// Runs the workload and prints the report. The exit code is a failure if the server made a mistake.
+pub fn run(args: BenchArgs) -> LocalBoxFuture<'static, Result<ExitCode>> {
+    Box::pin(execute(args))
+}
+
+async fn execute(mut args: BenchArgs) -> Result<ExitCode> {
+    let own = match &args.workload {
+        Workload::Persist(persist) if args.common.servers.is_empty() => {
+            Some(persist.start_nodes(&args.common.context_path)?)
+        }
+        _ => None,
+    };
+    if let Some(own) = &own {
+        (args.common.servers, args.common.server_pid) = (own.addresses(), own.pids());
+    }
+    let targets = args.common.targets()?;
+    let mut runs = Vec::new();
+    for mut target in targets {
+        target.context = args.common.context_path.clone();
+        let mut session = BenchSession::new(target, args.common.json);
+        session.log_in().await?;
+        runs.extend(args.workload.run(&session).await?);
+        session.progress.finish_and_clear();
+    }
+    let mut report = BenchReport::new(args.workload.name(), runs);
+    match args.workload {
+        // Its runs have different loads, so they cannot be compared.
+        Workload::Persist(_) => report.ratios.clear(),
+        Workload::Scale(_) => report.goals = scale::GOALS,
+        _ => {}
+    }
+    report.print(args.common.json)?;
+    Ok(report.exit_code())
+}
+
+impl CommonBenchArgs {
+    fn targets(&self) -> Result<Vec<BenchTarget>> {
+        let given = if self.servers.is_empty() { &self.server } else { &self.servers };
+        let (servers, pids) = (given.len(), self.server_pid.len());
+        ensure!(
+            pids == 0 || pids == servers,
+            "there are {servers} servers but {pids} --server-pid. Give one for each server, or none"
+        );
+        if !self.servers.is_empty() {
+            return Ok(vec![BenchTarget::parse(&self.servers, self.server_pid.clone(), self.timeout)?]);
+        }
+        let pids = self.server_pid.iter().map(|pid| vec![*pid]).chain(std::iter::repeat(Vec::new()));
+        let each = self.server.chunks(1).zip(pids);
+        each.map(|(server, pids)| BenchTarget::parse(server, pids, self.timeout)).collect()
+    }
+}

@@ -1,0 +1,292 @@
+//! `roster chaos`: runs a real cluster with real load, injects faults, and checks that nothing was lost.
+//!
+//! - `nodes.rs` starts the nodes as processes, and `workload.rs` the clients. `client/` is their Nacos client.
+//! - `fault.rs` lists the faults, and `inject/` injects them: with signals, with a proxy between the nodes (`proxy.rs`), and with a
+//!   preloaded library (`shim/`). None of it needs privileges. `platform.rs` tests what works on this machine.
+//! - `push_checker.rs` checks each push, `linearizability.rs` the persistent writes and reads, and `checker.rs` the final state.
+//! - `journal.rs` records what happens. `progress.rs`, `report.rs` and `timeline.rs` show it.
+//!
+//! A run passes if each `journal::Promise` was kept and each requested fault really happened. The same seed requests the same
+//! faults in the same order. Start at `break_cluster` below.
+
+#![expect(clippy::disallowed_methods, reason = "real processes are measured in real time")]
+
+mod beats;
+mod checker;
+pub mod client;
+mod compare_and_set;
+mod explanation;
+mod fault;
+mod http_client;
+mod incident;
+mod inject;
+mod journal;
+pub mod linearizability;
+mod nodes;
+mod persistent;
+mod platform;
+mod progress;
+pub mod proxy;
+mod push_checker;
+mod random;
+mod report;
+mod sample;
+mod schedule;
+mod sdk;
+pub mod shim;
+mod timeline;
+mod workload;
+
+use std::{
+    fs, iter,
+    path::PathBuf,
+    process::ExitCode,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
+
+use anyhow::{Context, Result, ensure};
+use futures_util::future::LocalBoxFuture;
+use roster_process::terminal::say;
+use tokio::{
+    task::JoinSet,
+    time::{Instant, sleep, sleep_until},
+};
+use tokio_util::sync::CancellationToken;
+
+pub use self::sample::file_bytes;
+use self::{
+    fault::{FaultGroup, FaultKind},
+    inject::Injector,
+    journal::{Promise, RunJournal},
+    nodes::ChaosCluster,
+    platform::Platform,
+    progress::ProgressDisplay,
+    report::{ChaosReport, FAILED, PASSED, RunStatistics},
+    sample::Sampler,
+    schedule::ScheduledFault,
+    workload::ChaosWorkload,
+};
+use crate::random::SeededRng;
+
+/// How long the cluster runs before the first fault. Nodes need this time to save what clients published.
+const WARM_UP: Duration = Duration::from_secs(7);
+/// How long clients go on after the last fault of a schedule. Nodes need this time to connect again.
+const RECOVERY: Duration = Duration::from_secs(3);
+/// Mean pause between two faults of a group.
+const PAUSE: Duration = Duration::from_secs(3);
+
+/// Run a cluster on this machine, inject faults while clients use it, and check that nothing is lost
+#[derive(clap::Args)]
+pub struct ChaosArgs {
+    /// Number of nodes
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(3..=7))]
+    nodes: u16,
+    /// How long to inject faults; longer if that is needed to inject each one once
+    #[arg(long, default_value = "120s", value_parser = humantime::parse_duration)]
+    duration: Duration,
+    /// Seed of the faults. The same seed gives the same faults in the same order
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+    /// Faults to inject, separated by commas [default: all that work on this machine]
+    #[arg(long, value_enum, value_delimiter = ',')]
+    faults: Vec<FaultKind>,
+    /// Inject only these faults, each as FAULT:NODE@TIME, such as cut-off:3@0s,pause:1@2.5s. A failed run prints its schedule
+    #[arg(long, value_delimiter = ',', conflicts_with_all = ["faults", "duration"])]
+    schedule: Vec<ScheduledFault>,
+    /// Start the nodes with this binary of an earlier release, and upgrade them and roll them back. At the end all are upgraded
+    #[arg(long, value_name = "BINARY")]
+    previous: Option<PathBuf>,
+    /// Directory for the report, the timeline picture, and the logs of a failed run
+    #[arg(long, value_name = "DIR")]
+    report: Option<PathBuf>,
+    /// Print one JSON object instead of tables
+    #[arg(long)]
+    json: bool,
+}
+
+impl ChaosArgs {
+    /// The time until the last fault, if none is late.
+    fn planned(&self) -> Duration {
+        WARM_UP + self.schedule.iter().map(|one| one.at + RECOVERY).max().unwrap_or(self.duration)
+    }
+
+    /// The kinds of faults that were asked for by name.
+    fn requested(&self) -> Vec<FaultKind> {
+        let mut kinds = self.faults.clone();
+        kinds.extend(self.schedule.iter().map(|one| one.fault.kind));
+        kinds.sort_unstable();
+        kinds.dedup();
+        kinds
+    }
+}
+
+/// Runs the command. The exit code is a failure if a promise was broken.
+pub fn run(args: ChaosArgs) -> LocalBoxFuture<'static, Result<ExitCode>> {
+    Box::pin(execute(args))
+}
+
+async fn execute(args: ChaosArgs) -> Result<ExitCode> {
+    for one in &args.schedule {
+        ensure!(one.fault.node < args.nodes.into(), "--schedule has {one}, but --nodes is {}", args.nodes);
+    }
+    let default = || std::env::temp_dir().join(format!("roster-chaos-{}", std::process::id()));
+    let dir = args.report.clone().unwrap_or_else(default);
+    fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
+    let data = dir.join("nodes");
+    let temporary = if args.report.is_some() { &data } else { &dir };
+    ensure!(
+        !data.exists(),
+        "{} exists already, from another run. Remove it, or give another directory",
+        data.display()
+    );
+    fs::create_dir(&data)?;
+    // The preloaded library recognizes the files of a node by their real path.
+    let platform = Platform::test(&data.canonicalize()?, args.previous.clone());
+    let (kinds, skipped) = platform.select(args.requested()).inspect_err(|_| drop(fs::remove_dir_all(temporary)))?;
+    skipped.iter().for_each(|what| say(format_args!("skipped: {what}")));
+    let seconds = args.planned().as_secs() + 10;
+    say(format_args!("starting {} nodes and their clients; this takes about {seconds} s", args.nodes));
+    let report = break_cluster(&args, &platform, &kinds, skipped).await?;
+    report.print(args.json)?;
+    report.write(&dir)?;
+    // The data of the nodes is only useful after a failed run.
+    if report.result == PASSED {
+        fs::remove_dir_all(temporary)?;
+    } else {
+        say(format_args!("the report, all faults, and the data and logs of the nodes are in {}", dir.display()));
+    }
+    Ok(report.exit_code())
+}
+
+async fn break_cluster(
+    args: &ChaosArgs,
+    platform: &Platform,
+    kinds: &[FaultKind],
+    skipped: Vec<String>,
+) -> Result<ChaosReport> {
+    let nodes = Arc::new(ChaosCluster::start(args.nodes.into(), platform).await?);
+    let journal = Arc::new(RunJournal::begin(ProgressDisplay::new(args.planned())));
+    let mut load = ChaosWorkload::begin(&nodes, &journal, args.seed).await?;
+    let end = CancellationToken::new();
+    let sampler = Sampler {
+        nodes: nodes.clone(),
+        journal: journal.clone(),
+        shared: load.shared.clone(),
+        watches: load.watches.clone(),
+        callers: load.callers.clone(),
+    };
+    let sampling = tokio::spawn(sampler.run(end.clone()));
+    let explaining = tokio::spawn(explanation::collect(nodes.clone(), journal.clone(), end.clone()));
+    sleep(WARM_UP).await;
+    load.shared.steady.lock().is_known = true;
+    let outcome = async {
+        inject_all(args, kinds, &nodes, &journal, &load).await?;
+        nodes.all_ready().await?;
+        journal.progress.line(journal.seconds(), format_args!("all faults are repaired; checking"));
+        let (truth, held) = load.quiet().await?;
+        let converged = checker::converge(&nodes, &load.watches, &truth, &journal).await;
+        anyhow::Ok((held, converged, checker::histories(load.callers.clone(), &nodes, &journal).await?))
+    };
+    let (held, converged, checked) = outcome.await.unwrap_or_else(|error| {
+        journal.violated(Promise::Recovers, format!("the run ended early, without the final checks: {error:#}"));
+        Default::default()
+    });
+    end.cancel();
+    sampling.await.context("the sampler task panicked")?;
+    explaining.await.context("the task that explains incidents panicked")?;
+    journal.progress.clear();
+    checker::logs(&nodes, &journal);
+    checker::coverage(kinds, &journal);
+    let journal::RunRecords { injected, incidents, samples } = journal.read();
+    let mut checks = checker::checks(&incidents);
+    checks.retain(|check| check.promise != Promise::Bounded || platform.measures_processes);
+    let operations = RunStatistics {
+        checked,
+        answered: load.callers.answered.load(Relaxed),
+        failed: load.callers.failed.load(Relaxed),
+        connects: held.iter().map(|sdk| sdk.connects).sum(),
+        converged: converged.map(|took| took.as_secs_f64()),
+        ..RunStatistics::peaks(&samples)
+    };
+    Ok(ChaosReport {
+        result: if checks.iter().all(|check| check.kept) { PASSED } else { FAILED },
+        seed: args.seed,
+        nodes: nodes.all.len(),
+        seconds: journal.seconds(),
+        faults: report::count_by_kind(&injected),
+        skipped,
+        operations,
+        checks,
+        incidents,
+        injected,
+        samples,
+    })
+}
+
+/// Injects the schedule. Without one, injects the faults of all groups until the time is over, and each fault at least once.
+async fn inject_all(
+    args: &ChaosArgs,
+    kinds: &[FaultKind],
+    nodes: &Arc<ChaosCluster>,
+    journal: &Arc<RunJournal>,
+    load: &ChaosWorkload,
+) -> Result<()> {
+    let start = Instant::now();
+    let mut groups = JoinSet::new();
+    let injector = |number: usize| Injector {
+        nodes: nodes.clone(),
+        journal: journal.clone(),
+        servers: load.servers.clone(),
+        chance: SeededRng::new(args.seed, 2_000 + number as u64),
+    };
+    for (number, group) in FaultGroup::ALL.into_iter().enumerate() {
+        let injector = injector(number);
+        if args.schedule.is_empty() {
+            let kinds = kinds.iter().copied().filter(|kind| kind.group() == group);
+            groups.spawn(inject_random(injector, kinds.collect(), start + args.duration));
+        } else {
+            let faults = args.schedule.iter().copied().filter(|one| one.fault.kind.group() == group);
+            groups.spawn(inject_scheduled(injector, faults.collect(), start));
+        }
+    }
+    while let Some(group) = groups.join_next().await {
+        group.context("a task that injects faults panicked")??;
+    }
+    if args.previous.is_some() {
+        injector(0).finish_upgrade().await?;
+    }
+    Ok(())
+}
+
+/// Injects the faults of one group. A fault starts late if the one before it is not repaired yet.
+async fn inject_scheduled(mut injector: Injector, mut faults: Vec<ScheduledFault>, start: Instant) -> Result<()> {
+    faults.sort_by_key(|one| one.at);
+    for ScheduledFault { fault, at } in faults {
+        sleep_until(start + at).await;
+        if fault.kind.group() == FaultGroup::Clients {
+            injector.nodes.ready(fault.node).await?;
+        }
+        injector.inject(fault).await?;
+    }
+    sleep(RECOVERY).await;
+    Ok(())
+}
+
+async fn inject_random(mut injector: Injector, kinds: Vec<FaultKind>, until: Instant) -> Result<()> {
+    // Inject each fault once, then repeat them according to their frequency.
+    let (mut round, mut count) = (kinds.clone(), 0);
+    while !kinds.is_empty() && (count < kinds.len() || Instant::now() < until) {
+        count += 1;
+        if round.is_empty() {
+            round = kinds.iter().flat_map(|kind| iter::repeat_n(*kind, kind.frequency())).collect();
+        }
+        let kind = round.swap_remove(injector.chance.below(round.len()));
+        let fault = injector.draw(kind).await?;
+        injector.inject(fault).await?;
+        let pause = PAUSE.mul_f64(0.3 + injector.chance.below(140) as f64 / 100.0);
+        let next = Instant::now() + pause;
+        sleep_until(if count < kinds.len() { next } else { next.min(until) }).await;
+    }
+    Ok(())
+}

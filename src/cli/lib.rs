@@ -1,0 +1,196 @@
+//! The commands of `roster` for operators and developers, one file for each. `src/main.rs` adds `server`, `chaos` and `bench`.
+//!
+//! - `dev/` runs a cluster on this machine.
+//! - `service.rs`, `instance.rs`, `config.rs`, `cluster.rs`, `users.rs` and most others call the native API of a running node
+//!   through `client.rs`, and print the response as a table or as JSON.
+//! - `cert.rs` and `xds.rs` need no node.
+//!
+//! Start at [`OperatorCommand`]. Its doc comments, and those of the arguments, are the help texts.
+
+mod audit;
+mod cert;
+mod client;
+mod cluster;
+mod config;
+mod dev;
+mod doctor;
+mod drain;
+mod explain;
+mod health;
+mod insight;
+mod instance;
+mod migrate;
+mod namespace;
+mod new_file;
+mod node_address;
+mod origins;
+mod probe;
+mod service;
+mod site;
+mod users;
+mod xds;
+
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+use futures_util::future::LocalBoxFuture;
+use node_address::NodeAddress;
+use roster_model::{HostPort, moment};
+use roster_process::terminal::{print, say};
+use serde_json::Value;
+
+// No doc comment, because clap would show it as the help of `roster`.
+#[expect(
+    missing_docs,
+    private_interfaces,
+    reason = "only clap creates the variants, and their comments are help texts"
+)]
+#[derive(Subcommand)]
+pub enum OperatorCommand {
+    /// Run a test cluster on this machine.
+    Dev(dev::DevArgs),
+    Health(health::HealthArgs),
+    Doctor(doctor::DoctorArgs),
+    /// Show and change the nodes of the cluster.
+    #[command(subcommand)]
+    Cluster(cluster::ClusterCommand),
+    /// List and configure services.
+    #[command(subcommand)]
+    Service(service::ServiceCommand),
+    /// List, register, change and deregister instances.
+    #[command(subcommand)]
+    Instance(instance::InstanceCommand),
+    /// List, create and remove namespaces.
+    #[command(subcommand)]
+    Namespace(namespace::NamespaceCommand),
+    Explain(explain::ExplainArgs),
+    /// Read, change, list and restore configs, such as the configuration of applications.
+    #[command(subcommand)]
+    Config(config::ConfigCommand),
+    /// Move from a running Nacos. Set ROSTER_SOURCE_LOGIN to `user:password` of one of its admins.
+    #[command(subcommand)]
+    Migrate(migrate::MigrateCommand),
+    /// Use other Roster clusters as a reserve. Set ROSTER_SOURCE_LOGIN to `user:password` of a reader there.
+    #[command(subcommand)]
+    Site(site::SiteCommand),
+    /// Help gRPC clients without a Nacos client to find services.
+    #[command(subcommand)]
+    Xds(xds::XdsCommand),
+    /// Manage users. Set ROSTER_LOGIN to `user:password` for this and all other commands.
+    #[command(subcommand)]
+    User(users::UserCommand),
+    /// Manage roles and their permissions.
+    #[command(subcommand)]
+    Role(users::RoleCommand),
+    Audit(audit::AuditArgs),
+    Cert(cert::CertArgs),
+}
+
+/// The node that a command talks to, and the format of its output.
+#[derive(Args)]
+struct ApiArgs {
+    #[command(flatten)]
+    server: NodeAddress,
+    /// Print JSON instead of a table.
+    #[arg(long)]
+    json: bool,
+}
+
+impl ApiArgs {
+    /// Prints the result of a command: `json` with `--json`, and otherwise `text`.
+    fn report(&self, json: &Value, text: &str) -> anyhow::Result<ExitCode> {
+        if self.json { print(format_args!("{json}")) } else { print(format_args!("{text}")) }?;
+        Ok(ExitCode::SUCCESS)
+    }
+}
+
+/// The namespace and group of a service.
+#[derive(Args)]
+struct ServiceGroup {
+    /// Namespace of the service.
+    #[arg(long, default_value = roster_model::DEFAULT_NAMESPACE)]
+    namespace: String,
+    /// Group of the service.
+    #[arg(long, default_value = roster_model::DEFAULT_GROUP)]
+    group: String,
+}
+
+/// Runs a command. The future is boxed so that this crate compiles it, and not the caller (decision 57).
+pub fn run(command: OperatorCommand) -> LocalBoxFuture<'static, anyhow::Result<ExitCode>> {
+    Box::pin(execute(command))
+}
+
+async fn execute(command: OperatorCommand) -> anyhow::Result<ExitCode> {
+    match command {
+        OperatorCommand::Dev(args) => dev::run(args).await,
+        OperatorCommand::Health(args) => health::run(args).await,
+        OperatorCommand::Doctor(args) => doctor::run(args).await,
+        OperatorCommand::Cluster(command) => cluster::run(command).await,
+        OperatorCommand::Service(command) => service::run(command).await,
+        OperatorCommand::Instance(command) => instance::run(command).await,
+        OperatorCommand::Namespace(command) => namespace::run(command).await,
+        OperatorCommand::Explain(args) => explain::run(args).await,
+        OperatorCommand::Config(command) => config::run(command).await,
+        OperatorCommand::Migrate(command) => migrate::run(command).await,
+        OperatorCommand::Site(command) => site::run(command).await,
+        OperatorCommand::Xds(command) => xds::run(&command),
+        OperatorCommand::User(command) => users::run_user(command).await,
+        OperatorCommand::Role(command) => users::run_role(command).await,
+        OperatorCommand::Audit(args) => audit::run(args).await,
+        OperatorCommand::Cert(args) => cert::run(args).await,
+    }
+}
+
+/// Escapes control characters. Clients choose names and metadata, and control characters in them could clear the terminal or
+/// hide text.
+fn printable(text: &str) -> String {
+    let escaped = |c: char| if c.is_control() { c.escape_default().to_string() } else { c.to_string() };
+    text.chars().map(escaped).collect()
+}
+
+/// A text in a JSON object, safe to print. Empty if it is missing.
+fn text(of: &Value, key: &str) -> String {
+    printable(of[key].as_str().unwrap_or_default())
+}
+
+/// The elements of a JSON list.
+fn items(list: &Value) -> &[Value] {
+    list.as_array().map_or(&[], Vec::as_slice)
+}
+
+/// The texts in a JSON list, separated by commas.
+fn texts(list: &Value) -> String {
+    items(list).iter().filter_map(Value::as_str).map(printable).collect::<Vec<_>>().join(", ")
+}
+
+/// An address in a JSON answer.
+fn address(ip: &str, port: &Value) -> String {
+    let port = port.as_u64().and_then(|port| port.try_into().ok()).unwrap_or_default();
+    printable(&HostPort { host: ip.into(), port }.to_string())
+}
+
+/// Names the nodes whose part is missing in an answer for the whole cluster.
+fn say_missing(answer: &Value) {
+    for (nodes, why) in [("silentNodes", "did not answer"), ("downNodes", "are down")] {
+        let nodes = texts(&answer[nodes]);
+        if !nodes.is_empty() {
+            say(format_args!("These nodes {why}, and may know more: {nodes}"));
+        }
+    }
+}
+
+/// An empty table with these column names.
+fn table(heads: &[&str]) -> comfy_table::Table {
+    let mut table = comfy_table::Table::new();
+    table.load_style(comfy_table::presets::NOTHING).set_header(heads);
+    table
+}
+
+#[cfg(test)]
+mod tests {
+
+    #[test]
+    fn nothing_that_clients_chose_controls_the_terminal() {
+        assert_eq!(super::printable("a\u{1b}[2J\r\nb 区域"), "a\\u{1b}[2J\\r\\nb 区域");
+    }
+}

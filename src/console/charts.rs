@@ -1,0 +1,104 @@
+//! Graphs over time. The page has their numbers in a table, which is the text alternative. `assets/charts.js` draws from it.
+
+use roster_model::Millis;
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::{
+    frame::{moment, url},
+    service::ServiceNames,
+    visit::{PageError, Visit},
+};
+
+/// A trend, as the API returns it.
+#[derive(Deserialize)]
+struct TrendView {
+    points: Vec<Value>,
+    #[serde(default)]
+    marks: Vec<ChartMark>,
+}
+
+/// A change by a person.
+#[derive(Clone, Deserialize)]
+pub(super) struct ChartMark {
+    at: Millis,
+    pub(super) text: String,
+}
+
+/// One graph.
+pub(super) struct Chart {
+    pub(super) title: &'static str,
+    pub(super) series: Vec<&'static str>,
+    /// A time, and the value of each series.
+    pub(super) rows: Vec<(String, Vec<Option<u64>>)>,
+    pub(super) marks: Vec<ChartMark>,
+}
+
+/// The graphs of a page.
+pub(super) struct Charts {
+    pub(super) all: Vec<Chart>,
+    /// Whether they show the last day. Otherwise they show the last hour.
+    pub(super) is_day: bool,
+    /// This page with the other period.
+    pub(super) other: String,
+}
+
+impl ChartMark {
+    pub(super) fn moment(&self) -> String {
+        moment(self.at)
+    }
+}
+
+impl Chart {
+    /// `series`: the label of each, and its member in the points.
+    fn new(title: &'static str, TrendView { points, marks }: &TrendView, series: &[(&'static str, &str)]) -> Self {
+        let row = |point: &Value| {
+            let values = series.iter().map(|(_, member)| point[member].as_u64()).collect();
+            (moment(point["at"].as_u64().unwrap_or_default()), values)
+        };
+        let (rows, series) = (points.iter().map(row).collect(), series.iter().map(|(label, _)| *label).collect());
+        Self { title, series, rows, marks: marks.clone() }
+    }
+
+    /// For each series with values: its label, and its lowest, highest and last value.
+    pub(super) fn ranges(&self) -> impl Iterator<Item = (&str, [u64; 3])> {
+        self.series.iter().enumerate().filter_map(|(place, label)| {
+            let values = || self.rows.iter().filter_map(move |(_, values)| values[place]);
+            Some((*label, [values().min()?, values().max()?, values().next_back()?]))
+        })
+    }
+}
+
+impl Charts {
+    /// None if the nodes record nothing.
+    async fn read(
+        visit: &Visit,
+        (page, api): (&str, &str),
+        query: &[(&str, &str)],
+        charts: impl FnOnce(&TrendView) -> Vec<Chart>,
+    ) -> Result<Option<Self>, PageError> {
+        let is_day = visit.param("period") == "day";
+        let within = [("within", if is_day { "86400000" } else { "3600000" })];
+        let trend = visit.ask_if_recorded(api, query.iter().copied().chain(within)).await?;
+        let other = url(page, query.iter().copied().chain([("period", if is_day { "" } else { "day" })]));
+        Ok(trend.map(|trend| Self { all: charts(&trend), is_day, other }))
+    }
+
+    pub(super) async fn of_service(visit: &Visit, names: &ServiceNames<'_>) -> Result<Option<Self>, PageError> {
+        let (text, paths) = (visit.text, ("/console/service", "/roster/v1/services/trend"));
+        let series = [(text.total, "instances"), (text.healthy, "healthy")];
+        Self::read(visit, paths, &names.query(), |trend| vec![Chart::new(text.instances, trend, &series)]).await
+    }
+
+    pub(super) async fn of_cluster(visit: &Visit) -> Result<Option<Self>, PageError> {
+        let text = visit.text;
+        let charts = |trend: &TrendView| {
+            vec![
+                Chart::new(text.instances, trend, &[(text.instances, "instances")]),
+                Chart::new(text.connections, trend, &[(text.connections, "connections")]),
+                Chart::new(text.push_latency, trend, &[(text.slowest, "slowestPush"), (text.mean, "meanPush")]),
+            ]
+        };
+        Self::read(visit, (super::ROOT, "/roster/v1/cluster/trend"), &[], charts).await
+    }
+}

@@ -1,0 +1,139 @@
+//! The web console: pages for people who operate a registry.
+//!
+//! The console is a client of the public API. To render a page, it sends requests to the handlers of the API in the same process,
+//! with the login of the visitor (`visit.rs`). So it can show and change nothing that the API does not allow. Changes are requests
+//! of the browser to the API (`assets/console.js`). Pages have no state: each one is in its URL.
+
+mod accounts;
+mod assets;
+mod audit;
+mod changes;
+mod charts;
+mod clients;
+mod cluster;
+mod configs;
+mod dependencies;
+mod frame;
+mod history;
+mod login;
+mod namespaces;
+mod origins;
+mod overview;
+mod problems;
+mod sentence;
+mod service;
+mod services;
+mod texts;
+mod translation;
+mod visit;
+
+use std::{future::ready, sync::Arc, time::Duration};
+
+use axum::{
+    Router,
+    body::{Bytes, to_bytes},
+    extract::Request,
+    http::{HeaderValue, StatusCode, header},
+    response::{IntoResponse, Response},
+};
+use futures_util::future::BoxFuture;
+use roster_api::http::{
+    BoxHandler, HttpSettings, in_time,
+    route::Method::{Get, Post},
+};
+use roster_auth::Authorizer;
+use tower::ServiceExt;
+
+use crate::visit::{PageResult, Visit};
+
+/// Where the pages are.
+const ROOT: &str = "/console/";
+/// Pages load nothing from other hosts, run only the script of the console, and cannot be shown inside other pages.
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
+                      form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
+
+/// What all pages need.
+pub(crate) struct Console {
+    /// The handlers of the public API.
+    api: Router,
+    authorizer: Arc<Authorizer>,
+}
+
+/// Renders a page.
+type Renderer = for<'a> fn(&'a Visit) -> BoxFuture<'a, PageResult>;
+
+const OVERVIEW: Renderer = |visit| Box::pin(overview::show(visit));
+
+const PAGES: [(&str, Renderer); 14] = [
+    (ROOT, OVERVIEW),
+    ("/console/services", |visit| Box::pin(services::show(visit))),
+    ("/console/service", |visit| Box::pin(service::show(visit))),
+    ("/console/service/change", |visit| Box::pin(changes::show(visit))),
+    ("/console/history", |visit| Box::pin(history::show(visit))),
+    ("/console/configs", |visit| Box::pin(configs::list(visit))),
+    ("/console/config", |visit| Box::pin(configs::show(visit))),
+    ("/console/problems", |visit| Box::pin(problems::show(visit))),
+    ("/console/cluster", |visit| Box::pin(cluster::show(visit))),
+    ("/console/origins", |visit| Box::pin(origins::show(visit))),
+    ("/console/namespaces", |visit| Box::pin(namespaces::show(visit))),
+    ("/console/users", |visit| Box::pin(accounts::show(visit))),
+    ("/console/account", |visit| Box::pin(accounts::own(visit))),
+    ("/console/audit", |visit| Box::pin(audit::show(visit))),
+];
+
+impl Console {
+    /// Sends a request to the API in this process.
+    async fn call(&self, request: Request) -> (StatusCode, Result<Bytes, axum::Error>) {
+        let Ok(response) = self.api.clone().oneshot(request).await;
+        (response.status(), to_bytes(response.into_body(), usize::MAX).await)
+    }
+}
+
+/// Adds the console to the public API. The root and the context path show its first page.
+pub fn router(mut router: Router, authorizer: Arc<Authorizer>, settings: &HttpSettings) -> Router {
+    let (context, timeout) = (&settings.context, settings.timeout);
+    let console = Arc::new(Console { api: router.clone(), authorizer });
+    let handler = |respond: Box<dyn Fn(Arc<Console>, Request) -> BoxFuture<'static, Response> + Send + Sync>| {
+        let console = console.clone();
+        BoxHandler::new(move |request| Box::pin(protected(timeout, respond(console.clone(), request))))
+    };
+    let page = |render| handler(Box::new(move |console, request| Box::pin(visit::serve(console, request, render))));
+    for (path, render) in PAGES {
+        router = page(render).mount(router, Get, path);
+    }
+    for path in context.and_root().flat_map(|prefix| ["/", "/index.html"].map(|path| format!("{prefix}{path}"))) {
+        router = page(OVERVIEW).mount(router, Get, &path);
+    }
+    for path in [context.prefix(), "/console"].into_iter().filter(|path| !path.is_empty()) {
+        let redirect = (StatusCode::FOUND, [(header::LOCATION, format!("{path}/"))]);
+        router = BoxHandler::new(move |_| Box::pin(ready(redirect.clone().into_response()))).mount(router, Get, path);
+    }
+    for (method, path, handler) in [
+        (Get, "/console/login", handler(Box::new(|console, request| Box::pin(ready(login::show(&console, &request)))))),
+        (Post, "/console/login", handler(Box::new(|console, request| Box::pin(login::log_in(console, request))))),
+        (Post, "/console/logout", handler(Box::new(|console, request| Box::pin(login::log_out(console, request))))),
+        (
+            Get,
+            "/console/translation",
+            handler(Box::new(|_, request| Box::pin(ready(translation::serve(&request).into_response())))),
+        ),
+        (Get, "/console/assets/{name}", BoxHandler::new(|request| Box::pin(ready(assets::serve(&request))))),
+    ] {
+        router = handler.mount(router, method, path);
+    }
+    router.with_state(())
+}
+
+/// Adds the timeout and the security headers.
+async fn protected(timeout: Duration, response: BoxFuture<'static, Response>) -> Response {
+    let mut response = in_time(timeout, response).await;
+    for (name, value) in [
+        (header::CONTENT_SECURITY_POLICY, POLICY),
+        (header::REFERRER_POLICY, "same-origin"),
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        (header::CACHE_CONTROL, "no-store"),
+    ] {
+        response.headers_mut().insert(name, HeaderValue::from_static(value));
+    }
+    response
+}

@@ -1,0 +1,149 @@
+//! Login and logout. The session is a token of the API in a cookie that scripts cannot read.
+
+use std::sync::Arc;
+
+use askama::Template;
+use axum::{
+    body::{Body, to_bytes},
+    http::{HeaderMap, Request, StatusCode, header, request::Parts},
+    response::{Html, IntoResponse, Redirect, Response},
+};
+use roster_api::http::{ClientAddress, SESSION_COOKIE, is_from_own_page, session_token};
+use roster_auth::{AuthMode, Credentials, LIFETIME, Principal};
+use roster_model::{DEFAULT_NAMESPACE, ResourceKind};
+use serde_json::Value;
+
+use crate::{Console, ROOT, assets::Assets, frame::url, texts::Texts, visit::params};
+
+#[derive(Template)]
+#[template(path = "login.html")]
+struct LoginPage<'a> {
+    text: &'static Texts,
+    assets: &'static Assets,
+    /// The page to show afterwards.
+    to: &'a str,
+    user: &'a str,
+    /// Why the login failed.
+    error: &'a str,
+}
+
+/// Limit for the form of the login page, in bytes.
+const FORM_BYTES: usize = 16 * 1024;
+
+fn shown(status: StatusCode, page: &LoginPage<'_>) -> Response {
+    match page.render() {
+        Ok(page) => (status, Html(page)).into_response(),
+        Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
+    }
+}
+
+/// A page of the console. Anything else becomes the first page, so that a link to the login cannot lead to another site.
+fn inside(to: &str) -> &str {
+    let is_inside = to.starts_with(ROOT) && to.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'\\');
+    if is_inside { to } else { ROOT }
+}
+
+/// Users who may read only other namespaces than the default one begin there.
+fn first_page(user: &Principal) -> &'static str {
+    match [ResourceKind::Services, ResourceKind::Configs].map(|kind| user.reads_some(kind, None)) {
+        _ if user.reads_some(ResourceKind::Services, Some(DEFAULT_NAMESPACE)) => ROOT,
+        [true, _] => "/console/services",
+        [_, true] => "/console/configs",
+        _ => ROOT,
+    }
+}
+
+/// `GET /console/login?to=`
+pub(super) fn show(console: &Console, request: &Request<Body>) -> Response {
+    let params = params(request.uri());
+    let to = params.iter().find(|(name, _)| name == "to").map_or("", |(_, to)| to.as_str());
+    if console.authorizer.mode() == AuthMode::Off {
+        return Redirect::to(inside(to)).into_response();
+    }
+    let text = Texts::for_browser(request.headers());
+    shown(StatusCode::OK, &LoginPage { text, assets: Assets::get(), to: inside(to), user: "", error: "" })
+}
+
+/// `POST /console/login`: asks the API for a token, and keeps it in a cookie.
+pub(super) async fn log_in(console: Arc<Console>, request: Request<Body>) -> Response {
+    let (Parts { uri, headers, extensions, .. }, body) = request.into_parts();
+    let Ok(form) = to_bytes(body, FORM_BYTES).await else { return StatusCode::PAYLOAD_TOO_LARGE.into_response() };
+    let [username, password, to] = ["username", "password", "to"]
+        .map(|field| form_urlencoded::parse(&form).find(|(name, _)| name == field).unwrap_or_default().1.into_owned());
+    let text = Texts::for_browser(&headers);
+    let again = |status, error: &str| {
+        shown(status, &LoginPage { text, assets: Assets::get(), to: inside(&to), user: &username, error })
+    };
+    if !is_from_own_page(&uri, &headers) {
+        return again(StatusCode::FORBIDDEN, text.other_site);
+    }
+    let form = url("", [("username", username.as_str()), ("password", &password)]);
+    let request =
+        Request::post("/v3/auth/user/login").header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
+    let mut request =
+        request.body(Body::from(form.trim_start_matches('?').to_owned())).expect("a request with plain headers");
+    request.extensions_mut().insert(ClientAddress(ClientAddress::of(&extensions)));
+    request.headers_mut().extend(headers.get(header::USER_AGENT).map(|agent| (header::USER_AGENT, agent.clone())));
+    let (status, body) = console.call(request).await;
+    let login: Value = serde_json::from_slice(&body.unwrap_or_default()).unwrap_or_default();
+    match login["accessToken"].as_str() {
+        Some(token) if status.is_success() => {
+            let cookie = session(token, LIFETIME, &headers);
+            let user = console.authorizer.authenticate_token(Credentials::Token(token), ClientAddress::of(&extensions));
+            let to = if inside(&to) == ROOT { first_page(&user) } else { inside(&to) };
+            ([(header::SET_COOKIE, cookie)], Redirect::to(to)).into_response()
+        }
+        _ if status.is_server_error() => again(status, text.login_unavailable),
+        _ => again(StatusCode::FORBIDDEN, text.login_failed),
+    }
+}
+
+/// `POST /console/logout`: ends the token on all nodes. The cookie is removed even if that fails.
+pub(super) async fn log_out(console: Arc<Console>, request: Request<Body>) -> Response {
+    let (Parts { uri, headers, extensions, .. }, _) = request.into_parts();
+    if !is_from_own_page(&uri, &headers) {
+        return StatusCode::FORBIDDEN.into_response();
+    }
+    let request = Request::post("/roster/v1/access/logout").extension(ClientAddress(ClientAddress::of(&extensions)));
+    let request = request.header("accesstoken", session_token(&headers).unwrap_or_default()).body(Body::empty());
+    let (status, _) = console.call(request.expect("the token comes from a header")).await;
+    let (cookie, text) = ([(header::SET_COOKIE, session("", 0, &headers))], Texts::for_browser(&headers));
+    if status.is_server_error() {
+        let page = LoginPage { text, assets: Assets::get(), to: ROOT, user: "", error: text.logout_failed };
+        return (cookie, shown(status, &page)).into_response();
+    }
+    (cookie, Redirect::to("/console/login")).into_response()
+}
+
+/// The cookie with a token. With TLS browsers send it only with TLS. The page says whether it was loaded with TLS, also behind a
+/// proxy.
+fn session(token: &str, seconds: u64, headers: &HeaderMap) -> String {
+    let page = [header::ORIGIN, header::REFERER].into_iter().find_map(|name| headers.get(name));
+    let secure = if page.is_some_and(|page| page.as_bytes().starts_with(b"https:")) { "; Secure" } else { "" };
+    format!("{SESSION_COOKIE}={token}; Path=/; Max-Age={seconds}; HttpOnly; SameSite=Lax{secure}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_login_leads_only_to_pages_of_the_console() {
+        assert_eq!(inside("/console/services?name=a"), "/console/services?name=a");
+        for other in
+            ["", "/", "https://evil.example.com/console/", "//evil.example.com", "/console/\r\nx", "/console\\"]
+        {
+            assert_eq!(inside(other), ROOT, "{other}");
+        }
+    }
+
+    #[test]
+    fn the_cookie_needs_tls_if_the_page_had_it() {
+        let cookie = |origin: &'static str| {
+            session("t", 5, &[(header::ORIGIN, origin.parse().expect("text"))].into_iter().collect())
+        };
+        let common = "roster-session=t; Path=/; Max-Age=5; HttpOnly; SameSite=Lax";
+        assert_eq!(cookie("http://127.0.0.1:8848"), common);
+        assert_eq!(cookie("https://registry.example.com"), format!("{common}; Secure"));
+    }
+}

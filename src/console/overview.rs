@@ -1,0 +1,120 @@
+//! The first page: what broke, whether the cluster works, how much it has, and what happened last.
+
+use askama::Template;
+use roster_model::{DEFAULT_GROUP, DEFAULT_NAMESPACE};
+use serde::Deserialize;
+
+use crate::{
+    charts::Charts,
+    clients::ServiceLink,
+    cluster::ClusterSummary,
+    dependencies::DependencyRow,
+    frame::{Frame, Section},
+    history::{HistoryView, address_url},
+    problems::{DiagnosisView, FindingRow},
+    services::SearchResultView,
+    visit::{PageResult, Visit},
+};
+
+/// The most incidents on the page, and the most services that each one names.
+const INCIDENTS: usize = 20;
+
+/// The losses, as the API returns them.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct LossListView {
+    incidents: Vec<IncidentRow>,
+    silent_nodes: Vec<String>,
+}
+
+#[derive(Deserialize)]
+struct IncidentRow {
+    text: String,
+    host: Option<String>,
+    services: Vec<LossRow>,
+}
+
+#[derive(Deserialize)]
+struct LossRow {
+    service: ServiceLink,
+    lost: usize,
+    left: usize,
+    outage: bool,
+    callers: Vec<DependencyRow>,
+}
+
+impl LossListView {
+    /// The number of services with losses that the page does not show.
+    fn hidden(&self) -> usize {
+        self.incidents.iter().skip(INCIDENTS).map(|one| one.services.len()).sum::<usize>()
+    }
+}
+
+impl IncidentRow {
+    /// Whether a service has no instance left that clients call.
+    fn is_outage(&self) -> bool {
+        self.services.iter().any(|one| one.outage)
+    }
+
+    /// The page of its host, or of its only service.
+    fn href(&self) -> Option<String> {
+        if let [one] = self.services.as_slice() {
+            Some(one.service.href())
+        } else {
+            self.host.as_deref().map(address_url)
+        }
+    }
+}
+
+impl LossRow {
+    /// Its namespace and its group, unless they are the defaults.
+    fn place(&self) -> String {
+        let names = [&self.service.namespace, &self.service.group].into_iter();
+        names
+            .filter(|name| ![DEFAULT_NAMESPACE, DEFAULT_GROUP].contains(&name.as_str()))
+            .map(|name| format!("{name} · "))
+            .collect()
+    }
+}
+
+#[derive(Template)]
+#[template(path = "overview.html")]
+struct OverviewPage<'a> {
+    frame: Frame<'a>,
+    losses: Option<LossListView>,
+    charts: Option<Charts>,
+    /// Whether the visitor can register the first instance.
+    is_empty: bool,
+    cluster: ClusterSummary,
+    failing: SearchResultView,
+    findings: Vec<FindingRow>,
+    history: Option<HistoryView>,
+}
+
+/// `GET /console/`
+pub(super) async fn show(visit: &Visit) -> PageResult {
+    let problems = async {
+        match visit.is_admin {
+            true => visit.ask::<DiagnosisView>("/roster/v1/doctor", [("here", "true"), ("recorded", "false")]).await,
+            false => Ok(DiagnosisView::default()),
+        }
+    };
+    let failing = [("namespace", "*"), ("failing", "true"), ("size", "20")];
+    let failing = visit.ask::<SearchResultView>("/roster/v1/services/search", failing);
+    let (losses, charts) = (visit.ask_if_recorded("/roster/v1/losses", []), Charts::of_cluster(visit));
+    let (losses, charts, cluster, failing, problems, history) =
+        tokio::join!(losses, charts, ClusterSummary::read(visit), failing, problems, HistoryView::latest(visit, []));
+    let failing = failing?;
+    let page = OverviewPage {
+        frame: visit.frame(Section::Overview, visit.text.overview),
+        cluster: cluster?,
+        losses: losses?,
+        charts: charts?,
+        is_empty: failing.is_empty() && visit.may_change(&visit.home, "", "orders"),
+        failing,
+        // Services that nobody can call have their own list.
+        findings: problems?.findings.into_iter().filter(|finding| finding.kind != "none_callable").collect(),
+        history: history?,
+    };
+    Ok(page.render()?)
+}

@@ -1,0 +1,204 @@
+//! The summary before the timeline: the current state of each instance, since when, and why.
+
+use std::collections::BTreeMap;
+
+use compact_str::CompactString;
+use roster_model::{
+    DEFAULT_CLUSTER, DEFAULT_GROUP, DEFAULT_NAMESPACE, EventKind, HostPort, Language, Millis, ServiceKey, phrase,
+};
+
+use crate::timeline::{InstanceEnd, InstanceEndReason, InstanceKey, Timeline, TimelineEvent, sentence::time};
+
+/// Instances that an answer describes. The timeline has all.
+const DESCRIBED: usize = 20;
+
+/// The instances that an explanation is about.
+#[derive(Clone, Debug, Default)]
+pub struct ExplainScope {
+    /// The service. None for all.
+    pub service: Option<ServiceKey>,
+    /// An IP or a host name. None for all instances of the service.
+    pub ip: Option<CompactString>,
+    /// The port. None for all.
+    pub port: Option<u16>,
+    /// From which time on the nodes have events.
+    pub begins: Millis,
+}
+
+/// An instance as it is registered now.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct InstanceState {
+    /// When it was registered, in milliseconds since 1970. None for a persistent instance, whose registration has no time.
+    pub since: Option<Millis>,
+    /// Whether lists show it as healthy.
+    pub healthy: bool,
+    /// Whether lists have it.
+    pub enabled: bool,
+    /// Programs call instances with a greater weight more often, and those with weight 0 never.
+    pub weight: f64,
+    /// Where it is imported from.
+    pub origin: Option<CompactString>,
+    /// When that origin was heard last, if its list is stale.
+    pub stale_since: Option<Millis>,
+    /// The site that callers get instead of it.
+    pub reserve: Option<CompactString>,
+}
+
+/// Answers in a sentence for each instance, first for those that are missing. `now` has the instances that are registered.
+pub fn answer(asked: &ExplainScope, timeline: &Timeline, now: &BTreeMap<InstanceKey, InstanceState>) -> Vec<String> {
+    let language = timeline.language;
+    let mut missing: Vec<_> = timeline.ends().iter().filter(|(place, _)| !now.contains_key(place)).collect();
+    missing.sort_by_key(|(_, end)| std::cmp::Reverse(end.at));
+    let gone = missing.into_iter().map(|(place, InstanceEnd { at, why })| {
+        let (place, at) = (describe(language, place), time(*at));
+        let missing = phrase!(language, "{place} is missing since {at}.", "{place} 自 {at} 起缺失。");
+        match why {
+            InstanceEndReason::Ended(cause) => language.join(&[missing, timeline.describe_end(cause)]),
+            InstanceEndReason::Forgotten(home) => {
+                let why = phrase!(
+                    language,
+                    "Its node {home} restarted, and its client did not come back.",
+                    "它所在的节点 {home} 重启，而它的客户端没有重新连接。"
+                );
+                language.join(&[missing, why])
+            }
+            InstanceEndReason::Unknown => phrase!(
+                language,
+                "{place} is missing. It was registered at {at}, and no node knows how it ended.",
+                "{place} 缺失。它于 {at} 注册，没有节点知道它如何结束。"
+            ),
+        }
+    });
+    let here = now.iter().map(|(place, shown)| {
+        let origin =
+            shown.origin.as_ref().map(|origin| phrase!(language, "Its origin is {origin}.", "它的来源是 {origin}。"));
+        let stale = shown
+            .stale_since
+            .map(time)
+            .map(|at| phrase!(language, "That list is stale since {at}.", "该列表自 {at} 起已过时。"));
+        let reserve = shown.reserve.as_deref().map(|site| super::sentence::describe_failover(language, Some(site)));
+        language.join(
+            &[state(timeline, place, shown)].into_iter().chain(origin).chain(stale).chain(reserve).collect::<Vec<_>>(),
+        )
+    });
+    let mut all: Vec<String> = gone.chain(here).collect();
+    if all.len() > DESCRIBED {
+        let more = all.len() - DESCRIBED;
+        all.truncate(DESCRIBED);
+        all.push(phrase!(language, "{more} more instances are not described here.", "另有 {more} 个实例未在此描述。"));
+    }
+    if all.is_empty() {
+        all.push(unknown(language, asked));
+    }
+    all
+}
+
+/// An instance. The group and the namespace are named if they are not the defaults.
+fn describe(language: Language, (service, address): &InstanceKey) -> String {
+    let (ServiceKey { namespace, group, name }, cluster, address) = (&**service, &address.cluster, address.host_port());
+    let cluster = if cluster == DEFAULT_CLUSTER { String::new() } else { format!(" ({cluster})") };
+    let group = match group == DEFAULT_GROUP {
+        true => String::new(),
+        false => phrase!(language, " in group {group}", "（分组 {group}）"),
+    };
+    let namespace = match namespace == DEFAULT_NAMESPACE {
+        true => String::new(),
+        false => phrase!(language, " of namespace {namespace}", "（命名空间 {namespace}）"),
+    };
+    phrase!(
+        language,
+        "{address}{cluster} of {name}{group}{namespace}",
+        "服务 {name}{group}{namespace}的 {address}{cluster}"
+    )
+}
+
+/// An instance that is registered, and its state.
+fn state(timeline: &Timeline, place: &InstanceKey, shown: &InstanceState) -> String {
+    let (language, name) = (timeline.language, describe(timeline.language, place));
+    let of_it = |moment: &&TimelineEvent| {
+        moment.address.as_ref() == Some(&place.1) && moment.service.as_ref() == Some(&place.0)
+    };
+    // The beginning of the sentence, and what happened last that explains it.
+    let explained = |state: String, is_wanted: fn(&EventKind) -> bool| {
+        let last = timeline.moments.iter().rev().filter(of_it).find(|moment| is_wanted(&moment.kind));
+        let Some(last) = last else { return phrase!(language, "{state}.", "{state}。") };
+        let at = time(last.clock());
+        language.join(&[phrase!(language, "{state} since {at}.", "{state}，自 {at} 起。"), timeline.describe(last)])
+    };
+    if !shown.enabled {
+        let hidden =
+            phrase!(language, "{name} is registered, but lists do not have it", "{name} 已注册，但列表中没有它");
+        explained(hidden, |kind| match kind {
+            EventKind::Drained { at: Some(_), .. } => true,
+            EventKind::Set { value: Some(value), .. } | EventKind::Inherited(value) => value.enabled == Some(false),
+            EventKind::Changed { changes, .. } => changes.enabled == Some(false),
+            _ => false,
+        })
+    } else if !shown.healthy {
+        explained(phrase!(language, "{name} is unhealthy", "{name} 不健康"), |kind| {
+            matches!(kind, EventKind::Health { healthy: false, .. } | EventKind::Checked { healthy: false, .. })
+        })
+    } else if shown.weight <= 0.0 {
+        let idle = phrase!(
+            language,
+            "{name} is registered, but gets no calls because its weight is 0",
+            "{name} 已注册，但权重为 0，因此不会被调用"
+        );
+        explained(idle, |kind| match kind {
+            EventKind::Set { value: Some(value), .. } | EventKind::Inherited(value) => value.weight.is_some(),
+            EventKind::Changed { changes, .. } => changes.weight.is_some(),
+            _ => false,
+        })
+    } else {
+        let is_registration = |moment: &&TimelineEvent| matches!(moment.kind, EventKind::Registered { .. });
+        let noted = || timeline.moments.iter().rev().filter(of_it).find(is_registration).map(TimelineEvent::clock);
+        match shown.since.or_else(noted).map(time) {
+            Some(since) => phrase!(
+                language,
+                "{name} is registered and healthy. It was registered at {since}.",
+                "{name} 已注册且健康，注册于 {since}。"
+            ),
+            None => phrase!(language, "{name} is registered and healthy.", "{name} 已注册且健康。"),
+        }
+    }
+}
+
+fn unknown(language: Language, asked: &ExplainScope) -> String {
+    let since = time(asked.begins);
+    let name = asked.service.as_ref().map(|service| &service.name);
+    let of = name.map(|name| phrase!(language, " of {name}", "服务 {name} 的")).unwrap_or_default();
+    match (&asked.ip, asked.port) {
+        (Some(ip), Some(port)) => {
+            let address = HostPort { host: ip.clone(), port };
+            phrase!(
+                language,
+                "No instance {address}{of} is registered, and none was since {since}.",
+                "{of}实例 {address} 未注册，自 {since} 以来也没有注册过。"
+            )
+        }
+        (Some(ip), None) => phrase!(
+            language,
+            "No instance on {ip}{of} is registered, and none was since {since}.",
+            "{ip} 上没有注册{of}实例，自 {since} 以来也没有。"
+        ),
+        (None, _) => phrase!(
+            language,
+            "No instance{of} is registered, and none was since {since}.",
+            "没有注册{of}实例，自 {since} 以来也没有。"
+        ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::timeline::sentence::span;
+
+    #[test]
+    fn times_are_for_people() {
+        assert_eq!(time(1_766_491_390_512), "2025-12-23 12:03:10 UTC");
+        let spans = |language| [14, 15_004, 200_000].map(|millis| span(language, millis));
+        assert_eq!(spans(Language::English), ["14 ms", "15 s", "3 min"]);
+        assert_eq!(spans(Language::Chinese), ["14 毫秒", "15 秒", "3 分钟"]);
+    }
+}

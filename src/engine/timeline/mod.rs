@@ -1,0 +1,232 @@
+//! For `roster explain`: merges the recorded events of all nodes into one timeline, and describes it in plain sentences. Start at
+//! [`Timeline::new`].
+//!
+//! Most events are recorded by several nodes. They are the same if they have the same identity, such as the time of a registration,
+//! which is the same on all nodes. The node of the client knows best why something happened.
+
+mod acks;
+mod answer;
+mod end;
+mod operator;
+mod sentence;
+#[cfg(test)]
+mod timeline_test;
+
+use std::{collections::BTreeMap, sync::Arc};
+
+pub use acks::AckState;
+use acks::AckWaits;
+pub use answer::{ExplainScope, InstanceState, answer};
+use compact_str::CompactString;
+pub use end::{InstanceEnd, InstanceEndReason, InstanceKey};
+pub use operator::describe_operation;
+use roster_model::{
+    Address, Cause, ClientId, Event, EventKind, Fingerprint, HybridTime, Language, Millis, NodeId, ServiceKey,
+};
+pub use sentence::span;
+
+/// The same setting or state, recorded by two nodes within this time, is one event. Registrations are identified exactly.
+const TOGETHER: Millis = 15_000;
+
+/// The events that one node recorded.
+#[derive(Clone, Debug)]
+pub struct NodeEvents {
+    /// The node.
+    pub node: NodeId,
+    /// Its main address.
+    pub address: CompactString,
+    /// The events, in any order.
+    pub events: Vec<Event>,
+}
+
+/// An event, merged from all nodes that recorded it.
+#[derive(Clone, Debug, PartialEq)]
+pub struct TimelineEvent {
+    /// When the first node recorded it.
+    pub at: HybridTime,
+    /// How far that was ahead of the clock of that node, in milliseconds.
+    ahead: Millis,
+    /// None if it is about nodes.
+    pub service: Option<Arc<ServiceKey>>,
+    /// None if it is about the whole service, or about nodes.
+    pub address: Option<Address>,
+    /// What happened, as the node says that knows it best.
+    pub kind: EventKind,
+    /// The node of the client, if it is known.
+    pub home: Option<CompactString>,
+    /// The nodes that recorded it, and when.
+    pub seen: Vec<(CompactString, HybridTime)>,
+    /// When the last subscriber acknowledged the new list, and how many subscribers there were.
+    pub ack_state: Option<AckState>,
+    /// The client whose registration of the same address is hidden from now on, or shown again.
+    pub other: Option<ClientId>,
+}
+
+/// The merged events, the oldest first.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Timeline {
+    /// The language of the sentences.
+    pub language: Language,
+    /// What happened.
+    pub moments: Vec<TimelineEvent>,
+    /// How each instance ended that may be missing.
+    ends: BTreeMap<InstanceKey, InstanceEnd>,
+    /// The main addresses of nodes.
+    names: BTreeMap<NodeId, CompactString>,
+}
+
+impl Timeline {
+    /// Merges the events of the nodes. `names` has the addresses of nodes that recorded nothing.
+    pub fn new(sources: Vec<NodeEvents>, names: impl IntoIterator<Item = (NodeId, CompactString)>) -> Self {
+        let own = sources.iter().map(|node_events| (node_events.node, node_events.address.clone()));
+        let names: BTreeMap<NodeId, CompactString> = names.into_iter().chain(own).collect();
+        let mut all: Vec<(CompactString, Event)> = Vec::new();
+        for NodeEvents { address, events, .. } in sources {
+            all.extend(events.into_iter().map(|event| (address.clone(), event)));
+        }
+        all.sort_by_key(|(_, event)| (is_before_its_cause(event), event.at));
+        let mut timeline = Self { names, ..Self::default() };
+        let (mut known, mut acks) = (BTreeMap::new(), AckWaits::default());
+        for (node, event) in all {
+            if !acks.follow(&node, &event) {
+                timeline.add(node, event, &mut known);
+            }
+        }
+        for moment in &mut timeline.moments {
+            moment.ack_state = acks.ack_state(moment);
+        }
+        timeline.follow_registrations();
+        timeline
+    }
+
+    /// Keeps only what is about nodes and these services.
+    pub fn retain(&mut self, matches: impl Fn(&ServiceKey) -> bool) {
+        self.ends.retain(|(service, _), _| matches(service));
+        self.moments.retain(|moment| moment.service.as_ref().is_none_or(|service| matches(service)));
+    }
+
+    /// Removes what happened to nodes before anything happened to an instance or a service.
+    pub fn begin_with_services(&mut self) {
+        let first = self.moments.iter().find(|moment| moment.service.is_some()).map(|moment| moment.at);
+        self.moments.retain(|moment| first.is_some_and(|first| moment.at >= first));
+    }
+
+    /// Adds an event, or notes that another node has it, too. `known` has the last event with each identity.
+    fn add(&mut self, node: CompactString, event: Event, known: &mut BTreeMap<u64, usize>) {
+        let (identity, is_exact) = identify(&event);
+        let same = identity.and_then(|identity| known.get(&identity)).map(|place| &mut self.moments[*place]);
+        let same = same.filter(|moment| {
+            let is_near = event.at.millis().abs_diff(moment.at.millis()) <= TOGETHER;
+            (is_exact || is_near) && moment.seen.iter().all(|(other, _)| *other != node)
+        });
+        if let Some(moment) = same {
+            if certainty(&event.kind) > certainty(&moment.kind) {
+                moment.home = home(&event.kind, &node, &self.names).or(moment.home.take());
+                moment.kind = event.kind;
+            }
+            moment.seen.push((node, event.at));
+            return;
+        }
+        known.extend(identity.map(|identity| (identity, self.moments.len())));
+        let Event { at, ahead, service, address, kind } = event;
+        let home = home(&kind, &node, &self.names);
+        let seen = vec![(node, at)];
+        self.moments.push(TimelineEvent {
+            at,
+            ahead,
+            service,
+            address,
+            kind,
+            home,
+            seen,
+            ack_state: None,
+            other: None,
+        });
+    }
+}
+
+impl TimelineEvent {
+    /// When it happened by the clock of a node, in milliseconds since 1970.
+    pub fn clock(&self) -> Millis {
+        self.at.millis().saturating_sub(self.ahead)
+    }
+
+    /// When the last subscriber had acknowledged the new list, by the same clock.
+    pub fn acknowledged(&self) -> Option<Millis> {
+        let AckState::Done { at, missed: 0, .. } = self.ack_state? else { return None };
+        Some(at.millis().saturating_sub(self.ahead))
+    }
+}
+
+/// Whether an event is older than the registration that it is about. Its node does not follow the clock of the client's node
+/// then, so its time must not decide the order.
+fn is_before_its_cause(event: &Event) -> bool {
+    let (EventKind::Registered { published, .. }
+    | EventKind::Changed { published, .. }
+    | EventKind::Ended { published, .. }) = &event.kind
+    else {
+        return false;
+    };
+    event.at.millis() + TOGETHER < published.millis()
+}
+
+/// What the same event has on all nodes. None if only one node can have it. Also returns whether two different events never have
+/// the same identity.
+fn identify(event: &Event) -> (Option<u64>, bool) {
+    let mut hash = Fingerprint::default();
+    event.service.iter().for_each(|service| hash.service(service));
+    if let Some(Address { ip, port, cluster }) = &event.address {
+        [ip, cluster].into_iter().for_each(|text| hash.text(text));
+        hash.number(u64::from(*port));
+    }
+    let (kind, of, number, is_exact) = match &event.kind {
+        EventKind::Registered { client, published, .. } => (1, client.as_str(), published.0, true),
+        EventKind::Changed { client, published, .. } => (2, client.as_str(), published.0, true),
+        // The other nodes may end the lease of a registration before its client ends it.
+        EventKind::Ended { client, published, cause, .. } => match cause.origin().0 {
+            Cause::LeaseOver(_) | Cause::Replaced => (12, client.as_str(), published.0, true),
+            _ => (3, client.as_str(), published.0, true),
+        },
+        EventKind::Health { client, healthy, .. } => (4, client.as_str(), u64::from(*healthy), false),
+        EventKind::Checked { since, .. } => (5, "", since.0, true),
+        EventKind::Drained { at: Some(at), .. } => (6, "", at.0, true),
+        EventKind::Set { value, .. } => (7, "", value.as_ref().map_or(0, |value| value.at.next().0), false),
+        EventKind::Drained { at: None, .. } => (8, "", 0, false),
+        EventKind::Listed(listed) => (9, "", u64::from(*listed), false),
+        EventKind::Configured(_) => (10, "", 0, false),
+        EventKind::Member(address, change) => (11, address.as_str(), *change as u64, false),
+        EventKind::Failover(site) => (13, site.as_deref().unwrap_or_default(), 0, false),
+        EventKind::Inherited(_)
+        | EventKind::Pushed { .. }
+        | EventKind::Acknowledged { .. }
+        | EventKind::Started
+        | EventKind::Stopping
+        | EventKind::Lost(_) => {
+            return (None, false);
+        }
+    };
+    hash.text(of);
+    hash.number(kind);
+    hash.number(number);
+    (Some(hash.finish()), is_exact)
+}
+
+/// How well a node knows why something happened.
+fn certainty(kind: &EventKind) -> u8 {
+    match kind.cause() {
+        Some(cause) if !cause.is_replicated() => 4,
+        Some(cause) if *cause.origin().0 == Cause::Unknown => 1,
+        Some(Cause::Told(_, Some(_))) => 3,
+        Some(Cause::LeaseOver(_) | Cause::Replaced | Cause::Committed(_)) => 2,
+        _ => 0,
+    }
+}
+
+/// The node of the client.
+fn home(kind: &EventKind, node: &CompactString, names: &BTreeMap<NodeId, CompactString>) -> Option<CompactString> {
+    match kind.cause()? {
+        Cause::Told(home, _) | Cause::LeaseOver(home) => names.get(home).cloned(),
+        cause if cause.is_replicated() => None,
+        _ => Some(node.clone()),
+    }
+}

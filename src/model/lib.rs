@@ -1,0 +1,84 @@
+//! The types that all other crates use. Constructors validate, and refuse with the messages that Nacos clients know.
+//!
+//! Start in `instance.rs` and `name.rs`.
+//!
+//! - Naming: `instance.rs`, `publication.rs` (a client's instances of one service), `service_metadata.rs`, `probe.rs`.
+//! - Raft: `proposal.rs` goes into the log, `committed.rs` comes out of the state machine. `cluster_version.rs` says
+//!   which of them all members understand.
+//! - Configs and access control: `config.rs`, `config_content.rs`, `acl.rs`.
+//! - `origin.rs`: migrations, linked sites and Kubernetes.
+//! - Clocks: `time.rs` (monotonic and hybrid) and `steady.rs` (orders writes across nodes).
+//! - `limits.rs` has all fixed limits, `switches.rs` the Nacos switches.
+
+mod acl;
+mod attributes;
+mod cause;
+mod client_id;
+mod cluster_filter;
+mod cluster_version;
+mod committed;
+mod config;
+mod config_content;
+mod consistency;
+mod context_path;
+mod error;
+mod event;
+mod fingerprint;
+mod host_port;
+mod instance;
+mod language;
+pub mod limits;
+mod metadata;
+mod name;
+mod name_pattern;
+mod namespace;
+mod node_id;
+mod origin;
+mod probe;
+mod proposal;
+mod publication;
+mod service_metadata;
+mod steady;
+mod switches;
+mod time;
+
+pub use acl::{
+    ADMIN_ROLE, AccessError, AccessOperation, Action, ActionError, FIRST_ADMIN, Permission, Resource, ResourceError,
+    ResourceKind, RoleMember, TokenId, TokenKeys, User, check_account_name, matches_pattern,
+};
+pub use attributes::Attributes;
+pub use cause::{Cause, CloseReason, Requester};
+pub use client_id::ClientId;
+pub use cluster_filter::ClusterFilter;
+pub use cluster_version::{BinaryTooOld, ClusterVersion};
+pub use committed::{CommittedChange, CommittedKey, CommittedValue};
+pub use config::{
+    Audience, ChangedBy, Config, ConfigError, ConfigKey, ConfigOperation, FormerConfig, Precondition, Recipient,
+    VersionEnd,
+};
+pub use config_content::{ConfigAttributes, ConfigContent, ConfigFormat, md5_of};
+pub use consistency::{CONSISTENCY, Consistency, ConsistencyError};
+pub use context_path::{ContextPath, ContextPathError};
+pub use error::RegistryError;
+pub use event::{Event, EventKind, InstanceDiff, MemberEvent};
+pub use fingerprint::Fingerprint;
+pub use host_port::{GRPC_OFFSET, HostPort, HostPortError, PEER_OFFSET, numeric_order};
+pub use instance::{HeartBeat, IdGeneratorError, Instance, InstanceError, InstanceId, Published};
+pub use language::Language;
+pub use metadata::Metadata;
+pub use name::{
+    DEFAULT_CLUSTER, DEFAULT_GROUP, DEFAULT_NAMESPACE, ParamError, ParamName, ServiceKey, check_param, check_port,
+};
+pub use name_pattern::{NamePattern, WatchedName};
+pub use namespace::{Namespace, NamespaceOperation};
+pub use node_id::{Incarnation, NodeId, NodeIdError};
+pub use origin::{Migration, Origin, OriginOperation, OriginSettings, Remote, SiteLink, SitePolicy, ValueCopy};
+pub use probe::{HealthStatus, HttpProbeError, InstanceHealth, Probe, ProbePace, ProbePaceError, ProbeResult};
+pub use proposal::{ExpiredValue, MetadataOperation, Outcome, PersistentOperation, Proposal, ProposalId};
+pub use publication::{Publication, PublicationId, PublicationState, Version};
+pub use service_metadata::{
+    Address, Amended, AmendedMetadata, Amendment, ClusterMetadata, HealthChecker, Override, Selector, ServiceMetadata,
+};
+pub use steady::{SteadyClock, SteadyTime};
+pub use switches::{SWITCHES, ServerStatus, Switch, SwitchKind, Switches};
+pub use time::{ClockMerge, HybridClock, HybridTime, Millis, Now, SharedClock, Tick, moment};

@@ -1,0 +1,200 @@
+//! The zip files with which Nacos exports and imports configs: one file `GROUP/dataId` for each config, and an index.
+
+use std::{
+    collections::BTreeMap,
+    fmt::Display,
+    io::{Cursor, Read, Write},
+};
+
+use compact_str::CompactString;
+use roster_model::{ChangedBy, Config, ConfigAttributes, ConfigFormat, ConfigKey};
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+use zip::{ZipArchive, ZipWriter, result::ZipError, write::SimpleFileOptions};
+
+/// The most files in an archive.
+const FILES: usize = 20_000;
+/// The most bytes of all files together, unpacked.
+const UNPACKED_BYTES: usize = 64 << 20;
+
+/// The kind of index in an archive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IndexFormat {
+    /// Lines such as `GROUP.app~yaml.app=shop`, which name only the application (Nacos `export`).
+    Lines,
+    /// YAML, also with the format and the description (Nacos `exportV2`).
+    Yaml,
+}
+
+impl IndexFormat {
+    fn file_name(self) -> &'static str {
+        match self {
+            Self::Lines => ".meta.yml",
+            Self::Yaml => ".metadata.yml",
+        }
+    }
+}
+
+/// Why an archive cannot be read.
+#[derive(Debug, Error)]
+pub enum ArchiveError {
+    /// The zip format is broken.
+    #[error("the file is no zip, or it is damaged: {0}")]
+    Zip(#[from] ZipError),
+    /// The zip exceeds the limit for files or for unpacked bytes.
+    #[error("the zip has more than {FILES} files or {} MiB; export and import one group at a time", UNPACKED_BYTES >> 20)]
+    TooLarge,
+    /// The directory of the zip does not match its files.
+    #[error("the zip is damaged, or has two files with one name")]
+    Directory,
+    /// The name of a file, and what is wrong with it.
+    #[error("the file {0:?} in the zip is invalid: {1}")]
+    File(String, String),
+}
+
+/// The content of an archive.
+#[derive(Debug, Default)]
+pub struct ConfigArchive {
+    /// In the order of the zip.
+    pub configs: Vec<Config>,
+    /// Files that are no configs, and entries of the index without a file, in the words of Nacos.
+    pub unrecognized: Vec<String>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct YamlIndex {
+    metadata: Vec<YamlIndexEntry>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct YamlIndexEntry {
+    app_name: Option<String>,
+    data_id: String,
+    desc: Option<String>,
+    group: String,
+    #[serde(rename = "type")]
+    format: Option<String>,
+}
+
+/// The text before `=` in the line of a config.
+fn line_key(ConfigKey { group, id, .. }: &ConfigKey) -> String {
+    match id.rsplit_once('.') {
+        Some((stem, extension)) => format!("{group}.{stem}~{extension}.app"),
+        None => format!("{group}.{id}.app"),
+    }
+}
+
+/// Makes an archive.
+pub fn write(configs: &[Config], format: IndexFormat) -> Result<Vec<u8>, ZipError> {
+    let mut zip = ZipWriter::new(Cursor::new(Vec::new()));
+    let mut add = |name: &str, text: &str| {
+        zip.start_file(name, SimpleFileOptions::default())?;
+        Ok::<_, ZipError>(zip.write_all(text.as_bytes())?)
+    };
+    for Config { key, content, .. } in configs {
+        add(&format!("{}/{}", key.group, key.id), &content.text())?;
+    }
+    let line = |config: &Config| Some(format!("{}={}\r\n", line_key(&config.key), config.attributes.app.as_ref()?));
+    let entry = |Config { key, attributes, .. }: &Config| YamlIndexEntry {
+        app_name: Some(attributes.app.as_deref().unwrap_or_default().to_owned()),
+        data_id: key.id.to_string(),
+        desc: attributes.description.as_deref().map(str::to_owned),
+        group: key.group.to_string(),
+        format: Some(attributes.format.name().to_owned()),
+    };
+    let index = match format {
+        IndexFormat::Lines => configs.iter().filter_map(line).collect(),
+        IndexFormat::Yaml => serde_saphyr::to_string(&YamlIndex { metadata: configs.iter().map(entry).collect() })
+            .map_err(std::io::Error::other)?,
+    };
+    if !index.is_empty() {
+        add(format.file_name(), &index)?;
+    }
+    Ok(zip.finish()?.into_inner())
+}
+
+fn invalid(name: &str, why: impl Display) -> ArchiveError {
+    ArchiveError::File(name.to_owned(), format!("{why}"))
+}
+
+/// The files of a zip with their names, in their order. The sizes that the zip states are not believed.
+fn unpack(bytes: &[u8]) -> Result<Vec<(String, Vec<u8>)>, ArchiveError> {
+    let mut zip = ZipArchive::new(Cursor::new(bytes))?;
+    if zip.len() > FILES {
+        return Err(ArchiveError::TooLarge);
+    }
+    // The reader silently skips a repeated name, and all records after the number that the zip states.
+    let directory = bytes.get(zip.central_directory_start() as usize..).unwrap_or_default();
+    if directory.windows(4).filter(|start| start == b"PK\x01\x02").count() != zip.len() {
+        return Err(ArchiveError::Directory);
+    }
+    let (mut files, mut room) = (Vec::new(), UNPACKED_BYTES);
+    for index in 0..zip.len() {
+        let file = zip.by_index(index)?;
+        let name = file.name()?.into_owned();
+        if name.starts_with('/') || name.split(['/', '\\']).any(|part| part == "..") {
+            return Err(invalid(&name, "its name leads out of the zip"));
+        }
+        if !file.is_dir() {
+            let mut content = Vec::new();
+            file.take(room as u64 + 1).read_to_end(&mut content).map_err(|error| invalid(&name, error))?;
+            room = room.checked_sub(content.len()).ok_or(ArchiveError::TooLarge)?;
+            files.push((name, content));
+        }
+    }
+    Ok(files)
+}
+
+/// Reads an archive with either index, or with none. Its configs get the namespace and the author.
+pub fn read(bytes: &[u8], namespace: &str, by: &ChangedBy) -> Result<ConfigArchive, ArchiveError> {
+    let mut files = unpack(bytes)?;
+    let mut take_index = |format: IndexFormat| {
+        let (name, bytes) = files.remove(files.iter().position(|(name, _)| name == format.file_name())?);
+        Some(String::from_utf8(bytes).map_err(|error| invalid(&name, error)))
+    };
+    let (lines, yaml) = (take_index(IndexFormat::Lines).transpose()?, take_index(IndexFormat::Yaml).transpose()?);
+    let apps: BTreeMap<&str, &str> =
+        lines.iter().flat_map(|all| all.lines()).filter_map(|line| line.split_once('=')).collect();
+    let mut entries = yaml.as_deref().map(read_index).transpose()?;
+    let mut archive = ConfigArchive::default();
+    for (name, bytes) in files {
+        let is_config = |&(group, id): &(&str, &str)| !id.contains('/') && group != "__MACOSX" && id != ".DS_Store";
+        let Some((group, id)) = name.split_once('/').filter(is_config) else {
+            archive.unrecognized.push(name);
+            continue;
+        };
+        if entries.is_none() && [IndexFormat::Lines, IndexFormat::Yaml].map(IndexFormat::file_name).contains(&id) {
+            return Err(invalid(&name, "the index must be at the top; zip the content of the folder, not the folder"));
+        }
+        let entry = entries.as_mut().map(|entries| entries.remove(&name));
+        if let Some(None) = entry {
+            archive.unrecognized.push(format!("Item not found in metadata: {name}"));
+            continue;
+        }
+        let key = ConfigKey::new(namespace, group, id).map_err(|error| invalid(&name, error))?;
+        let mut attributes = ConfigAttributes { format: ConfigFormat::of_file(id), ..ConfigAttributes::default() };
+        attributes.app = apps.get(line_key(&key).as_str()).map(|app| CompactString::from(*app));
+        if let Some(YamlIndexEntry { app_name, desc, format, .. }) = entry.flatten() {
+            (attributes.app, attributes.description) = (app_name.map(Into::into), desc.map(Into::into));
+            attributes.format = format.as_deref().and_then(ConfigFormat::named).unwrap_or(attributes.format);
+        }
+        let text = String::from_utf8(bytes).map_err(|_| invalid(&name, "it is no text in UTF-8"))?;
+        archive.configs.push(Config::new(key, &text, attributes, by.clone()));
+    }
+    archive
+        .unrecognized
+        .extend(entries.into_iter().flatten().map(|(name, _)| format!("Item not found in file: {name}")));
+    Ok(archive)
+}
+
+/// The entries of an index, by the names of their files.
+fn read_index(text: &str) -> Result<BTreeMap<String, YamlIndexEntry>, ArchiveError> {
+    let index: YamlIndex = serde_saphyr::from_str(text)
+        .map_err(|error| invalid(IndexFormat::Yaml.file_name(), error.without_snippet()))?;
+    Ok(index.metadata.into_iter().map(|entry| (format!("{}/{}", entry.group, entry.data_id), entry)).collect())
+}
+
+#[cfg(test)]
+#[path = "archive_test.rs"]
+mod archive_test;

@@ -1,0 +1,133 @@
+//! What operators ask, independent of any protocol. Start at [`Ops`], which has a method for each operation.
+//!
+//! - `drain.rs` takes an instance out of traffic, and waits until no client uses it.
+//! - `doctor/` finds what is wrong with the cluster and its clients.
+//! - `explain/` tells what happened to instances, from the events in `recorder/`.
+//! - `losses/` finds services that lost instances, `dependencies.rs` who calls whom, and `trend/` has numbers over time.
+//! - `search/`, `name_patterns.rs`, `clients.rs` and `subscribers.rs` find services and their clients. `watch.rs` streams changes.
+//! - `configs/` has searches, history, imports and listeners of configs.
+//! - `origins.rs` starts, shows and ends migrations and links.
+//! - `reads.rs` reads the registry for all of them and for the HTTP handlers. Each read takes an authorization proof.
+//!
+//! One node answers for the whole cluster: `scatter_gather.rs` asks the other nodes, and `operator_service.rs` answers there.
+
+mod audit;
+pub mod clients;
+pub mod configs;
+mod connections;
+pub mod dependencies;
+pub mod doctor;
+pub mod drain;
+pub mod explain;
+pub mod losses;
+pub mod name_patterns;
+mod namespaces;
+mod operator_service;
+pub mod origins;
+pub mod reads;
+pub mod recorder;
+mod scatter_gather;
+pub mod search;
+pub mod subscribers;
+pub mod trend;
+pub mod watch;
+
+use std::sync::Arc;
+
+use compact_str::CompactString;
+pub use operator_service::add_operator_service;
+use roster_auth::{AuthError, Authorizer};
+use roster_bridge::Bridges;
+use roster_cluster::{peer::Peers, raft::Consensus};
+use roster_engine::{membership::Cluster, node::NodeError};
+use roster_runtime::{FairQueue, connection::Connections, metrics::Metrics};
+use thiserror::Error;
+
+use crate::{recorder::FlightRecorder, search::SearchCache, trend::LoadSamples};
+
+/// The parts of a running node that operations use.
+pub struct Ops {
+    /// The client connections of this node, and its runtime.
+    pub connections: Arc<Connections>,
+    /// The Prometheus metrics of this node.
+    pub metrics: Arc<Metrics>,
+    /// The transport to the other nodes.
+    pub peers: Arc<Peers>,
+    /// The Raft group, for persistent writes and strong reads.
+    pub group: Arc<dyn Consensus>,
+    /// Authenticates callers and checks their permissions.
+    pub authorizer: Arc<Authorizer>,
+    /// The bridges to other registries.
+    pub bridges: Arc<Bridges>,
+    /// `None` if the flight recorder is off.
+    recorder: Option<Arc<FlightRecorder>>,
+    search: SearchCache,
+    load: LoadSamples,
+    /// Allows one scan of all events or all clients at a time.
+    scans: FairQueue,
+    /// Allows one search, export or syntax check of configs at a time.
+    config_work: FairQueue,
+}
+
+/// Why an operation failed.
+#[derive(Debug, Error)]
+pub enum OpsError {
+    /// The engine refused the operation.
+    #[error(transparent)]
+    Node(#[from] NodeError),
+    /// The caller is not authenticated, or lacks a permission.
+    #[error(transparent)]
+    Auth(#[from] AuthError),
+    /// The operation needs the flight recorder, which is switched off.
+    #[error("the flight recorder of this node is off; turn it on with the setting recorder_bytes")]
+    RecorderOff,
+    /// What could not be read from the disk, and why.
+    #[error("cannot read {0}: {1}")]
+    Read(&'static str, std::io::Error),
+    /// Its thread panicked.
+    #[error("the search failed; see the log of this node")]
+    Search,
+}
+
+/// A result that is merged from all nodes that responded.
+pub struct Gathered<T> {
+    /// The entries, each with the main address of its node.
+    pub entries: Vec<(CompactString, T)>,
+    /// Nodes that are not down and did not respond.
+    pub silent: Vec<CompactString>,
+    /// The main addresses of the nodes that are down.
+    pub down: Vec<CompactString>,
+}
+
+impl Ops {
+    /// Creates the operations of a node. `recorder` is `None` if the flight recorder is switched off.
+    pub fn new(
+        connections: Arc<Connections>,
+        metrics: Arc<Metrics>,
+        peers: Arc<Peers>,
+        group: Arc<dyn Consensus>,
+        authorizer: Arc<Authorizer>,
+        recorder: Option<Arc<FlightRecorder>>,
+    ) -> Arc<Self> {
+        let (search, load, scans, config_work) = Default::default();
+        let bridges = Bridges::new(connections.clone(), group.clone());
+        Arc::new(Self {
+            bridges,
+            connections,
+            metrics,
+            peers,
+            group,
+            authorizer,
+            recorder,
+            search,
+            load,
+            scans,
+            config_work,
+        })
+    }
+
+    /// The members of the cluster.
+    pub fn cluster(&self) -> Arc<Cluster> {
+        self.connections.runtime().cluster()
+    }
+}

@@ -1,0 +1,42 @@
+//! Finds free ports for nodes that this process starts. Another program may take a port before the node does; then the node
+//! fails to start.
+
+use std::{iter, net::Ipv4Addr, ops::Range};
+
+use anyhow::{Result, ensure};
+use parking_lot::Mutex;
+use roster_model::{GRPC_OFFSET, PEER_OFFSET};
+use tokio::net::TcpSocket;
+
+/// Main ports are below the range that the system uses for outgoing connections. Otherwise the port of a stopped node might be
+/// taken.
+const PORTS: Range<u16> = 10_000..28_000;
+
+/// Finds main ports. The ports above them for gRPC and for other nodes are free too. Two calls in one process return ranges that do
+/// not overlap. Fails if there are too few.
+pub fn free_ports(count: usize) -> Result<Vec<u16>> {
+    static NEXT: Mutex<u16> = Mutex::new(0);
+    let mut next = NEXT.lock();
+    let first = (std::process::id() % 997) as u16 * 20;
+    // Leave gaps, so that the gRPC port of one node is not the main port of another.
+    let some = iter::repeat_with(|| {
+        *next = next.wrapping_add(3);
+        *next
+    })
+    .map(|step| PORTS.start + first.wrapping_add(step) % PORTS.len() as u16);
+    let free = some
+        .take(PORTS.len())
+        .filter(|port| [0, GRPC_OFFSET, PEER_OFFSET].iter().all(|above| is_free_port(port + above)))
+        .take(count);
+    let ports: Vec<u16> = free.collect();
+    ensure!(ports.len() == count, "no free ports for {count} nodes");
+    Ok(ports)
+}
+
+/// Whether a server could listen on this port of the loopback address.
+pub fn is_free_port(port: u16) -> bool {
+    // It does not listen. A process that is just being started has a copy of the socket, and that would keep the port.
+    let bind =
+        |socket: TcpSocket| socket.set_reuseaddr(true).and_then(|()| socket.bind((Ipv4Addr::LOCALHOST, port).into()));
+    TcpSocket::new_v4().and_then(bind).is_ok()
+}

@@ -1,0 +1,44 @@
+//! Encoding and decoding, without I/O or state. Any input becomes a typed value or a [`RequestError`], and never a panic.
+//!
+//! Start in `request.rs`.
+//!
+//! - Nacos gRPC payloads: `request.rs`, `response.rs`, `push.rs`, `config.rs`, `fuzzy_watch.rs`, and `error.rs` for refusals.
+//! - `service_info.rs` encodes instance lists, and `udp.rs` wraps them for UDP push. `json.rs` has Jackson's coercions.
+//! - `proto.rs` has the protobuf messages, which are generated from `proto/`.
+//! - `peer/` has the messages between nodes, and `raft.rs` the encoding of Raft entries.
+
+mod beat;
+pub mod compress;
+mod config;
+pub mod envelope;
+mod error;
+mod fuzzy_watch;
+mod instance;
+mod json;
+pub mod peer;
+pub mod proto;
+mod push;
+pub mod raft;
+mod request;
+mod request_type;
+mod response;
+mod service_info;
+mod service_metadata;
+mod setup;
+mod udp;
+
+pub use beat::{FullBeat, decode_beat};
+pub use config::{ConfigRequest, ListenContext, changed_configs, config, notify_listener};
+pub use error::{RequestError, ResponseShape};
+pub use fuzzy_watch::{FuzzyWatchParams, FuzzyWatchRequest, notify_name_changed, notify_names};
+pub use instance::decode_listed_instance;
+pub use push::{ack, client_detection, connect_reset, notify_subscriber, setup_ack};
+pub use request::{InstanceOperation, PersistentInstanceOperation, Request, decode};
+pub use request_type::RequestType;
+pub use response::{Body, batch_registered, deregistered, done, registered, server_check, service_list, service_view};
+pub use service_info::{EncodedList, HostJson, ServiceInfo, append_as_healthy, encode_host, room_for_hosts};
+pub use service_metadata::{
+    CheckerJson, MASK, MetadataJson, SELECTOR_TYPES, SelectorError, SelectorJson, decode_checker, decode_selector,
+};
+pub use setup::{Setup, decode_setup};
+pub use udp::{decode_udp_ack, udp_push};

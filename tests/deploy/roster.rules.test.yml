@@ -1,0 +1,130 @@
+# Tests for `promtool test rules`: which alerts must fire for which values, and which must not.
+rule_files:
+- ../../deploy/prometheus/roster.rules.yml
+evaluation_interval: 15s
+
+tests:
+# The leader changes, which takes one scrape. Later there is no leader for longer.
+- interval: 15s
+  input_series:
+  - {series: 'roster_raft_leader{job="roster",instance="a"}', values: '1 1 0 0 0 0 0 0 0 0'}
+  - {series: 'roster_raft_leader{job="roster",instance="b"}', values: '0 0 0 1 1 0 0 0 0 0'}
+  alert_rule_test:
+  - {eval_time: 45s, alertname: RosterNoLeader, exp_alerts: []}
+  - eval_time: 135s
+    alertname: RosterNoLeader
+    exp_alerts:
+    - exp_labels: {severity: critical, job: roster}
+      exp_annotations:
+        summary: there is no Raft leader
+        description: Persistent instances cannot be changed, because most nodes are down or cannot reach each other. Ephemeral instances work.
+
+# Node a is restarted once, as for an upgrade. Node b is restarted again and again.
+- interval: 1m
+  input_series:
+  - {series: 'roster_start_time_seconds{job="roster",instance="a"}', values: '100x5 400x5'}
+  - {series: 'roster_start_time_seconds{job="roster",instance="b"}', values: '100 100 200 200 300 300 400 400 500 500 500'}
+  alert_rule_test:
+  - eval_time: 10m
+    alertname: RosterNodeRestarts
+    exp_alerts:
+    - exp_labels: {severity: warning, job: roster, instance: b}
+      exp_annotations:
+        summary: b was restarted 4 times in 30 min
+        description: Read the end of its log before each start, and check whether its memory limit is too low.
+
+# Nodes that applied the same log entries and have different states. Another node has only applied less.
+- interval: 1m
+  input_series:
+  - {series: 'roster_raft_state_hash{job="roster",instance="a"}', values: '7x15'}
+  - {series: 'roster_raft_state_hash{job="roster",instance="b"}', values: '8x15'}
+  - {series: 'roster_raft_index{job="roster",instance="a",up_to="applied"}', values: '5x15'}
+  - {series: 'roster_raft_index{job="roster",instance="b",up_to="applied"}', values: '5x15'}
+  - {series: 'roster_raft_state_hash{job="other",instance="a"}', values: '7x15'}
+  - {series: 'roster_raft_state_hash{job="other",instance="b"}', values: '8x15'}
+  - {series: 'roster_raft_index{job="other",instance="a",up_to="applied"}', values: '5x15'}
+  - {series: 'roster_raft_index{job="other",instance="b",up_to="applied"}', values: '4x15'}
+  alert_rule_test:
+  - eval_time: 15m
+    alertname: RosterStatesDiffer
+    exp_alerts:
+    - exp_labels: {severity: critical, job: roster}
+      exp_annotations:
+        summary: nodes that applied the same log entries have different states
+        description: This is a bug. Keep the data directories and report it.
+
+# One of three nodes is behind.
+- interval: 1m
+  input_series:
+  - {series: 'roster_raft_index{job="roster",instance="a",up_to="committed"}', values: '5000x10'}
+  - {series: 'roster_raft_index{job="roster",instance="a",up_to="applied"}', values: '5000x10'}
+  - {series: 'roster_raft_index{job="roster",instance="b",up_to="committed"}', values: '20x10'}
+  - {series: 'roster_raft_index{job="roster",instance="b",up_to="applied"}', values: '20x10'}
+  alert_rule_test:
+  - eval_time: 10m
+    alertname: RosterBehind
+    exp_alerts:
+    - exp_labels: {severity: warning, job: roster, instance: b}
+      exp_annotations:
+        summary: b has not applied 4980 committed log entries
+        description: It is too slow, or cut off from the other nodes.
+
+# Changes that wait for a node that is down do not count.
+- interval: 1m
+  input_series:
+  - {series: 'roster_distro_pending{job="roster",instance="a"}', values: '9x20'}
+  - {series: 'roster_members{job="roster",instance="a",state="down"}', values: '1x20'}
+  - {series: 'roster_distro_pending{job="roster",instance="b"}', values: '9x20'}
+  - {series: 'roster_members{job="roster",instance="b",state="down"}', values: '0x20'}
+  alert_rule_test:
+  - eval_time: 20m
+    alertname: RosterSyncBehind
+    exp_alerts:
+    - exp_labels: {severity: warning, job: roster, instance: b}
+      exp_annotations:
+        summary: b has had unsent changes for other nodes for 10 min
+        description: A node that is not down is too slow, or does not acknowledge messages.
+
+# Only node a has subscribers of a service that lost all instances. A service without subscribers is no outage, and an instance that is
+# replaced after five minutes is no alert.
+- interval: 1m
+  input_series:
+  - {series: 'roster_services_with_losses{job="roster",instance="a",lost="all",subscribed="true"}', values: '0x4 1x20'}
+  - {series: 'roster_services_with_losses{job="roster",instance="b",lost="all",subscribed="true"}', values: '0x25'}
+  - {series: 'roster_services_with_losses{job="roster",instance="b",lost="all",subscribed="false"}', values: '1x4 2x20'}
+  - {series: 'roster_services_with_losses{job="roster",instance="a",lost="some",subscribed="true"}', values: '1x5 0x4 4x15'}
+  - {series: 'roster_services_with_losses{job="roster",instance="a",lost="some",subscribed="false"}', values: '0x10 6x15'}
+  alert_rule_test:
+  - {eval_time: 4m, alertname: RosterServiceOutage, exp_alerts: []}
+  - eval_time: 6m
+    alertname: RosterServiceOutage
+    exp_alerts:
+    - exp_labels: {severity: critical, job: roster}
+      exp_annotations:
+        summary: 1 services with subscribers have lost all instances
+        description: roster service losses and the first page of the console name them, and their callers.
+  - {eval_time: 15m, alertname: RosterInstancesLost, exp_alerts: []}
+  - eval_time: 22m
+    alertname: RosterInstancesLost
+    exp_alerts:
+    - exp_labels: {severity: warning, job: roster}
+      exp_annotations:
+        summary: 10 services have lost instances that nothing replaced for 10 min
+        description: roster service losses and the first page of the console name them, and a common cause.
+
+# A short break is no alert. A long one is, also if another node takes the origin over meanwhile.
+- interval: 1m
+  input_series:
+  - {series: 'roster_origin_stale{job="roster",instance="a",origin="kubernetes"}', values: '0 1 0 0 1 1 0 0 0'}
+  - {series: 'roster_origin_stale{job="roster",instance="b",origin="kubernetes"}', values: '_ _ _ _ _ _ 1 1 0'}
+  - {series: 'roster_origin_stale{job="roster",instance="b",origin="west"}', values: '0x8'}
+  alert_rule_test:
+  - {eval_time: 1m, alertname: RosterOriginStale, exp_alerts: []}
+  - eval_time: 6m
+    alertname: RosterOriginStale
+    exp_alerts:
+    - exp_labels: {severity: warning, job: roster, origin: kubernetes}
+      exp_annotations:
+        summary: kubernetes has not been heard for 2 min
+        description: Its last list stays, also with instances that have ended. roster doctor shows the reason.
+  - {eval_time: 8m, alertname: RosterOriginStale, exp_alerts: []}
