@@ -1,4 +1,4 @@
-//! Bridges to other registries. Each follows an origin and feeds an `engine::import::Importer`. Start at [`Bridges::run`].
+//! Bridges to other registries. Each follows an origin and feeds an `roster_engine::import::Importer`. Start at [`Bridges::run`].
 //!
 //! - `task.rs`: what all bridges share: the importer, retries, and the report for operators.
 //! - `remote.rs`: HTTP, gRPC, TLS, login and rate limit towards another server.

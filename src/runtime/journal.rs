@@ -4,7 +4,7 @@
 //! no file.
 //!
 //! The file is a journal. Every few seconds the changes are appended, so the cost depends on the changes and not on the size of
-//! the registry. A record has a length and a CRC-32 (4 bytes each, big endian), and numbered publications as `wire::peer`
+//! the registry. A record has a length and a CRC-32 (4 bytes each, big endian), and numbered publications as `roster_wire::peer`
 //! encodes them. A later publication replaces an earlier one with the same number. When more than half of the file is outdated,
 //! a new file replaces it. This also happens after a failed write, because the file may then be incomplete.
 

@@ -155,3 +155,18 @@ async fn persist_starts_its_own_nodes() {
         assert!(run["p50_to_fdatasync"].as_f64().unwrap() > 0.0, "{run}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn workloads_use_all_nodes_of_a_cluster() {
+    let cluster = start(3);
+    for workload in [
+        "register --connections 4 --count 50",
+        "query --connections 4 --count 50",
+        "http-query --connections 4 --count 50",
+        PUSH,
+    ] {
+        let (success, run) = bench(&cluster, workload).await;
+        assert!(success, "{workload:?}: {run}");
+        assert_eq!(run["server"].as_str().unwrap().split(',').count(), 3, "one run against all: {run}");
+    }
+}

@@ -41,7 +41,7 @@ use crate::{deliberate_bug::DeliberateBug, plan::Plan, properties::Moves};
 const SHARED_IP: &str = "10.9.9.9";
 /// The number of failing seeds that are shortened and printed.
 const EXPLAINED: usize = 3;
-/// The number of seeds that `cargo test` runs, and that the gate runs.
+/// The number of seeds that `cargo test` runs, and that `make verify-all` runs.
 const FEW_SEEDS: u64 = 6;
 const SEEDS: u64 = 120;
 

@@ -1,5 +1,4 @@
-//! The options for writes of persistent instances. `roster bench persist` uses them over HTTP, and `benches/raft.rs` without
-//! HTTP.
+//! The options of `roster bench persist`.
 
 use std::path::PathBuf;
 

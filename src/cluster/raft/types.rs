@@ -19,7 +19,7 @@ openraft::declare_raft_types!(
         AsyncRuntime = DeterministicRng<TokioRuntime>,
 );
 
-/// An encoded proposal with its id. `wire::raft::decode_command` decodes it.
+/// An encoded proposal with its id. `roster_wire::raft::decode_command` decodes it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct RaftCommand(pub Bytes);
 

@@ -169,7 +169,7 @@ fn an_hour_of_beats_leaves_nothing_behind() {
     an_hour(300, 6);
 }
 
-/// Seven million beats: half a minute in a release build, `cargo test --release an_hour -- --ignored`.
+/// Seven million beats: half a minute in a release build, `cargo test --release -p roster-engine an_hour -- --ignored`.
 #[test]
 #[ignore = "takes minutes without optimisation"]
 fn an_hour_of_beats_of_ten_thousand_leaves_nothing_behind() {
