@@ -166,7 +166,7 @@ pub struct Config {
     pub attributes: ConfigAttributes,
     /// The change that made this version.
     pub changed: ChangedBy,
-    /// The content. It must be the last field, see [`ConfigContent::share`].
+    /// The content. It must be the last field, see `ConfigContent::share`.
     pub content: ConfigContent,
 }
 
@@ -202,7 +202,7 @@ pub struct VersionEnd {
 pub struct FormerConfig {
     /// That change.
     pub end: VersionEnd,
-    /// What it was. It must be the last field, see [`ConfigContent::share`].
+    /// What it was. It must be the last field, see `ConfigContent::share`.
     pub config: Config,
 }
 

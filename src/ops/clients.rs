@@ -38,7 +38,7 @@ pub struct ClientMatch {
     pub agent: String,
     /// The application. May be empty.
     pub app: String,
-    /// [`MAX_SERVICES`] of the services at most.
+    /// `MAX_SERVICES` of the services at most.
     pub services: Vec<ServiceKey>,
     /// How many services there are.
     pub count: usize,
@@ -53,7 +53,7 @@ impl ClientQuery {
 }
 
 impl Ops {
-    /// The clients of all nodes, sorted by application. [`ClientQuery`] describes `text` and `ip`.
+    /// The clients of all nodes, sorted by application. `ClientQuery` describes `text` and `ip`.
     pub async fn find_clients(
         self: &Arc<Self>,
         principal: &Principal,

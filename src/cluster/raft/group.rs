@@ -39,7 +39,8 @@ use crate::{
     },
 };
 
-/// The most proposals of this node's callers under way at the same time. Beyond that callers get [`GroupError::Busy`].
+/// The most proposals of this node's callers under way at the same time. Beyond that callers get
+/// [`GroupError::Busy`](super::GroupError::Busy).
 pub const PROPOSALS: usize = 4_096;
 /// The same for proposals that this node handles as the leader, whichever node they come from.
 const LEADER_PROPOSALS: usize = 16_384;

@@ -15,7 +15,7 @@ use crate::{
     task::steps,
 };
 
-/// Identifies an instance that has a health status. The order is that of [`Registry::statuses`].
+/// Identifies an instance that has a health status. The order is that of `Registry::statuses`.
 pub type StatusKey = (ServiceNo, ClientNo, Address);
 
 /// A health status with its hash.

@@ -160,7 +160,7 @@ impl Views {
         self.history.lock().hash
     }
 
-    /// Services that somebody subscribes to, but nobody publishes. Looks at [`STRETCH`] services that lists do not show.
+    /// Services that somebody subscribes to, but nobody publishes. Looks at `STRETCH` services that lists do not show.
     pub fn awaited(&self) -> Vec<Arc<Service>> {
         let index = self.index.read();
         let some: Vec<_> =
@@ -169,7 +169,7 @@ impl Views {
         some.into_iter().filter(|service| !service.lock().subscribers.is_empty()).collect()
     }
 
-    /// Services with this name in any group and namespace. Looks at [`STRETCH`] groups at most.
+    /// Services with this name in any group and namespace. Looks at `STRETCH` groups at most.
     pub fn namesakes(&self, name: &str) -> impl Iterator<Item = Arc<Service>> {
         self.index.read().directory.named(name, STRETCH).cloned().collect::<Vec<_>>().into_iter()
     }
@@ -274,7 +274,7 @@ impl Views {
         found
     }
 
-    /// The first [`STRETCH`] namespaces with services, whether or not somebody created them.
+    /// The first `STRETCH` namespaces with services, whether or not somebody created them.
     pub fn namespaces(&self) -> Vec<CompactString> {
         self.index.read().directory.namespaces().take(STRETCH).cloned().collect()
     }

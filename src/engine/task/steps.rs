@@ -1,6 +1,6 @@
 //! Counts the work that is done while the node's lock is held once.
 //!
-//! Collections call [`count`] for each value that they look at. Tests assert that no hold takes more than a fixed number of
+//! Collections call `count` for each value that they look at. Tests assert that no hold takes more than a fixed number of
 //! steps, however many instances there are. In a normal build this costs nothing.
 
 #[cfg(any(test, feature = "test-support"))]

@@ -34,7 +34,7 @@ pub use tls::TlsSettings;
 pub struct ServerSettings {
     /// Address to listen on.
     pub host: IpAddr,
-    /// Main port, for HTTP. 0 chooses free ports. gRPC clients use this port + [`GRPC_OFFSET`].
+    /// Main port, for HTTP. 0 chooses free ports. gRPC clients use this port + [`roster_model::GRPC_OFFSET`].
     pub port: u16,
     /// Data directory of this node.
     pub data: PathBuf,
