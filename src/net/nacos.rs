@@ -167,14 +167,8 @@ impl NacosChannel {
         token: Option<String>,
     ) -> Result<MessageHead, NacosClientError> {
         body["headers"] = json!({});
-        let mut request = payload(kind, body.to_string());
-        if let Some(token) = token {
-            request.metadata.get_or_insert_default().headers.insert("accessToken".to_owned(), token);
-        }
-        let mut grpc = RequestClient::new(self.channel.clone()).max_decoding_message_size(self.max_message_bytes);
-        let response = timeout(self.timeout, grpc.request(request)).await;
-        let response = response.map_err(|_| NacosClientError::Timeout(self.timeout))??;
-        let head = MessageHead::read(kind, &open(response.into_inner()).1)?;
+        let (_, body) = self.send(kind, body.to_string().into(), token).await?;
+        let head = MessageHead::read(kind, &body)?;
         match head.result_code {
             200 => Ok(head),
             _ => Err(NacosClientError::Refused {
@@ -183,6 +177,22 @@ impl NacosChannel {
                 message: head.message.unwrap_or_default(),
             }),
         }
+    }
+
+    /// Sends a request of the type `kind`. Returns the type and the JSON of the response, without reading them.
+    pub async fn send(
+        &self,
+        kind: &str,
+        body: Bytes,
+        token: Option<String>,
+    ) -> Result<(String, Bytes), NacosClientError> {
+        let mut request = payload(kind, body);
+        if let Some(token) = token {
+            request.metadata.get_or_insert_default().headers.insert("accessToken".to_owned(), token);
+        }
+        let mut grpc = RequestClient::new(self.channel.clone()).max_decoding_message_size(self.max_message_bytes);
+        let response = timeout(self.timeout, grpc.request(request)).await;
+        Ok(open(response.map_err(|_| NacosClientError::Timeout(self.timeout))??.into_inner()))
     }
 
     async fn read_stream(

@@ -18,13 +18,9 @@ use std::{
 
 use bytes::Bytes;
 use roster_model::limits;
-use roster_net::{
-    grpc::request_client::RequestClient,
-    nacos::{HandshakeOptions, NacosChannel, PushStream, ServerRequest},
-};
-use roster_wire::envelope::{open, payload};
+use roster_net::nacos::{HandshakeOptions, NacosChannel, PushStream, ServerRequest};
 use tokio::{task::JoinHandle, time};
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Endpoint;
 
 use self::message::{ClientAction, ServerResponse};
 pub use self::{
@@ -56,8 +52,7 @@ pub struct NacosClient {
 }
 
 struct UnaryCalls {
-    grpc: RequestClient<Channel>,
-    timeout: Duration,
+    channel: NacosChannel,
     token: Option<String>,
     tally: Arc<CallCounters>,
     born: Instant,
@@ -77,16 +72,15 @@ impl NacosClient {
         let channel = endpoint.connect_timeout(address.timeout).connect().await;
         let channel =
             channel.map_err(|error| CallError::Failed(format!("connect to {}: {}", address.uri, chain(error))))?;
+        let channel =
+            NacosChannel { channel, timeout: address.timeout, max_message_bytes: limits::LARGE_CLIENT_MESSAGE_BYTES };
         let calls = Arc::new(UnaryCalls {
-            grpc: RequestClient::new(channel.clone()).max_decoding_message_size(limits::LARGE_CLIENT_MESSAGE_BYTES),
-            timeout: address.timeout,
+            channel: channel.clone(),
             token: address.token.clone(),
             tally: Arc::clone(&tally),
             born: Instant::now(),
             last_call: AtomicU64::new(0),
         });
-        let channel =
-            NacosChannel { channel, timeout: address.timeout, max_message_bytes: limits::LARGE_CLIENT_MESSAGE_BYTES };
         let options = HandshakeOptions {
             client_version: format!("Roster-Bench:v{}", env!("CARGO_PKG_VERSION")),
             token: address.token.clone(),
@@ -171,17 +165,8 @@ impl UnaryCalls {
         body: impl Into<Bytes>,
     ) -> Result<ServerResponse, CallError> {
         self.last_call.store(elapsed_ms(self.born), Relaxed);
-        let mut grpc = self.grpc.clone();
-        let mut payload = payload(kind, body);
-        if let (Some(token), Some(metadata)) = (&self.token, &mut payload.metadata) {
-            metadata.headers.insert("accessToken".to_owned(), token.clone());
-        }
-        let payload = time::timeout(self.timeout, grpc.request(payload))
-            .await
-            .map_err(|_| CallError::Failed(format!("{kind}: no reply in {:?}", self.timeout)))?
-            .map_err(|status| CallError::Failed(format!("{kind}: {:?}: {}", status.code(), status.message())))?
-            .into_inner();
-        let (found, body) = open(payload);
+        let response = self.channel.send(kind, body.into(), self.token.clone()).await;
+        let (found, body) = response.map_err(|error| CallError::Failed(format!("{kind}: {error}")))?;
         self.tally.reply(body.len());
         check(kind, reply_kind, &found, &body)
     }
