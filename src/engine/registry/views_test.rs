@@ -251,7 +251,8 @@ fn readers_and_the_node_never_wait_for_each_other_for_ever() {
             views.stamped(&key("", "", "s0"), |floor| floor);
         }
     });
-    for round in 0..20_000 {
+    // Like the property tests, this one tries more interleavings in `make verify-all`.
+    for round in 0..100 * proptest::test_runner::Config::default().cases {
         let service = key("", "", &format!("s{}", round % 7));
         scene.subscribe("a", &service, "");
         scene.register("a", &service, &[instance(1)]);
