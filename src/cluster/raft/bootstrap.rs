@@ -247,7 +247,7 @@ impl Group {
             }
             return;
         };
-        match running.raft.call(|raft| async move { raft.initialize(members).await }).await {
+        match running.raft.initialize(members).await {
             Ok(()) => tracing::info!("bootstrapped the raft group for persistent instances"),
             // Raft has data already. The next step sees that.
             Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {}

@@ -26,7 +26,6 @@ use crate::{
     peer::{PeerDialer, Peers},
     raft::{
         applied::SharedAppliedState,
-        handle::RaftHandle,
         identity::{IdentityFile, MemberIdentity, MemberIdentityError},
         network::MemberClient,
         outbox::Outbox,
@@ -107,7 +106,7 @@ pub(super) type Raft = openraft::Raft<TypeConfig, StateMachine>;
 
 /// A running raft, and what belongs to it.
 pub(super) struct RunningRaft {
-    pub(super) raft: RaftHandle,
+    pub(super) raft: Raft,
     pub(super) identity: MemberIdentity,
     /// The applied state.
     pub(super) shared: Arc<SharedAppliedState>,

@@ -19,7 +19,6 @@ use crate::raft::{
     applied::SharedAppliedState,
     blocking::off_thread,
     group::{Group, Participation, Raft, RaftSettings, RunningRaft},
-    handle::RaftHandle,
     identity::MemberIdentity,
     network::Network,
     store::Store,
@@ -188,7 +187,7 @@ impl Group {
             // Lead at once instead of waiting for the election timeout.
             raft.trigger().elect(false).await.map_err(|error| error.to_string())?;
         }
-        let (raft, snapshots, log) = (RaftHandle::new(raft), store.snapshots(), store.log());
+        let (snapshots, log) = (store.snapshots(), store.log());
         let running = Arc::new(RunningRaft { raft, identity, shared, snapshots, log, followed: Mutex::default() });
         self.set_part(Participation::Running(running.clone()));
         Ok(running)
@@ -267,7 +266,7 @@ impl Group {
             let needs_ticks = members.len() != 1 || metrics.state != ServerState::Leader;
             if ticks != needs_ticks {
                 ticks = needs_ticks;
-                running.raft.tick(ticks);
+                running.raft.runtime_config().tick(ticks);
             }
             if !members.is_empty() && known.as_ref() != Some(&members) {
                 self.set_cluster_members(&members, running.identity.id);

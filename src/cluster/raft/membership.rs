@@ -170,12 +170,10 @@ impl Group {
 
     /// Adds a member without a vote.
     async fn add(&self, running: &Arc<RunningRaft>, member: RaftMember) -> Result<u64, MemberChangeError> {
-        let blank = timeout(COMMIT_TIMEOUT, running.raft.call(|raft| async move { raft.write_blank().await })).await;
+        let blank = timeout(COMMIT_TIMEOUT, running.raft.write_blank()).await;
         let blank = blank.map_err(|_| MemberChangeError::no_majority())?.map_err(MemberChangeError::of_write)?;
         let id = FIRST_JOINED_ID + blank.log_id.index;
-        let added =
-            timeout(COMMIT_TIMEOUT, running.raft.call(|raft| async move { raft.add_learner(id, member, false).await }))
-                .await;
+        let added = timeout(COMMIT_TIMEOUT, running.raft.add_learner(id, member, false)).await;
         added.map_err(|_| MemberChangeError::no_majority())?.map_err(MemberChangeError::of_write)?;
         Ok(id)
     }
@@ -238,11 +236,7 @@ impl Group {
         let deadline = Instant::now() + TRANSFER_TIMEOUT;
         // A member that lacks the newest log entries does not take over. Writes go on meanwhile, so this may take several attempts.
         while running.leader().is_some_and(|(id, _)| id == own) && Instant::now() < deadline {
-            running
-                .raft
-                .call(|raft| async move { raft.trigger().transfer_leader(to).await })
-                .await
-                .map_err(MemberChangeError::refused)?;
+            running.raft.trigger().transfer_leader(to).await.map_err(MemberChangeError::refused)?;
             let moved = |metrics: &RaftMetrics| metrics.current_leader.is_some_and(|leader| leader != own);
             // The condition of the loop looks at the result.
             let _ = running.raft.wait(Some(TRANSFER_ATTEMPT)).metrics(moved, "another member leads").await;
@@ -295,9 +289,7 @@ impl RunningRaft {
 
     async fn commit_members(&self, change: ChangeMembers<u64, RaftMember>) -> Result<(), MemberChangeError> {
         let before = *self.metrics().membership_config.log_id();
-        let committed =
-            timeout(COMMIT_TIMEOUT, self.raft.call(|raft| async move { raft.change_membership(change, false).await }))
-                .await;
+        let committed = timeout(COMMIT_TIMEOUT, self.raft.change_membership(change, false)).await;
         let error = match committed.map_err(|_| MemberChangeError::no_majority())? {
             Ok(_) => return Ok(()),
             Err(error) => MemberChangeError::of_write(error),

@@ -18,7 +18,7 @@ mod consensus;
 mod error;
 mod expiry;
 mod group;
-mod handle;
+
 mod identity;
 mod lifecycle;
 mod membership;

@@ -10,7 +10,7 @@ use openraft::{
     errors::{RPCError, ReplicationClosed, StreamingError, Unreachable},
     network::RPCOption,
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
+        AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
         TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
@@ -191,7 +191,7 @@ impl RaftNetworkV2<TypeConfig> for MemberConnection {
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         let message = proto::AppendRequest {
             target: self.target(),
             vote: Some(encode_vote(&rpc.vote)),
@@ -202,7 +202,8 @@ impl RaftNetworkV2<TypeConfig> for MemberConnection {
         let patience = option.hard_ttl();
         let append = |mut client: MemberClient| async move { client.append(request(message, patience)).await };
         let answer = self.call(patience, append).await?;
-        decode_append(answer).map_err(|illegal| illegible(&illegal))
+        let last = rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id);
+        decode_append(answer, rpc.prev_log_id, last).map_err(|illegal| illegible(&illegal))
     }
 
     async fn vote(
@@ -263,7 +264,7 @@ impl MemberConnection {
             target: self.target(),
             vote: Some(encode_vote(&rpc.vote)),
             last: rpc.last_log_id.as_ref().map(encode_log_id),
-            transfer: rpc.leadership_transfer,
+            transfer: rpc.leadership_transfer_from.is_some(),
             pre,
         };
         let vote = |mut client: MemberClient| async move { client.vote(request(message, patience)).await };
@@ -314,13 +315,21 @@ fn pieces(head: proto::SnapshotHead, file: SnapshotData) -> ReceiverStream<proto
     ReceiverStream::new(receiver)
 }
 
-fn decode_append(answer: proto::AppendAnswer) -> Result<AppendEntriesResponse<TypeConfig>, MessageError> {
+/// Decodes the answer to a request with the entries after `previous`, up to `last`.
+fn decode_append(
+    answer: proto::AppendAnswer,
+    previous: Option<LogId>,
+    last: Option<LogId>,
+) -> Result<AppendResult<TypeConfig>, MessageError> {
     use append_answer::Result as Answer;
     Ok(match answer.result.ok_or(MessageError::Missing("an answer"))? {
-        Answer::Taken(_) => AppendEntriesResponse::Success,
-        Answer::Partly(up_to) => AppendEntriesResponse::PartialSuccess(up_to.id.map(decode_log_id)),
-        Answer::Conflict(_) => AppendEntriesResponse::Conflict,
-        Answer::Higher(vote) => AppendEntriesResponse::HigherVote(decode_vote(Some(vote))?),
+        Answer::Taken(_) => Ok(last),
+        Answer::Partly(up_to) => Ok(up_to.id.map(decode_log_id).clamp(previous, last)),
+        Answer::Conflict(_) => {
+            let log_id = previous.ok_or(MessageError::Range("a conflict before the first entry"))?;
+            Err(AppendError::Conflict { log_id, hint: None })
+        }
+        Answer::Higher(vote) => Err(AppendError::HigherVote(decode_vote(Some(vote))?)),
     })
 }
 

@@ -281,16 +281,16 @@ impl Group {
         #[cfg(feature = "failpoints")]
         if roster_engine::failpoints::Bug::AcknowledgeBeforeCommit.is_planted() {
             let commands = commands.into_iter().map(RaftCommand);
-            let _ = running.raft.call(|raft| async move { raft.client_write_many(commands).await.map(drop) }).await;
+            let _ = running.raft.client_write_many(commands, Default::default()).await;
             return Ok(vec![Attempt::Committed(roster_model::Outcome::Done, 0); count]);
         }
         // The results so far also count after a timeout.
-        let attempts = Arc::new(Mutex::new(Vec::with_capacity(count)));
-        let results = attempts.clone();
-        let writing = running.raft.call(|raft| async move {
-            let mut written = raft.client_write_many(commands.into_iter().map(RaftCommand)).await?;
+        let mut attempts = Vec::with_capacity(count);
+        let writing = async {
+            let mut written =
+                running.raft.client_write_many(commands.into_iter().map(RaftCommand), Default::default()).await?;
             while let Some(one) = written.try_next().await? {
-                results.lock().push(match one {
+                attempts.push(match one {
                     Ok(written) => match written.response {
                         Some(outcome) => Attempt::Committed(outcome, written.log_id.index),
                         None => Attempt::Unknown("the state machine did not answer".into()),
@@ -300,13 +300,13 @@ impl Group {
                 });
             }
             Ok::<_, openraft::errors::Fatal<_>>(())
-        });
+        };
         let rest = match timeout(patience, writing).await {
             Ok(Ok(())) => "raft did not answer".into(),
             Ok(Err(fatal)) => fatal.to_string(),
             Err(_) => "no majority of the members confirmed the change in time".into(),
         };
-        let mut attempts = std::mem::take(&mut *attempts.lock());
+
         attempts.resize(count, Attempt::Unknown(rest));
         Ok(attempts)
     }

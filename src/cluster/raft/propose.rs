@@ -110,11 +110,7 @@ impl Consensus for Group {
 
     async fn snapshot(&self) -> Result<(), GroupError> {
         let running = self.running().map_err(GroupError::Unavailable)?;
-        running
-            .raft
-            .call(|raft| async move { raft.trigger().snapshot().await })
-            .await
-            .map_err(|fatal| GroupError::Unavailable(fatal.to_string()))
+        running.raft.trigger().snapshot().await.map_err(|fatal| GroupError::Unavailable(fatal.to_string()))
     }
 
     async fn backup(&self) -> Result<File, GroupError> {
@@ -259,12 +255,7 @@ impl Group {
 impl RunningRaft {
     /// As the leader: the index of the last committed log entry, after a majority has confirmed that this node still leads.
     pub(super) async fn read_index(&self) -> Result<u64, Attempt> {
-        match timeout(
-            ATTEMPT_TIMEOUT,
-            self.raft.call(|raft| async move { raft.get_read_log_id(ReadPolicy::ReadIndex).await }),
-        )
-        .await
-        {
+        match timeout(ATTEMPT_TIMEOUT, self.raft.get_read_log_id(ReadPolicy::ReadIndex)).await {
             Ok(Ok((read, _))) => Ok(read.index()),
             Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(to)))) => {
                 Err(Attempt::NotLeader(to.leader_id))

@@ -5,9 +5,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest, VoteRequest,
-};
+use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderError, TransferLeaderRequest, VoteRequest};
 use roster_model::{NodeId, limits::OPERATION_TIMEOUT};
 use roster_net::grpc::raft_server::{Raft, RaftServer};
 use roster_wire::{
@@ -110,17 +108,15 @@ impl Raft for RaftService {
                 .map_err(invalid_message)?,
             leader_commit: request.committed.map(decode_log_id),
         };
-        let result = running.raft.call(|raft| async move { raft.append_entries(rpc).await }).await.map_err(internal)?;
-        if !matches!(result, AppendEntriesResponse::HigherVote(_)) {
+        let result = running.raft.append_entries(rpc).await.map_err(internal)?;
+        if !matches!(result, Err(AppendError::HigherVote(_))) {
             *running.followed.lock() = Some(Instant::now());
         }
         let result = match result {
-            AppendEntriesResponse::Success => Answer::Taken(proto::Taken {}),
-            AppendEntriesResponse::PartialSuccess(up_to) => {
-                Answer::Partly(proto::LogIdOrNone { id: up_to.as_ref().map(encode_log_id) })
-            }
-            AppendEntriesResponse::Conflict => Answer::Conflict(proto::Conflict {}),
-            AppendEntriesResponse::HigherVote(vote) => Answer::Higher(encode_vote(&vote)),
+            // Openraft appends all entries of a request, or none.
+            Ok(_) => Answer::Taken(proto::Taken {}),
+            Err(AppendError::Conflict { .. }) => Answer::Conflict(proto::Conflict {}),
+            Err(AppendError::HigherVote(vote)) => Answer::Higher(encode_vote(&vote)),
         };
         Ok(Response::new(proto::AppendAnswer { result: Some(result) }))
     }
@@ -130,10 +126,11 @@ impl Raft for RaftService {
         let running = self.raft_of(request.target)?;
         let vote = decode_vote(request.vote).map_err(invalid_message)?;
         let mut rpc = VoteRequest::<TypeConfig>::new(vote, request.last.map(decode_log_id));
-        rpc.leadership_transfer = request.transfer;
+        // A transfer may end the lease of any leader. That is safe, because no read relies on a lease.
+        rpc.leadership_transfer_from = request.transfer.then(|| running.metrics().vote);
         let answer = match request.pre {
-            true => running.raft.call(|raft| async move { raft.pre_vote(rpc).await }).await,
-            false => running.raft.call(|raft| async move { raft.vote(rpc).await }).await,
+            true => running.raft.pre_vote(rpc).await,
+            false => running.raft.vote(rpc).await,
         };
         let answer = answer.map_err(internal)?;
         Ok(Response::new(proto::VoteAnswer {
@@ -164,11 +161,7 @@ impl Raft for RaftService {
             receiving = written.map_err(internal)?.map_err(internal)?;
         }
         let snapshot = receiving.finish();
-        let answer = running
-            .raft
-            .call(|raft| async move { raft.install_full_snapshot(vote, Snapshot { meta, snapshot }).await })
-            .await
-            .map_err(internal)?;
+        let answer = running.raft.install_full_snapshot(vote, Snapshot { meta, snapshot }).await.map_err(internal)?;
         Ok(Response::new(proto::SnapshotAnswer { vote: Some(encode_vote(&answer.vote)) }))
     }
 
@@ -181,12 +174,7 @@ impl Raft for RaftService {
         let running = self.raft_of(request.target)?;
         let from = decode_vote(request.from).map_err(invalid_message)?;
         let rpc = TransferLeaderRequest::new(from, request.to, request.last.map(decode_log_id));
-        let refusal = match running
-            .raft
-            .call(|raft| async move { raft.handle_transfer_leader(rpc).await })
-            .await
-            .map_err(internal)?
-        {
+        let refusal = match running.raft.handle_transfer_leader(rpc).await.map_err(internal)? {
             Ok(()) => None,
             Err(TransferLeaderError::VoteChanged { actual, .. }) => Some(Refusal::Vote(encode_vote(&actual))),
             Err(TransferLeaderError::LogNotFlushed { actual, .. }) => {
