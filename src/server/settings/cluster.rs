@@ -175,8 +175,7 @@ impl<T: FromStr> FromStr for OptionalSetting<T> {
 
 impl<'de, T: FromStr<Err: fmt::Display>> Deserialize<'de> for OptionalSetting<T> {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        // An environment variable `007` is read as the number 7. That would be a wrong secret, and the error must not show
-        // the value.
+        // The value may be a secret, so the error must not show it.
         match Value::deserialize(from)? {
             Value::String(text) => text.parse().map_err(de::Error::custom),
             _ => Err(de::Error::custom("is not a string; put the value in double quotes")),

@@ -8,7 +8,8 @@ use toml::{Table, Value};
 
 const ENVIRONMENT: &str = "ROSTER_";
 /// Flags of other commands, which can be variables too (`src/cli/node_address.rs`). A container has them beside its settings.
-const OF_COMMANDS: [&str; 6] = ["source_login", "login", "server", "ca", "client_certificate", "client_key"];
+const OF_COMMANDS: [&str; 7] =
+    ["check_password", "source_login", "login", "server", "ca", "client_certificate", "client_key"];
 
 /// A setting that is unknown, unreadable or not allowed.
 #[derive(Debug, Error)]
@@ -25,14 +26,40 @@ pub struct SettingsError {
 /// The settings from the file and the environment, by name: the value, and its origin for error messages. [`SettingSources::read`] takes
 /// the value out.
 #[derive(Default)]
-pub(super) struct SettingSources(BTreeMap<String, (Option<Value>, String)>);
+pub(super) struct SettingSources(BTreeMap<String, (Option<GivenValue>, String)>);
+
+enum GivenValue {
+    /// A value of the file, which has a type.
+    Typed(Value),
+    /// The text of an environment variable. The setting decides its type: `007` is 7 as a port, and three characters as a password.
+    Text(String),
+}
+
+impl GivenValue {
+    fn parse<T: DeserializeOwned>(self) -> Result<T, toml::de::Error> {
+        let text = match self {
+            Self::Typed(value) => return T::deserialize(value),
+            Self::Text(text) => text,
+        };
+        // Numbers, `true`, `false`, and values in quotes or brackets are TOML, if the setting has such a type.
+        match text.parse().map(Value::Integer).or_else(|_| text.parse()) {
+            Ok(quoted @ Value::String(_)) => T::deserialize(quoted),
+            Ok(Value::Datetime(_)) | Err(_) => T::deserialize(Value::String(text)),
+            Ok(typed) => T::deserialize(typed).or_else(|typed_error| {
+                // The error that matters is the one about the value, not the one about its type.
+                T::deserialize(Value::String(text))
+                    .map_err(|error| if error.message().starts_with("invalid type") { typed_error } else { error })
+            }),
+        }
+    }
+}
 
 impl SettingSources {
     pub(super) fn add_file(&mut self, path: &Path) -> Result<(), SettingsError> {
         let refused = |problem: &dyn Display| error("config", &format!("the file {}", path.display()), problem);
         let text = fs::read_to_string(path).map_err(|fault| refused(&fault))?;
         let table: Table = text.parse().map_err(|fault| refused(&fault))?;
-        let origin = |value| (Some(value), format!("the file {}", path.display()));
+        let origin = |value| (Some(GivenValue::Typed(value)), format!("the file {}", path.display()));
         self.0.extend(table.into_iter().map(|(name, value)| (name, origin(value))));
         Ok(())
     }
@@ -43,7 +70,7 @@ impl SettingSources {
             let name = variable.strip_prefix(ENVIRONMENT).map(str::to_lowercase);
             if let Some(name) = name.filter(|name| !OF_COMMANDS.contains(&name.as_str())) {
                 let origin = format!("the environment variable {variable}");
-                self.0.insert(name, (Some(from_environment(&text)), origin));
+                self.0.insert(name, (Some(GivenValue::Text(text.into_owned())), origin));
             }
         }
     }
@@ -59,7 +86,7 @@ impl SettingSources {
             return Ok(flag);
         }
         let value = self.0.get_mut(name).and_then(|(value, _)| value.take());
-        value.map(T::deserialize).transpose().map_err(|fault| self.error(name, &fault))
+        value.map(GivenValue::parse).transpose().map_err(|fault| self.error(name, &fault))
     }
 
     /// Refuses a value outside of its range.
@@ -85,16 +112,30 @@ impl SettingSources {
     }
 }
 
-/// Reads numbers, `true`, `false`, and values in quotes or brackets as TOML. Everything else is a string.
-fn from_environment(text: &str) -> Value {
-    let number = text.parse().map(Value::Integer);
-    number.or_else(|_| text.parse()).unwrap_or_else(|_| Value::String(text.to_owned()))
-}
-
 fn error(setting: &str, origin: &str, problem: &dyn Display) -> SettingsError {
     // The TOML parser prints the wrong line with markers below it. Only its message and position are kept.
     let problem = problem.to_string();
     let lines = problem.lines().filter(|line| !line.trim().is_empty() && !line.contains(" |"));
     let problem = lines.collect::<Vec<_>>().join(": ");
     SettingsError { setting: setting.to_owned(), origin: origin.to_owned(), problem }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::server::settings::cluster::{ListSetting, OptionalSetting};
+
+    fn parse<T: DeserializeOwned>(text: &str) -> T {
+        GivenValue::Text(text.into()).parse().expect(text)
+    }
+
+    #[test]
+    fn the_setting_decides_the_type_of_a_variable() {
+        for text in ["12345678", "007", "true", "1e5", "inf", "0x1F", "2026-01-01", "[1]", "{a = 1}", "plain"] {
+            assert_eq!(parse::<OptionalSetting<String>>(text).0.as_deref(), Some(text));
+            assert_eq!(parse::<String>(text), text);
+        }
+        assert_eq!((parse::<u16>("007"), parse::<bool>("true"), parse::<String>("\"12\"")), (7, true, "12".into()));
+        assert_eq!(parse::<ListSetting<String>>("['a', 'b']"), parse("a,b"));
+    }
 }
